@@ -19,6 +19,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-net",
             "klamm-grpc",
             "klamm-http",
+            "klamm-postgres",
             "klamm-sql",
             "klamm-member",
             "klamm-broker",
@@ -43,14 +44,15 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-model",
         ],
     ),
-    // SQL over topics: a client of any broker.
-    ("klamm-sql", &["klamm-client"]),
+    // SQL by PostgreSQL's protocol.
+    ("klamm-postgres", &["klamm-sql", "klamm-net", "klamm-broker", "klamm-tls", "klamm-env"]),
     // A door for programs without a Kafka client: a client of the broker's handlers, too.
     ("klamm-grpc", &["klamm-net", "klamm-broker", "klamm-client", "klamm-env"]),
     // What a broker tells those who watch it, and administration: a client of the broker's handlers.
     (
         "klamm-http",
         &[
+            "klamm-sql",
             "klamm-net",
             "klamm-broker",
             "klamm-client",
@@ -60,6 +62,10 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-env",
         ],
     ),
+    // SQL over topics and tables: a client of any broker.
+    ("klamm-sql", &["klamm-sql-core", "klamm-client", "klamm-env"]),
+    // The part of it that runs in browsers, too.
+    ("klamm-sql-core", &[]),
     // Bytes to frames and back. Knows no Kafka: the facade joins it to the broker.
     ("klamm-net", &["klamm-env"]),
     // A broker in its cluster: roles, heartbeats, and which shards it serves.

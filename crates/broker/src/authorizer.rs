@@ -33,8 +33,8 @@ impl Principal {
         Self::named("Program:klamm")
     }
 
-    /// One that another broker has made sure of.
-    pub(crate) fn named(name: &str) -> Self {
+    /// One that was made sure of before, by its whole name.
+    pub fn named(name: &str) -> Self {
         Self { name: name.into(), by_token: false }
     }
 

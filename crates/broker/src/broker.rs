@@ -159,6 +159,11 @@ impl Broker {
         self.config.listeners.named(name)
     }
 
+    /// Its id in the cluster.
+    pub fn id(&self) -> BrokerId {
+        self.config.id
+    }
+
     /// How many topics there are.
     pub fn topic_count(&self) -> usize {
         self.parts.image.load().topic_count()

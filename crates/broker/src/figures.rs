@@ -199,13 +199,24 @@ impl Broker {
         why
     }
 
+    /// Whether the access control lists allow it.
+    pub fn may(
+        &self,
+        principal: &crate::Principal,
+        from: std::net::IpAddr,
+        operation: crate::Operation,
+        resource: crate::Resource<'_>,
+    ) -> bool {
+        self.authorizer.allows(principal, from, operation, resource)
+    }
+
     /// Whether someone may configure brokers.
     pub fn may_configure(&self, principal: &crate::Principal, from: std::net::IpAddr) -> bool {
-        self.authorizer.allows(principal, from, crate::Operation::AlterConfigs, crate::Resource::Cluster)
+        self.may(principal, from, crate::Operation::AlterConfigs, crate::Resource::Cluster)
     }
 
     /// Whether someone may see the cluster.
     pub fn may_watch(&self, principal: &crate::Principal, from: std::net::IpAddr) -> bool {
-        self.authorizer.allows(principal, from, crate::Operation::Describe, crate::Resource::Cluster)
+        self.may(principal, from, crate::Operation::Describe, crate::Resource::Cluster)
     }
 }

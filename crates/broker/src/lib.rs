@@ -80,6 +80,7 @@ pub use inside::INSIDE;
 pub use listener::{Listener, Listeners, Logins, Sasl, Tokens};
 pub use log_config::LogConfig;
 pub use loggers::Loggers;
+pub use login::Proof;
 pub use others::{KINDS_FROM, Others};
 pub use parts::{PartitionShard, Parts};
 pub use retention::Retention;

@@ -254,19 +254,47 @@ impl Logins {
     }
 }
 
+/// What a caller shows that does not speak Kafka's protocol.
+#[derive(Clone, Copy)]
+pub enum Proof<'a> {
+    /// Nothing.
+    None,
+    /// A password.
+    Password {
+        /// Whose it is.
+        user: &'a str,
+        /// The password.
+        password: &'a str,
+    },
+    /// A token of an identity provider.
+    Token(&'a str),
+}
+
 impl Broker {
-    /// Who calls by HTTP or gRPC, by what the header `Authorization` shows. None if that is wrong, or if there is nothing where clients are asked
-    /// who they are. Whoever guesses waits.
+    /// Who calls by HTTP or gRPC, by what the header `Authorization` shows. See [`Self::identify`].
     pub async fn caller(&self, authorization: Option<&str>, from: SocketAddr) -> Option<Principal> {
         let login = authorization.and_then(basic);
-        let why = match (&login, authorization.and_then(|text| text.strip_prefix("Bearer "))) {
-            (Some((user, password)), _) if self.knows(user, password) => return Some(Principal::user(user)),
-            (Some(_), _) => "a wrong user or password by HTTP".to_owned(),
-            (None, Some(token)) => match self.config.logins.check(token) {
+        let proof = match &login {
+            Some((user, password)) => Proof::Password { user, password },
+            None => {
+                authorization.and_then(|text| text.strip_prefix("Bearer ")).map_or(Proof::None, Proof::Token)
+            }
+        };
+        self.identify(proof, from).await
+    }
+
+    /// Who a caller is. None if the proof is wrong, or if there is none where clients are asked who they are. Whoever guesses waits.
+    pub async fn identify(&self, proof: Proof<'_>, from: SocketAddr) -> Option<Principal> {
+        let why = match proof {
+            Proof::Password { user, password } if self.knows(user, password) => {
+                return Some(Principal::user(user));
+            }
+            Proof::Password { .. } => "a wrong user or password by HTTP, gRPC or SQL".to_owned(),
+            Proof::Token(token) => match self.config.logins.check(token) {
                 Ok(bearer) => return Some(Principal::user(&bearer.user)),
                 Err(why) => why,
             },
-            (None, None) => {
+            Proof::None => {
                 return Some(Principal::anonymous()).filter(|_| !self.config.logins.are_asked_by_http);
             }
         };

@@ -14,14 +14,15 @@ fn kind(form: &Form) -> ConfigType {
         Form::Int(_) | Form::Level(..) | Form::Gzip => ConfigType::Int,
         Form::Long(_) => ConfigType::Long,
         Form::Ratio => ConfigType::Double,
-        Form::OneOf(_) => ConfigType::String,
+        Form::OneOf(_) | Form::Text => ConfigType::String,
         Form::SomeOf(_) | Form::Replicas => ConfigType::List,
     }
 }
 
-/// All configurations of a topic, by name.
+/// All configurations of a topic, by name. Those for SQL mean nothing to Kafka's tools, so they are shown only where they are set.
 pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> impl Iterator<Item = Row> {
-    CONFIGS.iter().map(move |config| {
+    let is_shown = |config: &&Config| !config.name.starts_with("klamm.sql.") || own.contains_key(config.name);
+    CONFIGS.iter().filter(is_shown).map(move |config| {
         let own = own.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
         let is_set = |key: &&str| broker.settings.iter().any(|setting| setting.name == *key);
         let below = match config.broker {

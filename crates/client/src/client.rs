@@ -219,7 +219,8 @@ impl Client {
         Error::check(answer.error_code, None, || "asking for metadata".to_owned())?;
         let newer = Metadata::of(&answer);
         let mut known = self.inner.metadata.lock();
-        let mut all = Metadata::clone(&known);
+        // An answer about all topics also says which are gone.
+        let mut all = if topics.is_some() { Metadata::clone(&known) } else { Metadata::default() };
         all.update(newer);
         *known = Arc::new(all);
         Ok(Arc::clone(&known))
@@ -227,7 +228,6 @@ impl Client {
 
     /// All topics, with Kafka's own.
     pub async fn topics(&self) -> Result<Vec<Topic>> {
-        self.inner.metadata.lock().clone_from(&Arc::default());
         Ok(self.refresh(None, false).await?.topics.values().cloned().collect())
     }
 

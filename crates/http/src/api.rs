@@ -7,6 +7,8 @@ mod configs;
 mod groups;
 mod page;
 mod records;
+#[cfg(feature = "sql")]
+pub(crate) mod sql;
 mod topics;
 
 use axum::{
@@ -58,7 +60,7 @@ impl Modify for Login {
 
 /// The routes, and their description.
 pub(crate) fn router() -> Router<Watched> {
-    let (router, description) = OpenApiRouter::with_openapi(Description::openapi())
+    let router = OpenApiRouter::with_openapi(Description::openapi())
         .routes(routes!(cluster::show))
         .routes(routes!(configs::show, configs::alter))
         .routes(routes!(configs::reload))
@@ -72,7 +74,13 @@ pub(crate) fn router() -> Router<Watched> {
         .routes(routes!(access::users))
         .routes(routes!(access::set_user, access::delete_user))
         .routes(routes!(access::acls, access::add_acls, access::remove_acls))
-        .routes(routes!(access::quotas, access::set_quotas))
-        .split_for_parts();
+        .routes(routes!(access::quotas, access::set_quotas));
+    #[cfg(feature = "sql")]
+    let router = router
+        .routes(routes!(sql::run))
+        .route("/sql", get(async || axum::response::Redirect::to("/sql/")))
+        .route("/sql/", get(sql::page))
+        .route("/sql/{name}", get(sql::file));
+    let (router, description) = router.split_for_parts();
     router.route("/api/v1/openapi.json", get(async move || Json(description)))
 }

@@ -43,6 +43,27 @@ impl FromRequestParts<Watched> for Caller {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, watched: &Watched) -> Result<Self, Problem> {
+        let Visitor { principal, from } = Visitor::from_request_parts(parts, watched).await?;
+        if !watched.broker.may_watch(&principal, from) {
+            return Err(Problem::new(
+                StatusCode::UNAUTHORIZED,
+                "log in as a user who may describe the cluster",
+            ));
+        }
+        Ok(Self { principal, from, watched: watched.clone() })
+    }
+}
+
+/// Someone who has logged in, where clients must.
+pub(crate) struct Visitor {
+    pub(crate) principal: Principal,
+    pub(crate) from: IpAddr,
+}
+
+impl FromRequestParts<Watched> for Visitor {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, watched: &Watched) -> Result<Self, Problem> {
         let ConnectInfo(Peer(peer)) = parts.extensions.get().copied().expect("each connection has it");
         let header = |name| parts.headers.get(name).and_then(|value| value.to_str().ok());
         if peer.ip().to_canonical().is_loopback() && !header(header::HOST).is_none_or(is_of_this_machine) {
@@ -51,10 +72,11 @@ impl FromRequestParts<Watched> for Caller {
         }
         let shown = header(header::AUTHORIZATION);
         let principal = watched.broker.caller(shown, peer).await;
-        let may = principal.filter(|principal| watched.broker.may_watch(principal, peer.ip()));
-        let why = "log in as a user who may describe the cluster";
-        let principal = may.ok_or_else(|| Problem::new(StatusCode::UNAUTHORIZED, why))?;
-        Ok(Self { principal, from: peer.ip(), watched: watched.clone() })
+        let why = "log in with a user and its password, or with a token";
+        Ok(Self {
+            principal: principal.ok_or_else(|| Problem::new(StatusCode::UNAUTHORIZED, why))?,
+            from: peer.ip(),
+        })
     }
 }
 

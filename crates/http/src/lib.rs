@@ -7,8 +7,10 @@
 //! | `/readyz` | 200 if the broker does all its work, else 503 and the reasons |
 //! | `/metrics` | figures for Prometheus |
 //! | `/api/v1` | administration, which `/api/v1/openapi.json` describes |
+//! | `/api/v1/sql`, `/sql/` | with the feature `sql`: statements, and the engine for browsers |
 //!
-//! As soon as a listener asks clients who they are, the last two are for users who may describe the cluster.
+//! As soon as a listener asks clients who they are, metrics and administration are for users who may describe the cluster.
+//! SQL is for every user.
 
 mod api;
 mod caller;
@@ -37,6 +39,8 @@ use klamm_net::{Server, serve_each};
 use tokio::task::JoinHandle;
 use tower::ServiceExt as _;
 
+#[cfg(feature = "sql")]
+pub use self::api::sql::Sql;
 use self::caller::Caller;
 pub use self::machine::Below;
 
@@ -53,13 +57,20 @@ pub struct Http {
     address: SocketAddr,
 }
 
-/// What is told of.
+/// What is served.
 #[derive(Clone)]
-struct Watched {
-    broker: Arc<Broker>,
-    server: Arc<Server>,
-    below: Arc<dyn Below>,
-    env: Env,
+pub struct Watched {
+    /// The broker.
+    pub broker: Arc<Broker>,
+    /// Its connections.
+    pub server: Arc<Server>,
+    /// Its stores and its machine.
+    pub below: Arc<dyn Below>,
+    /// The outside.
+    pub env: Env,
+    /// Its database, unless that is switched off.
+    #[cfg(feature = "sql")]
+    pub sql: Option<Sql>,
 }
 
 impl Http {
@@ -67,13 +78,7 @@ impl Http {
     ///
     /// # Errors
     /// If the listener has no address.
-    pub fn start(
-        listener: Box<dyn Listener>,
-        broker: Arc<Broker>,
-        server: Arc<Server>,
-        below: Arc<dyn Below>,
-        env: Env,
-    ) -> io::Result<Self> {
+    pub fn start(listener: Box<dyn Listener>, watched: Watched) -> io::Result<Self> {
         let address = listener.local_address()?;
         let router = Router::new()
             .route("/livez", get(|| async { "ok\n" }))
@@ -81,7 +86,7 @@ impl Http {
             .route("/readyz", get(ready))
             .route("/metrics", get(figures))
             .merge(api::router())
-            .with_state(Watched { broker, server, below, env });
+            .with_state(watched);
         Ok(Self { task: tokio::spawn(serve(listener, router)), address })
     }
 

@@ -84,7 +84,11 @@ impl Certificates {
 
     /// Has the connections of a listener use TLS.
     pub(crate) fn secure(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
-        Arc::clone(&self.inner.acceptor).secure(listener)
+        self.acceptor().secure(listener)
+    }
+
+    pub(crate) fn acceptor(&self) -> Arc<Acceptor> {
+        Arc::clone(&self.inner.acceptor)
     }
 
     /// Looks at the files now.

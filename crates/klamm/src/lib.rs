@@ -21,6 +21,8 @@ pub mod embedded;
 mod issuer;
 mod node;
 mod service;
+#[cfg(feature = "sql")]
+pub mod sql;
 pub mod storage;
 mod stores;
 mod tuning;

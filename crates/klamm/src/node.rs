@@ -16,12 +16,14 @@ use klamm_client::{Client, Options};
 use klamm_cluster::Endpoint;
 use klamm_env::{Env, Listener, host_name};
 use klamm_group::GroupConfig;
-use klamm_http::Http;
+use klamm_http::{Http, Watched};
 use klamm_member::{JoinError, Member, Settings};
 use klamm_model::{BrokerId, ShardId, StorageClass};
 use klamm_net::{Limits, Server};
 use tokio::{sync::watch, time::timeout};
 
+#[cfg(feature = "sql")]
+use crate::sql::{DatabaseEngine, served::Served};
 use crate::{
     below::OfBroker,
     certificates::{CertificateError, Certificates},
@@ -56,6 +58,9 @@ pub enum StartError {
     /// It can't be known whose tokens to believe.
     #[error("{0}")]
     Tokens(String),
+    /// SQL's settings are wrong.
+    #[error("can't serve SQL: {0}")]
+    Sql(String),
     /// The stores can't be had.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -106,6 +111,8 @@ pub struct Klamm {
     http: Option<Http>,
     #[cfg(feature = "grpc")]
     grpc: Option<klamm_grpc::Grpc>,
+    #[cfg(feature = "sql")]
+    sql: Option<Served>,
     certificates: Option<Certificates>,
     broker: Arc<Broker>,
     member: Member,
@@ -153,7 +160,7 @@ impl Klamm {
         // A shard whose store is dead for good tries for ever: the start must not wait for it.
         let started = tokio::select! { biased;
             why = failed(failure) => Err(StartError::Failed(why)),
-            started = Self::start_on(&config, env, between, listeners, stores, certificates) => started,
+            started = Box::pin(Self::start_on(&config, env, between, listeners, stores, certificates)) => started,
         }?;
         let Self { env, broker, stores, .. } = &started;
         tracing::info!(
@@ -165,6 +172,7 @@ impl Klamm {
             groups = broker.group_count(),
             http = started.http_address().map(tracing::field::display),
             grpc = started.grpc_address().map(tracing::field::display),
+            postgres = started.postgres_address().map(tracing::field::display),
             took_ms = env.clock.monotonic().saturating_sub(began).as_millis() as u64,
             "broker started"
         );
@@ -227,7 +235,17 @@ impl Klamm {
         let tuning = Tuning::start(config.clone(), id, parts, &broker, &server);
         let seen = Seen::default();
         let below = Arc::new(OfBroker { stores: Arc::clone(&stores), seen: Arc::clone(&seen) });
-        let http = start.http(&env, &broker, &server, certificates.as_ref(), below).await?;
+        #[cfg(feature = "sql")]
+        let sql = Served::start(config, &stores.plan, &env, &broker, certificates.as_ref()).await?;
+        let watched = Watched {
+            broker: Arc::clone(&broker),
+            server: Arc::clone(&server),
+            below,
+            env: env.clone(),
+            #[cfg(feature = "sql")]
+            sql: sql.as_ref().map(|sql| sql.http.clone()),
+        };
+        let http = start.http(watched, certificates.as_ref()).await?;
         #[cfg(feature = "grpc")]
         let grpc = start.grpc(&env, &broker, certificates.as_ref()).await?;
         let (weak_server, weak_broker) = (Arc::downgrade(&server), Arc::downgrade(&broker));
@@ -240,6 +258,8 @@ impl Klamm {
             http,
             #[cfg(feature = "grpc")]
             grpc,
+            #[cfg(feature = "sql")]
+            sql,
             certificates,
             broker,
             member,
@@ -275,6 +295,20 @@ impl Klamm {
         return self.grpc.as_ref().map(klamm_grpc::Grpc::address);
         #[cfg(not(feature = "grpc"))]
         None
+    }
+
+    /// Where SQL is served by PostgreSQL's protocol, if it is.
+    pub fn postgres_address(&self) -> Option<SocketAddr> {
+        #[cfg(feature = "sql")]
+        return self.sql.as_ref()?.postgres.as_ref().map(klamm_postgres::Postgres::address);
+        #[cfg(not(feature = "sql"))]
+        None
+    }
+
+    /// The database that this broker serves, unless `sql.enable` is false. It may do everything. Drop it before the broker stops.
+    #[cfg(feature = "sql")]
+    pub fn database(&self) -> Option<DatabaseEngine> {
+        self.sql.as_ref().map(|sql| DatabaseEngine(Arc::clone(&sql.http.database)))
     }
 
     /// Where clients connect, in the order of the listeners.
@@ -361,6 +395,8 @@ impl Klamm {
         ));
         #[cfg(feature = "grpc")]
         drop(self.grpc);
+        #[cfg(feature = "sql")]
+        drop(self.sql);
         self.member.stop().await;
         self.stores.close().await;
         let took = self.env.clock.monotonic().saturating_sub(began);
@@ -382,18 +418,15 @@ impl Starting<'_> {
     /// Tells health and metrics. Several brokers of a machine need not choose addresses: the default is the first one's.
     async fn http(
         &self,
-        env: &Env,
-        broker: &Arc<Broker>,
-        server: &Arc<Server>,
+        watched: Watched,
         certificates: Option<&Certificates>,
-        below: Arc<OfBroker>,
     ) -> Result<Option<Http>, StartError> {
         let address = &self.config.http;
         if address.is_empty() {
             return Ok(None);
         }
         let refused = |error| StartError::Listen { address: address.clone(), error };
-        let listener = match env.net.listen(address).await {
+        let listener = match watched.env.net.listen(address).await {
             Err(error) if !self.config.sources.of("http").is_set() => {
                 tracing::info!(%address, %error, "nothing is served by HTTP; --http chooses another address");
                 return Ok(None);
@@ -404,9 +437,7 @@ impl Starting<'_> {
             Some(certificates) => certificates.secure(listener),
             None => listener,
         };
-        Http::start(listener, Arc::clone(broker), Arc::clone(server), below, env.clone())
-            .map(Some)
-            .map_err(refused)
+        Http::start(listener, watched).map(Some).map_err(refused)
     }
 
     /// Serves gRPC, if that is wanted.

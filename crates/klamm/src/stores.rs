@@ -75,7 +75,7 @@ pub(crate) struct Stores {
 /// Opens the remote store that a URL names, such as `s3://bucket/prefix`. It makes no request yet.
 pub type Connect<'a> = dyn Fn(&str) -> Result<Arc<dyn Backend>, ConnectError> + Send + Sync + 'a;
 
-fn environment() -> BTreeMap<String, String> {
+pub(crate) fn environment() -> BTreeMap<String, String> {
     let wanted = |name: &String| ENVIRONMENT.iter().any(|prefix| name.starts_with(prefix));
     std::env::vars().filter(|(name, _)| wanted(name)).collect()
 }

@@ -1,37 +1,37 @@
-//! SQL over topics. DataFusion is the engine; this crate shows it topics as tables, and writes results to them.
+//! SQL over topics, tables and files, and queries that never end. DataFusion is the engine, and tables are Delta Lake.
 //!
-//! Contract: a query sees each partition up to its last stable offset at the time when it began. Records that can't be decoded have NULLs and say why
-//! in `_decode_error`; they never fail a query. Nobody sees more than the client's principal may read.
+//! Contract: a query sees each topic up to its last stable offsets, and each table in one version. A statement changes a table completely or
+//! not at all. Nobody reads or writes more than the access control lists allow for the topic of that name. Topics are reached through a Kafka
+//! client only, so the broker may be Apache Kafka.
 //!
-//! Code map: [`Engine`] runs statements. `statement` changes what DataFusion would not understand, `topics` finds tables by name, `infer` learns their
-//! columns from a sample. `table` plans what is read of a topic by `bounds`, `scan` reads it, and `decode` makes columns of records. `insert` writes. `render` shows rows as text.
+//! Code map: a [`Database`] has the threads, the memory and the `store`. A [`Session`] runs a caller's statements within the limits.
+//! `scope` finds what a name means, `plan` turns text into an action, and `execute` carries it out; `define` and `show` help it.
+//! `topic`, `table` and `files` are the kinds of tables. `continuous` runs materialized views.
 
-mod bounds;
-mod decode;
-mod engine;
-mod infer;
-mod insert;
-mod render;
-mod scan;
-mod statement;
+mod continuous;
+mod database;
+mod define;
+mod error;
+mod execute;
+mod files;
+mod host;
+mod options;
+mod plan;
+mod scope;
+mod session;
+mod show;
+mod store;
 mod table;
-mod topics;
+mod topic;
 
+pub use database::{Database, Limits, Settings};
 pub use datafusion::arrow;
-pub use engine::{Answer, Engine, Error};
-pub use render::{Form, Renderer};
-
-/// The columns that each topic has. `SELECT *` leaves them out.
-mod hidden {
-    pub(crate) const TOPIC: &str = "_topic";
-    pub(crate) const PARTITION: &str = "_partition";
-    pub(crate) const OFFSET: &str = "_offset";
-    pub(crate) const TIMESTAMP: &str = "_timestamp";
-    pub(crate) const KEY: &str = "_key";
-    pub(crate) const VALUE: &str = "_value";
-    pub(crate) const HEADERS: &str = "_headers";
-    pub(crate) const DECODE_ERROR: &str = "_decode_error";
-
-    pub(crate) const ALL: [&str; 8] =
-        [TOPIC, PARTITION, OFFSET, TIMESTAMP, KEY, VALUE, HEADERS, DECODE_ERROR];
-}
+pub use error::{Error, ErrorKind};
+pub use files::FileAccess;
+pub use host::{Access, Caller, Host, OverClient};
+pub use klamm_sql_core::{ColumnSchema, Form, Renderer, Statement, TableSchema, as_text, quoted};
+pub use plan::Dialect;
+pub use scope::CATALOG;
+pub use session::{Answer, Description, Session, parameter};
+pub use store::OpenStore;
+pub use topic::Progress;

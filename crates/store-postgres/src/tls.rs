@@ -33,10 +33,11 @@ pub(crate) fn unchecked() -> ClientConfig {
     builder.dangerous().with_custom_certificate_verifier(anyone).with_no_client_auth()
 }
 
-/// With the only cryptography that is built in.
+/// The cryptography is named, since a binary with SQL has two.
 #[allow(deprecated, reason = "ring knows no post-quantum algorithms; the other choice is a large C library")]
 fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    ClientConfig::builder()
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    builder.with_safe_default_protocol_versions().expect("ring has them")
 }
 
 /// Takes any certificate; whoever shows it must have its key.

@@ -59,6 +59,12 @@ impl Address {
         };
         let place = format!("{scheme}://{host}:{port}/{}", info.redis_settings().db());
         let tcp = TcpSettings::default().set_nodelay(true).set_user_timeout(SILENCE_MAX);
+        // The library takes the process's cryptography, and panics if a binary has two and none is chosen. One with SQL has.
+        #[allow(
+            deprecated,
+            reason = "ring knows no post-quantum algorithms; the other choice is a large C library"
+        )]
+        let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::open(info.set_tcp_settings(tcp)).map_err(|_| malformed())?;
         Ok(Self { client, prefix, relaxed, place })
     }

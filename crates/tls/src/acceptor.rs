@@ -53,6 +53,16 @@ impl Acceptor {
         Ok(())
     }
 
+    /// The connection inside TLS. The handshake happens when it is first used.
+    ///
+    /// # Errors
+    /// If the other end is gone already.
+    pub fn accept(&self, inner: Box<dyn Connection>) -> io::Result<Box<dyn Connection>> {
+        let (local, peer) = (inner.local_address()?, inner.peer_address()?);
+        let accept = TlsAcceptor::from(self.config.load_full()).accept(inner);
+        Ok(Box::new(Secured::accepting(accept, local, peer)))
+    }
+
     /// A listener whose connections are inside TLS.
     pub fn secure(self: Arc<Self>, listener: Box<dyn Listener>) -> Box<dyn Listener> {
         Box::new(SecureListener { acceptor: self, listener })
@@ -89,11 +99,9 @@ struct SecureListener {
 impl Listener for SecureListener {
     async fn accept(&self) -> io::Result<Box<dyn Connection>> {
         loop {
-            let inner = self.listener.accept().await?;
-            // Without an address it is gone already.
-            let (Ok(local), Ok(peer)) = (inner.local_address(), inner.peer_address()) else { continue };
-            let accept = TlsAcceptor::from(self.acceptor.config.load_full()).accept(inner);
-            return Ok(Box::new(Secured::accepting(accept, local, peer)));
+            if let Ok(secured) = self.acceptor.accept(self.listener.accept().await?) {
+                return Ok(secured);
+            }
         }
     }
 

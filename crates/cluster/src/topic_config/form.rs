@@ -23,6 +23,8 @@ pub enum Form {
     SomeOf(&'static [&'static str]),
     /// A list of partition:broker, or `*`.
     Replicas,
+    /// Any text.
+    Text,
 }
 
 /// The error that Kafka reports for a value.
@@ -88,6 +90,7 @@ impl Form {
                     _ => Ok(text),
                 }
             }
+            Self::Text => Ok(value.to_owned()),
             Self::OneOf(words) if words.contains(&value) => Ok(value.to_owned()),
             Self::OneOf(words) => Err(unknown_word(value, words)),
             Self::SomeOf(words) => {

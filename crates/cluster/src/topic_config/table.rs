@@ -2,7 +2,7 @@
 
 use klamm_model::StorageClass;
 
-use super::form::Form::{self, Bool, Gzip, Int, Level, Long, OneOf, Ratio, Replicas, SomeOf};
+use super::form::Form::{self, Bool, Gzip, Int, Level, Long, OneOf, Ratio, Replicas, SomeOf, Text};
 
 /// A topic configuration.
 #[derive(Debug)]
@@ -36,8 +36,7 @@ macro_rules! configs {
 }
 
 configs! {
-    /// What happens to old records: delete removes them by age and size; compact refuses those without a key (compacting itself
-    /// is not built).
+    /// What happens to old records: delete removes them by age and size; compact keeps the last one of each key.
     "cleanup.policy" = "delete", SomeOf(&["compact", "delete"]), Some("log.cleanup.policy");
     /// The level of gzip, if compression.type is gzip.
     "compression.gzip.level" = "-1", Gzip, Some("compression.gzip.level");
@@ -60,6 +59,10 @@ configs! {
     "follower.replication.throttled.replicas" = "", Replicas, None;
     /// How many bytes lie between two entries of the index of offsets.
     "index.interval.bytes" = "4096", Int(0), Some("log.index.interval.bytes");
+    /// How SQL reads the topic's values. With auto, it looks at the newest ones.
+    "klamm.sql.format" = "auto", OneOf(&["auto", "json", "csv", "avro", "avro-confluent", "text", "bytes"]), None;
+    /// The topic's columns in SQL, such as "id BIGINT, name TEXT", or its Avro schema.
+    "klamm.sql.schema" = "", Text, None;
     /// Where the topic is kept: disk, memory, object, postgres or redis. If it changes, the topic moves there with all records.
     "klamm.storage.class" = "", OneOf(&StorageClass::NAMES), Some("klamm.storage.class");
     /// Which leaders' replication is throttled: partition:broker, or * for all.

@@ -51,15 +51,19 @@ pub(crate) struct Remote {
 impl Remote {
     /// A client; nothing is connected yet.
     pub(super) async fn client(&self) -> Result<Client, Stop> {
+        Ok(Client::new(Env::os(), self.options().await?))
+    }
+
+    /// Where the broker is, and who the command is there.
+    pub(super) async fn options(&self) -> Result<Options, Stop> {
         let env = Env::os();
         let remote = self.in_context(&env).await?;
-        let options = Options {
+        Ok(Options {
             bootstrap: remote.addresses()?,
             tls: remote.connector(&env).await?,
             login: remote.login()?,
             ..Options::default()
-        };
-        Ok(Client::new(env, options))
+        })
     }
 
     /// With what the context says. It counts as a whole: its password is not for a broker that somebody else named.

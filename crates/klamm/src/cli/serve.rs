@@ -26,6 +26,9 @@ pub(crate) struct ServeArgs {
     /// Where gRPC is served, such as 127.0.0.1:50051 [default: nowhere]
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) grpc: Option<String>,
+    /// Where SQL is served by PostgreSQL's protocol, such as 127.0.0.1:5432 [default: nowhere]
+    #[arg(long, value_name = "HOST:PORT", hide = cfg!(not(feature = "sql")))]
+    pub(super) postgres: Option<String>,
     /// The folder for everything that is kept on this machine [default: ./klamm-data]
     #[arg(long, value_name = "DIR")]
     pub(super) data: Option<String>,
@@ -114,6 +117,7 @@ impl ServeArgs {
             ("--listen", "listen", &self.listen),
             ("--http", "http", &self.http),
             ("--grpc", "grpc", &self.grpc),
+            ("--postgres", "postgres", &self.postgres),
             ("--data", "data", &self.data),
             ("--cluster", "cluster.brokers", &self.cluster),
             ("--seeds", "cluster.seeds", &self.seeds),

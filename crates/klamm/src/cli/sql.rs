@@ -1,18 +1,26 @@
-//! `klamm sql`: queries over topics and files. It needs the feature `sql`.
+//! `klamm sql`: queries over topics, tables and files. It needs the feature `sql`.
 
+mod server;
 mod shell;
 
-use std::io::{IsTerminal as _, Write as _};
+use std::{
+    io::{IsTerminal as _, Write},
+    pin::pin,
+    time::Duration,
+};
 
 use clap::Args;
-use futures_util::{FutureExt as _, StreamExt as _};
-use klamm_sql::{Engine, Form, Renderer, arrow::array::RecordBatch};
-use tokio::io::AsyncReadExt as _;
+use futures_util::FutureExt as _;
+use klamm::sql::{DatabaseEngine, DbConfig};
+use klamm_sql::{Error, Form, Limits, Renderer, Session, Statement};
+use tokio::{io::AsyncReadExt as _, time::timeout};
+use url::Url;
 
+use self::server::Server;
 use super::{Remote, Stop, say::say, signals::Signals};
 
-/// A table is aligned for so many rows at a time.
-const TABLE_ROWS: usize = 1000;
+/// How often a terminal is told how far a long query is.
+const PROGRESS: Duration = Duration::from_millis(500);
 
 /// What to ask, and how to show the answer.
 #[derive(Debug, Args)]
@@ -23,16 +31,24 @@ Examples:
   klamm sql -c 'SELECT item, sum(price) FROM orders GROUP BY item'
   klamm sql -c \"SELECT * FROM orders WHERE _timestamp > now() - interval '1 hour'\" -o csv
   klamm sql -c \"COPY (SELECT * FROM orders) TO 'orders.parquet'\"
-  klamm sql < report.sql
+  klamm sql --db shop < report.sql                   with the tables in the folder shop
+  klamm sql --server -c 'SHOW QUERIES'               with the broker's tables and materialized views
 
 Each topic is a table. Its columns are the fields of its JSON values, and _topic, _partition, _offset, _timestamp, _key, _value, _headers.")]
 pub(crate) struct SqlArgs {
     /// Statements; may be repeated. Without any, they come from standard input
     #[arg(short, long = "command", value_name = "SQL")]
     commands: Vec<String>,
-    /// How rows are shown: table, csv, json, markdown
+    /// How rows are shown: table, box, csv, json, ndjson, markdown, arrow
     #[arg(short, long, value_name = "FORM", default_value = "table")]
     output: Form,
+    /// Where tables are kept: a folder, or a URL such as s3://BUCKET/PREFIX
+    #[arg(long, value_name = "DIR|URL", default_value = "memory:")]
+    db: String,
+    /// Run the statements in the broker, by its HTTP listener [default: http://127.0.0.1:8080]
+    #[arg(short, long, value_name = "URL", value_parser = server::url, num_args = 0..=1)]
+    #[arg(default_missing_value = "127.0.0.1:8080", conflicts_with_all = ["db", "memory"])]
+    server: Option<Url>,
     /// What queries may use of the memory, in MiB; beyond that, sorts and groups use temporary files
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     memory: usize,
@@ -40,8 +56,16 @@ pub(crate) struct SqlArgs {
 
 /// Runs it.
 pub(super) async fn run(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
-    let client = remote.client().await?;
-    let engine = Engine::new(client.clone(), args.memory << 20).map_err(Stop::failed)?;
+    let engine = match args.server {
+        Some(url) => Engine::Server(Box::new(Server { url, options: remote.options().await? })),
+        None => {
+            let limits = Limits { memory_bytes: args.memory.saturating_mul(1 << 20), ..Limits::default() };
+            let config =
+                DbConfig { store: args.db, client: Some(remote.client().await?), runs_views: false, limits };
+            let database = DatabaseEngine::new(config).map_err(failed)?;
+            Engine::Here { session: database.session(), _database: database }
+        }
+    };
     let mut asking = Asking { engine, form: args.output, signals: Signals::new()? };
     if !args.commands.is_empty() {
         for command in &args.commands {
@@ -50,12 +74,55 @@ pub(super) async fn run(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
         return Ok(());
     }
     if std::io::stdin().is_terminal() {
-        return shell::run(asking, &client).await;
+        return shell::run(asking).await;
     }
     let mut text = String::new();
     let read = tokio::io::stdin().read_to_string(&mut text).await;
     read.map_err(|error| Stop::failed(format!("can't read standard input: {error}")))?;
     asking.ask(&text).await
+}
+
+fn failed(error: impl Into<Error>) -> Stop {
+    Stop::failed(error.into())
+}
+
+/// Where statements run.
+enum Engine {
+    Here { session: Session, _database: DatabaseEngine },
+    Server(Box<Server>),
+}
+
+impl Engine {
+    async fn run(&self, statement: Statement, form: Form, out: &mut impl Write) -> Result<(), Stop> {
+        let session = match self {
+            Self::Here { session, .. } => session,
+            Self::Server(server) => return server.run(&statement, form, out).await,
+        };
+        let mut answer = with_progress(session, session.run(statement, Vec::new())).await.map_err(failed)?;
+        let mut renderer = Renderer::new(form, answer.schema()).map_err(failed)?;
+        while let Some(rows) = with_progress(session, answer.next()).await.map_err(failed)? {
+            out.write_all(&renderer.push(&rows).map_err(failed)?)?;
+        }
+        Ok(out.write_all(&renderer.finish())?)
+    }
+}
+
+/// Shows on a terminal how far topics are read, until the work is done.
+async fn with_progress<T>(session: &Session, work: impl Future<Output = T>) -> T {
+    let (mut work, mut terminal, mut is_shown) = (pin!(work), std::io::stderr(), false);
+    loop {
+        let done = timeout(PROGRESS, &mut work).await;
+        if is_shown {
+            let _ = write!(terminal, "\r\x1b[K");
+        }
+        match (done, session.progress().offsets()) {
+            (Ok(done), _) => return done,
+            (_, (read, total @ 1..)) if terminal.is_terminal() => {
+                is_shown = write!(terminal, "{} % of {total} records", read * 100 / total).is_ok();
+            }
+            _ => {}
+        }
+    }
 }
 
 /// Runs statements and shows what they give.
@@ -67,37 +134,28 @@ struct Asking {
 
 impl Asking {
     async fn ask(&mut self, text: &str) -> Result<(), Stop> {
-        for statement in Engine::parse(text).map_err(Stop::failed)? {
-            let showing = async {
-                let mut answer = self.engine.run(statement).await.map_err(Stop::failed)?;
-                let mut renderer = Renderer::new(self.form, answer.schema);
-                let (mut waiting, mut count, mut is_shown) = (Vec::<RecordBatch>::new(), 0, false);
-                loop {
-                    let next = answer
-                        .rows
-                        .next()
-                        .await
-                        .transpose()
-                        .map_err(|error| Stop::failed(klamm_sql::Error::from(error)))?;
-                    let is_over = next.is_none();
-                    count += next.as_ref().map_or(0, RecordBatch::num_rows);
-                    waiting.extend(next.filter(|rows| rows.num_rows() > 0));
-                    if count >= TABLE_ROWS || is_over && (!waiting.is_empty() || !is_shown) {
-                        std::io::stdout().write_all(&renderer.render(&waiting).map_err(Stop::failed)?)?;
-                        (count, is_shown) = (0, true);
-                        waiting.clear();
-                    }
-                    if is_over {
-                        return Ok::<_, Stop>(());
-                    }
-                }
-            };
+        let mut out = std::io::stdout();
+        for statement in Statement::split(text).map_err(failed)? {
             tokio::select! { biased;
                 signal = self.signals.next() => return Err(Stop::failed(format!("stopped by {signal}"))),
-                shown = showing => shown?,
+                shown = self.engine.run(statement, self.form, &mut out) => shown?,
             }
         }
-        Ok(())
+        Ok(out.flush()?)
+    }
+
+    /// The first column of a statement's rows; nothing if it fails.
+    async fn names(&self, text: &str) -> Vec<String> {
+        let mut lines = Vec::new();
+        if let Ok(statement) = Statement::one(text) {
+            let _ = self.engine.run(statement, Form::Csv, &mut lines).await;
+        }
+        String::from_utf8_lossy(&lines)
+            .lines()
+            .skip(1)
+            .filter_map(|line| line.split(',').next())
+            .map(str::to_owned)
+            .collect()
     }
 
     /// The signal that came while nothing was asked, if it ends programs. Ctrl-C only ends queries.

@@ -120,7 +120,23 @@ keys! {
     http: String, "http" = "127.0.0.1:8080", Kind::Optional(&Kind::Address);
     /// Where gRPC is served, such as 127.0.0.1:50051; empty for nowhere.
     grpc: String, "grpc" = "", Kind::Optional(&Kind::Address);
-    /// Whether HTTP uses TLS, with the certificate of ssl.certificate.location.
+    /// Where SQL is served by PostgreSQL's protocol, such as 127.0.0.1:5432; empty for nowhere.
+    postgres: String, "postgres" = "", Kind::Optional(&Kind::Address);
+    /// Whether a broker that was built with SQL runs statements and materialized views.
+    sql_enable: bool, "sql.enable" = "true", Kind::Bool;
+    /// The folder or object store of SQL's tables. Nothing: sql, in the data folder or the object store.
+    sql_store: String, "sql.store" = "", Kind::Text;
+    /// Folders and URLs, with commas between, in which every user of SQL may read and write files.
+    sql_files: String, "sql.files" = "", Kind::Text;
+    /// The memory of all statements together. All materialized views have as much again.
+    sql_memory_bytes: usize, "sql.memory.bytes" = "1GiB", Kind::Bytes { min: 32 * MIB, max: 1 << 42 };
+    /// So many statements run at a time, and the others wait.
+    sql_statements_max: usize, "sql.statements.max" = "8", Kind::Int { min: 1, max: 256 };
+    /// A statement is stopped after this time.
+    sql_timeout_ms: u64, "sql.timeout.ms" = "300000", Kind::Millis { min: 1, max: MILLIS_MAX };
+    /// The folder that clients/web/build has made: SQL in the browser, served by HTTP at /sql/.
+    sql_web: String, "sql.web" = "", Kind::Text;
+    /// Whether HTTP, gRPC and PostgreSQL's protocol use TLS, with the certificate of ssl.certificate.location.
     http_ssl: bool, "http.ssl" = "false", Kind::Bool;
     /// The folder for everything that is kept on this machine.
     data: PathBuf, "data" = "./klamm-data", Kind::Folder;

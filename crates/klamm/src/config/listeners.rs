@@ -141,10 +141,19 @@ impl Config {
         if self.ssl_client_auth != "none" || self.peer_ssl {
             lacks("ssl.ca.location", &self.ssl_ca_location)?;
         }
+        if !(self.postgres.is_empty() || cfg!(feature = "sql") && self.sql_enable) {
+            return Err(of(
+                "postgres",
+                &self.postgres,
+                "nothing: it needs sql.enable, and a klamm built with --features sql".to_owned(),
+            ));
+        }
         let open = doors.iter().filter(|door| !self.knows_clients(door)).map(|door| &door.address);
-        // Whoever watches the broker is asked who it is if clients are.
-        let watched = Some(&self.http).filter(|_| !doors.iter().any(|door| self.knows_clients(door)));
-        match open.chain(watched).find(|address| !address.is_empty() && !is_loopback(address)) {
+        // Whoever comes by another protocol is asked who it is if clients are.
+        let asks = doors.iter().any(|door| self.knows_clients(door));
+        let others = [&self.http, &self.grpc, &self.postgres].into_iter().filter(|_| !asks);
+        let open = open.chain(others).find(|address| !address.is_empty() && !is_loopback(address));
+        match open {
             Some(address) if !self.insecure => Err(ConfigError::Open { address: address.clone() }),
             _ => Ok(doors),
         }

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use klamm_client::Client;
-use klamm_env::busy;
+use klamm_env::{Env, busy};
 use rustyline::{
     Context, Editor, Helper, completion::Completer, error::ReadlineError, highlight::Highlighter,
     hint::Hinter, history::FileHistory, validate::Validator,
@@ -14,13 +13,14 @@ use crate::cli::{Stop, say::say};
 
 const HELP: &str = "\
 A statement ends with a semicolon. Tab completes names; Ctrl-C stops a query or drops what was typed; Ctrl-D ends the shell.
-  .mode table|csv|json|markdown   how rows are shown
-  .topics                         the same as SHOW TOPICS;
-  .help                           this text
-  .quit                           end
-SHOW TOPICS; SHOW GROUPS; SHOW TABLES; and DESCRIBE name; say what is there.";
+  .mode FORM   how rows are shown: table, box, csv, json, ndjson, markdown
+  .tables      the same as SHOW TABLES;
+  .topics      the same as SHOW TOPICS;
+  .help        this text
+  .quit        end
+SHOW GROUPS; SHOW QUERIES; and DESCRIBE name; say what else is there.";
 
-const WORDS: [&str; 24] = [
+const WORDS: [&str; 26] = [
     "SELECT",
     "FROM",
     "WHERE",
@@ -34,6 +34,8 @@ const WORDS: [&str; 24] = [
     "SHOW TOPICS",
     "SHOW GROUPS",
     "SHOW TABLES",
+    "SHOW QUERIES",
+    "MATERIALIZED VIEW",
     "DESCRIBE",
     "EXPLAIN",
     "INTERVAL",
@@ -55,8 +57,7 @@ impl Completer for Words {
 
     fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
         let begin =
-            line[..at].rfind(|character: char| !character.is_alphanumeric() && !"_.-".contains(character));
-        let begin = begin.map_or(0, |before| before + 1);
+            line[..at].trim_end_matches(|sign: char| sign.is_alphanumeric() || "_.-".contains(sign)).len();
         let typed = line[begin..at].to_lowercase();
         let fits = |word: &&String| !typed.is_empty() && word.to_lowercase().starts_with(&typed);
         Ok((begin, self.0.iter().filter(fits).cloned().collect()))
@@ -71,11 +72,9 @@ impl Highlighter for Words {}
 impl Validator for Words {}
 impl Helper for Words {}
 
-pub(super) async fn run(mut asking: Asking, client: &Client) -> Result<(), Stop> {
+pub(super) async fn run(mut asking: Asking) -> Result<(), Stop> {
     let unusable = |error: ReadlineError| Stop::failed(format!("the terminal can't be used: {error}"));
-    let topics = client.topics().await?.into_iter().map(|topic| topic.name);
     let mut editor = Editor::<Words, FileHistory>::new().map_err(unusable)?;
-    editor.set_helper(Some(Words(WORDS.iter().map(|word| (*word).to_owned()).chain(topics).collect())));
     let history = history();
     if let Some(file) = &history {
         // There is none the first time.
@@ -84,6 +83,11 @@ pub(super) async fn run(mut asking: Asking, client: &Client) -> Result<(), Stop>
     say("topics are tables; .help says more");
     let mut text = String::new();
     loop {
+        if text.is_empty() {
+            let tables = asking.names("SHOW TABLES").await;
+            editor
+                .set_helper(Some(Words(WORDS.iter().map(|word| (*word).to_owned()).chain(tables).collect())));
+        }
         let prompt = if text.is_empty() { "klamm> " } else { "  ...> " };
         match busy(|| editor.readline(prompt)) {
             Ok(line) => {
@@ -112,7 +116,7 @@ pub(super) async fn run(mut asking: Asking, client: &Client) -> Result<(), Stop>
         }
     }
     if let Some(file) = &history {
-        let folder = client.env().disk.create_folder(file.parent().unwrap_or(file)).await;
+        let folder = Env::os().disk.create_folder(file.parent().unwrap_or(file)).await;
         let saved = folder.map_err(ReadlineError::from).and_then(|()| editor.save_history(file));
         if let Err(error) = saved {
             say(format_args!("the history was not saved to {}: {error}", file.display()));
@@ -125,6 +129,7 @@ pub(super) async fn run(mut asking: Asking, client: &Client) -> Result<(), Stop>
 async fn command(asking: &mut Asking, line: &str) -> Result<bool, Stop> {
     match line.split_whitespace().collect::<Vec<_>>()[..] {
         [".quit" | ".exit"] => return Ok(false),
+        [".tables"] => asking.try_ask("SHOW TABLES").await?,
         [".topics"] => asking.try_ask("SHOW TOPICS").await?,
         [".mode", form] => match form.parse() {
             Ok(form) => asking.form = form,

@@ -1,0 +1,177 @@
+//! Klamm's SQL engine for browsers: DataFusion with Klamm's functions and windows, over tables in memory.
+//!
+//! Contract: a statement changes nothing here. It returns a [`Write`], which the worker stores and then hands to [`Engine::apply`]. So the
+//! tables are always what a reload would find.
+
+mod statement;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use datafusion::{
+    arrow::{array::RecordBatch, compute::concat_batches, datatypes::{Schema, SchemaRef}, ipc::reader::StreamReader},
+    common::{TableReference, plan_datafusion_err},
+    datasource::MemTable,
+    error::{DataFusionError, Result},
+    execution::{disk_manager::{DiskManagerBuilder, DiskManagerMode}, runtime_env::RuntimeEnvBuilder},
+    prelude::{SessionConfig, SessionContext},
+};
+use klamm_sql_core::{Form, Renderer, Statement, TableSchema, functions, json};
+use tokio::runtime::{Builder, Runtime};
+use wasm_bindgen::prelude::*;
+
+/// For sorts, groups and joins. WebAssembly has 4 GiB in all.
+const MEMORY_BYTES: usize = 1 << 30;
+
+/// The tables.
+#[wasm_bindgen]
+pub struct Engine {
+    /// Nothing ever waits, so one thread runs all of DataFusion's tasks to their end.
+    runtime: Runtime,
+    context: SessionContext,
+    tables: BTreeMap<String, Rows>,
+}
+
+/// A change of one table.
+#[wasm_bindgen(getter_with_clone)]
+#[derive(Clone)]
+pub struct Write {
+    /// The table.
+    pub table: String,
+    /// Whether its rows so far go.
+    pub replaces: bool,
+    /// New rows as an Arrow IPC stream. Empty if the table is dropped.
+    pub rows: Vec<u8>,
+}
+
+/// What a statement gives.
+#[wasm_bindgen(getter_with_clone)]
+pub struct Outcome {
+    /// Its result, in the wanted form.
+    pub result: Vec<u8>,
+    /// What it changes.
+    pub write: Option<Write>,
+}
+
+struct Rows {
+    schema: SchemaRef,
+    batches: Vec<RecordBatch>,
+}
+
+/// An error for JavaScript.
+pub struct Failure(String);
+
+impl<E: Into<DataFusionError>> From<E> for Failure {
+    fn from(error: E) -> Self {
+        Self(error.into().find_root().to_string())
+    }
+}
+
+impl From<Failure> for JsValue {
+    fn from(failure: Failure) -> Self {
+        JsError::new(&failure.0).into()
+    }
+}
+
+#[wasm_bindgen]
+impl Engine {
+    /// An engine without tables.
+    #[wasm_bindgen(constructor)]
+    pub fn new() -> Result<Engine, Failure> {
+        let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
+        let limits = RuntimeEnvBuilder::new().with_disk_manager_builder(no_disk).with_memory_limit(MEMORY_BYTES, 1.0).build_arc()?;
+        let config = SessionConfig::new().with_target_partitions(1).with_information_schema(true).with_default_catalog_and_schema("klamm", "public");
+        let context = SessionContext::new_with_config_rt(config, limits);
+        functions::register(&context);
+        Ok(Self { runtime: Builder::new_current_thread().build()?, context, tables: BTreeMap::new() })
+    }
+
+    /// The statements of a text.
+    pub fn split(text: &str) -> Result<Vec<String>, Failure> {
+        Ok(Statement::split(text)?.iter().map(ToString::to_string).collect())
+    }
+
+    /// The statement that creates a table, which is described in JSON.
+    pub fn definition(table: &str) -> Result<String, Failure> {
+        Ok(serde_json::from_str::<TableSchema>(table).map_err(|error| Failure(error.to_string()))?.to_sql()?)
+    }
+
+    /// Runs one statement.
+    pub fn execute(&self, statement: &str, form: &str) -> Result<Outcome, Failure> {
+        let (result, write) = self.runtime.block_on(self.run(statement))?;
+        Ok(Outcome { result: result.render(form.parse().map_err(Failure)?)?, write })
+    }
+
+    /// Rows for a table, from a JSON list of objects. All must fit.
+    pub fn insertion(&self, table: &str, rows: &str) -> Result<Write, Failure> {
+        let rows: Vec<_> = serde_json::from_str(rows).map_err(|error| Failure(error.to_string()))?;
+        Ok(Rows::of(json::rows(&self.table(table)?.schema, &rows)?).write(table, false)?)
+    }
+
+    /// Rows for a table, from the values of records. What does not fit is NULL. A new table gets the columns that the values have.
+    pub fn arrival(&self, table: &str, values: Vec<String>) -> Result<Write, Failure> {
+        let values: Vec<_> = values.iter().map(String::as_bytes).collect();
+        let fields = self.tables.get(table).map(|rows| rows.schema.fields().clone()).or_else(|| json::infer(&values));
+        let fields = fields.ok_or_else(|| Failure(format!("the records show no columns; create the table {table} first")))?;
+        let columns = json::decode(&fields, values.into_iter().map(Some))?.columns;
+        Ok(Rows::of(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?).write(table, false)?)
+    }
+
+    /// Carries out a [`Write`].
+    pub fn apply(&mut self, table: &str, replaces: bool, rows: &[u8]) -> Result<(), Failure> {
+        let old = self.tables.remove(table).filter(|_| !replaces);
+        self.context.deregister_table(TableReference::bare(table))?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let new = StreamReader::try_new(rows, None)?;
+        let mut rows = old.unwrap_or(Rows { schema: new.schema(), batches: Vec::new() });
+        for batch in new {
+            rows.push(batch?)?;
+        }
+        self.context.register_table(TableReference::bare(table), Arc::new(MemTable::try_new(rows.schema.clone(), vec![rows.batches.clone()])?))?;
+        self.tables.insert(table.to_owned(), rows);
+        Ok(())
+    }
+
+    /// The names of the tables, sorted.
+    pub fn tables(&self) -> Vec<String> {
+        self.tables.keys().cloned().collect()
+    }
+
+    /// All rows of a table as an Arrow IPC stream.
+    pub fn export(&self, table: &str) -> Result<Vec<u8>, Failure> {
+        Ok(self.table(table)?.render(Form::Arrow)?)
+    }
+
+    fn table(&self, name: &str) -> Result<&Rows> {
+        self.tables.get(name).ok_or_else(|| plan_datafusion_err!("there is no table {name}"))
+    }
+}
+
+impl Rows {
+    /// Smaller batches are joined, since each costs a query some time.
+    const BATCH_ROWS: usize = 1024;
+
+    fn of(batch: RecordBatch) -> Self {
+        Self { schema: batch.schema(), batches: vec![batch] }
+    }
+
+    fn push(&mut self, batch: RecordBatch) -> Result<()> {
+        let small = self.batches.pop_if(|last| last.num_rows() + batch.num_rows() <= Self::BATCH_ROWS);
+        self.batches.push(concat_batches(&self.schema, small.iter().chain([&batch]))?);
+        Ok(())
+    }
+
+    fn render(&self, form: Form) -> Result<Vec<u8>> {
+        let (mut renderer, mut bytes) = (Renderer::new(form, &self.schema)?, Vec::new());
+        for batch in &self.batches {
+            bytes.extend(renderer.push(batch)?);
+        }
+        bytes.extend(renderer.finish());
+        Ok(bytes)
+    }
+
+    fn write(&self, table: &str, replaces: bool) -> Result<Write> {
+        Ok(Write { table: table.to_owned(), replaces, rows: self.render(Form::Arrow)? })
+    }
+}

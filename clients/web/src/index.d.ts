@@ -1,0 +1,48 @@
+/** The name and the columns of a new table. */
+export class TableConfig {
+  constructor(name: string);
+  /** `type` is a type of SQL, such as `BIGINT`, `DOUBLE`, `TEXT` or `TIMESTAMP`. A column takes NULL by default. */
+  add_column(name: string, type: string, nullable?: boolean): this;
+}
+
+export interface Result<Row = Record<string, unknown>> {
+  /** `type` is Arrow's name of the type. */
+  columns: { name: string; type: string }[];
+  /** Whole numbers above 2^53 are rounded here. `execute_arrow` keeps them. */
+  rows: Row[];
+}
+
+export interface SubscribeOptions {
+  /** The topic's name by default. A missing table gets the fields of the first records as its columns. */
+  table?: string;
+  /** What stands before `/api/v1`. The broker allows no other origins, so this is the path of a proxy. */
+  broker?: string;
+  /** Such as `Authorization`. */
+  headers?: Record<string, string>;
+  /** How often the broker is asked while it has no news. 500 by default. */
+  interval_ms?: number;
+  on_rows?: (count: number) => void;
+  /** The subscription tries again after each error. */
+  on_error?: (error: Error) => void;
+}
+
+/** A database in a worker of its own. Calls run in the order in which they were made. */
+export class KlammDb {
+  private constructor();
+  /** A database with a name outlives the page, and one tab at a time can open it. One without a name is in memory. */
+  static open(name?: string): Promise<KlammDb>;
+  create_table(config: TableConfig): Promise<void>;
+  /** Adds all rows, or none if one does not fit. A text is the list as JSON. */
+  insert_data(table: string, rows: object[] | string): Promise<void>;
+  /** Runs statements in order, and returns the result of the last. */
+  execute_sql<Row = Record<string, unknown>>(sql: string): Promise<Result<Row>>;
+  /** The same as an Arrow IPC stream, for `tableFromIPC` of apache-arrow. */
+  execute_arrow(sql: string): Promise<Uint8Array>;
+  list_tables(): Promise<string[]>;
+  /** Adds a topic's committed JSON values to a table, each once. After a reload it goes on where it was. */
+  subscribe(topic: string, options?: SubscribeOptions): { unsubscribe(): void };
+  /** Waits for the calls so far, and ends the worker. */
+  close(): Promise<void>;
+  /** Ends the worker at once, such as to cancel a query. What was stored stays. */
+  terminate(): void;
+}

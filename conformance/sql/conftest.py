@@ -1,0 +1,57 @@
+"""Each test has brokers of its own. A panic in any of them fails it."""
+
+import pathlib, socket, subprocess, tempfile, urllib.request
+
+import pytest
+
+pytest.register_assert_rewrite("harness")
+from harness import CACHE, CLEAN, Broker, eventually
+
+
+@pytest.fixture
+def folder():
+    with tempfile.TemporaryDirectory(prefix="klamm-sql-") as path:
+        yield pathlib.Path(path)
+
+
+@pytest.fixture
+def start(folder):
+    brokers = []
+
+    def start(*configs, **more):
+        brokers.append(Broker(folder / f"broker-{len(brokers)}", *configs, **more))
+        return brokers[-1]
+
+    yield start
+    for broker in brokers:
+        broker.kill()
+        print(broker.log()[-3000:])
+    assert not any("panic" in broker.log() for broker in brokers)
+
+
+@pytest.fixture
+def broker(start):
+    return start("sql.files=files")
+
+
+@pytest.fixture
+def s3(folder):
+    """The environment for a MinIO with the bucket klamm."""
+    (folder / "s3/klamm").mkdir(parents=True)
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+
+    def is_ready():
+        try:
+            return urllib.request.urlopen(f"http://{address}/minio/health/cluster").status == 200
+        except OSError:
+            return False
+
+    root = {"MINIO_ROOT_USER": "klamm-test", "MINIO_ROOT_PASSWORD": "klamm-test", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
+    with subprocess.Popen([CACHE / "minio/minio", "server", "--quiet", "--address", address, folder / "s3"], env=CLEAN | root) as server:
+        try:
+            eventually(is_ready)
+            yield {"AWS_ACCESS_KEY_ID": "klamm-test", "AWS_SECRET_ACCESS_KEY": "klamm-test", "AWS_REGION": "us-east-1",
+                   "AWS_ENDPOINT_URL": f"http://{address}", "AWS_ALLOW_HTTP": "true"}
+        finally:
+            server.kill()

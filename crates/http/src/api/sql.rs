@@ -1,0 +1,144 @@
+//! SQL by HTTP, and the files of the engine for browsers.
+//!
+//! Contract: rows are sent as they come. An error before the first rows is the answer's status. After them, the body ends with the reason and the
+//! connection breaks off, so that no client takes a part for the whole. A client that closes the connection cancels its statement.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use axum::{
+    extract::State,
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use futures_util::{StreamExt as _, stream};
+use klamm_env::busy;
+use klamm_sql::{
+    Answer, Caller, Database, Error, ErrorKind, Form, Renderer, Statement, arrow::array::RecordBatch,
+};
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+
+use super::{Body, Path};
+use crate::{Watched, caller::Visitor, problem::Problem};
+
+/// Time for the reason to leave before the connection breaks off.
+const LINGER: Duration = Duration::from_millis(100);
+
+/// What a broker with SQL serves.
+#[derive(Clone)]
+pub struct Sql {
+    /// Runs the statements.
+    pub database: Arc<Database>,
+    /// The folder that `clients/web/build` has made. It is served at `/sql/`.
+    pub web: Option<PathBuf>,
+}
+
+/// A statement.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = SqlStatement)]
+pub(super) struct Asked {
+    /// One statement.
+    #[schema(example = "SELECT 1")]
+    sql: String,
+    /// The values of `$1`, `$2`, ….
+    #[serde(default)]
+    parameters: Vec<Value>,
+    /// json, ndjson, arrow, csv, table, box or markdown; json if it is not given.
+    format: Option<String>,
+    /// Less time than `sql.timeout.ms`, in milliseconds.
+    timeout_ms: Option<u64>,
+}
+
+/// Run a statement of SQL
+#[utoipa::path(post, path = "/api/v1/sql", tag = "sql", request_body = Asked, responses(
+    (status = 200, description = "The rows", content(("application/json"), ("application/x-ndjson"), ("application/vnd.apache.arrow.stream"), ("text/csv"), ("text/plain"))),
+    (status = 422, description = "The statement needs more time or memory than it may have"),
+    Problem))]
+pub(super) async fn run(
+    State(watched): State<Watched>,
+    visitor: Visitor,
+    Body(asked): Body<Asked>,
+) -> Result<Response, Problem> {
+    let sql =
+        watched.sql.ok_or_else(|| Problem::missing("this broker serves no SQL: sql.enable is false"))?;
+    let form = asked
+        .format
+        .map_or(Ok(Form::Json), |name| name.parse())
+        .map_err(|why| Problem::bad(format!("format: {why}")))?;
+    let statement = Statement::one(&asked.sql).map_err(Error::from)?;
+    let mut session = sql
+        .database
+        .session(Caller { principal: Some(visitor.principal.to_string()), from: visitor.from }, None);
+    session.limit_time(asked.timeout_ms.map(Duration::from_millis));
+    let mut answer =
+        session.run(statement, asked.parameters.iter().map(klamm_sql::parameter).collect()).await?;
+    let mut renderer = Renderer::new(form, answer.schema()).map_err(Error::from)?;
+    let first = next(&mut answer, &mut renderer).await?;
+    let rest = stream::unfold(Some(Ok((answer, renderer))), async |state| match state? {
+        Ok((mut answer, mut renderer)) => Some(match next(&mut answer, &mut renderer).await {
+            Ok(Some(bytes)) => (Ok(bytes), Some(Ok((answer, renderer)))),
+            Ok(None) => (Ok(renderer.finish()), None),
+            Err(error) => (Ok(renderer.fail(&error.message)), Some(Err(error))),
+        }),
+        Err(error) => {
+            tokio::time::sleep(LINGER).await;
+            Some((Err(error), None))
+        }
+    });
+    let body = axum::body::Body::from_stream(stream::iter(first.map(Ok)).chain(rest));
+    Ok(([(header::CONTENT_TYPE, form.media_type())], body).into_response())
+}
+
+async fn next(answer: &mut Answer, renderer: &mut Renderer) -> Result<Option<Vec<u8>>, Error> {
+    Ok(answer.next().await?.map(|rows: RecordBatch| busy(|| renderer.push(&rows))).transpose()?)
+}
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        let status = match error.kind {
+            ErrorKind::Syntax | ErrorKind::Invalid => StatusCode::BAD_REQUEST,
+            ErrorKind::NotFound => StatusCode::NOT_FOUND,
+            ErrorKind::Denied => StatusCode::FORBIDDEN,
+            ErrorKind::Exists | ErrorKind::DuplicateKey => StatusCode::CONFLICT,
+            ErrorKind::OutOfMemory | ErrorKind::TimedOut => StatusCode::UNPROCESSABLE_ENTITY,
+            ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self::new(status, error.message)
+    }
+}
+
+pub(super) async fn page(watched: State<Watched>, visitor: Visitor) -> Result<Response, Problem> {
+    file(watched, visitor, Path("index.html".to_owned())).await
+}
+
+/// A file of the engine for browsers. They are kept compressed, and every browser that runs them takes gzip.
+pub(super) async fn file(
+    State(watched): State<Watched>,
+    _: Visitor,
+    Path(name): Path<String>,
+) -> Result<Response, Problem> {
+    let how =
+        "the engine for browsers is not here: run clients/web/build, and set sql.web to clients/web/dist";
+    let folder = watched.sql.and_then(|sql| sql.web).ok_or_else(|| Problem::missing(how))?;
+    let media_type = match name.split_once('.').filter(|(stem, _)| !stem.contains('/')) {
+        Some((_, "html")) => "text/html; charset=utf-8",
+        Some((_, "js")) => "text/javascript",
+        Some((_, "wasm")) => "application/wasm",
+        _ => return Err(Problem::missing("there is no such file")),
+    };
+    let bytes = watched
+        .env
+        .disk
+        .read(&folder.join(format!("{name}.gz")))
+        .await
+        .map_err(|error| Problem::missing(format!("{name}: {error}")))?;
+    let headers = [
+        (header::CONTENT_TYPE, media_type),
+        (header::CONTENT_ENCODING, "gzip"),
+        (header::CACHE_CONTROL, "private, max-age=3600"),
+    ];
+    Ok((headers, bytes).into_response())
+}

@@ -1,0 +1,89 @@
+//! Sends statements to a broker's HTTP listener, which writes the rows in the wanted form.
+
+use std::io::Write;
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper::{Request, client::conn::http1, header};
+use hyper_util::rt::TokioIo;
+use klamm::Env;
+use klamm_client::Options;
+use klamm_sql::{Form, Statement};
+use klamm_tls::{Connector, Trust};
+use serde_json::{Value, json};
+use url::Url;
+
+use crate::cli::Stop;
+
+pub(super) struct Server {
+    pub(super) url: Url,
+    /// Who logs in, and whom it believes.
+    pub(super) options: Options,
+}
+
+/// Reads `HOST:PORT`, or a URL.
+pub(super) fn url(text: &str) -> Result<Url, String> {
+    let url = Url::parse(&if text.contains("://") { text.to_owned() } else { format!("http://{text}") });
+    url.ok()
+        .filter(|url| ["http", "https"].contains(&url.scheme()))
+        .ok_or("expected one such as http://127.0.0.1:8080".to_owned())
+}
+
+impl Server {
+    pub(super) async fn run(
+        &self,
+        statement: &Statement,
+        form: Form,
+        out: &mut impl Write,
+    ) -> Result<(), Stop> {
+        let host = self.url.host_str().unwrap_or_default();
+        let address = format!("{host}:{}", self.url.port_or_known_default().unwrap_or_default());
+        let unreachable = |error| {
+            Stop::failed(format!(
+                "can't reach {}: {error}; --server takes the address of the broker's --http",
+                self.url
+            ))
+        };
+        let mut stream = Env::os().net.connect(&address).await.map_err(unreachable)?;
+        if self.url.scheme() == "https" {
+            let connector = self
+                .options
+                .tls
+                .clone()
+                .map_or_else(|| Connector::new(Trust::System, None), Ok)
+                .map_err(Stop::failed)?;
+            stream = connector.secure(stream, host.trim_matches(['[', ']'])).await.map_err(unreachable)?;
+        }
+        let mut request = Request::post("/api/v1/sql")
+            .header(header::HOST, address)
+            .header(header::CONTENT_TYPE, "application/json");
+        if let Some(login) = &self.options.login {
+            request = request.header(
+                header::AUTHORIZATION,
+                format!("Basic {}", STANDARD.encode(format!("{}:{}", login.user, login.password))),
+            );
+        }
+        let body = json!({"sql": statement.to_string(), "format": form.name()}).to_string();
+        let request = request.body(Full::<Bytes>::from(body)).map_err(Stop::failed)?;
+        let broken = |error| Stop::failed(format!("the answer of {} broke off: {error}", self.url));
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
+        let answered = async move {
+            let (head, mut body) = sender.send_request(request).await.map_err(broken)?.into_parts();
+            if !head.status.is_success() {
+                let told: Value = serde_json::from_slice(&body.collect().await.map_err(broken)?.to_bytes())
+                    .unwrap_or_default();
+                let other = format!(
+                    "{} answers {}; was that broker built with the feature sql?",
+                    self.url, head.status
+                );
+                return Err(Stop::failed(told["error"].as_str().unwrap_or(&other)));
+            }
+            while let Some(frame) = body.frame().await {
+                out.write_all(&frame.map_err(broken)?.into_data().unwrap_or_default())?;
+            }
+            Ok(())
+        };
+        tokio::join!(connection, answered).1
+    }
+}

@@ -1,0 +1,151 @@
+//! SQL for programs that are written in Rust: tables of one's own, topics as tables, and queries that follow a topic. It needs the feature `sql`.
+//!
+//! ```
+//! use klamm::embedded::{BrokerConfig, MessageBroker};
+//! use klamm::sql::{DatabaseEngine, DbConfig, TableSchema};
+//! use serde_json::json;
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let broker = MessageBroker::new(BrokerConfig::default());
+//! broker.start().await?;
+//! let db = DatabaseEngine::new(DbConfig { client: Some(broker.client().await?), ..DbConfig::default() })?;
+//!
+//! let users = TableSchema::new("users").add_column("id", "BIGINT", false).add_column("name", "TEXT", true);
+//! db.create_table(users.primary_key(&["id"])).await?;
+//! db.insert_data("users", vec![json!({"id": 1, "name": "Frieda"})]).await?;
+//!
+//! db.execute_sql("CREATE TABLE clicks (id BIGINT) WITH (format = 'json'); INSERT INTO clicks VALUES (1), (1)").await?;
+//! let query = "SELECT name, count(*) AS clicks FROM clicks JOIN users USING (id) GROUP BY name";
+//! assert_eq!(db.execute_sql(query).await?.to_json()?, [json!({"name": "Frieda", "clicks": 2})]);
+//!
+//! // From now on, the table and the topic `totals` follow the clicks.
+//! db.process_stream("clicks", query, "totals").await?;
+//! assert_eq!(db.list_tables().await?, ["clicks", "totals", "users"]);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Code map: here, the calls. `served` is the database that a broker serves by HTTP and by PostgreSQL's protocol.
+
+pub(crate) mod served;
+
+use std::sync::Arc;
+
+use klamm_client::Client;
+pub use klamm_sql::{Answer, ColumnSchema, Error, ErrorKind, Limits, Session, Statement, TableSchema, arrow};
+use klamm_sql::{Caller, Database, FileAccess, Form, OpenStore, OverClient, Renderer, Settings, quoted};
+use serde_json::Value;
+
+use self::arrow::{
+    array::RecordBatch,
+    datatypes::{Schema, SchemaRef},
+};
+use crate::{Env, stores::environment};
+
+/// The settings of a database. By default it is in memory, and has no broker.
+#[derive(Clone)]
+pub struct DbConfig {
+    /// Where tables are kept: a folder, a URL such as `s3://bucket/prefix`, or `memory:`.
+    pub store: String,
+    /// A client of Klamm or of Apache Kafka. The topics that it may read are tables.
+    pub client: Option<Client>,
+    /// Whether the materialized views of the store run in this program. Only one program should run them.
+    pub runs_views: bool,
+    /// What statements may use.
+    pub limits: Limits,
+}
+
+impl Default for DbConfig {
+    fn default() -> Self {
+        Self { store: "memory:".to_owned(), client: None, runs_views: true, limits: Limits::default() }
+    }
+}
+
+/// A database in this process. Its clones are the same database. Each call fails with the [`Error`] of its statement.
+#[derive(Clone)]
+pub struct DatabaseEngine(pub(crate) Arc<Database>);
+
+/// The whole result of a statement.
+#[derive(Debug, Clone)]
+pub struct Rows {
+    /// The columns.
+    pub schema: SchemaRef,
+    /// The rows.
+    pub batches: Vec<RecordBatch>,
+}
+
+impl DatabaseEngine {
+    /// Opens a database. Its materialized views go on where they stopped.
+    ///
+    /// # Errors
+    /// If the store's URL is wrong.
+    pub fn new(DbConfig { store, client, runs_views, limits }: DbConfig) -> Result<Self, Error> {
+        let settings =
+            Settings { store: Some(store), open: opener(), files: FileAccess::All, runs_views, limits };
+        Ok(Self(Arc::new(Database::open(Env::os(), OverClient(client), settings)?)))
+    }
+
+    /// For statements with parameters, and for results that don't fit in memory.
+    pub fn session(&self) -> Session {
+        self.0.session(Caller::PROGRAM, None)
+    }
+
+    /// Runs statements in order, up to the first that fails. Returns the rows of the last.
+    pub async fn execute_sql(&self, sql: &str) -> Result<Rows, Error> {
+        let (session, mut rows) =
+            (self.session(), Rows { schema: Schema::empty().into(), batches: Vec::new() });
+        for statement in Statement::split(sql)? {
+            let answer = session.run(statement, Vec::new()).await?;
+            rows = Rows { schema: Arc::clone(answer.schema()), batches: answer.collect().await? };
+        }
+        Ok(rows)
+    }
+
+    /// Creates an empty table.
+    pub async fn create_table(&self, schema: TableSchema) -> Result<(), Error> {
+        self.execute_sql(&schema.to_sql()?).await.map(drop)
+    }
+
+    /// Adds JSON objects to a table or a topic, and counts them. If one does not fit the columns, none is added.
+    pub async fn insert_data(&self, table: &str, rows: Vec<Value>) -> Result<u64, Error> {
+        self.session().insert(table.to_owned(), rows).await
+    }
+
+    /// The names of all tables, views and topics, sorted.
+    pub async fn list_tables(&self) -> Result<Vec<String>, Error> {
+        let rows = self.execute_sql("SHOW TABLES").await?.to_json()?;
+        Ok(rows.iter().filter_map(|row| row["name"].as_str()).map(str::to_owned).collect())
+    }
+
+    /// Keeps the results of a query over `topic` in the table and the topic `output`. The query may call the topic `stream`.
+    /// This creates a materialized view unless `output` exists, so a program can call it at each start.
+    pub async fn process_stream(&self, topic: &str, sql: &str, output: &str) -> Result<(), Error> {
+        let query = Statement::one(sql)?.renaming("stream", topic)?;
+        self.execute_sql(&format!("CREATE MATERIALIZED VIEW IF NOT EXISTS {} AS {query}", quoted(output)))
+            .await
+            .map(drop)
+    }
+}
+
+impl Rows {
+    /// An object for each row.
+    ///
+    /// # Errors
+    /// If a column can't be written as JSON.
+    pub fn to_json(&self) -> Result<Vec<Value>, Error> {
+        let mut renderer = Renderer::new(Form::Ndjson, &self.schema)?;
+        let lines =
+            self.batches.iter().map(|rows| renderer.push(rows)).collect::<Result<Vec<_>, _>>()?.concat();
+        let rows = serde_json::Deserializer::from_slice(&lines).into_iter().collect::<Result<_, _>>();
+        rows.map_err(|error| Error { kind: ErrorKind::Invalid, message: error.to_string() })
+    }
+}
+
+/// Object stores are opened as the broker's are, with the same credentials.
+fn opener() -> Arc<OpenStore> {
+    Arc::new(|url| {
+        let objects = klamm_store_object::objects(url, &environment()).map_err(|error| error.to_string())?;
+        Ok((objects.store, objects.prefix))
+    })
+}

@@ -1,0 +1,104 @@
+//! The statements that drivers send about the connection itself. Pure.
+
+use std::time::Duration;
+
+use klamm_sql::{Statement, quoted};
+use pgwire::error::PgWireResult;
+
+use crate::wire::{of_sql, refusal};
+
+/// The version of PostgreSQL whose system tables there are.
+pub(crate) const VERSION: &str = "16.6";
+
+/// What clients are told, and can `SHOW`. None of it can be changed.
+pub(crate) const SETTINGS: [(&str, &str); 12] = [
+    ("server_version", VERSION),
+    ("server_version_num", "160006"),
+    ("server_encoding", "UTF8"),
+    ("client_encoding", "UTF8"),
+    ("DateStyle", "ISO, MDY"),
+    ("IntervalStyle", "postgres"),
+    ("TimeZone", "UTC"),
+    ("integer_datetimes", "on"),
+    ("standard_conforming_strings", "on"),
+    ("search_path", "public"),
+    ("transaction_isolation", "read committed"),
+    ("max_identifier_length", "200"),
+];
+
+/// What a statement means here.
+#[derive(Debug, Clone)]
+pub(crate) enum Command {
+    /// The database runs it.
+    Sql(Statement),
+    Empty,
+    Begin,
+    Commit,
+    Rollback,
+    /// `SET statement_timeout`.
+    LimitTime(Option<Duration>),
+    /// Forgets one prepared statement, or all.
+    Deallocate(Option<String>),
+    /// Another `SET`. Drivers send many, and would not connect if they failed.
+    Ignored,
+}
+
+impl Command {
+    pub(crate) fn of(statement: Statement) -> PgWireResult<Self> {
+        let setting = |name: &str| SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+        Ok(match &statement.words()[..] {
+            ["begin", ..] | ["start", "transaction", ..] => Self::Begin,
+            ["commit" | "end", ..] => Self::Commit,
+            ["rollback" | "abort", ..] => Self::Rollback,
+            ["set", "statement_timeout", ..] | ["set", "session", "statement_timeout", ..] => {
+                Self::LimitTime(time(&statement.to_string())?)
+            }
+            ["reset", "statement_timeout" | "all"] => Self::LimitTime(None),
+            ["deallocate" | "discard", .., "all"] => Self::Deallocate(None),
+            ["deallocate", .., name] => Self::Deallocate(Some((*name).to_owned())),
+            ["set", "role", ..] | ["set", _, "role" | "authorization", ..] => {
+                return Err(refusal("0A000", "a connection keeps its user"));
+            }
+            ["set" | "reset", ..] => Self::Ignored,
+            ["show", words @ ..]
+                if let Some((name, value)) = setting(words.join("_").trim_end_matches("_level")) =>
+            {
+                Self::Sql(Statement::one(&format!("SELECT '{value}' AS {}", quoted(name))).map_err(of_sql)?)
+            }
+            _ => Self::Sql(statement),
+        })
+    }
+}
+
+/// The value at the end of a `SET`: milliseconds, or a number with a unit. Zero is no limit.
+fn time(text: &str) -> PgWireResult<Option<Duration>> {
+    let value = text.trim_start_matches(|sign: char| !sign.is_ascii_digit()).trim_end_matches('\'');
+    let (number, unit) =
+        value.split_at(value.find(|sign: char| !sign.is_ascii_digit()).unwrap_or(value.len()));
+    let unit_ms = match unit.trim() {
+        "" | "ms" => 1,
+        "s" => 1000,
+        "min" => 60_000,
+        "h" => 3_600_000,
+        _ => return Err(refusal("22023", "statement_timeout is a whole number of ms, s, min or h")),
+    };
+    Ok(number
+        .parse::<u64>()
+        .ok()
+        .filter(|number| *number > 0)
+        .map(|number| Duration::from_millis(number.saturating_mul(unit_ms))))
+}
+
+/// What PostgreSQL answers to a statement that is no query.
+pub(crate) fn tag(statement: &Statement, count: u64) -> String {
+    let words = statement.words();
+    match words.first().copied().unwrap_or_default() {
+        "insert" | "replace" | "with" => format!("INSERT 0 {count}"),
+        verb @ ("update" | "delete" | "copy") => format!("{verb} {count}"),
+        verb @ ("create" | "drop") => {
+            format!("{verb} {}", words.iter().find(|word| ["table", "view"].contains(word)).unwrap_or(&""))
+        }
+        verb => verb.to_owned(),
+    }
+    .to_uppercase()
+}

@@ -1,0 +1,176 @@
+//! The functions that Klamm adds to DataFusion's. `docs/sql/functions.md` lists them for users.
+//!
+//! Contract: a scalar function gives NULL for a row with a NULL argument.
+
+mod bounded;
+mod geography;
+mod learning;
+#[cfg(feature = "onnx")]
+pub mod onnx;
+
+use std::{
+    fmt,
+    hash::{Hash, Hasher},
+    sync::Arc,
+};
+
+use datafusion::{
+    arrow::{
+        array::{Array, ArrayRef, AsArray as _, TimestampNanosecondArray},
+        compute::cast,
+        datatypes::{DataType, Float64Type, Int64Type, TimeUnit},
+    },
+    common::plan_err,
+    error::Result,
+    logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility},
+    prelude::SessionContext,
+};
+
+/// Adds the functions to a session.
+pub fn register(context: &SessionContext) {
+    let time = function("event_time(time)", &[DataType::Null], time_type(), |call| {
+        Ok(Arc::new(event_times(&call.column(0)?)?))
+    });
+    for function in
+        [time].into_iter().chain(geography::all()).chain(learning::predictors()).chain(bounded::all(context))
+    {
+        context.register_udf(function);
+    }
+    learning::trainers().into_iter().for_each(|trainer| context.register_udaf(trainer));
+}
+
+/// The type of `_timestamp` and of windows.
+pub fn time_type() -> DataType {
+    DataType::Timestamp(TimeUnit::Nanosecond, Some("+00:00".into()))
+}
+
+/// Timestamps, texts (RFC 3339) or milliseconds since 1970, in whole milliseconds. Other values, and times outside the years 1970 to 2199, are NULL.
+///
+/// # Errors
+/// If the column's type can't be a time.
+pub fn event_times(column: &dyn Array) -> Result<TimestampNanosecondArray> {
+    const YEAR_2200_MS: i64 = 7_258_118_400_000;
+    let ms = cast(
+        &cast(column, &DataType::Timestamp(TimeUnit::Millisecond, Some("+00:00".into())))?,
+        &DataType::Int64,
+    )?;
+    let nanos: TimestampNanosecondArray = ms
+        .as_primitive::<Int64Type>()
+        .unary_opt(|ms| (0..YEAR_2200_MS).contains(&ms).then(|| ms * 1_000_000));
+    Ok(nanos.with_timezone_utc())
+}
+
+/// A scalar function. An argument of type `Null` takes any type. The last argument may be repeated if `usage` has `…`.
+fn function(
+    usage: &'static str,
+    takes: &[DataType],
+    returns: DataType,
+    body: impl Fn(&Call) -> Result<ArrayRef> + Send + Sync + 'static,
+) -> ScalarUDF {
+    let signature = Signature::user_defined(Volatility::Immutable);
+    Function { usage, takes: takes.to_vec(), returns, signature, body: Box::new(body) }.into()
+}
+
+/// The arguments of a function, for some rows.
+struct Call(ScalarFunctionArgs);
+
+impl Call {
+    fn column(&self, index: usize) -> Result<ArrayRef> {
+        self.0.args[index].to_array(self.0.number_rows)
+    }
+
+    /// An argument that may be large. A constant has one row only, so index it by `row % len`.
+    fn large(&self, index: usize) -> Result<ArrayRef> {
+        self.0.args[index].to_array(1)
+    }
+
+    /// Calls `each` with the number of each row, and its arguments from `first` on.
+    fn map_numbers<T>(
+        &self,
+        first: usize,
+        each: impl FnMut(usize, &[f64]) -> Result<Option<T>>,
+    ) -> Result<Vec<Option<T>>> {
+        map_numbers(
+            &(first..self.0.args.len()).map(|index| self.column(index)).collect::<Result<Vec<_>>>()?,
+            each,
+        )
+    }
+}
+
+/// A row with a NULL or with a number that is not finite gives None.
+fn map_numbers<T>(
+    columns: &[ArrayRef],
+    mut each: impl FnMut(usize, &[f64]) -> Result<Option<T>>,
+) -> Result<Vec<Option<T>>> {
+    let columns: Vec<_> = columns.iter().map(|column| column.as_primitive::<Float64Type>()).collect();
+    let mut numbers = Vec::new();
+    let row = |row| {
+        numbers.clear();
+        numbers.extend(
+            columns.iter().map(|column| if column.is_valid(row) { column.value(row) } else { f64::NAN }),
+        );
+        if numbers.iter().all(|number| number.is_finite()) { each(row, &numbers) } else { Ok(None) }
+    };
+    (0..columns[0].len()).map(row).collect()
+}
+
+type Body = dyn Fn(&Call) -> Result<ArrayRef> + Send + Sync;
+
+struct Function {
+    usage: &'static str,
+    takes: Vec<DataType>,
+    returns: DataType,
+    signature: Signature,
+    body: Box<Body>,
+}
+
+impl ScalarUDFImpl for Function {
+    fn name(&self) -> &str {
+        self.usage.split('(').next().unwrap_or_default()
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn coerce_types(&self, given: &[DataType]) -> Result<Vec<DataType>> {
+        if given.len() < self.takes.len() || given.len() > self.takes.len() && !self.usage.contains('…') {
+            return plan_err!("expected {}", self.usage);
+        }
+        let wanted = self.takes.iter().chain(self.takes.last().into_iter().cycle());
+        Ok(given
+            .iter()
+            .zip(wanted)
+            .map(|(given, wanted)| if wanted.is_null() { given } else { wanted })
+            .cloned()
+            .collect())
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(self.returns.clone())
+    }
+
+    fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        (self.body)(&Call(arguments)).map(ColumnarValue::Array)
+    }
+}
+
+impl fmt::Debug for Function {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.usage)
+    }
+}
+
+impl PartialEq for Function {
+    fn eq(&self, other: &Self) -> bool {
+        self.usage == other.usage
+    }
+}
+
+impl Eq for Function {}
+
+impl Hash for Function {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.usage.hash(state);
+    }
+}

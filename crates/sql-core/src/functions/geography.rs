@@ -1,0 +1,88 @@
+//! Places on the earth. Longitude comes before latitude, as in WKT and GeoJSON; both are degrees. A place that is not on the earth gives NULL.
+
+use std::{
+    collections::{HashMap, hash_map::Entry},
+    sync::Arc,
+};
+
+use datafusion::{
+    arrow::{
+        array::{Array as _, ArrayRef, AsArray as _, BooleanArray, Float64Array, StringArray},
+        datatypes::DataType::{Boolean, Float64, Utf8},
+    },
+    common::{exec_datafusion_err, exec_err},
+    error::Result,
+    logical_expr::ScalarUDF,
+};
+use geo::{Contains as _, Coord, Distance as _, Geometry, Haversine, MultiPolygon, Point};
+use wkt::TryFromWkt as _;
+
+use super::{Call, function};
+
+pub(super) fn all() -> [ScalarUDF; 5] {
+    [
+        function(
+            "geo_distance(lon1, lat1, lon2, lat2)",
+            &[Float64, Float64, Float64, Float64],
+            Float64,
+            distance,
+        ),
+        function("geo_contains(polygon, lon, lat)", &[Utf8, Float64, Float64], Boolean, contains),
+        function("geohash(lon, lat, length)", &[Float64, Float64, Float64], Utf8, hash),
+        function("geohash_lon(geohash)", &[Utf8], Float64, |call| centre(call, |centre| centre.x)),
+        function("geohash_lat(geohash)", &[Utf8], Float64, |call| centre(call, |centre| centre.y)),
+    ]
+}
+
+fn place(numbers: &[f64]) -> Option<Point> {
+    (numbers[0].abs() <= 180.0 && numbers[1].abs() <= 90.0).then(|| Point::new(numbers[0], numbers[1]))
+}
+
+/// Metres on a great circle.
+fn distance(call: &Call) -> Result<ArrayRef> {
+    let metres = call.map_numbers(0, |_, row| {
+        Ok(place(row).zip(place(&row[2..])).map(|(from, to)| Haversine.distance(from, to)))
+    })?;
+    Ok(Arc::new(Float64Array::from(metres)))
+}
+
+fn contains(call: &Call) -> Result<ArrayRef> {
+    let texts = call.large(0)?;
+    let (texts, mut parsed) = (texts.as_string::<i32>(), HashMap::new());
+    let inside = call.map_numbers(1, |row, numbers| {
+        let row = row % texts.len();
+        let Some(place) = place(numbers).filter(|_| texts.is_valid(row)) else { return Ok(None) };
+        let area = match parsed.entry(texts.value(row)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(area(texts.value(row))?),
+        };
+        Ok(Some(area.contains(&place)))
+    })?;
+    Ok(Arc::new(BooleanArray::from(inside)))
+}
+
+fn area(text: &str) -> Result<MultiPolygon> {
+    // Collections nest without end, and their parser is recursive.
+    let parsed = Some(text)
+        .filter(|text| !text.contains(['C', 'c']))
+        .and_then(|text| Geometry::try_from_wkt_str(text).ok());
+    match parsed {
+        Some(Geometry::Polygon(polygon)) => Ok(polygon.into()),
+        Some(Geometry::MultiPolygon(polygons)) => Ok(polygons),
+        _ => exec_err!("geo_contains expects a POLYGON or a MULTIPOLYGON as WKT, and got '{text:.60}'"),
+    }
+}
+
+fn hash(call: &Call) -> Result<ArrayRef> {
+    let hashes = call.map_numbers(0, |_, row| {
+        let hash = place(row).map(|place| geohash::encode(place.0, row[2] as usize)).transpose();
+        hash.map_err(|error| exec_datafusion_err!("geohash: {error}"))
+    })?;
+    Ok(Arc::new(StringArray::from(hashes)))
+}
+
+fn centre(call: &Call, part: fn(Coord) -> f64) -> Result<ArrayRef> {
+    let centre =
+        |hash: Option<&str>| Some(part(geohash::decode(hash.filter(|hash| !hash.is_empty())?).ok()?.0));
+    Ok(Arc::new(call.column(0)?.as_string::<i32>().iter().map(centre).collect::<Float64Array>()))
+}

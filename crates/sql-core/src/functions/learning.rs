@@ -1,0 +1,241 @@
+//! Simple machine learning, by `smartcore`. An aggregate trains a model, and a scalar function applies it.
+//!
+//! Contract: a model is a list of numbers, so a table can keep it. A regression has its intercept, then a weight for each feature. K-means has
+//! the features of each centre in turn, and the centres are sorted. Rows with a NULL are left out. Rows that determine no model give NULL.
+
+use std::sync::Arc;
+
+use datafusion::{
+    arrow::{
+        array::{Array as _, ArrayRef, AsArray as _, Float64Array, Int64Array, ListArray},
+        datatypes::{DataType, Field, FieldRef, Float64Type},
+    },
+    common::{ScalarValue, exec_err, plan_err},
+    error::Result,
+    logical_expr::{
+        Accumulator, AggregateUDF, AggregateUDFImpl, ScalarUDF, Signature, Volatility,
+        function::{AccumulatorArgs, StateFieldsArgs},
+    },
+};
+use smartcore::{
+    cluster::kmeans::{KMeans, KMeansParameters},
+    linalg::basic::{arrays::Array as _, matrix::DenseMatrix},
+    linear::{linear_regression::LinearRegression, logistic_regression::LogisticRegression},
+};
+
+use super::{Call, function, map_numbers};
+
+/// Training can't be interrupted, so its input is limited: rows times arguments.
+const NUMBERS_MAX: usize = 5_000_000;
+const CENTRES_MAX: f64 = 1000.0;
+
+pub(super) fn trainers() -> [AggregateUDF; 3] {
+    [Method::Linear, Method::Logistic, Method::KMeans]
+        .map(|method| Trainer { method, signature: Signature::user_defined(Volatility::Immutable) }.into())
+}
+
+pub(super) fn predictors() -> [ScalarUDF; 3] {
+    let takes = [model_type(), DataType::Float64];
+    let logistic = |model: &[f64], row: &[f64]| linear(model, row).map(|sum| 1.0 / (1.0 + (-sum).exp()));
+    [
+        function("linear_predict(model, x, …)", &takes, DataType::Float64, |call| {
+            Ok(Arc::new(Float64Array::from(predict(call, linear)?)))
+        }),
+        function("logistic_predict(model, x, …)", &takes, DataType::Float64, move |call| {
+            Ok(Arc::new(Float64Array::from(predict(call, logistic)?)))
+        }),
+        function("kmeans_predict(model, x, …)", &takes, DataType::Int64, |call| {
+            Ok(Arc::new(Int64Array::from(predict(call, nearest)?)))
+        }),
+    ]
+}
+
+fn model_type() -> DataType {
+    DataType::new_list(DataType::Float64, true)
+}
+
+fn predict<T>(call: &Call, apply: fn(&[f64], &[f64]) -> Option<T>) -> Result<Vec<Option<T>>> {
+    let models = call.large(0)?;
+    let models = models.as_list::<i32>();
+    let (ends, numbers) = (models.value_offsets(), models.values().as_primitive::<Float64Type>().values());
+    call.map_numbers(1, |row, features| {
+        let row = row % models.len();
+        match models
+            .is_valid(row)
+            .then(|| apply(&numbers[ends[row] as usize..ends[row + 1] as usize], features))
+        {
+            Some(None) => exec_err!("the model was not trained with {} features", features.len()),
+            predicted => Ok(predicted.flatten()),
+        }
+    })
+}
+
+fn linear(model: &[f64], features: &[f64]) -> Option<f64> {
+    let (intercept, weights) = model.split_first().filter(|(_, weights)| weights.len() == features.len())?;
+    Some(intercept + weights.iter().zip(features).map(|(weight, feature)| weight * feature).sum::<f64>())
+}
+
+/// The number of the nearest centre, from 1.
+fn nearest(model: &[f64], features: &[f64]) -> Option<i64> {
+    let distance = |centre: &[f64]| centre.iter().zip(features).map(|(a, b)| (a - b).powi(2)).sum::<f64>();
+    let nearest = model.chunks(features.len()).map(distance).zip(1..).min_by(|a, b| a.0.total_cmp(&b.0));
+    nearest.filter(|_| model.len().is_multiple_of(features.len())).map(|(_, number)| number)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Method {
+    Linear,
+    Logistic,
+    KMeans,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Trainer {
+    method: Method,
+    signature: Signature,
+}
+
+impl AggregateUDFImpl for Trainer {
+    fn name(&self) -> &str {
+        match self.method {
+            Method::Linear => "linear_regression",
+            Method::Logistic => "logistic_regression",
+            Method::KMeans => "kmeans",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn coerce_types(&self, given: &[DataType]) -> Result<Vec<DataType>> {
+        match given.len() {
+            ..2 => plan_err!(
+                "expected {}({}, x, …)",
+                self.name(),
+                if self.method == Method::KMeans { "k" } else { "y" }
+            ),
+            count => Ok(vec![DataType::Float64; count]),
+        }
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(model_type())
+    }
+
+    fn state_fields(&self, arguments: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
+        Ok(vec![Field::new(format!("{}[rows]", arguments.name), model_type(), true).into()])
+    }
+
+    fn accumulator(&self, arguments: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
+        if arguments.is_distinct {
+            return plan_err!("{} takes no DISTINCT", self.name());
+        }
+        Ok(Box::new(Training { method: self.method, width: arguments.exprs.len(), numbers: Vec::new() }))
+    }
+}
+
+/// The arguments, row after row.
+#[derive(Debug)]
+struct Training {
+    method: Method,
+    width: usize,
+    numbers: Vec<f64>,
+}
+
+impl Training {
+    fn add(&mut self, numbers: &[f64]) -> Result<()> {
+        if self.numbers.len() + numbers.len() > NUMBERS_MAX {
+            return exec_err!(
+                "this model learns from at most {} rows; take a sample, such as WHERE random() < 0.1",
+                NUMBERS_MAX / self.width
+            );
+        }
+        self.numbers.extend(numbers);
+        Ok(())
+    }
+
+    fn train(&self) -> Option<Vec<f64>> {
+        // Rows come in any order. The model should not depend on that.
+        let mut rows: Vec<_> = self.numbers.chunks(self.width).collect();
+        rows.sort_unstable_by(|a, b| a.partial_cmp(b).expect("the numbers are finite"));
+        let features = rows.iter().flat_map(|row| &row[1..]).copied().collect();
+        let features = DenseMatrix::new(rows.len(), self.width - 1, features, false).ok()?;
+        let model = |intercept: &f64, weights: &DenseMatrix<f64>| {
+            [intercept].into_iter().chain(weights.iterator(0)).copied().collect()
+        };
+        match self.method {
+            Method::KMeans => centres(&rows, &features),
+            _ if rows.len() < self.width => None,
+            Method::Linear => {
+                let targets: Vec<_> = rows.iter().map(|row| row[0]).collect();
+                let fitted = LinearRegression::fit(&features, &targets, Default::default()).ok()?;
+                Some(model(fitted.intercept(), fitted.coefficients()))
+            }
+            Method::Logistic => {
+                let classes: Vec<_> = rows.iter().map(|row| row[0] as i32).collect();
+                let fitted = LogisticRegression::fit(&features, &classes, Default::default()).ok()?;
+                Some(model(fitted.intercept().get((0, 0)), fitted.coefficients()))
+            }
+        }
+    }
+}
+
+/// The library keeps its centres to itself. They are the means of its clusters.
+fn centres(rows: &[&[f64]], features: &DenseMatrix<f64>) -> Option<Vec<f64>> {
+    let k = Some(rows.first()?[0] as usize).filter(|k| *k <= rows.chunk_by(|a, b| a == b).count())?;
+    let mut parameters = KMeansParameters::default().with_k(k);
+    parameters.seed = Some(1);
+    let clusters: Vec<u32> = KMeans::fit(features, parameters).ok()?.predict(features).ok()?;
+    let mut sums = vec![(0.0, vec![0.0; rows[0].len() - 1]); k];
+    for (row, cluster) in rows.iter().zip(clusters) {
+        let (count, sum) = &mut sums[cluster as usize];
+        *count += 1.0;
+        sum.iter_mut().zip(&row[1..]).for_each(|(sum, feature)| *sum += feature);
+    }
+    let used = sums.into_iter().filter(|(count, _)| *count > 0.0);
+    let mut centres: Vec<Vec<f64>> =
+        used.map(|(count, sum)| sum.iter().map(|sum| sum / count).collect()).collect();
+    centres.sort_by(|a, b| a[0].total_cmp(&b[0]));
+    Some(centres.concat())
+}
+
+fn list(numbers: Option<&[f64]>) -> ScalarValue {
+    let numbers = numbers.map(|numbers| numbers.iter().copied().map(Some));
+    ScalarValue::List(Arc::new(ListArray::from_iter_primitive::<Float64Type, _, _>([numbers])))
+}
+
+impl Accumulator for Training {
+    fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
+        let add = |_, row: &[f64]| match self.method {
+            Method::Logistic if row[0] != 0.0 && row[0] != 1.0 => {
+                exec_err!("logistic_regression learns true and false, or 1 and 0, and got {}", row[0])
+            }
+            Method::KMeans if !(2.0..=CENTRES_MAX).contains(&row[0]) => {
+                exec_err!("kmeans finds 2 to {CENTRES_MAX} centres, not {}", row[0])
+            }
+            _ => self.add(row).map(Some),
+        };
+        map_numbers(columns, add).map(drop)
+    }
+
+    fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
+        states[0]
+            .as_list::<i32>()
+            .iter()
+            .flatten()
+            .try_for_each(|numbers| self.add(numbers.as_primitive::<Float64Type>().values()))
+    }
+
+    fn state(&mut self) -> Result<Vec<ScalarValue>> {
+        Ok(vec![list(Some(&self.numbers))])
+    }
+
+    fn evaluate(&mut self) -> Result<ScalarValue> {
+        Ok(list(self.train().as_deref()))
+    }
+
+    fn size(&self) -> usize {
+        size_of_val(self) + self.numbers.capacity() * size_of::<f64>()
+    }
+}

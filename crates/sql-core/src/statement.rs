@@ -1,0 +1,219 @@
+//! The text of one statement.
+//!
+//! Invariant: a statement is small enough that walking its tree does not overflow the stack. Splitting a text needs no recursion.
+
+use std::{fmt, ops::ControlFlow};
+
+use datafusion::{
+    common::{plan_datafusion_err, plan_err},
+    error::Result,
+    sql::{
+        parser::{self, CopyToSource, DFParser},
+        sqlparser::{
+            ast::{Ident, VisitMut as _, VisitorMut},
+            dialect::GenericDialect,
+            keywords::Keyword,
+            parser::ParserError,
+            tokenizer::{Location, Span, Token, Tokenizer},
+        },
+    },
+};
+
+use crate::{quoted, windows::SHORT_FORMS};
+
+/// The most names, keywords and operators of a statement. Only one row of `VALUES` counts.
+const WORDS_MAX: usize = 4000;
+
+/// One statement, not parsed yet.
+#[derive(Debug, Clone)]
+pub struct Statement {
+    text: String,
+    words: Vec<String>,
+}
+
+impl Statement {
+    /// Splits a text at its semicolons.
+    ///
+    /// # Errors
+    /// If a quote or a comment has no end, or a statement is too large.
+    pub fn split(text: &str) -> Result<Vec<Self>> {
+        let mut statements = Vec::new();
+        for tokens in tokens(text)?.split_inclusive(|(_, token)| *token == Token::SemiColon) {
+            let (end, tokens) = match tokens {
+                [tokens @ .., (end, Token::SemiColon)] => (*end, tokens),
+                tokens => (text.len(), tokens),
+            };
+            let Some((begin, _)) = tokens.first() else { continue };
+            check_size(tokens)?;
+            let word = |(_, token): &(usize, Token)| match token {
+                Token::Word(word) => Some(spelled(&word.to_ident(Span::empty()))),
+                _ => None,
+            };
+            let words = tokens.iter().filter_map(word).take(WORDS_MAX).collect();
+            statements.push(Self { text: text[*begin..end].trim_end().to_owned(), words });
+        }
+        Ok(statements)
+    }
+
+    /// A text that is one statement.
+    ///
+    /// # Errors
+    /// As [`Self::split`], and if the text has several statements or none.
+    pub fn one(text: &str) -> Result<Self> {
+        match <[Self; 1]>::try_from(Self::split(text)?) {
+            Ok([statement]) => Ok(statement),
+            Err(all) => plan_err!("expected one statement, and found {}", all.len()),
+        }
+    }
+
+    /// The keywords and names, in lower case unless they are quoted.
+    pub fn words(&self) -> Vec<&str> {
+        self.words.iter().map(String::as_str).collect()
+    }
+
+    /// The same statement with another table in place of the unquoted name `old`.
+    ///
+    /// # Errors
+    /// As [`Self::one`].
+    pub fn renaming(&self, old: &str, new: &str) -> Result<Self> {
+        let (mut text, tokens) = (self.text.clone(), tokens(&self.text)?);
+        let is = |back: usize, index: usize, words: &[&str]| {
+            let token = index.checked_sub(back).and_then(|index| tokens.get(index));
+            token.is_some_and(|(_, token)| words.contains(&&*token.to_string().to_lowercase()))
+        };
+        for (index, (at, _)) in tokens.iter().enumerate().rev() {
+            let is_table = is(1, index, &["from", "join"])
+                || is(2, index, &SHORT_FORMS.map(|(_, function)| function))
+                || is(0, index + 1, &["."]);
+            if is_table && is(0, index, &[old]) {
+                text.replace_range(*at..at + old.len(), &quoted(new));
+            }
+        }
+        Self::one(&text)
+    }
+
+    /// Parses it. `WINDOW TUMBLING (…)` becomes a named window, which [`windows::expand`](crate::windows::expand) looks for.
+    ///
+    /// # Errors
+    /// If it is no SQL.
+    pub fn parse(&self) -> Result<parser::Statement> {
+        let mut text = self.text.clone();
+        for three in tokens(&self.text)?.windows(3).rev() {
+            if let [(_, Token::Word(window)), (_, Token::Word(kind)), (at, Token::LParen)] = three
+                && window.keyword == Keyword::WINDOW
+                && SHORT_FORMS.iter().any(|(name, _)| kind.value.eq_ignore_ascii_case(name))
+            {
+                text.replace_range(*at..=*at, "$ AS (PARTITION BY ");
+                text.replace_range(three[1].0..*at, &kind.value);
+            }
+        }
+        let parsed = DFParser::parse_sql_with_dialect(&text, &GenericDialect {})?.pop_front();
+        parsed.ok_or_else(|| plan_datafusion_err!("there is no statement"))
+    }
+}
+
+impl fmt::Display for Statement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// The tokens without white space and comments, each with the byte at which it begins.
+fn tokens(text: &str) -> Result<Vec<(usize, Token)>> {
+    let all = Tokenizer::new(&GenericDialect {}, text).tokenize_with_location().map_err(ParserError::from)?;
+    let (mut characters, mut at) = (text.char_indices(), Location::new(1, 1));
+    let mut tokens = Vec::new();
+    for token in all.into_iter().filter(|token| !matches!(token.token, Token::Whitespace(_))) {
+        while at < token.span.start
+            && let Some((_, character)) = characters.next()
+        {
+            at = if character == '\n' {
+                Location::new(at.line + 1, 1)
+            } else {
+                Location::new(at.line, at.column + 1)
+            };
+        }
+        tokens.push((characters.offset(), token.token));
+    }
+    Ok(tokens)
+}
+
+/// The parser limits how deep parentheses nest. A chain such as `1 + 1 + …` makes a deep tree without any.
+fn check_size(tokens: &[(usize, Token)]) -> Result<()> {
+    let (mut count, mut depth) = (0, 0);
+    // In a list of rows: its depth, and the count before it.
+    let mut rows = None;
+    for (_, token) in tokens {
+        match token {
+            Token::LParen => depth += 1,
+            Token::RParen => {
+                depth -= 1;
+                rows.take_if(|(at, _)| *at > depth);
+            }
+            Token::Comma => count = rows.filter(|(at, _)| *at == depth).map_or(count, |(_, before)| before),
+            Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) => {}
+            token => {
+                count += 1;
+                rows.take_if(|(at, _)| *at == depth);
+                if rows.is_none() && matches!(token, Token::Word(word) if word.keyword == Keyword::VALUES) {
+                    rows = Some((depth, count));
+                }
+            }
+        }
+        if count > WORDS_MAX {
+            return plan_err!(
+                "the statement has more than {WORDS_MAX} names and operators; use IN (…) or a table for long lists"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// A name as tables and columns are looked up by it.
+pub fn spelled(name: &Ident) -> String {
+    if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() }
+}
+
+/// Visits all queries of a statement.
+pub fn visit<V: VisitorMut>(statement: &mut parser::Statement, visitor: &mut V) -> ControlFlow<V::Break> {
+    match statement {
+        parser::Statement::Statement(statement) => statement.visit(visitor),
+        parser::Statement::Explain(explain) => visit(&mut explain.statement, visitor),
+        parser::Statement::CopyTo(parser::CopyToStatement { source: CopyToSource::Query(query), .. }) => {
+            query.visit(visitor)
+        }
+        _ => ControlFlow::Continue(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn semicolons_in_quotes_and_comments_split_nothing() {
+        let all = Statement::split("-- a;\nSELECT 'ä;''';;\n /* ; */ PAUSE \"B\"").unwrap();
+        assert_eq!(all.iter().map(ToString::to_string).collect::<Vec<_>>(), ["SELECT 'ä;'''", "PAUSE \"B\""]);
+        assert_eq!(all[1].words(), ["pause", "B"]);
+        assert!(Statement::split("SELECT '").is_err());
+    }
+
+    #[test]
+    fn only_tables_are_renamed() {
+        let renamed = Statement::one("SELECT s, s.a, 's' FROM TUMBLE(s, t) JOIN S")
+            .unwrap()
+            .renaming("s", "T")
+            .unwrap();
+        assert_eq!(renamed.to_string(), r#"SELECT s, "T".a, 's' FROM TUMBLE("T", t) JOIN "T""#);
+    }
+
+    #[test]
+    fn long_lists_pass_and_long_chains_do_not() {
+        let passes =
+            |begin: &str, each: &str| Statement::one(&(begin.to_owned() + &each.repeat(5000))).is_ok();
+        assert!(passes("INSERT INTO t VALUES (1, 2)", ", (-1, NULL)"));
+        assert!(!passes("SELECT 1", " + 1"));
+        assert!(!passes("VALUES (1)", ", (1) UNION VALUES (1)"));
+        assert!(!passes("SELECT 1 FROM (VALUES (1))", ", (VALUES (1))"));
+    }
+}

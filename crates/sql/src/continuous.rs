@@ -1,0 +1,208 @@
+//! Materialized views: queries that follow a topic (`docs/adr/0022`).
+//!
+//! Contract: each record counts exactly once. One Kafka transaction has a step's results, its changes of the state, and its source offsets.
+//!
+//! Code map: here, what a view is. `supervisor` starts the views of this process. `runner` is one view's loop. `pipeline` splits its query, and
+//! `grouping` keeps its groups with the help of `folding`. `watermark` says which windows are complete, and `emit` what goes out.
+//! `checkpoint` has the form of the state's topic, and `results` writes the view's table.
+
+mod checkpoint;
+mod emit;
+mod folding;
+mod grouping;
+mod pipeline;
+mod results;
+mod runner;
+mod stage;
+mod supervisor;
+mod watermark;
+
+use std::sync::Arc;
+
+use datafusion::{catalog::TableProvider, common::plan_err, error::Result};
+use klamm_client::{At, NewTopic};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use self::pipeline::Pipeline;
+pub(crate) use self::supervisor::supervise;
+use crate::{
+    Access, Caller, Error, database::Shared, error::of_broker, options::Options, scope::Scope, topic::Layout,
+};
+
+/// What `WITH (…)` may have.
+pub(crate) const OPTIONS: &[&str] = &[
+    "topic",
+    "partitions",
+    "emit",
+    "watermark_delay",
+    "idle_timeout",
+    "dead_letter_topic",
+    "commit_interval",
+];
+/// A view's state topic, group and transactional id have this before the view's id.
+const PREFIX: &str = "__sql-";
+
+/// What the catalog knows of a materialized view.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct View {
+    /// Also the folder of its table.
+    pub(crate) id: String,
+    pub(crate) is_paused: bool,
+    query: String,
+    owner: Caller,
+    source: Source,
+    topic: String,
+    emit: Emit,
+    watermark_delay_ms: i64,
+    idle_timeout_ms: i64,
+    commit_interval_ms: i64,
+    dead_letter_topic: Option<String>,
+}
+
+/// The topic that a view follows. It keeps the columns that it had when the view was created.
+#[derive(Clone, Serialize, Deserialize)]
+struct Source {
+    /// Its name in the query.
+    table: String,
+    topic: String,
+    layout: Layout,
+}
+
+/// When a result goes out.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Emit {
+    /// Once, when it can't change any more.
+    Final,
+    /// Whenever it changes.
+    Changes,
+}
+
+impl View {
+    /// Checks the query, and makes the topics and the table. The view runs once the catalog has it.
+    pub(crate) async fn create(scope: &Scope, name: &str, query: String, options: &Options) -> Result<Self> {
+        if !scope.shared.runs_views {
+            return plan_err!("a materialized view runs in a broker: use `klamm sql --server`");
+        }
+        let pipeline = Box::pin(Pipeline::plan(scope, &query)).await?;
+        let emit = match (options.text("emit").unwrap_or("changes"), &pipeline.grouped) {
+            ("final" | "changes", None) => Emit::Final,
+            ("changes", _) => Emit::Changes,
+            ("final", _) if pipeline.window.is_some() => Emit::Final,
+            ("final", _) => {
+                return plan_err!(
+                    "groups without a window are never final; use TUMBLE, HOP or SESSION, or emit = 'changes'"
+                );
+            }
+            (other, _) => return plan_err!("emit is '{other}'; expected 'final' or 'changes'"),
+        };
+        let view = Self {
+            id: scope.shared.new_id(name),
+            is_paused: false,
+            query,
+            owner: scope.caller.clone(),
+            source: pipeline.source.clone(),
+            topic: options.text("topic").unwrap_or(name).to_owned(),
+            emit,
+            watermark_delay_ms: options.millis("watermark_delay", "5 seconds")?,
+            idle_timeout_ms: options.millis("idle_timeout", "10 seconds")?,
+            commit_interval_ms: options.millis("commit_interval", "100 milliseconds")?,
+            dead_letter_topic: options.text("dead_letter_topic").map(str::to_owned),
+        };
+        if view.outputs().any(|topic| *topic == view.source.topic)
+            || view.dead_letter_topic.as_ref() == Some(&view.topic)
+        {
+            return plan_err!("the source, the results and the dead letters of a view need a topic each");
+        }
+        view.check_rights(scope)?;
+        let compact = || ("cleanup.policy".to_owned(), "compact".to_owned());
+        for topic in view.outputs() {
+            let configs = (emit == Emit::Changes && *topic == view.topic).then(compact).into_iter().collect();
+            scope
+                .ensure_topic(NewTopic {
+                    name: topic.clone(),
+                    partitions: options.number("partitions")?,
+                    replicas: None,
+                    configs,
+                })
+                .await?;
+        }
+        results::create(&scope.shared.store()?.table(&view.id), &pipeline.schema, emit).await?;
+        let configs = vec![
+            compact(),
+            ("max.message.bytes".to_owned(), checkpoint::RECORD_BYTES_MAX.to_string()),
+            ("delete.retention.ms".to_owned(), "3600000".to_owned()),
+        ];
+        let state = NewTopic { name: view.state_name(), partitions: Some(1), replicas: None, configs };
+        scope.shared.own_client()?.create_topic(&state).await.map_err(of_broker)?;
+        Ok(view)
+    }
+
+    fn state_name(&self) -> String {
+        format!("{PREFIX}{}", self.id)
+    }
+
+    fn outputs(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.topic).chain(&self.dead_letter_topic)
+    }
+
+    /// The view's producer has the program's rights, since it writes the state, too. So the owner's are checked here.
+    fn check_rights(&self, owner: &Scope) -> Result<()> {
+        owner.check(Access::Read, &self.source.topic)?;
+        self.outputs().try_for_each(|topic| owner.check(Access::Write, topic))
+    }
+
+    /// The results so far.
+    pub(crate) async fn table(&self, scope: &Scope) -> Result<Arc<dyn TableProvider>> {
+        results::read(scope, &scope.shared.store()?.table(&self.id)).await
+    }
+
+    /// Whoever runs the view commits nothing more, and has to look at the catalog again.
+    pub(crate) async fn fence(&self, shared: &Shared) -> Result<()> {
+        shared.own_client()?.abort_transaction(&self.state_name()).await.map_err(of_broker)
+    }
+
+    /// Removes the state and the table. The topic with the results stays.
+    pub(crate) async fn discard(&self, shared: &Shared) -> Result<()> {
+        self.fence(shared).await?;
+        let client = shared.own_client()?;
+        client.delete_topics(&[self.state_name()]).await.map_err(of_broker)?;
+        shared.views_changed.notify_one();
+        // A view that has never committed has no group.
+        let _ = client.delete_group(&self.state_name()).await;
+        shared.store()?.remove_table(&self.id).await
+    }
+
+    /// A row of `SHOW QUERIES`. It is read from the state's topic, so every broker can tell it.
+    pub(crate) async fn status(&self, scope: &Scope, name: &str) -> Value {
+        let read = async {
+            let client = scope.shared.own_client()?;
+            let (position, error) = checkpoint::newest(&client, &self.state_name()).await?;
+            let partitions = client.partitions(&self.source.topic, None).await.map_err(of_broker)?;
+            let begins = client.offsets(&partitions, At::Earliest, true).await.map_err(of_broker)?;
+            let ends = client.offsets(&partitions, At::Latest, true).await.map_err(of_broker)?;
+            let lag = ends.iter().map(|(of, end)| {
+                end - position.offsets.get(&of.partition).map_or(0, |next| *next).max(begins[of])
+            });
+            // An error may quote a record.
+            let state = if self.is_paused {
+                "paused"
+            } else if error.is_some() {
+                "failing"
+            } else {
+                "running"
+            };
+            Result::<_>::Ok(json!({
+                "name": name, "state": state, "lag": lag.sum::<i64>(),
+                "read": position.read, "written": position.written, "late": position.late,
+                "state_rows": position.state_rows, "state_bytes": position.state_bytes,
+                "watermark": position.watermark.ms(),
+                "error": error.filter(|_| scope.caller.principal == self.owner.principal || scope.may(Access::Read, &self.source.topic)),
+            }))
+        };
+        read.await.unwrap_or_else(
+            |error| json!({"name": name, "state": "failing", "error": Error::from(error).message}),
+        )
+    }
+}

@@ -1,0 +1,115 @@
+//! The table of a view. It follows the committed results, which wait in the state's topic with a number each.
+//!
+//! Invariant: a commit of the table has the number of its last results (Delta's `txn` action). So results that are written again change nothing.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
+
+use datafusion::{
+    arrow::{
+        array::{ArrayRef, AsArray as _, BooleanArray, RecordBatch, UInt32Array},
+        compute::{concat_batches, filter_record_batch, take},
+        datatypes::{DataType, Field, Schema},
+    },
+    catalog::TableProvider,
+    error::Result,
+    prelude::lit,
+};
+use deltalake_core::{DeltaTable, kernel::Transaction};
+use futures_util::FutureExt as _;
+use klamm_client::Record;
+
+use super::Emit;
+use crate::{
+    scope::Scope,
+    table::{
+        Delta,
+        delta::{append, new, old, on_this_version, provider, upsert},
+    },
+    topic::texts,
+};
+
+/// A table of changes has the record's key, by which a row is replaced.
+const KEY: &str = "__key";
+/// It is partitioned by whether a row may still change, so that complete windows are never written again.
+const OPEN: &str = "__open";
+/// Only in results that wait: the row is to be deleted.
+const GONE: &str = "__gone";
+const APPLICATION: &str = "klamm";
+
+pub(super) async fn create(table: &Delta, results: &Schema, emit: Emit) -> Result<()> {
+    let mut fields: Vec<_> = results
+        .fields()
+        .iter()
+        .map(|field| Field::new(field.name(), field.data_type().clone(), true))
+        .collect();
+    if emit == Emit::Changes {
+        fields.extend([Field::new(KEY, DataType::Utf8, true), Field::new(OPEN, DataType::Boolean, true)]);
+    }
+    table.create(&Schema::new(fields), (emit == Emit::Changes).then_some(OPEN), "15 minutes").await
+}
+
+pub(super) async fn read(scope: &Scope, table: &Delta) -> Result<Arc<dyn TableProvider>> {
+    let rows =
+        scope.context.read_table(provider(&table.load().await?, &Arc::new(scope.context.state())).await?)?;
+    Ok(rows.drop_columns(&[KEY, OPEN])?.into_view())
+}
+
+/// Results for a table of changes. `groups` has each one's record, and its place in `rows` unless it is gone.
+pub(super) fn changes(
+    rows: &RecordBatch,
+    groups: &[(Record, Option<u32>)],
+    are_open: bool,
+) -> Result<RecordBatch> {
+    let places: UInt32Array = groups.iter().map(|(_, row)| *row).collect();
+    let mut columns = Vec::<(&str, ArrayRef)>::new();
+    for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
+        columns.push((field.name(), take(column, &places, None)?));
+    }
+    columns.push((KEY, texts(groups.iter().map(|(record, _)| record.key.as_deref()))));
+    columns.push((OPEN, Arc::new(BooleanArray::from(vec![are_open; groups.len()]))));
+    columns
+        .push((GONE, Arc::new(groups.iter().map(|(_, row)| Some(row.is_none())).collect::<BooleanArray>())));
+    Ok(RecordBatch::try_from_iter_with_nullable(
+        columns.into_iter().map(|(name, column)| (name, column, true)),
+    )?)
+}
+
+/// Writes the results that the table lacks.
+pub(super) async fn write(
+    scope: &Scope,
+    table: &Arc<Delta>,
+    emit: Emit,
+    results: &BTreeMap<i64, RecordBatch>,
+) -> Result<()> {
+    table.write(&Arc::new(scope.context.state()), |table| write_to(scope, table, emit, results).boxed()).await
+}
+
+async fn write_to(
+    scope: &Scope,
+    table: DeltaTable,
+    emit: Emit,
+    results: &BTreeMap<i64, RecordBatch>,
+) -> Result<()> {
+    let written = table.snapshot()?.transaction_version(&*table.log_store(), APPLICATION).await?;
+    let (numbers, batches): (Vec<i64>, Vec<_>) = results.range(written.map_or(0, |last| last + 1)..).unzip();
+    let Some(last) = numbers.last() else { return Ok(()) };
+    let commit = on_this_version().with_application_transaction(Transaction::new(APPLICATION, *last));
+    let rows = concat_batches(batches[0].schema_ref(), batches.clone())?;
+    if emit == Emit::Final {
+        return Ok(append(table, scope.context.read_batch(rows)?, commit).await.map(drop)?);
+    }
+    let is_same = old(OPEN).eq(lit(true)).and(old(KEY).eq(new(KEY)));
+    Ok(upsert(table, scope.context.read_batch(last_of_each_key(&rows)?)?, is_same, new(GONE), commit)?
+        .await
+        .map(drop)?)
+}
+
+fn last_of_each_key(rows: &RecordBatch) -> Result<RecordBatch> {
+    let mut seen = HashSet::new();
+    let mut is_last: Vec<_> = rows[KEY].as_string::<i32>().iter().rev().map(|key| seen.insert(key)).collect();
+    is_last.reverse();
+    Ok(filter_record_batch(rows, &is_last.into())?)
+}

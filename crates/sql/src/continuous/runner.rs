@@ -1,0 +1,340 @@
+//! The loop of one view: fetch records, work on them, commit.
+//!
+//! Invariant: what is in memory counts only once it is committed. Any error ends the runner, and the next one reads the state again.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use datafusion::{
+    arrow::{
+        array::{BooleanArray, RecordBatch},
+        compute::{filter_record_batch, max},
+    },
+    common::{plan_err, runtime::JoinSet},
+    error::Result,
+    execution::memory_pool::{MemoryConsumer, MemoryReservation},
+};
+use klamm_client::{
+    At, Error, Fetcher, GroupMetadata, Isolation, Origin, Producer, ProducerOptions, Record, TopicPartition,
+};
+use klamm_sql_core::functions::event_times;
+use tokio::time::{sleep, timeout};
+
+use super::{
+    View,
+    checkpoint::{Checkpoint, position_record, results_record},
+    emit::Output,
+    grouping::is_late,
+    pipeline::Pipeline,
+    results,
+    supervisor::runnable,
+};
+use crate::{
+    ErrorKind,
+    database::Shared,
+    error::of_broker,
+    scope::Scope,
+    topic::{FirstError, TopicTable, producer},
+};
+
+/// A step ends early once it has so much input, counted once for each window of a record.
+const STEP_BYTES: usize = 16 << 20;
+const FETCH_BYTES: usize = 4 << 20;
+/// How often new partitions are looked for, and joined tables are read again.
+const REFRESH: Duration = Duration::from_secs(10);
+/// The least time between two writes of the table.
+const TABLE_PAUSE: Duration = Duration::from_secs(1);
+/// The view waits for its table while so many results wait.
+const WAITING_BYTES_MAX: usize = 128 << 20;
+/// About the size of one record of results in the state's topic.
+const RESULTS_BYTES: usize = 1 << 20;
+
+pub(super) struct Runner {
+    scope: Arc<Scope>,
+    view: View,
+    pipeline: Pipeline,
+    known: Checkpoint,
+    producer: (Producer, FirstError),
+    memory: MemoryReservation,
+    /// The write of the table that is under way. It returns the numbers of its results.
+    table_write: JoinSet<Result<Vec<i64>>>,
+    /// The offsets and the watermark of the last commit. The first step always commits, which ends an earlier error.
+    committed: Option<(BTreeMap<i32, i64>, Option<i64>)>,
+}
+
+impl Runner {
+    /// Runs a view until something fails. Returns at once if the view is paused or unknown.
+    pub(super) async fn run(shared: Arc<Shared>, id: String) -> Result<()> {
+        let Some(view) = runnable(&shared, &id).await? else { return Ok(()) };
+        let options = ProducerOptions {
+            transactional_id: Some(view.state_name()),
+            linger: None,
+            ..ProducerOptions::default()
+        };
+        let producer = producer(shared.own_client()?, options).await?;
+        // A PAUSE that came meanwhile has not fenced this producer.
+        let Some(view) = runnable(&shared, &id).await? else { return Ok(()) };
+        let mut known = Checkpoint::restore(&shared.own_client()?, &view.state_name()).await?;
+        let scope = Scope::new(&shared, &view.owner, &shared.for_views, None, Arc::default())?;
+        let pipeline = plan(&scope, &view, &mut known).await?;
+        let memory =
+            MemoryConsumer::new(format!("the state of {id}")).register(&shared.for_views.memory_pool);
+        let mut runner = Self {
+            scope,
+            view,
+            pipeline,
+            known,
+            producer,
+            memory,
+            table_write: JoinSet::new(),
+            committed: None,
+        };
+        // Also a view whose next step always fails shows all that it has committed.
+        if !runner.known.results.is_empty() {
+            results::write(
+                &runner.scope,
+                &shared.store()?.table(&id),
+                runner.view.emit,
+                &runner.known.results,
+            )
+            .await?;
+        }
+        loop {
+            let (mut fetcher, until) = (runner.fetcher().await?, runner.now() + REFRESH);
+            while runner.now() < until {
+                let records = runner.fetch(&mut fetcher).await?;
+                let output = runner.work(records).await?;
+                runner.commit(output).await?;
+                runner.write_table()?;
+            }
+            if runner.pipeline.joins_tables() {
+                runner.pipeline = plan(&runner.scope, &runner.view, &mut runner.known).await?;
+            }
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.scope.shared.env.clock.monotonic()
+    }
+
+    fn offsets(&self) -> BTreeMap<TopicPartition, i64> {
+        self.known
+            .position
+            .offsets
+            .iter()
+            .map(|(partition, next)| (TopicPartition::new(&self.view.source.topic, *partition), *next))
+            .collect()
+    }
+
+    /// Reads all partitions that the topic has by now.
+    async fn fetcher(&mut self) -> Result<Fetcher> {
+        let client = self.scope.client()?;
+        let partitions = client.partitions(&self.view.source.topic, None).await.map_err(of_broker)?;
+        for (of, begin) in client.offsets(&partitions, At::Earliest, true).await.map_err(of_broker)? {
+            let next = self.known.position.offsets.entry(of.partition).or_insert(begin);
+            if *next < begin {
+                tracing::warn!(view = self.view.id, partition = %of, offsets = begin - *next, "records were deleted before a materialized view read them");
+                *next = begin;
+            }
+        }
+        let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, self.offsets());
+        fetcher.limit(FETCH_BYTES);
+        Ok(fetcher)
+    }
+
+    /// What comes within the commit interval.
+    async fn fetch(&mut self, fetcher: &mut Fetcher) -> Result<BTreeMap<TopicPartition, Vec<Record>>> {
+        let until = self.now() + Duration::from_millis(self.view.commit_interval_ms as u64);
+        let bytes_max =
+            STEP_BYTES / self.pipeline.window.as_ref().map_or(1, |(shape, _)| shape.hops() as usize);
+        let (mut records, mut bytes, mut patience) = (BTreeMap::<_, Vec<_>>::new(), 0, Duration::MAX);
+        while bytes < bytes_max
+            && !patience.is_zero()
+            && let Ok(polled) = timeout(patience, fetcher.poll()).await
+        {
+            let polled = polled.map_err(|error| match error {
+                Error::OutOfRange { of, offset } => ErrorKind::Invalid.because(format!(
+                    "{of} has no offset {offset}: records were deleted, or the topic is a new one"
+                )),
+                error => of_broker(error),
+            });
+            for mut fetched in polled? {
+                let (now, position) = (self.now(), &mut self.known.position);
+                position.offsets.insert(fetched.of.partition, fetched.next);
+                position.watermark.fetched(
+                    fetched.of.partition,
+                    fetched.records.is_empty() && fetched.at_end(),
+                    now,
+                );
+                bytes += fetched.records.iter().map(Record::bytes_max).sum::<usize>();
+                if !fetched.records.is_empty() {
+                    records.entry(fetched.of).or_default().append(&mut fetched.records);
+                }
+            }
+            patience = until.saturating_sub(self.now());
+        }
+        Ok(records)
+    }
+
+    async fn work(&mut self, records: BTreeMap<TopicPartition, Vec<Record>>) -> Result<Output> {
+        let (mut output, watermark_ms) =
+            (Output::default(), self.known.position.watermark.ms().unwrap_or(i64::MIN));
+        let mut input = Vec::new();
+        for (of, records) in records {
+            input.push(self.decode(&of, records, watermark_ms, &mut output)?);
+        }
+        let Self { view, pipeline, known: Checkpoint { position, groups, .. }, .. } = self;
+        if !input.is_empty() {
+            let rows = pipeline.per_record.run(input).await?;
+            match &pipeline.grouped {
+                None => output.add_rows(rows)?,
+                Some(grouped) => {
+                    let folded = grouped.folding.fold(groups, &rows, watermark_ms)?;
+                    output.add_changed(grouped, view.emit, groups, folded).await?;
+                }
+            }
+        }
+        position.watermark.advance(
+            position.offsets.keys().copied(),
+            view.watermark_delay_ms,
+            Duration::from_millis(view.idle_timeout_ms as u64),
+        );
+        if let (Some(grouped), Some(watermark_ms)) = (&pipeline.grouped, position.watermark.ms()) {
+            output.add_closed(grouped, view.emit, groups.close(watermark_ms)).await?;
+        }
+        position.written += output.records.len();
+        (position.state_rows, position.state_bytes) = (groups.len(), groups.bytes());
+        self.memory.try_resize(groups.bytes())?;
+        Ok(output)
+    }
+
+    /// The rows of the records that are in time.
+    fn decode(
+        &mut self,
+        of: &TopicPartition,
+        records: Vec<Record>,
+        watermark_ms: i64,
+        output: &mut Output,
+    ) -> Result<RecordBatch> {
+        let (rows, position) = (self.pipeline.decoder.decode(of, &records)?, &mut self.known.position);
+        position.read += records.len();
+        let Some((shape, time)) = &self.pipeline.window else { return Ok(rows) };
+        let times = event_times(&rows[time])?;
+        if let Some(newest) = max(&times) {
+            position.watermark.saw(of.partition, newest / 1_000_000, self.scope.shared.env.clock.wall_ms());
+        }
+        let mut is_in_time = Vec::with_capacity(records.len());
+        for (time, record) in times.iter().zip(records) {
+            let reason = time.map_or(Some("no time"), |nanos| {
+                is_late(*shape, nanos / 1_000_000, watermark_ms).then_some("late")
+            });
+            is_in_time.push(reason.is_none());
+            position.late += usize::from(reason.is_some());
+            if let (Some(reason), Some(_)) = (reason, &self.view.dead_letter_topic) {
+                // With its old timestamp, retention might delete it at once.
+                let (source, time) = (format!("{of}@{}", record.offset), record.timestamp_ms.to_string());
+                let letter = Record { timestamp_ms: -1, ..record }.header("klamm.reason", reason);
+                output
+                    .dead_letters
+                    .push(letter.header("klamm.source", source).header("klamm.timestamp", time));
+            }
+        }
+        Ok(filter_record_batch(&rows, &BooleanArray::from(is_in_time))?)
+    }
+
+    async fn commit(&mut self, mut output: Output) -> Result<()> {
+        self.queue_results(&mut output).await?;
+        let reached = Some((self.known.position.offsets.clone(), self.known.position.watermark.ms()));
+        if output.state.is_empty() && reached == self.committed {
+            return Ok(());
+        }
+        self.view.check_rights(&self.scope)?;
+        output.state.push(position_record(&self.known.position));
+        let (state, offsets) = (self.view.state_name(), self.offsets());
+        let (producer, failed) = &mut self.producer;
+        let to_outputs = self
+            .view
+            .outputs()
+            .zip([output.records, output.dead_letters])
+            .map(|(topic, records)| (topic.clone(), None, records));
+        for (topic, partition, records) in
+            Vec::from_iter(to_outputs.chain([(state.clone(), Some(0), output.state)]))
+        {
+            for record in records {
+                producer.send(&topic, partition, &record, Origin::default()).await.map_err(of_broker)?;
+            }
+        }
+        // The position has the offsets that count. Those of the group show the lag to Kafka's tools.
+        producer
+            .send_offsets(GroupMetadata { group: state, member: String::new(), generation: -1 }, offsets)
+            .await
+            .map_err(of_broker)?;
+        let committed = producer.commit().await;
+        failed.check()?;
+        self.committed = reached;
+        committed.map_err(of_broker)
+    }
+
+    /// Has the state forget the results that the table has by now, and keep the new ones.
+    async fn queue_results(&mut self, output: &mut Output) -> Result<()> {
+        let Checkpoint { position, results, .. } = &mut self.known;
+        let is_full = results.values().map(bytes).sum::<usize>() > WAITING_BYTES_MAX;
+        if let Some(written) =
+            if is_full { self.table_write.join_next().await } else { self.table_write.try_join_next() }
+        {
+            for number in written.map_err(|panic| ErrorKind::Internal.because(panic))?? {
+                results.remove(&number);
+                output.state.push(results_record(number, None)?);
+            }
+        }
+        for rows in &output.rows {
+            let each = rows.num_rows().div_ceil(bytes(rows) / RESULTS_BYTES + 1).max(1);
+            for first in (0..rows.num_rows()).step_by(each) {
+                let part = rows.slice(first, each.min(rows.num_rows() - first));
+                position.sequence += 1;
+                output.state.push(results_record(position.sequence, Some(&part))?);
+                results.insert(position.sequence, part);
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts a write of the committed results, unless one is under way.
+    fn write_table(&mut self) -> Result<()> {
+        if self.table_write.is_empty() && !self.known.results.is_empty() {
+            let (scope, emit, results) =
+                (Arc::clone(&self.scope), self.view.emit, self.known.results.clone());
+            let table = scope.shared.store()?.table(&self.view.id);
+            self.table_write.spawn(async move {
+                results::write(&scope, &table, emit, &results).await?;
+                sleep(TABLE_PAUSE).await;
+                Ok(results.into_keys().collect())
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Plans the query with the tables as they are now.
+async fn plan(scope: &Scope, view: &View, known: &mut Checkpoint) -> Result<Pipeline> {
+    scope.begin();
+    scope.pin(
+        &view.source.table,
+        Arc::new(TopicTable::new(scope, &view.source.topic, view.source.layout.clone())?),
+    );
+    let pipeline = Box::pin(Pipeline::plan(scope, &view.query)).await?;
+    let encoding = pipeline.grouped.as_ref().map(|grouped| grouped.folding.encoding()).unwrap_or_default();
+    if pipeline.source.topic != view.source.topic
+        || known.groups.len() > 0 && known.position.encoding != encoding
+    {
+        return plan_err!(
+            "the query has another source or other types than its state; drop the view and create it again"
+        );
+    }
+    known.position.encoding = encoding;
+    Ok(pipeline)
+}
+
+/// Without what a slice shares with others.
+fn bytes(rows: &RecordBatch) -> usize {
+    rows.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or_default()).sum()
+}

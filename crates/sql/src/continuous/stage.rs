@@ -1,0 +1,140 @@
+//! A part of a query that DataFusion runs again for each step's rows. The tables that it joins are held in memory.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use datafusion::{
+    arrow::{array::RecordBatch, compute::concat_batches, datatypes::SchemaRef},
+    catalog::{Session, TableProvider},
+    common::{
+        project_schema,
+        tree_node::{Transformed, TreeNodeRecursion},
+    },
+    datasource::{memory::MemorySourceConfig, provider_as_source, source_as_provider},
+    error::Result,
+    execution::{
+        SessionState,
+        memory_pool::{MemoryConsumer, MemoryReservation},
+    },
+    logical_expr::{Expr, LogicalPlan, TableScan, TableSource, TableType},
+    physical_plan::{ExecutionPlan, execute_stream},
+    prelude::DataFrame,
+};
+use futures_util::TryStreamExt as _;
+use parking_lot::Mutex;
+
+use crate::table::held;
+
+pub(super) struct Stage {
+    state: Arc<SessionState>,
+    plan: LogicalPlan,
+    feed: Arc<Feed>,
+    tables: MemoryReservation,
+    /// The columns of the input that the plan reads.
+    pub(super) reads: Vec<usize>,
+    pub(super) joins_tables: bool,
+}
+
+impl Stage {
+    /// `plan` builds the query over the table that it is given, which has the columns `input`.
+    pub(super) async fn new(
+        state: &Arc<SessionState>,
+        input: SchemaRef,
+        plan: impl FnOnce(Arc<dyn TableSource>) -> Result<LogicalPlan>,
+    ) -> Result<Self> {
+        let feed = Arc::new(Feed { schema: input, rows: Mutex::default() });
+        let plan = state.optimize(&plan(provider_as_source(feed.clone()))?)?;
+        let mut tables = MemoryConsumer::new("the tables and rows of a materialized view")
+            .register(&state.runtime_env().memory_pool);
+        let (mut reads, mut loaded) = (Vec::new(), Vec::new());
+        for scan in scans(&plan)? {
+            if source_as_provider(&scan.source)?.is::<Feed>() {
+                reads = scan.projection.unwrap_or_else(|| (0..feed.schema.fields().len()).collect());
+            } else {
+                let rows = DataFrame::new(SessionState::clone(state), LogicalPlan::TableScan(scan.clone()));
+                loaded.push((scan, Box::pin(held(rows, &mut tables)).await?));
+            }
+        }
+        let plan = replace_scans(plan, |scan| {
+            if let Some((_, table)) =
+                loaded.iter().find(|(known, _)| known == scan && Arc::ptr_eq(&known.source, &scan.source))
+            {
+                (scan.source, scan.projection, scan.filters) =
+                    (provider_as_source(table.clone()), None, Vec::new());
+            }
+        })?;
+        Ok(Self { state: Arc::clone(state), plan, feed, tables, reads, joins_tables: !loaded.is_empty() })
+    }
+
+    /// `rows` have at least the columns that it reads.
+    pub(super) async fn run(&self, rows: Vec<RecordBatch>) -> Result<RecordBatch> {
+        *self.feed.rows.lock() = rows;
+        let plan = self.state.query_planner().create_physical_plan(&self.plan, &*self.state).await?;
+        let (mut batches, memory, mut all) =
+            (execute_stream(plan, self.state.task_ctx())?, self.tables.new_empty(), Vec::new());
+        while let Some(batch) = batches.try_next().await? {
+            memory.try_grow(batch.get_array_memory_size())?;
+            all.push(batch);
+        }
+        Ok(concat_batches(&batches.schema(), &all)?)
+    }
+}
+
+pub(super) fn scans(plan: &LogicalPlan) -> Result<Vec<TableScan>> {
+    let mut scans = Vec::new();
+    plan.apply_with_subqueries(|node| {
+        if let LogicalPlan::TableScan(scan) = node {
+            scans.push(scan.clone());
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(scans)
+}
+
+pub(super) fn replace_scans(plan: LogicalPlan, change: impl Fn(&mut TableScan)) -> Result<LogicalPlan> {
+    let replaced = plan.transform_up_with_subqueries(|mut node| {
+        let LogicalPlan::TableScan(scan) = &mut node else { return Ok(Transformed::no(node)) };
+        change(scan);
+        Ok(Transformed::yes(node))
+    });
+    Ok(replaced?.data)
+}
+
+/// A table with the rows of the current step.
+#[derive(Debug)]
+struct Feed {
+    schema: SchemaRef,
+    rows: Mutex<Vec<RecordBatch>>,
+}
+
+#[async_trait]
+impl TableProvider for Feed {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Temporary
+    }
+
+    async fn scan(
+        &self,
+        _: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        _: &[Expr],
+        _: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let schema = project_schema(&self.schema, projection)?;
+        let by_name = |rows: &RecordBatch| {
+            rows.project(
+                &schema
+                    .fields()
+                    .iter()
+                    .map(|field| rows.schema_ref().index_of(field.name()))
+                    .collect::<Result<Vec<_>, _>>()?,
+            )
+        };
+        let rows = self.rows.lock().iter().map(by_name).collect::<Result<_, _>>()?;
+        Ok(MemorySourceConfig::try_new_exec(&[rows], schema, None)?)
+    }
+}

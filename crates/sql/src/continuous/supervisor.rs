@@ -1,0 +1,83 @@
+//! Starts and stops the views of this process: those whose state topic this broker leads.
+//!
+//! Contract: this only avoids wasted work. If two processes run one view, its transactional id fences the earlier one.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use datafusion::{common::runtime::SpawnedTask, error::Result};
+use klamm_client::Client;
+use tokio::time::{sleep, timeout};
+
+use super::{PREFIX, View, checkpoint, runner::Runner};
+use crate::{Error, ErrorKind, database::Shared, store::Entry};
+
+/// How often the leaders are looked at, if there are views and if there are none.
+const LOOK: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
+/// The pause before a view is tried again doubles from the first time to the last.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+pub(crate) async fn supervise(shared: Arc<Shared>, client: Client) {
+    let mut running = BTreeMap::new();
+    loop {
+        let mut has_none = false;
+        if let Ok(topics) = client.topics().await {
+            let views = topics.iter().filter_map(|topic| {
+                Some((topic.name.strip_prefix(PREFIX)?, topic.partitions.first()?.leader))
+            });
+            has_none = views.clone().next().is_none();
+            let own: BTreeSet<_> = views
+                .filter(|(_, leader)| shared.host.runs_views_of(*leader))
+                .map(|(id, _)| id.to_owned())
+                .collect();
+            running.retain(|id, _| own.contains(id));
+            for id in own {
+                running.entry(id.clone()).or_insert_with(|| {
+                    SpawnedTask::spawn(keep_running(Arc::clone(&shared), client.apart(), id))
+                });
+            }
+        }
+        let _ = timeout(LOOK[usize::from(has_none)], shared.views_changed.notified()).await;
+    }
+}
+
+/// After any failure, a view begins again from its last commit.
+async fn keep_running(shared: Arc<Shared>, client: Client, id: String) {
+    let (clock, mut pause, mut told) = (&shared.env.clock, PAUSE_MIN, None);
+    loop {
+        let began = clock.monotonic();
+        let ended = SpawnedTask::spawn(Box::pin(Runner::run(Arc::clone(&shared), id.clone()))).await;
+        if clock.monotonic() - began > PAUSE_MAX {
+            (pause, told) = (PAUSE_MIN, None);
+        }
+        // A view that was paused or dropped ends with an error, too.
+        if let Err(error) = ended.map_err(|panic| ErrorKind::Internal.because(panic)).flatten()
+            && !matches!(runnable(&shared, &id).await, Ok(None))
+        {
+            let error = Error::from(error).message;
+            if told.replace(error.clone()).as_ref() != Some(&error) {
+                tracing::warn!(
+                    view = id,
+                    ?error,
+                    "a materialized view failed; it goes on from its last commit"
+                );
+            }
+            checkpoint::note_error(&client, &format!("{PREFIX}{id}"), error).await;
+        }
+        sleep(pause).await;
+        pause = PAUSE_MAX.min(pause * 2);
+    }
+}
+
+/// The view with this id, if the catalog has it and it is not paused.
+pub(super) async fn runnable(shared: &Shared, id: &str) -> Result<Option<View>> {
+    let (name, _) = id.rsplit_once('-').unwrap_or_default();
+    Ok(match shared.store()?.entry(name).await? {
+        Some(Entry::Materialized(view)) if view.id == id && !view.is_paused => Some(*view),
+        _ => None,
+    })
+}

@@ -1,0 +1,144 @@
+//! What all sessions share: threads, memory, the store, and the views that run.
+//!
+//! Invariant: all work on SQL happens on the database's own threads. They give way to the broker's.
+
+use std::{sync::Arc, time::Duration};
+
+use datafusion::{
+    common::plan_datafusion_err,
+    error::Result,
+    execution::{
+        cache::cache_manager::CacheManagerConfig,
+        memory_pool::{FairSpillPool, GreedyMemoryPool, MemoryPool},
+        runtime_env::{RuntimeEnv, RuntimeEnvBuilder},
+    },
+};
+use klamm_client::Client;
+use klamm_env::{Background, Env};
+use tokio::{
+    runtime::Handle,
+    sync::{Notify, Semaphore},
+};
+
+use crate::{
+    Caller, Dialect, Error, ErrorKind, FileAccess, Host, OpenStore, Session, continuous, files::Files,
+    store::Store,
+};
+
+/// Statements are trees that libraries walk by recursion. A stack takes memory only as far as it is used.
+const STACK_BYTES: usize = 256 << 20;
+
+/// How a database is set up.
+pub struct Settings {
+    /// The URL of the store for tables and views, or `memory:`. Without one, there are only topics and files.
+    pub store: Option<String>,
+    /// Opens stores by URL.
+    pub open: Arc<OpenStore>,
+    /// The files that statements may read and write.
+    pub files: FileAccess,
+    /// Whether materialized views run in this process. Otherwise none can be created here.
+    pub runs_views: bool,
+    /// What statements may use.
+    pub limits: Limits,
+}
+
+/// What statements may use.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// For all statements together. Sorts and groups that need more use temporary files, and joins fail. All views have as much again.
+    pub memory_bytes: usize,
+    /// So many statements run at a time, and the others wait.
+    pub running: usize,
+    /// From a statement's arrival to its last row.
+    pub time: Duration,
+}
+
+impl Default for Limits {
+    /// For a program that has the database to itself.
+    fn default() -> Self {
+        Self { memory_bytes: 1 << 30, running: 64, time: Duration::MAX }
+    }
+}
+
+/// Topics, tables and views. Dropping it ends its statements and stops its views.
+pub struct Database {
+    shared: Arc<Shared>,
+    _threads: Background,
+}
+
+pub(crate) struct Shared {
+    pub(crate) env: Env,
+    pub(crate) host: Box<dyn Host>,
+    pub(crate) threads: Handle,
+    pub(crate) limits: Limits,
+    pub(crate) running: Semaphore,
+    pub(crate) for_statements: Arc<RuntimeEnv>,
+    /// With memory of its own: a greedy statement must not make views fail.
+    pub(crate) for_views: Arc<RuntimeEnv>,
+    pub(crate) store: Option<Store>,
+    pub(crate) files: Files,
+    pub(crate) runs_views: bool,
+    pub(crate) views_changed: Notify,
+}
+
+impl Database {
+    /// Opens a database, and starts its views. It makes no request to the store yet.
+    ///
+    /// # Errors
+    /// If a URL is wrong, or threads can't be started.
+    pub fn open(env: Env, host: impl Host, settings: Settings) -> Result<Self, Error> {
+        let Settings { store, open, files, runs_views, limits } = settings;
+        // A query sees the files that a folder has by then.
+        let caches = CacheManagerConfig::default().with_list_files_cache_limit(0);
+        let runtime = RuntimeEnvBuilder::new().with_cache_manager(caches).build_arc()?;
+        let with_pool = |pool: Arc<dyn MemoryPool>| {
+            Arc::new(RuntimeEnv { memory_pool: pool, ..RuntimeEnv::clone(&runtime) })
+        };
+        let store = store.map(|url| Store::open(&url, &*open, &runtime)).transpose()?;
+        let files = Files::new(files, open, Arc::clone(&runtime))?;
+        let threads = Background::start("klamm-sql", STACK_BYTES);
+        let threads = threads
+            .map_err(|error| ErrorKind::Unavailable.because(format!("can't start threads: {error}")))?;
+        let shared = Arc::new(Shared {
+            env,
+            host: Box::new(host),
+            threads: threads.handle().clone(),
+            limits,
+            running: Semaphore::new(limits.running),
+            for_statements: with_pool(Arc::new(FairSpillPool::new(limits.memory_bytes))),
+            for_views: with_pool(Arc::new(GreedyMemoryPool::new(limits.memory_bytes))),
+            store,
+            files,
+            runs_views,
+            views_changed: Notify::new(),
+        });
+        if runs_views
+            && shared.store.is_some()
+            && let Ok(client) = shared.own_client()
+        {
+            shared.threads.spawn(continuous::supervise(Arc::clone(&shared), client));
+        }
+        Ok(Self { shared, _threads: threads })
+    }
+
+    /// A session of the caller. `dialect` adds the habits of another database.
+    pub fn session(&self, caller: Caller, dialect: Option<Arc<dyn Dialect>>) -> Session {
+        Session::new(Arc::clone(&self.shared), caller, dialect)
+    }
+}
+
+impl Shared {
+    pub(crate) fn store(&self) -> Result<&Store> {
+        self.store.as_ref().ok_or_else(|| plan_datafusion_err!("tables and views need a store that all brokers reach: set sql.store, such as s3://BUCKET/PREFIX"))
+    }
+
+    /// A client with the rights of the program.
+    pub(crate) fn own_client(&self) -> Result<Client> {
+        self.host.client(&Caller::PROGRAM).ok_or_else(|| plan_datafusion_err!("this database has no broker"))
+    }
+
+    /// An id that no table or view had before.
+    pub(crate) fn new_id(&self, name: &str) -> String {
+        format!("{name}-{:012x}", self.env.entropy.u64() >> 16)
+    }
+}

@@ -1,0 +1,70 @@
+//! Carries out actions.
+
+use std::sync::Arc;
+
+use datafusion::{
+    arrow::{
+        array::{RecordBatch, UInt64Array},
+        datatypes::Schema,
+    },
+    common::{not_impl_err, plan_err, tree_node::TreeNodeRecursion},
+    datasource::source_as_provider,
+    error::Result,
+    execution::SendableRecordBatchStream,
+    logical_expr::{LogicalPlan, Statement, WriteOp},
+    physical_plan::stream::RecordBatchStreamAdapter,
+};
+use futures_util::stream;
+
+use crate::{Caller, plan::Action, scope::Scope, table::Stored, topic::TopicTable};
+
+impl Scope {
+    pub(crate) async fn execute(&self, action: Action) -> Result<SendableRecordBatchStream> {
+        match action {
+            Action::Run(plan) => return Box::pin(self.run(*plan)).await,
+            Action::Show(show) => return Box::pin(show.rows(self)).await.map(only),
+            Action::Create { name, if_exists, what } => Box::pin(self.create(&name, if_exists, what)).await?,
+            Action::Drop { names, if_exists } => Box::pin(self.drop_all(&names, if_exists)).await?,
+            Action::Pause { name, is_paused } => Box::pin(self.pause(&name, is_paused)).await?,
+        }
+        Ok(only(RecordBatch::new_empty(Arc::new(Schema::empty()))))
+    }
+
+    async fn run(&self, plan: LogicalPlan) -> Result<SendableRecordBatchStream> {
+        plan.apply_with_subqueries(|node| self.admit(node).map(|()| TreeNodeRecursion::Continue))?;
+        if let LogicalPlan::Dml(statement) = &plan
+            && let Some(table) = source_as_provider(&statement.target)?.downcast_ref::<Stored>()
+        {
+            let count = UInt64Array::from(vec![Box::pin(table.change(self, statement)).await?]);
+            return Ok(only(RecordBatch::try_from_iter([("count", Arc::new(count) as _)])?));
+        }
+        self.context.execute_logical_plan(plan).await?.execute_stream().await
+    }
+
+    /// Refuses what DataFusion would do past the catalog and the limits.
+    fn admit(&self, node: &LogicalPlan) -> Result<()> {
+        match node {
+            LogicalPlan::Copy(copy) => self.shared.files.admit(&copy.output_url).map(drop),
+            LogicalPlan::Dml(statement) => match (source_as_provider(&statement.target)?, &statement.op) {
+                (table, _) if table.is::<Stored>() => Ok(()),
+                (table, WriteOp::Insert(_)) if table.is::<TopicTable>() => Ok(()),
+                (table, _) if table.is::<TopicTable>() => {
+                    plan_err!("{} is a topic, which takes INSERT only", statement.table_name)
+                }
+                _ => plan_err!("{} can only be read", statement.table_name),
+            },
+            LogicalPlan::Statement(Statement::SetVariable(_)) if self.caller == Caller::PROGRAM => Ok(()),
+            LogicalPlan::Statement(statement) => {
+                not_impl_err!("the statement {} is not supported", statement.name())
+            }
+            LogicalPlan::Ddl(statement) => {
+                not_impl_err!("the statement {} is not supported", statement.name())
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn only(rows: RecordBatch) -> SendableRecordBatchStream {
+    Box::pin(RecordBatchStreamAdapter::new(rows.schema(), stream::iter([Ok(rows)])))
+}

@@ -1,0 +1,295 @@
+//! Turns the text of a statement into an action. Nothing changes yet.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use datafusion::{
+    arrow::datatypes::{DataType, Schema},
+    common::{ScalarValue, plan_err},
+    config::ConfigOptions,
+    datasource::MemTable,
+    error::Result,
+    logical_expr::{CreateMemoryTable, DdlStatement, LogicalPlan},
+    optimizer::Analyzer,
+    prelude::SessionContext,
+    sql::{
+        parser::Statement as Parsed,
+        planner::object_name_to_table_reference,
+        sqlparser::ast::{self, ColumnOption, ObjectName, ObjectType, Statement as Ansi},
+    },
+};
+use klamm_sql_core::{
+    json, quoted, spelled,
+    windows::{self, Assigner, Window},
+};
+use serde_json::Value;
+
+use crate::{
+    Caller, Description, Statement, continuous,
+    options::Options,
+    scope::{Scope, own_name},
+    show::Show,
+    store::Entry,
+    topic::{TopicTable, hidden},
+};
+
+/// The habits of another database, whose clients connect.
+pub trait Dialect: Send + Sync {
+    /// Adds schemas and functions to a new session.
+    ///
+    /// # Errors
+    /// If the session can't take them.
+    fn prepare(&self, context: &SessionContext, caller: &Caller) -> Result<()>;
+
+    /// Parses a statement. None leaves it to Klamm.
+    fn parse(&self, statement: &Statement) -> Option<Ansi>;
+}
+
+/// What a statement asks for.
+pub(crate) enum Action {
+    /// A query, or a statement that writes rows.
+    Run(Box<LogicalPlan>),
+    Show(Show),
+    Create {
+        name: String,
+        if_exists: IfExists,
+        what: New,
+    },
+    Drop {
+        names: Vec<String>,
+        if_exists: bool,
+    },
+    Pause {
+        name: String,
+        is_paused: bool,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfExists {
+    Fail,
+    Keep,
+    Replace,
+}
+
+/// What a `CREATE` makes.
+pub(crate) enum New {
+    Table {
+        plan: CreateMemoryTable,
+        defaults: BTreeMap<String, String>,
+    },
+    Topic {
+        columns: Arc<LogicalPlan>,
+        options: Options,
+    },
+    Materialized {
+        query: String,
+        options: Options,
+    },
+    /// A view or an external table, which is only its text.
+    Entry(Entry),
+}
+
+impl Scope {
+    pub(crate) async fn plan(&self, statement: &Statement) -> Result<Action> {
+        match statement.words()[..] {
+            ["show", what] if let Some(show) = Show::named(what) => return Ok(Action::Show(show)),
+            [verb @ ("pause" | "resume"), name]
+            | [verb @ ("pause" | "resume"), "materialized", "view", name] => {
+                return Ok(Action::Pause { name: name.to_owned(), is_paused: verb == "pause" });
+            }
+            _ => {}
+        }
+        let parsed = match self.dialect.as_ref().and_then(|dialect| dialect.parse(statement)) {
+            Some(parsed) => Parsed::Statement(Box::new(parsed)),
+            None => statement.parse()?,
+        };
+        match &parsed {
+            Parsed::CreateExternalTable(table) => {
+                let plan = self.plan_text(&statement.to_string()).await?;
+                self.shared.files.external(&self.context.state(), &plan).await?;
+                let entry = Entry::External { statement: statement.to_string() };
+                return creation(&table.name, table.or_replace, table.if_not_exists, New::Entry(entry));
+            }
+            Parsed::Statement(ansi) => match &**ansi {
+                Ansi::CreateTable(table) => return Box::pin(self.plan_table(table)).await,
+                Ansi::CreateView(view) => return Box::pin(self.plan_view(view)).await,
+                Ansi::Drop {
+                    object_type: ObjectType::Table | ObjectType::View | ObjectType::MaterializedView,
+                    names,
+                    if_exists,
+                    ..
+                } => {
+                    return Ok(Action::Drop {
+                        names: names.iter().map(name_of).collect::<Result<_>>()?,
+                        if_exists: *if_exists,
+                    });
+                }
+                _ => {}
+            },
+            _ => {}
+        }
+        Ok(Action::Run(Box::new(self.plan_parsed(parsed, Assigner::Query).await?.0)))
+    }
+
+    async fn plan_table(&self, table: &ast::CreateTable) -> Result<Action> {
+        let mut plain = table.clone();
+        let options = Options::take(&mut plain.table_options, &["format", "topic", "schema", "partitions"])?;
+        // Whatever has the name by now may be broken, and is not looked at.
+        plain.name = ast::Ident::new("new table").into();
+        let (plan, _) =
+            self.plan_parsed(Parsed::Statement(Box::new(Ansi::CreateTable(plain))), Assigner::Query).await?;
+        let LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(plan)) = plan else {
+            return plan_err!("this form of CREATE TABLE is not supported");
+        };
+        let default = |column: &ast::ColumnDef| {
+            column.options.iter().find_map(|one| match &one.option {
+                ColumnOption::Default(value) => Some((spelled(&column.name), value.to_string())),
+                _ => None,
+            })
+        };
+        let defaults: BTreeMap<_, _> = table.columns.iter().filter_map(default).collect();
+        let what = if options.is_empty() {
+            New::Table { plan, defaults }
+        } else if table.query.is_none() && defaults.is_empty() && plan.constraints.is_empty() {
+            New::Topic { columns: plan.input, options }
+        } else {
+            return plan_err!("a table over a topic has no AS SELECT, no defaults and no primary key");
+        };
+        creation(&table.name, table.or_replace, table.if_not_exists, what)
+    }
+
+    async fn plan_view(&self, view: &ast::CreateView) -> Result<Action> {
+        let (query, options) =
+            (view.query.to_string(), Options::take(&mut view.options.clone(), continuous::OPTIONS)?);
+        if !view.columns.is_empty() || view.temporary || !view.materialized && !options.is_empty() {
+            return plan_err!(
+                "expected CREATE VIEW name AS SELECT …, or CREATE MATERIALIZED VIEW name WITH (…) AS SELECT …"
+            );
+        }
+        let what = match view.materialized {
+            true => New::Materialized { query, options },
+            false => {
+                if !is_query(&self.plan_text(&query).await?) {
+                    return plan_err!("a view needs a SELECT");
+                }
+                New::Entry(Entry::View { query })
+            }
+        };
+        creation(&view.name, view.or_replace, view.if_not_exists, what)
+    }
+
+    /// `INSERT` of JSON objects. A column that no object has gets its default.
+    pub(crate) async fn plan_insert(&self, name: &str, rows: &[Value]) -> Result<Action> {
+        let Some(table) = self.find(name).await? else { return Err(self.not_found(name).await) };
+        let schema = table.schema();
+        let is_given = |name: &str| {
+            table.get_column_default(name).is_none() || rows.iter().any(|row| row.get(name).is_some())
+        };
+        let fields = table.downcast_ref::<TopicTable>().map_or(schema.fields().clone(), TopicTable::fields);
+        let fields: Vec<_> = fields.iter().filter(|field| is_given(field.name())).cloned().collect();
+        let columns: Vec<_> = fields.iter().map(|field| quoted(field.name())).collect();
+        let rows = json::rows(&Arc::new(Schema::new(fields)), rows)?;
+        self.pin("new rows", Arc::new(MemTable::try_new(rows.schema(), vec![vec![rows]])?));
+        let insert =
+            format!("INSERT INTO {} ({}) SELECT * FROM \"new rows\"", quoted(name), columns.join(", "));
+        Ok(Action::Run(Box::new(self.plan_text(&insert).await?)))
+    }
+
+    pub(crate) async fn plan_text(&self, text: &str) -> Result<LogicalPlan> {
+        Ok(Box::pin(self.plan_parsed(Statement::one(text)?.parse()?, Assigner::Query)).await?.0)
+    }
+
+    /// Looks up the statement's names, and plans it.
+    pub(crate) async fn plan_parsed(
+        &self,
+        mut parsed: Parsed,
+        assigner: Assigner,
+    ) -> Result<(LogicalPlan, Vec<Window>)> {
+        let state = Box::new(self.context.state());
+        let mut missing = Vec::new();
+        if !matches!(parsed, Parsed::CreateExternalTable(_)) {
+            let mut expanded = parsed.clone();
+            windows::expand(&mut expanded, assigner)?;
+            for name in state.resolve_table_references(&expanded)? {
+                match name.schema() {
+                    Some("information_schema" | "pg_catalog") => self.find_all().await?,
+                    _ if self.find(own_name(&name)?).await?.is_none() => {
+                        missing.push(name.table().to_owned())
+                    }
+                    _ => {}
+                }
+            }
+        }
+        hidden::hide(&mut parsed, |name| Some(self.found(name)?.downcast_ref::<TopicTable>()?.fields()));
+        let windows = windows::expand(&mut parsed, assigner)?;
+        match state.statement_to_plan(parsed).await {
+            Ok(plan) => Ok((plan, windows)),
+            // A missing name may also be a table function, or what the statement creates.
+            Err(error) => {
+                match missing.iter().find(|name| error.message().contains(&format!(".{name}' not found"))) {
+                    Some(name) => Err(self.not_found(name).await),
+                    None => Err(error),
+                }
+            }
+        }
+    }
+}
+
+fn creation(name: &ObjectName, or_replace: bool, if_not_exists: bool, what: New) -> Result<Action> {
+    let if_exists = match (or_replace, if_not_exists) {
+        (false, false) => IfExists::Fail,
+        (false, true) => IfExists::Keep,
+        (true, false) => IfExists::Replace,
+        (true, true) => return plan_err!("OR REPLACE and IF NOT EXISTS exclude each other"),
+    };
+    Ok(Action::Create { name: name_of(name)?, if_exists, what })
+}
+
+fn name_of(name: &ObjectName) -> Result<String> {
+    own_name(&object_name_to_table_reference(name.clone(), true)?).map(str::to_owned)
+}
+
+fn is_query(plan: &LogicalPlan) -> bool {
+    !matches!(
+        plan,
+        LogicalPlan::Dml(_) | LogicalPlan::Ddl(_) | LogicalPlan::Copy(_) | LogicalPlan::Statement(_)
+    )
+}
+
+impl Action {
+    pub(crate) fn is_query(&self) -> bool {
+        matches!(self, Self::Show(_)) || matches!(self, Self::Run(plan) if is_query(plan))
+    }
+
+    /// Gives the parameters their values.
+    pub(crate) fn bind(self, values: Vec<ScalarValue>) -> Result<Self> {
+        match self {
+            action if values.is_empty() => Ok(action),
+            Self::Run(plan) => Ok(Self::Run(Box::new(plan.with_param_values(values)?))),
+            _ => plan_err!("only SELECT, INSERT, UPDATE and DELETE take parameters"),
+        }
+    }
+
+    pub(crate) fn describe(self, mut parameters: Vec<Option<DataType>>) -> Result<Description> {
+        let plan = match self {
+            Self::Run(plan) => *plan,
+            Self::Show(show) => return Ok(Description { parameters, columns: Some(show.schema()) }),
+            _ => return Ok(Description::default()),
+        };
+        for (name, inferred) in plan.get_parameter_types()? {
+            let Some(number @ 1..) =
+                name.strip_prefix('$').and_then(|digits| digits.parse::<u16>().ok()).map(usize::from)
+            else {
+                return plan_err!("parameters are named $1, $2, …, and not {name}");
+            };
+            parameters.resize(parameters.len().max(number), None);
+            parameters[number - 1] = parameters[number - 1].take().or(inferred);
+        }
+        // The types of result columns may follow from those of parameters.
+        let nulls =
+            parameters.iter().map(|known| ScalarValue::try_from(known.as_ref().unwrap_or(&DataType::Utf8)));
+        let plan = plan.with_param_values(nulls.collect::<Result<Vec<_>>>()?)?;
+        let plan = Analyzer::new().execute_and_check(plan, &ConfigOptions::default(), |_, _| {})?;
+        Ok(Description { parameters, columns: is_query(&plan).then(|| Arc::clone(plan.schema().inner())) })
+    }
+}

@@ -1,0 +1,270 @@
+//! What names mean for one caller: an entry of the catalog, else a topic, else a file.
+//!
+//! Invariant: within a statement, a name is looked up once. So a statement sees one snapshot of each table.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak},
+};
+
+use async_trait::async_trait;
+use datafusion::{
+    catalog::{MemoryCatalogProvider, SchemaProvider, TableProvider},
+    common::{TableReference, plan_datafusion_err, plan_err},
+    datasource::ViewTable,
+    error::{DataFusionError, Result},
+    execution::{SessionStateBuilder, runtime_env::RuntimeEnv},
+    prelude::{SessionConfig, SessionContext},
+};
+use deltalake_core::delta_datafusion::planner::DeltaPlanner;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use klamm_client::{Client, ErrorCode};
+use parking_lot::Mutex;
+
+use crate::{
+    Access, Caller, Dialect, ErrorKind, Progress,
+    database::Shared,
+    error::of_broker,
+    store::{Entry, is_name},
+    table::Stored,
+    topic::{Layout, TopicTable},
+};
+
+/// The name of the only database.
+pub const CATALOG: &str = "klamm";
+const SCHEMA: &str = "public";
+/// Views may be built on views so deep.
+const DEPTH_MAX: usize = 16;
+
+pub(crate) struct Scope {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) caller: Caller,
+    pub(crate) context: SessionContext,
+    pub(crate) dialect: Option<Arc<dyn Dialect>>,
+    pub(crate) progress: Arc<Progress>,
+    client: Option<Client>,
+    found: Arc<Mutex<Found>>,
+}
+
+/// What the current statement has looked up.
+#[derive(Default)]
+struct Found {
+    tables: BTreeMap<String, Arc<dyn TableProvider>>,
+    depth: usize,
+}
+
+impl Scope {
+    pub(crate) fn new(
+        shared: &Arc<Shared>,
+        caller: &Caller,
+        runtime: &Arc<RuntimeEnv>,
+        dialect: Option<Arc<dyn Dialect>>,
+        progress: Arc<Progress>,
+    ) -> Result<Arc<Self>> {
+        let config = SessionConfig::new()
+            .with_default_catalog_and_schema(CATALOG, SCHEMA)
+            .with_information_schema(true)
+            // As in delta-rs's own sessions: its partition columns don't work with these filters.
+            .set_usize("datafusion.optimizer.hash_join_inlist_pushdown_max_size", 0);
+        let state = SessionStateBuilder::new_with_default_features()
+            .with_config(config)
+            .with_runtime_env(Arc::clone(runtime));
+        let context = SessionContext::new_with_state(state.with_query_planner(DeltaPlanner::new()).build());
+        klamm_sql_core::functions::register(&context);
+        #[cfg(feature = "onnx")]
+        context.register_udf(crate::files::onnx_predictor(Arc::clone(shared)));
+        let found = Arc::default();
+        let catalog = context.catalog(CATALOG).expect("it was just made");
+        catalog.register_schema(SCHEMA, Arc::new(FoundSchema(Arc::downgrade(&found))))?;
+        dialect.iter().try_for_each(|dialect| dialect.prepare(&context, caller))?;
+        let client = shared.host.client(caller);
+        Ok(Arc::new(Self {
+            shared: Arc::clone(shared),
+            caller: caller.clone(),
+            context,
+            dialect,
+            progress,
+            client,
+            found,
+        }))
+    }
+
+    /// A new statement begins, and looks everything up again.
+    pub(crate) fn begin(&self) {
+        *self.found.lock() = Found::default();
+        self.progress.reset();
+    }
+
+    pub(crate) fn client(&self) -> Result<&Client> {
+        self.client.as_ref().ok_or_else(|| plan_datafusion_err!("this database has no broker"))
+    }
+
+    pub(crate) fn may(&self, access: Access, name: &str) -> bool {
+        self.shared.host.allows(&self.caller, access, name)
+    }
+
+    pub(crate) fn check(&self, access: Access, name: &str) -> Result<()> {
+        let who = self.caller.principal.as_deref().unwrap_or_default();
+        match self.may(access, name) {
+            true => Ok(()),
+            false => Err(ErrorKind::Denied
+                .because(format!("{who} lacks the right {access:?} for the topic or table {name}"))),
+        }
+    }
+
+    /// The catalog's entry. What the caller may not describe does not exist.
+    pub(crate) async fn entry(&self, name: &str) -> Result<Option<Entry>> {
+        match &self.shared.store {
+            Some(store) if is_name(name) && self.may(Access::Describe, name) => store.entry(name).await,
+            _ => Ok(None),
+        }
+    }
+
+    /// All entries that the caller may describe.
+    pub(crate) async fn entries(&self) -> Result<BTreeMap<String, Entry>> {
+        let mut entries = BTreeMap::new();
+        let Some(store) = &self.shared.store else { return Ok(entries) };
+        for name in store.names().await? {
+            entries.extend(self.entry(&name).await?.map(|entry| (name, entry)));
+        }
+        Ok(entries)
+    }
+
+    /// The topics that the caller may describe, without internal ones. Tables work while no broker runs.
+    pub(crate) async fn topics(&self) -> Result<Vec<String>> {
+        let Some(client) = &self.client else { return Ok(Vec::new()) };
+        match client.topics().await {
+            Err(klamm_client::Error::Connect { .. }) => Ok(Vec::new()),
+            topics => Ok(topics
+                .map_err(of_broker)?
+                .into_iter()
+                .map(|topic| topic.name)
+                .filter(|name| !name.starts_with("__"))
+                .collect()),
+        }
+    }
+
+    pub(crate) async fn has_topic(&self, name: &str) -> Result<bool> {
+        let Some(client) = self.client.as_ref().filter(|_| is_name(name)) else { return Ok(false) };
+        match client.topic(name, false).await {
+            Err(klamm_client::Error::NoTopic { .. } | klamm_client::Error::Connect { .. }) => Ok(false),
+            Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Ok(false),
+            found => found.map(|_| true).map_err(of_broker),
+        }
+    }
+
+    async fn names(&self) -> Result<BTreeSet<String>> {
+        Ok(self.entries().await?.into_keys().chain(self.topics().await?).collect())
+    }
+
+    /// Looks up every table, for a statement about the catalog itself. One that can't be read hides no other.
+    pub(crate) async fn find_all(&self) -> Result<()> {
+        for name in self.names().await? {
+            let _ = self.find(&name).await;
+        }
+        Ok(())
+    }
+
+    /// Makes the table of this name known to the planner.
+    pub(crate) fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Arc<dyn TableProvider>>>> {
+        async move {
+            if let Some(known) = self.found(name) {
+                return Ok(Some(known));
+            }
+            if self.found.lock().depth == DEPTH_MAX {
+                return plan_err!(
+                    "the view {name} is built on itself, or on more than {DEPTH_MAX} other views"
+                );
+            }
+            self.found.lock().depth += 1;
+            let table = self.look_up(name).await;
+            let mut found = self.found.lock();
+            found.depth = found.depth.saturating_sub(1);
+            Ok(table?.inspect(|table| _ = found.tables.insert(name.to_owned(), Arc::clone(table))))
+        }
+        .boxed()
+    }
+
+    pub(crate) fn found(&self, name: &str) -> Option<Arc<dyn TableProvider>> {
+        self.found.lock().tables.get(name).cloned()
+    }
+
+    /// Lets a name mean this table in the current statement.
+    pub(crate) fn pin(&self, name: &str, table: Arc<dyn TableProvider>) {
+        self.found.lock().tables.insert(name.to_owned(), table);
+    }
+
+    async fn look_up(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
+        let entry = self.entry(name).await?;
+        // Tables and topics check this when they are read: whoever only inserts needs their columns, too.
+        if matches!(entry, Some(Entry::View { .. } | Entry::External { .. } | Entry::Materialized(_))) {
+            self.check(Access::Read, name)?;
+        }
+        Ok(Some(match entry {
+            Some(Entry::Table(definition)) => Arc::new(Stored::open(self, name, definition).await?),
+            Some(Entry::Topic { topic, layout }) => Arc::new(TopicTable::new(self, &topic, layout)?),
+            Some(Entry::View { query }) => {
+                Arc::new(ViewTable::new(self.plan_text(&query).await?, Some(query)))
+            }
+            Some(Entry::External { statement }) => {
+                self.shared.files.external(&self.context.state(), &self.plan_text(&statement).await?).await?
+            }
+            Some(Entry::Materialized(view)) => view.table(self).await?,
+            None if self.has_topic(name).await? => {
+                Arc::new(TopicTable::new(self, name, Layout::of_topic(self, name).await?)?)
+            }
+            None => return self.shared.files.table(&self.context.state(), name).await,
+        }))
+    }
+
+    /// The error for a name that means nothing.
+    pub(crate) async fn not_found(&self, name: &str) -> DataFusionError {
+        if let Some(client) = &self.client
+            && let Err(error) = client.refresh(Some(&[]), false).await
+        {
+            return ErrorKind::NotFound
+                .because(format!("there is no table {name}, and topics can't be looked up: {error}"));
+        }
+        let known = self.names().await.unwrap_or_default().into_iter().filter(|_| is_name(name));
+        let nearest = known.map(|known| (strsim::osa_distance(&known.to_lowercase(), name), known)).min();
+        let hint = nearest.filter(|(distance, _)| *distance <= name.len() / 3);
+        let hint = hint.map_or("SHOW TABLES lists them".to_owned(), |(_, nearest)| {
+            format!("did you mean \"{nearest}\"?")
+        });
+        ErrorKind::NotFound.because(format!("there is no table or topic {name}; {hint}"))
+    }
+}
+
+impl Drop for Scope {
+    /// A dialect's schemas may refer to the catalog that has them.
+    fn drop(&mut self) {
+        self.context.register_catalog(CATALOG, Arc::new(MemoryCatalogProvider::new()));
+    }
+}
+
+/// The name of a table of the only schema that has any.
+pub(crate) fn own_name(name: &TableReference) -> Result<&str> {
+    match name.resolved_eq(&TableReference::full(CATALOG, SCHEMA, name.table())) {
+        true => Ok(name.table()),
+        false => plan_err!("there is only the schema {SCHEMA}; a name with dots needs quotes: \"{name}\""),
+    }
+}
+
+/// Shows DataFusion what was looked up.
+#[derive(Debug)]
+struct FoundSchema(Weak<Mutex<Found>>);
+
+#[async_trait]
+impl SchemaProvider for FoundSchema {
+    fn table_names(&self) -> Vec<String> {
+        self.0.upgrade().map(|found| found.lock().tables.keys().cloned().collect()).unwrap_or_default()
+    }
+
+    async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
+        Ok(self.0.upgrade().and_then(|found| found.lock().tables.get(name).cloned()))
+    }
+
+    fn table_exist(&self, name: &str) -> bool {
+        self.0.upgrade().is_some_and(|found| found.lock().tables.contains_key(name))
+    }
+}

@@ -1,0 +1,121 @@
+//! `SHOW TOPICS`, `SHOW GROUPS`, `SHOW TABLES` and `SHOW QUERIES`.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use datafusion::{
+    arrow::{
+        array::RecordBatch,
+        datatypes::{
+            DataType::{Int64, Utf8},
+            Field, Schema, SchemaRef,
+        },
+    },
+    error::Result,
+};
+use klamm_client::Lag;
+use klamm_sql_core::functions::time_type;
+use serde_json::{Value, json};
+
+use crate::{error::of_broker, scope::Scope, store::Entry};
+
+#[derive(Clone, Copy)]
+pub(crate) enum Show {
+    Topics,
+    Groups,
+    Tables,
+    Queries,
+}
+
+impl Show {
+    pub(crate) fn named(word: &str) -> Option<Self> {
+        match word {
+            "topics" => Some(Self::Topics),
+            "groups" => Some(Self::Groups),
+            "tables" => Some(Self::Tables),
+            "queries" => Some(Self::Queries),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn schema(self) -> SchemaRef {
+        let columns = match self {
+            Self::Topics => vec![("topic", Utf8), ("partitions", Int64)],
+            Self::Groups => vec![("group", Utf8), ("state", Utf8), ("lag", Int64)],
+            Self::Tables => vec![("name", Utf8), ("kind", Utf8), ("location", Utf8)],
+            Self::Queries => {
+                let counts =
+                    ["lag", "read", "written", "late", "state_rows", "state_bytes"].map(|name| (name, Int64));
+                [
+                    &[("name", Utf8), ("state", Utf8)][..],
+                    &counts,
+                    &[("watermark", time_type()), ("error", Utf8)],
+                ]
+                .concat()
+            }
+        };
+        Arc::new(Schema::new(
+            columns
+                .into_iter()
+                .map(|(name, data_type)| Field::new(name, data_type, true))
+                .collect::<Vec<_>>(),
+        ))
+    }
+
+    pub(crate) async fn rows(self, scope: &Scope) -> Result<RecordBatch> {
+        let rows = match self {
+            Self::Topics => topics(scope).await,
+            Self::Groups => groups(scope).await,
+            Self::Tables => tables(scope).await,
+            Self::Queries => queries(scope).await,
+        };
+        klamm_sql_core::json::rows(&self.schema(), &rows?)
+    }
+}
+
+async fn topics(scope: &Scope) -> Result<Vec<Value>> {
+    let topics = scope.client()?.topics().await.map_err(of_broker)?;
+    let shown = topics.iter().filter(|topic| !topic.name.starts_with("__"));
+    Ok(shown.map(|topic| json!({"topic": topic.name, "partitions": topic.partitions.len()})).collect())
+}
+
+async fn groups(scope: &Scope) -> Result<Vec<Value>> {
+    let (client, mut rows) = (scope.client()?, Vec::new());
+    for group in client.groups().await.map_err(of_broker)? {
+        // A caller may list groups whose offsets it may not see.
+        let lag = client
+            .lag(&group.id, true)
+            .await
+            .ok()
+            .map(|lags| lags.iter().filter_map(Lag::records).sum::<i64>());
+        rows.push(json!({"group": group.id, "state": group.state, "lag": lag}));
+    }
+    Ok(rows)
+}
+
+async fn tables(scope: &Scope) -> Result<Vec<Value>> {
+    let mut all: BTreeMap<_, _> =
+        scope.topics().await?.into_iter().map(|name| (name, ("topic", None))).collect();
+    for (name, entry) in scope.entries().await? {
+        let location = match &entry {
+            Entry::Table(table) => scope.shared.store()?.location(&table.id),
+            Entry::Materialized(view) => scope.shared.store()?.location(&view.id),
+            Entry::Topic { topic, .. } => Some(topic.clone()),
+            Entry::View { .. } | Entry::External { .. } => None,
+        };
+        all.insert(name, (entry.kind(), location));
+    }
+    Ok(all
+        .into_iter()
+        .map(|(name, (kind, location))| json!({"name": name, "kind": kind, "location": location}))
+        .collect())
+}
+
+async fn queries(scope: &Scope) -> Result<Vec<Value>> {
+    let mut rows = Vec::new();
+    for (name, entry) in scope.entries().await? {
+        if let Entry::Materialized(view) = entry {
+            rows.push(view.status(scope, &name).await);
+        }
+    }
+    Ok(rows)
+}

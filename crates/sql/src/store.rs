@@ -1,0 +1,202 @@
+//! Where tables and the catalog are kept: a folder, an object store, or memory (`docs/adr/0021`).
+//!
+//! ```text
+//! _catalog/NAME.json      what the name means: an Entry
+//! NAME-ID/                a Delta table
+//! ```
+//!
+//! Contract: any number of processes may use one store. A name is taken by a put that succeeds only if its object is absent.
+
+mod bridge;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use datafusion::{
+    error::Result,
+    execution::runtime_env::RuntimeEnv,
+    object_store::{
+        Error, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, path::Path, prefix::PrefixStore,
+    },
+};
+use deltalake_core::{
+    DeltaTable,
+    logstore::{StorageConfig, default_logstore},
+};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use url::Url;
+
+pub(crate) use self::bridge::Bridge;
+use crate::{
+    ErrorKind,
+    continuous::View,
+    table::{Definition, Delta},
+    topic::Layout,
+};
+
+/// Opens the bucket that a URL such as `s3://bucket/prefix` names, and tells the prefix. The error is for people.
+pub type OpenStore = dyn Fn(&str) -> Result<(Arc<dyn object_store::ObjectStore>, object_store::path::Path), String>
+    + Send
+    + Sync;
+
+/// How DataFusion and delta-rs name the store. Delta logs have relative paths only.
+const ROOT: &str = "klamm://tables/";
+const CATALOG: &str = "_catalog";
+
+/// What a name means. This is a persisted format: new fields need defaults.
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub(crate) enum Entry {
+    Table(Definition),
+    Topic { topic: String, layout: Layout },
+    View { query: String },
+    External { statement: String },
+    Materialized(Box<View>),
+}
+
+impl Entry {
+    pub(crate) fn kind(&self) -> &'static str {
+        match self {
+            Self::Table(_) => "table",
+            Self::Topic { .. } => "topic",
+            Self::View { .. } => "view",
+            Self::External { .. } => "table of files",
+            Self::Materialized(_) => "materialized view",
+        }
+    }
+
+    fn bytes(&self) -> PutPayload {
+        serde_json::to_vec_pretty(self).expect("all keys are texts").into()
+    }
+}
+
+/// Whether a topic could have this name. Tables have the same names, because the same access control lists hold for them.
+pub(crate) fn is_name(name: &str) -> bool {
+    (1..250).contains(&name.len())
+        && ![".", ".."].contains(&name)
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+pub(crate) struct Store {
+    objects: Arc<dyn ObjectStore>,
+    /// Where other programs find it. None in memory.
+    place: Option<String>,
+    tables: Mutex<BTreeMap<String, Arc<Delta>>>,
+}
+
+impl Store {
+    /// `url` is `memory:`, the URL of an object store, or the path of a folder.
+    pub(crate) fn open(url: &str, open: &OpenStore, runtime: &RuntimeEnv) -> Result<Self> {
+        use object_store::{local::LocalFileSystem, memory::InMemory, path::Path, prefix::PrefixStore};
+        let folder = url
+            .strip_prefix("file://")
+            .or(url.strip_prefix("file:"))
+            .or(Some(url).filter(|url| !url.contains("://")));
+        let ((bucket, prefix), place): ((Arc<dyn object_store::ObjectStore>, _), _) = match folder {
+            Some("memory:") => ((Arc::new(InMemory::new()), Path::default()), None),
+            Some(folder) => {
+                let folder = without_dots(&std::path::absolute(folder)?);
+                let prefix =
+                    Path::from_absolute_path(&folder).map_err(|error| ErrorKind::Invalid.because(error))?;
+                (
+                    (Arc::new(LocalFileSystem::new().with_fsync(true)), prefix),
+                    Some(folder.display().to_string()),
+                )
+            }
+            None => (
+                open(url).map_err(|why| ErrorKind::Invalid.because(why))?,
+                url.split('?').next().map(str::to_owned),
+            ),
+        };
+        let objects: Arc<dyn ObjectStore> = Arc::new(Bridge(Arc::new(PrefixStore::new(bucket, prefix))));
+        runtime.register_object_store(&Url::parse(ROOT).expect("it is a URL"), Arc::clone(&objects));
+        Ok(Self { objects, place, tables: Mutex::default() })
+    }
+
+    pub(crate) async fn names(&self) -> Result<Vec<String>> {
+        let all: Vec<_> = self.objects.list(Some(&CATALOG.into())).try_collect().await?;
+        Ok(all
+            .iter()
+            .filter_map(|object| object.location.filename()?.strip_suffix(".json"))
+            .map(str::to_owned)
+            .collect())
+    }
+
+    pub(crate) async fn entry(&self, name: &str) -> Result<Option<Entry>> {
+        let bytes = match self.objects.get(&path(name)).await {
+            Err(Error::NotFound { .. }) => return Ok(None),
+            got => got?.bytes().await?,
+        };
+        let damaged = |error| {
+            ErrorKind::Internal
+                .because(format!("{} is damaged, or a newer Klamm wrote it: {error}", path(name)))
+        };
+        serde_json::from_slice(&bytes).map_err(damaged)
+    }
+
+    /// False if the name is taken.
+    pub(crate) async fn add(&self, name: &str, entry: &Entry) -> Result<bool> {
+        match self.objects.put_opts(&path(name), entry.bytes(), PutMode::Create.into()).await {
+            Err(Error::AlreadyExists { .. }) => Ok(false),
+            put => Ok(put.map(|_| true)?),
+        }
+    }
+
+    pub(crate) async fn replace(&self, name: &str, entry: &Entry) -> Result<()> {
+        Ok(self.objects.put(&path(name), entry.bytes()).await.map(drop)?)
+    }
+
+    pub(crate) async fn remove(&self, name: &str) -> Result<()> {
+        Ok(self.objects.delete(&path(name)).await?)
+    }
+
+    /// The Delta table with this id. It need not exist yet.
+    pub(crate) fn table(&self, id: &str) -> Arc<Delta> {
+        let new = || {
+            let url = Url::parse(&format!("{ROOT}{id}/")).expect("a URL takes any path");
+            let own = Arc::new(PrefixStore::new(Arc::clone(&self.objects), id));
+            Arc::new(Delta::new(DeltaTable::new(default_logstore(
+                own,
+                Arc::clone(&self.objects),
+                &url,
+                &StorageConfig::default(),
+            ))))
+        };
+        Arc::clone(self.tables.lock().entry(id.to_owned()).or_insert_with(new))
+    }
+
+    pub(crate) async fn remove_table(&self, id: &str) -> Result<()> {
+        self.tables.lock().remove(id);
+        let all = self.objects.list(Some(&id.into())).map_ok(|object| object.location).boxed();
+        Ok(self.objects.delete_stream(all).try_for_each(async |_| Ok(())).await?)
+    }
+
+    /// Where other programs find a table.
+    pub(crate) fn location(&self, id: &str) -> Option<String> {
+        self.place.as_ref().map(|place| format!("{}/{id}", place.trim_end_matches('/')))
+    }
+}
+
+fn path(name: &str) -> Path {
+    format!("{CATALOG}/{name}.json").into()
+}
+
+/// The paths of objects have no `..`.
+fn without_dots(path: &std::path::Path) -> std::path::PathBuf {
+    let mut plain = std::path::PathBuf::new();
+    path.iter().for_each(|part| if part == ".." { _ = plain.pop() } else { plain.push(part) });
+    plain
+}
+
+#[cfg(test)]
+#[test]
+fn entries_keep_their_form() {
+    for text in [
+        r#"{"kind":"table","id":"t-1","primary_key":["a"],"defaults":{"b":"now()"}}"#,
+        r#"{"kind":"topic","topic":"t","layout":{"format":"csv","columns":[["a","List(Int64)"]]}}"#,
+        r#"{"kind":"view","query":"SELECT 1"}"#,
+    ] {
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Entry>(text).unwrap()).unwrap(), text);
+    }
+}

@@ -1,0 +1,217 @@
+//! Shows DataFusion and delta-rs a store that the broker's code has opened. They use the release of `object_store` before ours.
+//!
+//! Contract: listings are sorted, which Delta logs need. A get, a put or a listing that fails is repeated. A put that must not overwrite
+//! succeeds if it finds its own bytes, since the answer to an earlier try may have been lost.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use datafusion::object_store::{
+    self as old, CopyOptions, GetOptions, GetRange, GetResult, GetResultPayload, ListResult, MultipartUpload,
+    ObjectMeta, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, UploadPart,
+    path::Path,
+};
+use futures_util::{
+    FutureExt as _, StreamExt as _, TryFutureExt as _, TryStreamExt as _,
+    stream::{self, BoxStream},
+};
+use object_store::{self as new, ObjectStoreExt as _};
+
+const PAUSES_MS: [u64; 4] = [50, 200, 1000, 3000];
+/// A call that takes longer has failed.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(crate) struct Bridge(pub(crate) Arc<dyn new::ObjectStore>);
+
+impl fmt::Display for Bridge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[async_trait]
+impl old::ObjectStore for Bridge {
+    async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        let mode = match options.mode {
+            PutMode::Overwrite => new::PutMode::Overwrite,
+            PutMode::Create => new::PutMode::Create,
+            PutMode::Update(_) => return Err(not_needed("updating")),
+        };
+        let (path, mut tries) = (new_path(location), 0);
+        let put = repeat(|| {
+            tries += 1;
+            self.0.put_opts(&path, payload.iter().cloned().collect(), mode.clone().into())
+        });
+        let put = put.await;
+        if tries > 1
+            && matches!(put, Err(old::Error::AlreadyExists { .. }))
+            && repeat(|| self.0.get(&path).and_then(new::GetResult::bytes)).await? == Bytes::from(payload)
+        {
+            return Ok(PutResult { e_tag: None, version: None });
+        }
+        put.map(old_put)
+    }
+
+    async fn put_multipart_opts(
+        &self,
+        location: &Path,
+        _: PutMultipartOptions,
+    ) -> Result<Box<dyn MultipartUpload>> {
+        let path = new_path(location);
+        Ok(Box::new(Upload(repeat(|| self.0.put_multipart(&path)).await?)))
+    }
+
+    async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
+        let GetOptions {
+            if_match,
+            if_none_match,
+            if_modified_since,
+            if_unmodified_since,
+            range,
+            version,
+            head,
+            extensions,
+        } = options;
+        let range = range.map(|range| match range {
+            GetRange::Bounded(range) => new::GetRange::Bounded(range),
+            GetRange::Offset(from) => new::GetRange::Offset(from),
+            GetRange::Suffix(length) => new::GetRange::Suffix(length),
+        });
+        let options = new::GetOptions {
+            if_match,
+            if_none_match,
+            if_modified_since,
+            if_unmodified_since,
+            range,
+            version,
+            head,
+            extensions,
+        };
+        let path = new_path(location);
+        let got = repeat(|| self.0.get_opts(&path, options.clone())).await?;
+        let payload = match got.payload {
+            new::GetResultPayload::File(file, path) => GetResultPayload::File(file, path),
+            new::GetResultPayload::Stream(bytes) => {
+                GetResultPayload::Stream(bytes.map_err(old_error).boxed())
+            }
+        };
+        let meta = ObjectMeta { location: location.clone(), ..old_meta(got.meta) };
+        Ok(GetResult { payload, meta, range: got.range, attributes: old::Attributes::new() })
+    }
+
+    async fn get_ranges(&self, location: &Path, ranges: &[std::ops::Range<u64>]) -> Result<Vec<Bytes>> {
+        let path = new_path(location);
+        repeat(|| self.0.get_ranges(&path, ranges)).await
+    }
+
+    fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
+        let paths = locations.map_ok(|path| new_path(&path)).map_err(generic).boxed();
+        self.0.delete_stream(paths).map_ok(|path| old_path(&path)).map_err(old_error).boxed()
+    }
+
+    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        let (store, prefix) = (Arc::clone(&self.0), prefix.map(new_path));
+        sorted(move || store.list(prefix.as_ref()))
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        let (store, prefix, offset) = (Arc::clone(&self.0), prefix.map(new_path), new_path(offset));
+        sorted(move || store.list_with_offset(prefix.as_ref(), &offset))
+    }
+
+    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
+        let prefix = prefix.map(new_path);
+        let listed = repeat(|| self.0.list_with_delimiter(prefix.as_ref())).await?;
+        Ok(ListResult {
+            common_prefixes: listed.common_prefixes.iter().map(old_path).collect(),
+            objects: listed.objects.into_iter().map(old_meta).collect(),
+        })
+    }
+
+    async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {
+        Err(not_needed("copying"))
+    }
+}
+
+#[derive(Debug)]
+struct Upload(Box<dyn new::MultipartUpload>);
+
+#[async_trait]
+impl MultipartUpload for Upload {
+    fn put_part(&mut self, data: PutPayload) -> UploadPart {
+        self.0.put_part(data.into_iter().collect()).map_err(old_error).boxed()
+    }
+
+    async fn complete(&mut self) -> Result<PutResult> {
+        self.0.complete().await.map(old_put).map_err(old_error)
+    }
+
+    async fn abort(&mut self) -> Result<()> {
+        self.0.abort().await.map_err(old_error)
+    }
+}
+
+async fn repeat<T, F: Future<Output = new::Result<T>>>(mut call: impl FnMut() -> F) -> Result<T> {
+    let mut pauses = PAUSES_MS.into_iter().map(Duration::from_millis);
+    loop {
+        let pause =
+            match (tokio::time::timeout(DEADLINE, call()).await.map_err(generic).flatten(), pauses.next()) {
+                // A disk that has failed to sync must not be asked again.
+                (Err(new::Error::Generic { store, .. }), Some(pause)) if store != "LocalFileSystem" => pause,
+                (outcome, _) => return outcome.map_err(old_error),
+            };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+fn sorted(
+    list: impl Fn() -> BoxStream<'static, new::Result<new::ObjectMeta>> + Send + Sync + 'static,
+) -> BoxStream<'static, Result<ObjectMeta>> {
+    let all = async move {
+        let mut all: Vec<_> = repeat(|| list().try_collect().boxed()).await?;
+        all.sort_unstable_by(|a, b| a.location.cmp(&b.location));
+        Ok(stream::iter(all.into_iter().map(old_meta).map(Ok)))
+    };
+    all.try_flatten_stream().boxed()
+}
+
+fn new_path(path: &Path) -> new::path::Path {
+    new::path::Path::parse(path).expect("both releases have the same paths")
+}
+
+fn old_path(path: &new::path::Path) -> Path {
+    Path::parse(path).expect("both releases have the same paths")
+}
+
+fn old_meta(
+    new::ObjectMeta { location, last_modified, size, e_tag, version }: new::ObjectMeta,
+) -> ObjectMeta {
+    ObjectMeta { location: old_path(&location), last_modified, size, e_tag, version }
+}
+
+fn old_put(put: new::PutResult) -> PutResult {
+    PutResult { e_tag: put.e_tag, version: put.version }
+}
+
+fn old_error(error: new::Error) -> old::Error {
+    match error {
+        new::Error::NotFound { path, source } => old::Error::NotFound { path, source },
+        new::Error::AlreadyExists { path, source } => old::Error::AlreadyExists { path, source },
+        new::Error::Generic { store, source } => old::Error::Generic { store, source },
+        other => old::Error::Generic { store: "store", source: other.into() },
+    }
+}
+
+fn generic(error: impl std::error::Error + Send + Sync + 'static) -> new::Error {
+    new::Error::Generic { store: "store", source: error.into() }
+}
+
+fn not_needed(what: &str) -> old::Error {
+    old::Error::NotSupported { source: format!("{what} an object").into() }
+}

@@ -1,0 +1,177 @@
+//! `INSERT`, `UPDATE` and `DELETE` of a table. Each is one commit.
+//!
+//! Invariant: no version has two rows with one primary key. The check reads the version that the commit follows.
+
+use std::sync::Arc;
+
+use datafusion::{
+    arrow::{array::RecordBatch, util::display::array_value_to_string},
+    common::{Column, JoinType, not_impl_err, plan_err},
+    datasource::MemTable,
+    error::Result,
+    execution::{
+        SessionState,
+        memory_pool::{MemoryConsumer, MemoryReservation},
+    },
+    functions_aggregate::count::count,
+    logical_expr::{DmlStatement, LogicalPlan, WriteOp, dml::InsertOp, utils::conjunction},
+    prelude::{DataFrame, ident, lit},
+};
+use deltalake_core::{DeltaTable, protocol::SaveMode};
+use futures_util::{FutureExt as _, TryStreamExt as _};
+use klamm_sql_core::Change;
+use serde_json::Value;
+
+use super::{
+    Stored,
+    delta::{append, new, old, on_this_version, provider, upsert},
+};
+use crate::{Access, ErrorKind, scope::Scope};
+
+/// One statement.
+struct Writing<'a> {
+    scope: &'a Scope,
+    state: Arc<SessionState>,
+    key: &'a [String],
+}
+
+impl Stored {
+    /// Runs the statement, and counts the rows that it has changed.
+    pub(crate) async fn change(&self, scope: &Scope, statement: &DmlStatement) -> Result<u64> {
+        scope.check(Access::Write, &self.name)?;
+        if statement.op != WriteOp::Insert(InsertOp::Append) {
+            scope.check(Access::Read, &self.name)?;
+        }
+        let writing = Writing { scope, state: Arc::new(scope.context.state()), key: &self.primary_key };
+        let change = match statement.op {
+            WriteOp::Insert(how) => {
+                let mut rows = DataFrame::new(scope.context.state(), LogicalPlan::clone(&statement.input));
+                let mut memory = MemoryConsumer::new("the new rows of a table with a primary key")
+                    .register(&writing.state.runtime_env().memory_pool);
+                if !writing.key.is_empty() {
+                    // The rows that are checked must be those that are written.
+                    rows = scope.context.read_table(held(rows, &mut memory).await?)?;
+                    check_unique(rows.clone(), writing.key).await?;
+                }
+                return self
+                    .delta
+                    .write(&writing.state, |table| writing.insert(table, rows.clone(), how).boxed())
+                    .await;
+            }
+            WriteOp::Update | WriteOp::Delete => Change::of(&statement.input)?,
+            WriteOp::Truncate => Change { condition: None, assignments: None },
+            _ => {
+                return not_impl_err!(
+                    "{} is not supported; INSERT OR REPLACE replaces rows by their primary key",
+                    statement.op
+                );
+            }
+        };
+        self.delta.write(&writing.state, |table| writing.change(table, &change).boxed()).await
+    }
+}
+
+impl Writing<'_> {
+    async fn rows(&self, table: &DeltaTable) -> Result<DataFrame> {
+        self.scope.context.read_table(provider(table, &self.state).await?)
+    }
+
+    async fn insert(&self, table: DeltaTable, rows: DataFrame, how: InsertOp) -> Result<u64> {
+        let same_key = conjunction(self.key.iter().map(|column| old(column).eq(new(column))));
+        match (how, same_key) {
+            (InsertOp::Replace, None) => {
+                return plan_err!("INSERT OR REPLACE needs a table with a primary key");
+            }
+            (InsertOp::Replace, Some(same_key)) => {
+                let (_, counts) = upsert(table, rows, same_key, lit(false), on_this_version())?.await?;
+                return Ok((counts.num_target_rows_inserted + counts.num_target_rows_updated) as u64);
+            }
+            (InsertOp::Append, Some(same_key)) => {
+                let taken = rows.clone().alias("new")?.join_on(
+                    self.rows(&table).await?.alias("old")?,
+                    JoinType::LeftSemi,
+                    [same_key],
+                )?;
+                refuse_duplicates(taken, self.key).await?;
+            }
+            _ => {}
+        }
+        let mode = if how == InsertOp::Overwrite { SaveMode::Overwrite } else { SaveMode::Append };
+        let table = append(table, rows, on_this_version()).with_save_mode(mode).await?;
+        // The library tells the count only there.
+        let commit =
+            table.log_store().read_commit_entry(table.snapshot()?.version()).await?.unwrap_or_default();
+        let mut actions =
+            serde_json::Deserializer::from_slice(&commit).into_iter::<Value>().map_while(Result::ok);
+        Ok(actions
+            .find_map(|action| action["commitInfo"]["operationMetrics"]["num_added_rows"].as_u64())
+            .unwrap_or(0))
+    }
+
+    async fn change(&self, table: DeltaTable, change: &Change) -> Result<u64> {
+        let rows = self.rows(&table).await?;
+        let count = change.matching(rows.clone())?.count().await? as u64;
+        let condition = change.condition.clone().unwrap_or(lit(true));
+        match &change.assignments {
+            _ if count == 0 => {}
+            None => {
+                _ = table
+                    .delete()
+                    .with_predicate(condition)
+                    .with_session_state(self.state.clone())
+                    .with_commit_properties(on_this_version())
+                    .await?
+            }
+            Some(assignments) => {
+                let keys: Vec<_> =
+                    assignments.iter().filter(|(column, _)| self.key.contains(column)).collect();
+                if !keys.is_empty() {
+                    if condition.is_volatile() || keys.iter().any(|(_, value)| value.is_volatile()) {
+                        return plan_err!("a primary key can't be changed by chance");
+                    }
+                    check_unique(change.applied(rows)?, self.key).await?;
+                }
+                let mut update = table.update().with_predicate(condition);
+                for (column, value) in assignments {
+                    update = update.with_update(Column::from_name(column), value.clone());
+                }
+                update
+                    .with_session_state(self.state.clone())
+                    .with_commit_properties(on_this_version())
+                    .await?;
+            }
+        }
+        Ok(count)
+    }
+}
+
+/// The rows of a query as a table in memory. `memory` grows by their size.
+pub(crate) async fn held(rows: DataFrame, memory: &mut MemoryReservation) -> Result<Arc<MemTable>> {
+    let (mut batches, mut all) = (rows.execute_stream().await?, Vec::new());
+    while let Some(batch) = batches.try_next().await? {
+        memory.try_grow(batch.get_array_memory_size())?;
+        all.push(batch);
+    }
+    Ok(Arc::new(MemTable::try_new(batches.schema(), vec![all])?))
+}
+
+pub(super) async fn check_unique(rows: DataFrame, key: &[String]) -> Result<()> {
+    if key.is_empty() {
+        return Ok(());
+    }
+    let counted = rows.aggregate(key.iter().map(ident).collect(), vec![count(lit(1)).alias("__rows")])?;
+    refuse_duplicates(counted.filter(ident("__rows").gt(lit(1)))?, key).await
+}
+
+async fn refuse_duplicates(duplicates: DataFrame, key: &[String]) -> Result<()> {
+    let first: Vec<RecordBatch> =
+        duplicates.select(key.iter().map(ident).collect::<Vec<_>>())?.limit(0, Some(1))?.collect().await?;
+    let Some(row) = first.iter().find(|rows| rows.num_rows() > 0) else { return Ok(()) };
+    let values =
+        row.columns().iter().map(|column| array_value_to_string(column, 0)).collect::<Result<Vec<_>, _>>()?;
+    Err(ErrorKind::DuplicateKey.because(format!(
+        "two rows would have the primary key ({}) = ({}); nothing was changed",
+        key.join(", "),
+        values.join(", ")
+    )))
+}

@@ -1,0 +1,185 @@
+//! A topic as a table: which of its records a query reads, and by how many readers.
+//!
+//! Invariant: all scans of one table end at the same offsets, the last stable ones when the first scan was planned.
+
+mod bounds;
+mod decode;
+mod format;
+pub(crate) mod hidden;
+mod insert;
+mod scan;
+
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use async_trait::async_trait;
+use datafusion::{
+    arrow::datatypes::{Fields, Schema, SchemaRef},
+    catalog::{Session, TableProvider},
+    common::project_schema,
+    datasource::sink::DataSinkExec,
+    datasource::source::DataSourceExec,
+    error::{DataFusionError, Result},
+    logical_expr::{Expr, TableProviderFilterPushDown, TableType, dml::InsertOp},
+    physical_plan::ExecutionPlan,
+};
+use klamm_client::{At, Client, TopicPartition};
+use tokio::sync::OnceCell;
+
+pub use self::scan::Progress;
+use self::{
+    bounds::Bounds,
+    decode::hidden_fields,
+    insert::TopicSink,
+    scan::{Range, Scan},
+};
+pub(crate) use self::{
+    decode::Decoder,
+    format::{Format, Layout, bytes_of, texts},
+    insert::{FirstError, producer},
+};
+use crate::{error::of_broker, scope::Scope};
+
+/// A partition with fewer records than this has one reader.
+const PIECE_RECORDS: i64 = 50_000;
+
+/// A topic, for one caller. The broker checks the caller's rights.
+pub(crate) struct TopicTable {
+    pub(crate) name: String,
+    pub(crate) layout: Layout,
+    client: Client,
+    progress: Arc<Progress>,
+    schema: SchemaRef,
+    ends: OnceCell<BTreeMap<TopicPartition, i64>>,
+}
+
+impl fmt::Debug for TopicTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "topic {}", self.name)
+    }
+}
+
+impl TopicTable {
+    pub(crate) fn new(scope: &Scope, name: &str, layout: Layout) -> Result<Self> {
+        let fields: Fields = layout.fields()?.iter().cloned().chain(hidden_fields().map(Arc::new)).collect();
+        let (client, progress) = (scope.client()?.clone(), Arc::clone(&scope.progress));
+        Ok(Self {
+            name: name.to_owned(),
+            layout,
+            client,
+            progress,
+            schema: Arc::new(Schema::new(fields)),
+            ends: OnceCell::new(),
+        })
+    }
+
+    /// The columns that are not hidden.
+    pub(crate) fn fields(&self) -> Fields {
+        self.schema.fields()[..self.schema.fields().len() - hidden::ALL.len()].into()
+    }
+
+    /// Makes the columns with these numbers.
+    pub(crate) fn decoder(&self, projection: Option<&Vec<usize>>) -> Result<Decoder> {
+        Ok(Decoder::new(project_schema(&self.schema, projection)?, self.layout.format.clone(), self.fields()))
+    }
+
+    /// The offsets to read of each partition: a half-open range.
+    async fn ranges(&self, bounds: &Bounds) -> klamm_client::Result<Vec<Range>> {
+        let client = &self.client;
+        let stable =
+            || async { client.offsets(&client.partitions(&self.name, None).await?, At::Latest, true).await };
+        let ends = self.ends.get_or_try_init(stable).await?;
+        let wanted = bounds.partitions.0.unwrap_or(0)..=bounds.partitions.1.unwrap_or(i64::MAX);
+        let partitions: Vec<_> =
+            ends.keys().filter(|of| wanted.contains(&of.partition.into())).cloned().collect();
+        let begin = bounds.since_ms.filter(|ms| *ms > 0).map_or(At::Earliest, At::Time);
+        let begins = client.offsets(&partitions, begin, true).await?;
+        let (least, largest) = bounds.offsets;
+        let range = |of: TopicPartition| {
+            let from = begins[&of].max(least.unwrap_or(i64::MIN));
+            let to = ends[&of].min(largest.map_or(i64::MAX, |largest| largest.saturating_add(1)));
+            (from < to).then_some((of, from, to))
+        };
+        Ok(partitions.into_iter().filter_map(range).collect())
+    }
+}
+
+/// Shares ranges among readers: each has several, or a part of a large one.
+fn shared(ranges: Vec<Range>, readers: usize) -> Vec<Vec<Range>> {
+    if ranges.len() >= readers {
+        let mut shares = vec![Vec::new(); readers];
+        ranges.into_iter().enumerate().for_each(|(at, range)| shares[at % readers].push(range));
+        return shares;
+    }
+    let each = readers.div_ceil(ranges.len().max(1)) as i64;
+    let cut = |(of, from, to): Range| {
+        let count = ((to - from) / PIECE_RECORDS).clamp(1, each);
+        let at = move |piece| from + (to - from) / count * piece;
+        (0..count)
+            .map(move |piece| (of.clone(), at(piece), if piece + 1 == count { to } else { at(piece + 1) }))
+    };
+    ranges.into_iter().flat_map(cut).map(|range| vec![range]).collect()
+}
+
+#[async_trait]
+impl TableProvider for TopicTable {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        Ok(filters.iter().map(|filter| Bounds::support(filter)).collect())
+    }
+
+    async fn scan(
+        &self,
+        state: &dyn Session,
+        projection: Option<&Vec<usize>>,
+        filters: &[Expr],
+        limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let bounds = Bounds::of(filters);
+        let ranges = self.ranges(&bounds).await.map_err(of_broker)?;
+        Ok(DataSourceExec::from_data_source(Scan {
+            client: self.client.clone(),
+            progress: Arc::clone(&self.progress),
+            decoder: Arc::new(self.decoder(projection)?),
+            shares: shared(ranges, state.config().target_partitions()),
+            key: bounds.key,
+            limit,
+        }))
+    }
+
+    async fn insert_into(
+        &self,
+        _: &dyn Session,
+        input: Arc<dyn ExecutionPlan>,
+        how: InsertOp,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        if how != InsertOp::Append {
+            return Err(DataFusionError::Plan("records are added to topics, and replace nothing".to_owned()));
+        }
+        let sink = TopicSink {
+            client: self.client.clone(),
+            topic: self.name.clone(),
+            format: self.layout.format.clone(),
+            schema: self.schema(),
+        };
+        Ok(Arc::new(DataSinkExec::new(input, Arc::new(sink), None)))
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn ranges_are_shared() {
+    let range = |partition, from, to| (TopicPartition::new("t", partition), from, to);
+    assert_eq!(shared(vec![range(0, 0, 10)], 4), [[range(0, 0, 10)]]);
+    let cut = shared(vec![range(0, 5, 100_006)], 4);
+    assert_eq!(cut, [[range(0, 5, 50_005)], [range(0, 50_005, 100_006)]]);
+    let many = shared((0..3).map(|partition| range(partition, 0, 1 << 20)).collect(), 2);
+    assert_eq!(many.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1]);
+    assert!(shared(vec![], 4).is_empty());
+}

@@ -1,0 +1,135 @@
+//! What a query's conditions say of the place of records: only these are read. Pure.
+//!
+//! Contract: no record for which the conditions hold lies outside. Bounds of partitions and offsets are exact. Within those of times and keys
+//! may be other records, so DataFusion looks at each once more.
+
+use datafusion::{
+    common::ScalarValue,
+    logical_expr::{
+        Between, BinaryExpr, Expr, Operator, TableProviderFilterPushDown, utils::split_conjunction,
+    },
+};
+
+use super::hidden;
+
+/// Where to read.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Bounds {
+    /// The least and the largest partition.
+    pub(crate) partitions: (Option<i64>, Option<i64>),
+    /// The least and the largest offset.
+    pub(crate) offsets: (Option<i64>, Option<i64>),
+    /// The earliest time, in milliseconds. Records are not in the order of their times, so a latest one ends nothing.
+    pub(crate) since_ms: Option<i64>,
+    /// The key: a condition for the broker.
+    pub(crate) key: Option<String>,
+}
+
+impl Bounds {
+    pub(crate) fn of<'a>(conditions: impl IntoIterator<Item = &'a Expr>) -> Self {
+        let mut bounds = Self::default();
+        conditions.into_iter().flat_map(split_conjunction).for_each(|one| bounds.narrow(one));
+        bounds
+    }
+
+    /// How far a condition narrows what is read.
+    pub(crate) fn support(condition: &Expr) -> TableProviderFilterPushDown {
+        let is_comparison =
+            matches!(condition, Expr::BinaryExpr(BinaryExpr { op, .. }) if *op != Operator::And);
+        match Self::of([condition]) {
+            bounds if bounds == Self::default() => TableProviderFilterPushDown::Unsupported,
+            Self { since_ms: None, key: None, .. } if is_comparison => TableProviderFilterPushDown::Exact,
+            _ => TableProviderFilterPushDown::Inexact,
+        }
+    }
+
+    fn narrow(&mut self, condition: &Expr) {
+        match condition {
+            Expr::BinaryExpr(BinaryExpr { left, op, right }) => match (&**left, &**right) {
+                (Expr::Column(column), Expr::Literal(value, _)) => self.compare(&column.name, *op, value),
+                (Expr::Literal(value, _), Expr::Column(column)) => {
+                    if let Some(op) = op.swap() {
+                        self.compare(&column.name, op, value);
+                    }
+                }
+                _ => {}
+            },
+            Expr::Between(Between { expr, negated: false, low, high }) => {
+                if let (Expr::Column(column), Expr::Literal(low, _), Expr::Literal(high, _)) =
+                    (&**expr, &**low, &**high)
+                {
+                    self.compare(&column.name, Operator::GtEq, low);
+                    self.compare(&column.name, Operator::LtEq, high);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn compare(&mut self, column: &str, op: Operator, value: &ScalarValue) {
+        let at_least = |old: &mut Option<i64>, new| *old = Some(old.map_or(new, |old| old.max(new)));
+        let at_most = |old: &mut Option<i64>, new| *old = Some(old.map_or(new, |old| old.min(new)));
+        match (column, op) {
+            (hidden::KEY, Operator::Eq) => self.key = value.try_as_str().flatten().map(str::to_owned),
+            (hidden::PARTITION | hidden::OFFSET, op) => {
+                let Some(value) = whole(value) else { return };
+                let (least, largest) =
+                    if column == hidden::OFFSET { &mut self.offsets } else { &mut self.partitions };
+                match op {
+                    Operator::Eq => {
+                        at_least(least, value);
+                        at_most(largest, value);
+                    }
+                    Operator::GtEq => at_least(least, value),
+                    Operator::Gt => at_least(least, value.saturating_add(1)),
+                    Operator::LtEq => at_most(largest, value),
+                    Operator::Lt => at_most(largest, value.saturating_sub(1)),
+                    _ => {}
+                }
+            }
+            (hidden::TIMESTAMP, Operator::Eq | Operator::Gt | Operator::GtEq) => {
+                if let Some(ms) = millis(value) {
+                    at_least(&mut self.since_ms, ms);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn whole(value: &ScalarValue) -> Option<i64> {
+    match value {
+        ScalarValue::Int64(value) => *value,
+        ScalarValue::Int32(value) => value.map(i64::from),
+        _ => None,
+    }
+}
+
+fn millis(value: &ScalarValue) -> Option<i64> {
+    match value {
+        ScalarValue::TimestampSecond(value, _) => value.map(|value| value.saturating_mul(1000)),
+        ScalarValue::TimestampMillisecond(value, _) => *value,
+        ScalarValue::TimestampMicrosecond(value, _) => value.map(|value| value.div_euclid(1000)),
+        ScalarValue::TimestampNanosecond(value, _) => value.map(|value| value.div_euclid(1_000_000)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn conditions_narrow() {
+    use datafusion::prelude::{col, lit};
+    let offset = || col(hidden::OFFSET);
+    let bounds =
+        Bounds::of([&offset().gt(lit(5_i64)).and(offset().lt(lit(9_i64))), &offset().gt_eq(lit(2_i64))]);
+    assert_eq!(bounds.offsets, (Some(6), Some(8)));
+    assert_eq!(Bounds::of([&lit(5_i64).eq(offset())]).offsets, (Some(5), Some(5)));
+    assert_eq!(Bounds::of([&offset().between(lit(1_i64), lit(2_i64))]).offsets, (Some(1), Some(2)));
+    assert_eq!(Bounds::of([&col(hidden::KEY).eq(lit("a"))]).key.as_deref(), Some("a"));
+    let since = lit(ScalarValue::TimestampNanosecond(Some(5_999_999), None));
+    assert_eq!(Bounds::of([&col(hidden::TIMESTAMP).gt_eq(since)]).since_ms, Some(5));
+    let support = |condition: Expr| format!("{:?}", Bounds::support(&condition));
+    assert_eq!(support(col(hidden::PARTITION).lt(lit(2))), "Exact");
+    assert_eq!(support(offset().eq(lit(1_i64)).and(col("a").eq(lit(1)))), "Inexact");
+    assert_eq!(support(offset().eq(lit(1_i64)).or(offset().eq(lit(2_i64)))), "Unsupported");
+}

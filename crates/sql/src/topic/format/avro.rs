@@ -1,0 +1,96 @@
+//! Values in Avro's binary encoding, all of one schema, by `arrow-avro`.
+
+use std::sync::Arc;
+
+use arrow_avro::{
+    reader::{Decoder, ReaderBuilder},
+    schema::{AvroSchema, Fingerprint, FingerprintAlgorithm, SCHEMA_METADATA_KEY, SchemaStore},
+    writer::{WriterBuilder, format::AvroBinaryFormat},
+};
+use bytes::Bytes;
+use datafusion::{
+    arrow::{
+        array::{RecordBatch, UInt32Array},
+        compute::{concat_batches, take},
+        datatypes::{Field, Fields, Schema},
+        error::ArrowError,
+    },
+    error::Result,
+};
+use klamm_sql_core::json::Decoded;
+
+/// Confluent's frame for the schema with the id 0. The library reads no record without a frame.
+const FRAME: [u8; 5] = [0; 5];
+
+pub(super) fn fields(schema: &str) -> Result<Fields> {
+    let schema = decoder(schema, 1)?.schema();
+    Ok(schema
+        .fields()
+        .iter()
+        .map(|field| Field::new(field.name(), field.data_type().clone(), true))
+        .collect())
+}
+
+/// With `are_framed`, each value begins with a zero and the id of its schema. The id is not looked at.
+pub(super) fn decode(
+    schema: &str,
+    are_framed: bool,
+    wanted: &Fields,
+    values: &[Option<&[u8]>],
+) -> Result<Decoded> {
+    let present: Vec<_> =
+        values.iter().enumerate().filter_map(|(row, value)| Some((row, (*value)?))).collect();
+    let (mut batches, mut errors, mut places, mut count) =
+        (Vec::new(), Vec::new(), vec![None; values.len()], 0..);
+    // A bad value spoils its decoder. So a part that fails is halved, until the value is alone.
+    let mut parts = vec![&present[..]];
+    while let Some(part) = parts.pop() {
+        match (read(decoder(schema, part.len())?, are_framed, part), part) {
+            (Ok(batch), _) => {
+                batches.extend(batch);
+                part.iter().for_each(|(row, _)| places[*row] = count.next());
+            }
+            (Err(error), []) => return Err(error.into()),
+            (Err(error), [(row, _)]) => errors.push((*row, error.to_string())),
+            (Err(_), _) => parts.extend(part.chunks(part.len().div_ceil(2))),
+        }
+    }
+    let (rows, places) =
+        (concat_batches(&decoder(schema, 1)?.schema(), &batches)?, UInt32Array::from(places));
+    let columns = wanted.iter().map(|field| take(&rows[field.name()], &places, None));
+    Ok(Decoded { columns: columns.collect::<Result<_, _>>()?, errors })
+}
+
+fn read(
+    mut decoder: Decoder,
+    are_framed: bool,
+    values: &[(usize, &[u8])],
+) -> Result<Option<RecordBatch>, ArrowError> {
+    let wrong = |why: &str| Err(ArrowError::AvroError(why.to_owned()));
+    for (_, value) in values {
+        let body = match (are_framed, *value) {
+            (false, body) | (true, [0, _, _, _, _, body @ ..]) => body,
+            _ => return wrong("the value does not begin with the id of a schema"),
+        };
+        let room = decoder.capacity();
+        decoder.decode(&FRAME)?;
+        if decoder.decode(body)? != body.len() || decoder.capacity() + 1 != room {
+            return wrong("the value is not one record of the schema");
+        }
+    }
+    Ok(decoder.flush()?)
+}
+
+pub(super) fn encode(schema: &str, rows: &RecordBatch) -> Result<Vec<Bytes>, ArrowError> {
+    let metadata = [(SCHEMA_METADATA_KEY.to_owned(), schema.to_owned())].into();
+    let schema = Schema::new_with_metadata(decoder(schema, 1)?.schema().fields().clone(), metadata);
+    let mut encoder = WriterBuilder::new(schema.clone()).build_encoder::<AvroBinaryFormat>()?;
+    encoder.encode(&RecordBatch::try_new(Arc::new(schema), rows.columns().to_vec())?)?;
+    Ok(encoder.flush().iter().collect())
+}
+
+fn decoder(schema: &str, rows: usize) -> Result<Decoder, ArrowError> {
+    let mut schemas = SchemaStore::new_with_type(FingerprintAlgorithm::Id);
+    schemas.set(Fingerprint::Id(0), AvroSchema::new(schema.to_owned()))?;
+    ReaderBuilder::new().with_writer_schema_store(schemas).with_batch_size(rows.max(1)).build_decoder()
+}
