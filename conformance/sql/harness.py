@@ -37,7 +37,7 @@ class Broker:
 
     def kill(self):
         self.process.kill()
-        self.process.communicate()
+        self.process.wait()
 
     def restart(self):
         """kill -9, and a start on the same port for Kafka's clients."""

@@ -41,6 +41,15 @@ def test_psycopg(broker, binary):
             connection.rollback()
 
 
+def test_parameters_get_the_types_of_their_columns(broker):
+    with broker.connect() as connection:
+        for name, options in [("stored", ""), ("topic", "WITH (format = 'json')")]:
+            connection.execute(f"CREATE TABLE {name} (n BIGINT, x DOUBLE, day DATE) {options}")
+            connection.execute(f"INSERT INTO {name} VALUES (%s, %s, %s), (%s, %s, %s)", [1, 2, "2026-01-02", 2**40, 0.5, None])
+            assert broker.sql(f"SELECT * FROM {name} ORDER BY n") == [(1, 2, "2026-01-02"), (2**40, 0.5, None)]
+    assert "\\u001b" not in broker.log() and "kernel" not in broker.log(), "libraries bring no colours and no lines into the log"
+
+
 @pytest.mark.filterwarnings("ignore:pandas only supports")
 def test_pandas(broker):
     broker.produce("orders", ORDERS)

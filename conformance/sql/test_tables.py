@@ -19,7 +19,7 @@ def test_other_engines_read_and_write_tables(broker):
     broker.sql("UPDATE t SET name = 'new' WHERE id = 1")
     broker.sql("DELETE FROM t WHERE id > 1")
     rows, table = [(0, "old"), (1, "new")], deltalake.DeltaTable(path)
-    assert sorted(tuple(row.values()) for row in table.to_pyarrow_table().to_pylist()) == rows
+    assert sorted(tuple(row.values()) for row in table.to_pyarrow_dataset().to_table().to_pylist()) == rows
     assert sorted(duckdb.read_parquet(table.file_uris()).fetchall()) == rows
     assert sorted(polars.read_delta(path).rows()) == rows
     table.delete("id = 0")
@@ -59,7 +59,7 @@ def test_two_brokers_write_one_table_in_s3(s3, start):
     with concurrent.futures.ThreadPoolExecutor() as pool:
         assert sum(pool.map(work, brokers)) == 6
     assert brokers[1].sql("SELECT count(*), sum(n) FROM t") == [(7, 12)]
-    assert deltalake.DeltaTable(location(brokers[0], "t"), storage_options=s3).to_pyarrow_table().num_rows == 7
+    assert deltalake.DeltaTable(location(brokers[0], "t"), storage_options=s3).to_pyarrow_dataset().to_table().num_rows == 7
     # Large enough for an upload in parts.
     brokers[0].sql("COPY (SELECT repeat('x', 1000) AS text FROM range(25000)) TO 's3://klamm/out/big.csv'")
     assert brokers[1].klamm("sql", "--db", "s3://klamm/db", "-o", "csv", "-c", "SELECT count(*) AS n FROM 's3://klamm/out/big.csv', t") == "n\n175000\n"

@@ -272,15 +272,17 @@ impl Conversation {
                 self.transaction = None;
                 "COMMIT"
             }
-            Command::Rollback => match self.transaction.take() {
-                Some(true) => {
-                    return Err(refusal(
-                        "0A000",
-                        "nothing was rolled back: each statement commits by itself",
-                    ));
+            Command::Rollback { to_savepoint } => {
+                match if *to_savepoint { self.transaction } else { self.transaction.take() } {
+                    Some(true) => {
+                        return Err(refusal(
+                            "0A000",
+                            "nothing was rolled back: each statement commits by itself",
+                        ));
+                    }
+                    _ => "ROLLBACK",
                 }
-                _ => "ROLLBACK",
-            },
+            }
             Command::LimitTime(time_max) => {
                 self.session.limit_time(*time_max);
                 "SET"
@@ -289,7 +291,7 @@ impl Conversation {
                 self.statements.retain(|known, _| name.is_some() && known != name);
                 "DEALLOCATE"
             }
-            Command::Ignored => "SET",
+            Command::Ignored(tag) => tag,
         };
         output.add(Told::CommandComplete(CommandComplete::new(tag.to_owned()))).await
     }

@@ -34,13 +34,15 @@ pub(crate) enum Command {
     Empty,
     Begin,
     Commit,
-    Rollback,
+    Rollback {
+        to_savepoint: bool,
+    },
     /// `SET statement_timeout`.
     LimitTime(Option<Duration>),
     /// Forgets one prepared statement, or all.
     Deallocate(Option<String>),
-    /// Another `SET`. Drivers send many, and would not connect if they failed.
-    Ignored,
+    /// Another `SET`, or a savepoint, with its tag. Drivers send many, and would not connect if they failed.
+    Ignored(String),
 }
 
 impl Command {
@@ -49,7 +51,7 @@ impl Command {
         Ok(match &statement.words()[..] {
             ["begin", ..] | ["start", "transaction", ..] => Self::Begin,
             ["commit" | "end", ..] => Self::Commit,
-            ["rollback" | "abort", ..] => Self::Rollback,
+            ["rollback" | "abort", rest @ ..] => Self::Rollback { to_savepoint: rest.contains(&"to") },
             ["set", "statement_timeout", ..] | ["set", "session", "statement_timeout", ..] => {
                 Self::LimitTime(time(&statement.to_string())?)
             }
@@ -59,7 +61,7 @@ impl Command {
             ["set", "role", ..] | ["set", _, "role" | "authorization", ..] => {
                 return Err(refusal("0A000", "a connection keeps its user"));
             }
-            ["set" | "reset", ..] => Self::Ignored,
+            ["set" | "reset" | "savepoint" | "release", ..] => Self::Ignored(tag(&statement, 0)),
             ["show", words @ ..]
                 if let Some((name, value)) = setting(words.join("_").trim_end_matches("_level")) =>
             {

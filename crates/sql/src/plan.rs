@@ -8,9 +8,9 @@ use datafusion::{
     config::ConfigOptions,
     datasource::MemTable,
     error::Result,
-    logical_expr::{CreateMemoryTable, DdlStatement, LogicalPlan},
+    logical_expr::{CreateMemoryTable, DdlStatement, DmlStatement, LogicalPlan, LogicalPlanBuilder, WriteOp},
     optimizer::Analyzer,
-    prelude::SessionContext,
+    prelude::{SessionContext, cast, ident},
     sql::{
         parser::Statement as Parsed,
         planner::object_name_to_table_reference,
@@ -265,7 +265,20 @@ impl Action {
     pub(crate) fn bind(self, values: Vec<ScalarValue>) -> Result<Self> {
         match self {
             action if values.is_empty() => Ok(action),
-            Self::Run(plan) => Ok(Self::Run(Box::new(plan.with_param_values(values)?))),
+            Self::Run(plan) => {
+                let mut plan = plan.with_param_values(values)?;
+                // The values have kept their own types.
+                if let LogicalPlan::Dml(DmlStatement { op: WriteOp::Insert(_), target, input, .. }) =
+                    &mut plan
+                {
+                    let schema = target.schema();
+                    let columns = schema.fields().iter().map(|field| {
+                        cast(ident(field.name()), field.data_type().clone()).alias(field.name())
+                    });
+                    *input = Arc::new(LogicalPlanBuilder::from(Arc::clone(input)).project(columns)?.build()?);
+                }
+                Ok(Self::Run(Box::new(plan)))
+            }
             _ => plan_err!("only SELECT, INSERT, UPDATE and DELETE take parameters"),
         }
     }

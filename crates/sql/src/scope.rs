@@ -64,6 +64,7 @@ impl Scope {
         let config = SessionConfig::new()
             .with_default_catalog_and_schema(CATALOG, SCHEMA)
             .with_information_schema(true)
+            .set_str("datafusion.execution.time_zone", "+00:00")
             // As in delta-rs's own sessions: its partition columns don't work with these filters.
             .set_usize("datafusion.optimizer.hash_join_inlist_pushdown_max_size", 0);
         let state = SessionStateBuilder::new_with_default_features()

@@ -76,7 +76,7 @@ fn log<W: Write + 'static>(
     // A process has one log.
     let _ = FILTER.set(handle);
     // A line that can't be written is lost. To report that, the library would write there again, and panic.
-    let lines = layer().with_writer(move || Line(out())).log_internal_errors(false);
+    let lines = layer().with_ansi(false).with_writer(move || Line(out())).log_internal_errors(false);
     let lines = match is_json(config) {
         true => lines.json().flatten_event(true).with_current_span(false).with_span_list(false).boxed(),
         false => lines.fmt_fields(Fields).boxed(),
@@ -85,8 +85,9 @@ fn log<W: Write + 'static>(
 }
 
 fn filter(klamm_log: &str) -> EnvFilter {
-    // The library for Raft tells each of its steps as news. Whoever wants that names it.
-    EnvFilter::try_new(format!("openraft=off,{klamm_log}")).unwrap_or_default()
+    // The libraries for Raft and Delta Lake tell each of their steps as news. Whoever wants that names them.
+    EnvFilter::try_new(format!("openraft=off,deltalake=off,buoyant_kernel=off,{klamm_log}"))
+        .unwrap_or_default()
 }
 
 fn log_panic(info: &PanicHookInfo<'_>) {

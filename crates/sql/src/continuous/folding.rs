@@ -107,14 +107,16 @@ impl Folding {
             .map(|(row, key)| (key.data(), times.map_or(0, |times| times.value(row) / 1_000_000)))
             .collect();
         let assignment = groups.assign(self.shape, &timed, watermark_ms);
-        let count = assignment.groups.len();
-        if count == 0 {
+        if assignment.groups.is_empty() {
             return Ok(Folded::default());
         }
+        // An accumulator must not know of a group before its first row: it would give it a sum of 0 in place of NULL.
+        let mut count = assignment.earlier.last().map_or(0, |(number, ..)| number + 1);
         let mut accumulators =
             self.revive(assignment.earlier.iter().map(|(number, _, group)| (*number, group)), count)?;
         for chunk in assignment.rows.chunks(CHUNK_ROWS) {
             let (picked, numbers): (Vec<_>, Vec<_>) = chunk.iter().copied().unzip();
+            count = numbers.iter().fold(count, |count, number| count.max(number + 1));
             let rows = take_record_batch(rows, &UInt32Array::from(picked))?;
             for ((lowered, _), accumulator) in self.aggregates.iter().zip(&mut accumulators) {
                 let column = |expr: &Arc<dyn PhysicalExpr>| expr.evaluate(&rows)?.into_array(rows.num_rows());
@@ -170,7 +172,7 @@ impl Folding {
         accumulators.into_iter().map(|mut accumulator| accumulator.evaluate(EmitTo::All)).collect()
     }
 
-    /// Accumulators for `count` groups, some of which have states.
+    /// Accumulators with the states of `count` groups.
     fn revive<'a>(
         &self,
         known: impl Iterator<Item = (usize, &'a Group)>,

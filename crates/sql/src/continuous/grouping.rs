@@ -47,7 +47,7 @@ pub(super) struct Groups {
     first_end_ms: i64,
 }
 
-/// Where some rows belong. Groups are numbered from 0.
+/// Where some rows belong. Groups are numbered in the order in which they first occur in `earlier`, then in `rows`.
 #[derive(Default)]
 pub(super) struct Assignment {
     /// Each group's slot, and the end of its window.
@@ -56,6 +56,21 @@ pub(super) struct Assignment {
     pub(super) earlier: Vec<(usize, Slot, Group)>,
     /// The numbers of rows and their groups. A row of hopping windows is here several times.
     pub(super) rows: Vec<(u32, usize)>,
+}
+
+impl Assignment {
+    fn renumbered(mut self) -> Self {
+        let (mut numbers, mut groups) =
+            (vec![None; self.groups.len()], Vec::with_capacity(self.groups.len()));
+        let earlier = self.earlier.iter_mut().map(|(number, ..)| number);
+        for number in earlier.chain(self.rows.iter_mut().map(|(_, number)| number)) {
+            *number = *numbers[*number].get_or_insert_with(|| {
+                groups.push(self.groups[*number].clone());
+                groups.len() - 1
+            });
+        }
+        Self { groups, ..self }
+    }
 }
 
 /// Whether a row comes too late for all of its windows.
@@ -117,6 +132,7 @@ impl Groups {
             }),
             Some(Shape::Session { gap_ms }) => self.assign_sessions(rows, gap_ms),
         }
+        .renumbered()
     }
 
     fn assign_fixed<W: IntoIterator<Item = (i64, i64)>>(
@@ -206,7 +222,7 @@ mod tests {
     #[test]
     fn a_row_joins_only_windows_that_are_open() {
         let hop = Shape::Fixed { slide_ms: 10, size_ms: 25 };
-        assert_eq!(assigned(hop, &[(0, 25)], &[14], 0), (vec![(10, 35), (0, 25), (-10, 15)], 1));
+        assert_eq!(assigned(hop, &[(0, 25)], &[14], 0), (vec![(0, 25), (10, 35), (-10, 15)], 1));
         assert_eq!(assigned(hop, &[], &[14], 25), (vec![(10, 35)], 0));
         assert!(is_late(hop, 14, 35) && !is_late(hop, 14, 34));
     }

@@ -1,18 +1,21 @@
-//! Values in Avro's binary encoding, all of one schema, by `arrow-avro`.
+//! Values in Avro's binary encoding, all of one schema, by `arrow-avro`. A field that is an enum is text.
 
 use std::sync::Arc;
 
 use arrow_avro::{
     reader::{Decoder, ReaderBuilder},
-    schema::{AvroSchema, Fingerprint, FingerprintAlgorithm, SCHEMA_METADATA_KEY, SchemaStore},
+    schema::{
+        AVRO_ENUM_SYMBOLS_METADATA_KEY, AvroSchema, Fingerprint, FingerprintAlgorithm, SCHEMA_METADATA_KEY,
+        SchemaStore,
+    },
     writer::{WriterBuilder, format::AvroBinaryFormat},
 };
 use bytes::Bytes;
 use datafusion::{
     arrow::{
-        array::{RecordBatch, UInt32Array},
-        compute::{concat_batches, take},
-        datatypes::{Field, Fields, Schema},
+        array::{ArrayRef, AsArray as _, DictionaryArray, Int32Array, RecordBatch, StringArray, UInt32Array},
+        compute::{cast, concat_batches, take},
+        datatypes::{DataType, Field, Fields, Schema},
         error::ArrowError,
     },
     error::Result,
@@ -27,7 +30,13 @@ pub(super) fn fields(schema: &str) -> Result<Fields> {
     Ok(schema
         .fields()
         .iter()
-        .map(|field| Field::new(field.name(), field.data_type().clone(), true))
+        .map(|field| {
+            Field::new(
+                field.name(),
+                symbols(field).map_or(field.data_type().clone(), |_| DataType::Utf8),
+                true,
+            )
+        })
         .collect())
 }
 
@@ -57,7 +66,8 @@ pub(super) fn decode(
     }
     let (rows, places) =
         (concat_batches(&decoder(schema, 1)?.schema(), &batches)?, UInt32Array::from(places));
-    let columns = wanted.iter().map(|field| take(&rows[field.name()], &places, None));
+    let columns =
+        wanted.iter().map(|field| cast(&take(&rows[field.name()], &places, None)?, field.data_type()));
     Ok(Decoded { columns: columns.collect::<Result<_, _>>()?, errors })
 }
 
@@ -85,8 +95,36 @@ pub(super) fn encode(schema: &str, rows: &RecordBatch) -> Result<Vec<Bytes>, Arr
     let metadata = [(SCHEMA_METADATA_KEY.to_owned(), schema.to_owned())].into();
     let schema = Schema::new_with_metadata(decoder(schema, 1)?.schema().fields().clone(), metadata);
     let mut encoder = WriterBuilder::new(schema.clone()).build_encoder::<AvroBinaryFormat>()?;
-    encoder.encode(&RecordBatch::try_new(Arc::new(schema), rows.columns().to_vec())?)?;
+    let columns = schema
+        .fields()
+        .iter()
+        .zip(rows.columns())
+        .map(|(field, column)| numbered(field, column))
+        .collect::<Result<_, _>>()?;
+    encoder.encode(&RecordBatch::try_new(Arc::new(schema), columns)?)?;
     Ok(encoder.flush().iter().collect())
+}
+
+fn symbols(field: &Field) -> Option<Vec<String>> {
+    serde_json::from_str(field.metadata().get(AVRO_ENUM_SYMBOLS_METADATA_KEY)?).ok()
+}
+
+/// The texts of an enum as the numbers of its symbols. Any other column stays.
+fn numbered(field: &Field, column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    let Some(symbols) = symbols(field) else { return Ok(Arc::clone(column)) };
+    let number = |text: &str| {
+        let number = symbols.iter().position(|symbol| symbol == text).map(|number| number as i32);
+        number.ok_or_else(|| {
+            ArrowError::AvroError(format!(
+                "{} is '{text}'; expected one of {}",
+                field.name(),
+                symbols.join(", ")
+            ))
+        })
+    };
+    let numbers: Result<Int32Array, _> =
+        column.as_string::<i32>().iter().map(|text| text.map(number).transpose()).collect();
+    Ok(Arc::new(DictionaryArray::try_new(numbers?, Arc::new(StringArray::from(symbols)))?))
 }
 
 fn decoder(schema: &str, rows: usize) -> Result<Decoder, ArrowError> {
