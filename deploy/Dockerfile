@@ -2,7 +2,9 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /klamm
 COPY . .
-RUN cargo build --release --locked && cp target/release/klamm /usr/local/bin/
+# Such as --build-arg FEATURES=sql.
+ARG FEATURES=
+RUN cargo build --release --locked --features "$FEATURES" && cp target/release/klamm /usr/local/bin/
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/* \

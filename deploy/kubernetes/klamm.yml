@@ -57,6 +57,7 @@ spec:
             - { name: KLAMM_ADVERTISED_ADDRESS, value: "$(POD_NAME).klamm-brokers.$(POD_NAMESPACE).svc:9092" }
             - { name: KLAMM_PEER_LISTEN, value: "0.0.0.0:9093" }
           ports: [{ name: kafka, containerPort: 9092 }, { name: peers, containerPort: 9093 }, { name: http, containerPort: 8080 }]
+          startupProbe: { httpGet: { path: /startupz, port: http }, periodSeconds: 2, failureThreshold: 150 }
           readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 5 }
           livenessProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 20, failureThreshold: 6 }
           resources: { requests: { cpu: 250m, memory: 256Mi }, limits: { memory: 1Gi } }

@@ -31,6 +31,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-bearer",
             "klamm-security",
             "klamm-tls",
+            "klamm-protocol",
             "klamm-store-blobs",
             "klamm-store-file",
             "klamm-store-object",

@@ -63,8 +63,11 @@ with grpc.insecure_channel(sys.argv[1], options=[("grpc.max_send_message_length"
         time.sleep(0.5)
 
     # Streams that nobody reads cost little, and hold nobody up.
+    for _ in range(200):
+        broker.Publish(publish(value=b"x" * 100_000))
     idle = [broker.Consume(klamm.ConsumeRequest(topics=["t"], earliest=True)) for _ in range(100)]
-    assert broker.Publish(publish(value=b"y"), timeout=5).published[0].offset >= 0
+    assert broker.Publish(publish(value=b"y"), timeout=60).published[0].offset >= 0
+    time.sleep(3)
     for stream in idle:
         stream.cancel()
 

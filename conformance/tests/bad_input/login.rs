@@ -161,3 +161,33 @@ fn tls_and_plain_text_do_not_mix() {
         run_klamm(&["topic", "list", "-b", plain.addr(), "--tls-ca", &format!("{out}/ca.pem")], &[]);
     assert!(!refused.status.success() && refused.stderr.contains("no TLS"), "{}", refused.stderr);
 }
+
+/// KIP-368.
+#[test]
+fn a_login_ends_unless_it_is_renewed() {
+    let server = Server::start_on(
+        "SASL_PLAINTEXT://127.0.0.1:0",
+        &["-c", "sasl.first.user=admin:secret", "-c", "connections.max.reauth.ms=3000"],
+    );
+    let log_in = |raw: &mut Raw| {
+        assert_eq!(choose(raw, "PLAIN"), ErrorCode::NONE);
+        let told = raw.ask(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0admin\0secret"[..]).into() });
+        assert_eq!(told.session_lifetime_ms, 3000);
+    };
+    let mut both = [Raw::connect(server.addr()), Raw::connect(server.addr())];
+    both.iter_mut().for_each(log_in);
+    std::thread::sleep(Duration::from_millis(3100));
+    log_in(&mut both[0]);
+    assert_eq!(both.map(|mut raw| raw.try_ask(9, &MetadataRequest::default()).is_some()), [true, false]);
+}
+
+#[test]
+fn tokens_need_keys() {
+    let refused =
+        run_klamm(&["dev", "--listen", "127.0.0.1:0", "-c", "sasl.enabled.mechanisms=OAUTHBEARER"], &[]);
+    assert!(
+        !refused.status.success() && refused.stderr.contains("needs sasl.oauthbearer.jwks"),
+        "{}",
+        refused.stderr
+    );
+}

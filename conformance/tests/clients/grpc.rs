@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use klamm_conformance::{Server, run, run_klamm};
+use klamm_conformance::{Server, TempDir, run, run_klamm};
 use klamm_testing::servers::free_port;
 
 const LIMIT: Duration = Duration::from_secs(120);
@@ -44,9 +44,40 @@ fn the_other_examples_run() {
 #[test]
 fn mistakes_are_told() {
     let address = format!("127.0.0.1:{}", free_port());
-    let _broker = Server::start(&["--grpc", &address]);
+    let broker = Server::start_measured(&["--grpc", &address]);
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut script = Command::new(here.join("client"));
     script.args(["grpc", &address]).arg(here.join("clients/python/grpc_mistakes.py"));
+    run(script, vec![], LIMIT).expect_success("the script");
+    let peak_mib = broker.peak_bytes() >> 20;
+    assert!(peak_mib < 1000, "{peak_mib} MiB, with 2,000 MB that readers have not taken");
+}
+
+#[test]
+fn users_subscribe_through_tls() {
+    let (address, folder) = (format!("127.0.0.1:{}", free_port()), TempDir::new());
+    let files = folder.path().display();
+    run_klamm(&["cert", "dev", "--out", &files.to_string()], &[]).expect_success("cert");
+    std::fs::write(folder.file("record"), "by kafka").unwrap();
+    let arguments = format!(
+        "--grpc {address} -c http.ssl=true -c ssl.certificate.location={files}/broker.pem -c ssl.key.location={files}/broker.key \
+         -c sasl.first.user=admin:secret"
+    );
+    let broker = Server::start_on("SASL_PLAINTEXT://127.0.0.1:0", &arguments.split(' ').collect::<Vec<_>>());
+    for line in [
+        "user set alice --password wonderland",
+        "acl allow alice read,write topic:t",
+        "acl allow alice read group:grpc-*",
+        &format!("produce t {files}/record"),
+    ] {
+        let words: Vec<_> = line.split(' ').chain(["-b", broker.addr(), "--as", "admin:secret"]).collect();
+        run_klamm(&words, &[]).expect_success(line);
+    }
+    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut script = Command::new(here.join("client"));
+    script
+        .args(["grpc", &address])
+        .arg(here.join("clients/python/grpc_secured.py"))
+        .env("KLAMM_TLS_CA", folder.file("ca.pem"));
     run(script, vec![], LIMIT).expect_success("the script");
 }

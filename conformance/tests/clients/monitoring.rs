@@ -76,7 +76,12 @@ fn dashboards_and_alerts_are_answered() {
     let queries: Vec<_> = targets.map(|target| target["expr"].as_str().expect("a query")).collect();
     // Until each has an answer: rates need several scrapes, and something to happen meanwhile.
     let deadline = Instant::now() + LIMIT;
+    fs::write(folder.file("records"), "record\n".repeat(100)).unwrap();
+    let mut records = 0;
     loop {
+        klamm(&["produce", "watched", &folder.file("records").display().to_string()]);
+        klamm(&["consume", "watched", "-o", "-100", "-e"]);
+        records += 100;
         klamm(&["group", "reset", "watchers", "--topic", "watched", "--to", "latest", "--execute"]);
         let answers = queries.iter().map(|text| (text, query(prometheus, text)));
         let is_answer = |answer: &Option<Value>| {
@@ -100,6 +105,12 @@ fn dashboards_and_alerts_are_answered() {
 
     // Whatever the pages name is there.
     let (_, told) = get(http, "/metrics").expect("it answers");
+    for way in ["produced", "fetched"] {
+        assert!(
+            told.contains(&format!("klamm_topic_{way}_records_total{{topic=\"watched\"}} {records}\n")),
+            "{told}"
+        );
+    }
     for page in ["deploy/grafana/klamm.json", "deploy/grafana/alerts.yml", "docs/monitoring.md"] {
         let text = fs::read_to_string(root.join(page)).unwrap();
         for name in metrics(&text).into_iter().filter(|name| name != "kafka_exporter" && name != "kafka_") {
@@ -137,4 +148,43 @@ fn clients_tell_their_metrics() {
         }
         assert!(Instant::now() < deadline, "{text}");
     }
+}
+
+#[test]
+fn a_bad_certificate_is_counted_and_a_good_one_taken() {
+    let (http, [old, new]) = (free_port(), [TempDir::new(), TempDir::new()]);
+    let file = |folder: &TempDir, name: &str| folder.file(name).display().to_string();
+    for folder in [&old, &new] {
+        run_klamm(&["cert", "dev", "--out", &file(folder, "")], &[]).expect_success("cert");
+    }
+    let configs = [
+        format!("-chttp=127.0.0.1:{http}"),
+        format!("-cssl.certificate.location={}", file(&old, "broker.pem")),
+        format!("-cssl.key.location={}", file(&old, "broker.key")),
+    ];
+    let broker = Server::start_on("SSL://127.0.0.1:0", &configs.each_ref().map(String::as_str));
+    let believes = |folder| {
+        run_klamm(&["topic", "list", "-b", broker.addr(), "--tls-ca", &file(folder, "ca.pem")], &[])
+            .status
+            .success()
+    };
+    let replace = |name: &str, logged: &str| {
+        fs::rename(new.file(name), old.file(name)).unwrap();
+        Command::new("sh").args(["-c", &format!("kill -HUP {}", broker.pid())]).status().unwrap();
+        let deadline = Instant::now() + LIMIT;
+        while !broker.whole_log().contains(logged) {
+            assert!(Instant::now() < deadline, "{}", broker.log());
+            thread::sleep(Duration::from_millis(50));
+        }
+    };
+    replace("broker.pem", "the certificate stays as it was");
+    let (_, told) = get(http, "/metrics").expect("it answers");
+    assert!(
+        told.lines()
+            .any(|line| line.starts_with("klamm_certificate_reload_errors_total") && line.ends_with(" 1")),
+        "{told}"
+    );
+    assert!(believes(&old));
+    replace("broker.key", "new connections get the new certificate");
+    assert!(believes(&new) && !believes(&old));
 }

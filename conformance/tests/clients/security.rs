@@ -1,12 +1,16 @@
 //! Each client through TLS: with its certificate, and with every SASL mechanism that it has; as a user who may, and as one who may not.
 
-use std::{fs, time::SystemTime};
+use std::{
+    fs,
+    process::Command,
+    time::{Duration, SystemTime},
+};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use klamm_conformance::{Client, Finished, Raw, Read, Record, Server, TempDir, Tool, offsets_from, unique};
 use klamm_protocol::{
     CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ErrorCode, ExpireDelegationTokenRequest,
-    RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+    MetadataRequest, RenewDelegationTokenRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use klamm_testing::Issuer;
 use serde_json::{Value, json};
@@ -156,4 +160,79 @@ fn works(tool: Tool, address: &str, login: &Value) {
     let refusal = client.ask(json!({"do": "create", "topic": unique("other"), "partitions": 1}));
     let refusal = refusal.expect_err("alice may not make it");
     assert_eq!(refusal.code, Some(DENIED), "{tool:?} as {login}: {}", refusal.error);
+}
+
+#[test]
+fn kafkas_tools_log_in() {
+    let broker = Secure::start();
+    let by_password = |mechanism: &str, module: &str, user: &str, password: &str| {
+        let module = format!("org.apache.kafka.common.security.{module}LoginModule");
+        (
+            0,
+            format!(
+                "SASL_SSL\nsasl.mechanism={mechanism}\nsasl.jaas.config={module} required username={user} password={password};"
+            ),
+        )
+    };
+    let tool = |(listener, login): &(usize, String), class: &str, words: &str| {
+        let settings = format!(
+            "ssl.truststore.type=PEM\nssl.truststore.location={}\nsecurity.protocol={login}",
+            broker.file("ca.pem")
+        );
+        fs::write(broker.file("settings"), settings).unwrap();
+        let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/oracle/kafka"));
+        command.args([
+            "tool",
+            &format!("org.apache.kafka.tools.{class}"),
+            "--bootstrap-server",
+            &broker.addresses[*listener],
+        ]);
+        command.args(["--command-config", &broker.file("settings")]).args(words.split(' '));
+        let done = klamm_conformance::run(command, vec![], Duration::from_secs(180));
+        String::from_utf8_lossy(&done.stdout).into_owned() + &done.stderr
+    };
+    let says = |said: String, wanted: &str| assert!(said.contains(wanted), "{said}");
+    let admin = by_password("SCRAM-SHA-512", "scram.Scram", "admin", "secret");
+    let by_certificate =
+        (1, format!("SSL\nssl.keystore.type=PEM\nssl.keystore.location={}", broker.file("both.pem")));
+    says(
+        tool(
+            &by_password("PLAIN", "plain.Plain", "alice", "wonderland"),
+            "TopicCommand",
+            "--create --topic other",
+        ),
+        "TopicAuthorizationException",
+    );
+    says(
+        tool(&admin, "AclCommand", "--add --allow-principal User:alice --producer --topic other"),
+        "Adding ACLs",
+    );
+    says(tool(&by_certificate, "TopicCommand", "--create --topic other"), "Created topic other");
+    says(
+        tool(
+            &by_password("SCRAM-SHA-256", "scram.Scram", "admin", "secret"),
+            "AclCommand",
+            "--list --topic other",
+        ),
+        "operation=WRITE",
+    );
+}
+
+#[test]
+fn expired_and_unsigned_tokens_are_refused() {
+    let broker = Secure::start();
+    let token = |expires_in_s| broker.by_token(expires_in_s)["token"].as_str().unwrap().to_owned();
+    // The header {"alg":"none"}.
+    let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", token(600).split('.').nth(1).unwrap());
+    for (token, is_good) in [(token(600), true), (token(-600), false), (unsigned, false)] {
+        let mut raw = Raw::connect(&broker.addresses[2]);
+        raw.ask(1, &SaslHandshakeRequest { mechanism: "OAUTHBEARER".into() });
+        raw.ask(
+            2,
+            &SaslAuthenticateRequest {
+                auth_bytes: format!("n,,\x01auth=Bearer {token}\x01\x01").into_bytes().into(),
+            },
+        );
+        assert_eq!(raw.try_ask(9, &MetadataRequest::default()).is_some(), is_good, "{token}");
+    }
 }

@@ -13,6 +13,7 @@ fn told(server: &Server, connect: &str) -> (String, i32) {
 #[test]
 fn the_address_by_which_a_client_came() {
     let server = Server::start_on("0.0.0.0:0", &["--insecure"]);
+    assert!(server.whole_log().contains("INSECURE"));
     let port: i32 = server.addr().rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("a port");
     for host in ["127.0.0.1", "127.0.0.2"] {
         assert_eq!(told(&server, &format!("{host}:{port}")), (host.to_owned(), port));

@@ -17,7 +17,7 @@ use crate::{
     Authorizer, GroupShard, Listener, Listeners, Loggers, Logins, PartitionShard, Parts, Tunables,
     compacting::Compacted, departed::Departed, fetch_sessions::FetchSessions, figures::Requests,
     followers::Followers, freshness::Freshness, mover::Mover, outbox::Outbox, producer_ids::ProducerIds,
-    quotas::Accounts, request_log::RequestLog, telemetry::Telemetry,
+    quotas::Accounts, request_log::RequestLog, telemetry::Telemetry, traffic::Traffic,
 };
 
 /// What the handlers go by.
@@ -73,6 +73,7 @@ pub struct Broker {
     pub(crate) departed: Departed,
     pub(crate) request_log: RequestLog,
     pub(crate) requests: Requests,
+    pub(crate) traffic: Traffic,
     pub(crate) accounts: Accounts,
     pub(crate) telemetry: Telemetry,
     /// What was compacted, and is not noted yet.
@@ -106,6 +107,7 @@ impl Broker {
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
             request_log: RequestLog::new(config.slow_request),
             requests: Requests::new(),
+            traffic: Traffic::default(),
             accounts: Accounts::default(),
             telemetry: Telemetry::default(),
             compacted: Mutex::default(),

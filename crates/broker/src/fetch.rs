@@ -15,6 +15,7 @@ use crate::{
     fetch_sessions::{PartitionKey, Wanted, WantedPartitions},
     incoming::Incoming,
     selection::{Range, Selection},
+    traffic::{Direction, Traffic},
 };
 
 /// The most bytes of a response that may come from batches that are not in memory yet. The response keeps these
@@ -150,7 +151,9 @@ impl Broker {
             }
             if settled || time_is_up || available >= bounds.bytes_min {
                 let mut passed = Passed::default();
-                let outcomes = read(selection, &found, (known, &wanted), bounds, &mut passed).await;
+                let outcomes =
+                    read(&incoming.broker.traffic, selection, &found, (known, &wanted), bounds, &mut passed)
+                        .await;
                 time_is_up |= clock.monotonic() >= until;
                 if settled || time_is_up || passed.has_records || passed.ends.is_empty() {
                     drop(waiter);
@@ -189,6 +192,7 @@ fn find(incoming: &Incoming, key: &PartitionKey, wanted: &Wanted) -> Result<Read
 /// Reads in order, until the response is full. The first batch of the first partition that has one comes whole. `known` is what the client
 /// asked for; it may have been read further already.
 async fn read(
+    traffic: &Traffic,
     selection: Option<&Selection>,
     found: &[Result<Readable, ErrorCode>],
     (known, wanted): (&WantedPartitions, &WantedPartitions),
@@ -236,6 +240,9 @@ async fn read(
         };
         match read {
             Ok(fetched) => {
+                if fetched.bytes > 0 {
+                    traffic.count(view.id.topic, Direction::Out, fetched.bytes, fetched.end - wanted.offset);
+                }
                 left.bytes = left.bytes.saturating_sub(fetched.bytes);
                 left.stored_bytes = left.stored_bytes.saturating_sub(fetched.stored_bytes);
                 let (after, log_start) = (view.watermarks(), before.log_start);

@@ -55,6 +55,8 @@ impl Requests {
 pub struct PartitionFigures {
     /// Its index.
     pub index: i32,
+    /// This broker.
+    pub leader: BrokerId,
     /// Its first offset.
     pub begin: i64,
     /// The offset after its last record.
@@ -112,6 +114,7 @@ impl Broker {
                 let (marks, led) = (view.watermarks(), self.led(id, place));
                 Some(PartitionFigures {
                     index,
+                    leader: self.config.id,
                     begin: marks.log_start,
                     end: marks.high_watermark,
                     stable: marks.last_stable_offset,

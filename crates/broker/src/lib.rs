@@ -60,6 +60,7 @@ mod telemetry;
 mod tiering;
 mod topic_rows;
 mod topics;
+mod traffic;
 mod transactions;
 mod tunables;
 
@@ -87,4 +88,5 @@ pub use retention::Retention;
 pub use session::Session;
 pub use telemetry::ClientFigure;
 pub use tiering::Tiering;
+pub use traffic::TrafficFigures;
 pub use tunables::Tunables;

@@ -46,6 +46,8 @@ pub struct Fetched {
     pub next: i64,
     /// Where the partition ends for this reader.
     pub end: i64,
+    /// Where it ends with its open transactions.
+    pub high_watermark: i64,
 }
 
 impl Fetched {
@@ -336,7 +338,13 @@ impl Fetcher {
             })?;
         let stable = committed && data.last_stable_offset >= 0;
         let end = if stable { data.last_stable_offset } else { data.high_watermark };
-        Ok(Fetched { of: of.clone(), records: decoded.records, next: decoded.next, end })
+        Ok(Fetched {
+            of: of.clone(),
+            records: decoded.records,
+            next: decoded.next,
+            end,
+            high_watermark: data.high_watermark,
+        })
     }
 }
 

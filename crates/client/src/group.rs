@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures_util::stream::{Stream, TryStreamExt as _, iter, try_unfold};
 use klamm_protocol::ErrorCode;
 use tokio::{sync::watch, task::JoinHandle};
 
@@ -170,6 +171,18 @@ impl GroupConsumer {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// The records as a stream, which ends with the first error. [`GroupOptions::commit_every`] commits what was taken from it.
+    pub fn stream(&mut self) -> impl Stream<Item = Result<Fetched>> {
+        let polls = try_unfold(self, async |member| {
+            let all = match member.poll().await? {
+                GroupEvent::Fetched(all) => all,
+                GroupEvent::Assigned(_) => Vec::new(),
+            };
+            Result::Ok(Some((iter(all.into_iter().filter(|one| !one.records.is_empty()).map(Ok)), member)))
+        });
+        polls.try_flatten()
     }
 
     /// Takes the records of the last poll for read, and commits now and then.

@@ -1,4 +1,5 @@
-//! A Kafka client without C. It works with any broker that speaks the Kafka protocol. Klamm's command line, HTTP and gRPC use it, too.
+//! A Kafka client in Rust. It needs no library of the system; only the crates `zstd` and `ring` compile C of their own.
+//! It works with any broker that speaks the Kafka protocol. Klamm's command line, HTTP and gRPC use it, too.
 //!
 //! Contract: each connection negotiates its versions and uses the highest common one. Every wait has a
 //! deadline. Until then, temporary errors are retried with back-off. The decisions are pure functions without

@@ -53,6 +53,8 @@ pub struct ProducerOptions {
     pub acks: Acks,
     /// How batches are compressed.
     pub compression: Compression,
+    /// The partition of a key, of so many. By default as Java's producer chooses it.
+    pub partitioner: fn(key: &[u8], count: usize) -> usize,
     /// A batch's size, uncompressed.
     pub batch_bytes_max: usize,
     /// How long a batch waits for more records. None if only full batches go out by themselves.
@@ -74,6 +76,7 @@ impl Default for ProducerOptions {
         Self {
             acks: Acks::All,
             compression: Compression::default(),
+            partitioner: partitioner::of_key,
             batch_bytes_max: 512 << 10,
             linger: Some(Duration::from_millis(5)),
             create: true,
@@ -212,7 +215,7 @@ impl Producer {
             (Some(partition), _) => {
                 return Err(Error::NoPartition { topic: topic.to_owned(), partition, count });
             }
-            (None, Some(key)) => partitioner::of_key(key, count),
+            (None, Some(key)) => (self.options.partitioner)(key, count) % count.max(1),
             (None, None) => self.keyless(topic, count, record),
         };
         let of = TopicPartition::new(topic, partition as i32);

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    fmt::Write as _,
     sync::Arc,
     time::Duration,
 };
@@ -22,7 +21,7 @@ use tokio::{
 };
 use tonic::Status;
 
-use crate::{Streamed, status::status, unacknowledged::Unacknowledged, v1};
+use crate::{Streamed, status::status, subscribe, unacknowledged::Unacknowledged, v1};
 
 /// A response has about so many bytes at most: clients refuse those above 4 MB, unless they are told otherwise.
 const RESPONSE_BYTES: usize = 1 << 20;
@@ -48,25 +47,33 @@ type Answers = Sender<Result<v1::ConsumeResponse, Status>>;
 /// Who consumes here.
 #[derive(Clone)]
 pub(crate) struct Consumers {
-    /// The members of groups, by the names that they were told.
+    broker: i32,
+    /// The members of groups, by the names that they were told: the broker's id, and a secret.
     members: Arc<Mutex<BTreeMap<String, Sender<v1::AcknowledgeRequest>>>>,
     /// A permit for each stream more.
     streams: Arc<Semaphore>,
 }
 
-impl Default for Consumers {
-    fn default() -> Self {
-        Self { members: Arc::default(), streams: Arc::new(Semaphore::new(STREAMS_MAX)) }
-    }
-}
-
 impl Consumers {
+    pub(crate) fn new(broker: i32) -> Self {
+        Self { broker, members: Arc::default(), streams: Arc::new(Semaphore::new(STREAMS_MAX)) }
+    }
+
     pub(crate) async fn acknowledge(
         &self,
         told: v1::AcknowledgeRequest,
     ) -> Result<v1::AcknowledgeResponse, Status> {
+        if let Some(Ok(broker)) = told.consumer.split_once('-').map(|(id, _)| id.parse::<i32>())
+            && broker != self.broker
+        {
+            let mut elsewhere = Status::failed_precondition(format!(
+                "broker {broker} has this consumer's stream: acknowledge there"
+            ));
+            elsewhere.metadata_mut().insert("klamm-broker-id", broker.into());
+            return Err(elsewhere);
+        }
         let of = self.members.lock().get(&told.consumer).cloned();
-        let gone = || Status::not_found("no such consumer: its stream has ended, or another broker has it");
+        let gone = || Status::not_found("no such consumer: its stream has ended");
         of.ok_or_else(gone)?.send(told).await.map_err(|_| gone())?;
         Ok(v1::AcknowledgeResponse {})
     }
@@ -81,7 +88,7 @@ impl Consumers {
 /// Begins a stream.
 pub(crate) async fn consume(
     client: Client,
-    asked: v1::ConsumeRequest,
+    mut asked: v1::ConsumeRequest,
     consumers: Consumers,
 ) -> Result<Streamed<v1::ConsumeResponse>, Status> {
     let (answers, mut stream) = mpsc::channel(1);
@@ -93,6 +100,9 @@ pub(crate) async fn consume(
     };
     let full = |_| Status::resource_exhausted(format!("there are {STREAMS_MAX} streams already"));
     let permit = Arc::clone(&consumers.streams).try_acquire_owned().map_err(full)?;
+    if asked.topics.is_empty() && !asked.group.is_empty() {
+        asked.topics = subscribe::topics(&client, &asked.group).await?;
+    }
     if asked.topics.is_empty() {
         return Err(Status::invalid_argument("say which topics are consumed"));
     }
@@ -126,10 +136,8 @@ pub(crate) async fn consume(
             commit_every: None,
             bytes_max: Some(FETCH_BYTES),
         };
-        let name = client.env().entropy.bytes16().iter().fold(String::new(), |mut name, byte| {
-            let _ = write!(name, "{byte:02x}");
-            name
-        });
+        let name =
+            format!("{}-{:032x}", consumers.broker, u128::from_be_bytes(client.env().entropy.bytes16()));
         let (acknowledge, acknowledged) = mpsc::channel(ACKNOWLEDGEMENTS_MAX);
         consumers.members.lock().insert(name.clone(), acknowledge);
         let member = Member {

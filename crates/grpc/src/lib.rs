@@ -1,15 +1,17 @@
 //! A broker by gRPC, for programs without a Kafka client. It has no semantics of its own: calls become requests of Kafka's protocol, which the broker's
 //! handlers answer, also where another broker of the cluster has to.
 //!
-//! `proto/klamm/v1/broker.proto` has the calls and what they promise. Code map: `caller` knows who calls; `topics`, `publish` and `consume` have the
+//! `proto/klamm/v1/broker.proto` has the calls and what they promise. Code map: `caller` knows who calls, and `deadline` how long they wait; `topics`, `publish`, `subscribe` and `consume` have the
 //! calls; `unacknowledged` knows how far a member of a group has got; `metrics` counts, `health` says whether the broker does its work, and `status` what went wrong.
 
 mod caller;
 mod consume;
+mod deadline;
 mod health;
 mod metrics;
 mod publish;
 mod status;
+mod subscribe;
 mod topics;
 mod unacknowledged;
 
@@ -101,7 +103,7 @@ impl Grpc {
             .build_v1()
             .expect("the descriptions are good");
         let reflection = BoxCloneSyncService::new(reflection);
-        let service = Service { broker, clock, consumers: Consumers::default() };
+        let service = Service { consumers: Consumers::new(broker.id()), broker, clock };
         Ok(Self { task: tokio::spawn(serve(listener, service, reflection)), address })
     }
 
@@ -149,7 +151,14 @@ async fn answer(connection: Box<dyn Connection>, address: SocketAddr, service: S
                         return reflection.oneshot(request).await;
                     }
                     request.extensions_mut().insert(client);
-                    calls.oneshot(request).await
+                    let left = request
+                        .headers()
+                        .get("grpc-timeout")
+                        .and_then(|value| deadline::time_left(value.to_str().ok()?));
+                    let answered = timeout(left.unwrap_or(Duration::MAX), calls.oneshot(request)).await;
+                    answered.unwrap_or_else(|_| {
+                        Ok(Status::deadline_exceeded("the call's deadline has passed").into_http())
+                    })
                 }
                 Err(status) => Ok(status.into_http()),
             }
@@ -206,6 +215,14 @@ impl BrokerService for Service {
         // Its requests wait for each other, and for no other call.
         let client = client(&request).apart();
         Ok(Response::new(Box::pin(publish::stream(client, request.into_inner()))))
+    }
+
+    async fn register(&self, request: Request<v1::RegisterRequest>) -> Answered<v1::RegisterResponse> {
+        subscribe::register(&client(&request), request.into_inner()).await.map(Response::new)
+    }
+
+    async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> Answered<v1::SubscribeResponse> {
+        subscribe::subscribe(&client(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn consume(&self, request: Request<v1::ConsumeRequest>) -> Answered<Self::ConsumeStream> {

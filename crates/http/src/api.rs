@@ -9,6 +9,7 @@ mod page;
 mod records;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
+mod storage;
 mod topics;
 
 use axum::{
@@ -62,6 +63,7 @@ impl Modify for Login {
 pub(crate) fn router() -> Router<Watched> {
     let router = OpenApiRouter::with_openapi(Description::openapi())
         .routes(routes!(cluster::show))
+        .routes(routes!(storage::stores))
         .routes(routes!(configs::show, configs::alter))
         .routes(routes!(configs::reload))
         .routes(routes!(topics::list, topics::create))

@@ -16,6 +16,8 @@ pub trait Below: Send + Sync {
     fn cache(&self) -> (u64, u64);
     /// The space of the data folder's disk, as of the last look.
     fn space(&self) -> Option<Space>;
+    /// How often a new certificate could not be read or was bad.
+    fn refused_certificates(&self) -> u64;
 }
 
 pub(crate) fn encode(below: &dyn Below, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -49,6 +51,12 @@ pub(crate) fn encode(below: &dyn Below, out: &mut DescriptorEncoder<'_>) -> fmt:
             one(wide(space.total as usize)),
         )?;
     }
+    counters(
+        out,
+        "klamm_certificate_reload_errors",
+        "New certificates that could not be used",
+        one(below.refused_certificates()),
+    )?;
     let mine = process();
     gauges(out, "process_resident_memory_bytes", "Memory in use", one(wide(mine.resident_bytes as usize)))?;
     gauges(out, "process_open_fds", "Open files and connections", one(wide(mine.open_files)))?;

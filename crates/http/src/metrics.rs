@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use klamm_broker::{Broker, ClientFigure, GroupFigures, TopicFigures};
+use klamm_broker::{Broker, ClientFigure, GroupFigures, TopicFigures, TrafficFigures};
 use klamm_env::{Counted, STEPS_S};
 use prometheus_client::{
     collector::Collector,
@@ -108,6 +108,7 @@ impl Collector for Watched {
         gauges(&mut out, "kafka_brokers", "Live brokers", one(wide(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
         topics(&mut out, &self.broker.topic_figures())?;
+        traffic(&mut out, &self.broker.traffic_figures())?;
         groups(&mut out, &self.broker.group_figures())?;
         clients(&mut out, &self.broker)
     }
@@ -171,7 +172,8 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicFigures]) -> fmt::Resu
     let counts = topics.iter().map(|topic| ([("topic", topic.name.clone())], wide(topic.partition_count)));
     gauges(out, "kafka_topic_partitions", "Partitions of a topic", counts)?;
     type Figure = fn(&klamm_broker::PartitionFigures) -> i64;
-    let each: [(&str, &str, Figure); 7] = [
+    let each: [(&str, &str, Figure); 8] = [
+        ("kafka_topic_partition_leader", "The broker that leads a partition", |one| one.leader.into()),
         ("kafka_topic_partition_current_offset", "The offset after a partition's last record", |one| one.end),
         ("kafka_topic_partition_oldest_offset", "A partition's first offset", |one| one.begin),
         ("kafka_topic_partition_replicas", "Brokers that have a partition", |one| wide(one.replicas)),
@@ -194,6 +196,26 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicFigures]) -> fmt::Resu
         gauges(out, name, help, values)?;
     }
     Ok(())
+}
+
+fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficFigures]) -> fmt::Result {
+    let of = |figure: fn(&TrafficFigures) -> u64| {
+        topics.iter().map(move |one| ([("topic", one.topic.clone())], figure(one)))
+    };
+    counters(
+        out,
+        "klamm_topic_produced_bytes",
+        "Bytes of valid batches from producers",
+        of(|one| one.bytes_in),
+    )?;
+    counters(out, "klamm_topic_produced_records", "Their records", of(|one| one.records_in))?;
+    counters(
+        out,
+        "klamm_topic_fetched_bytes",
+        "Bytes of batches that were fetched",
+        of(|one| one.bytes_out),
+    )?;
+    counters(out, "klamm_topic_fetched_records", "The offsets that they cover", of(|one| one.records_out))
 }
 
 /// What clients tell of themselves.
@@ -240,5 +262,20 @@ fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupFigures]) -> fmt::Resu
         };
         group.offsets.iter().filter_map(lag)
     });
-    gauges(out, "kafka_consumergroup_lag", "Records behind what a group has committed", lags)
+    gauges(out, "kafka_consumergroup_lag", "Records behind what a group has committed", lags)?;
+    let by_topic = groups.iter().flat_map(|group| {
+        group
+            .offsets
+            .chunk_by(|a, b| a.0 == b.0)
+            .map(|all| ([("consumergroup", group.name.clone()), ("topic", all[0].0.clone())], all))
+    });
+    let offsets = by_topic
+        .clone()
+        .map(|(labels, all)| (labels, all.iter().fold(0_i64, |sum, one| sum.saturating_add(one.2))));
+    gauges(out, "kafka_consumergroup_current_offset_sum", "A group's offsets in a topic", offsets)?;
+    // A sum of some partitions would look like less lag.
+    let lags = by_topic.filter_map(|(labels, all)| {
+        Some((labels, all.iter().try_fold(0_i64, |sum, one| sum.checked_add(one.3?))?))
+    });
+    gauges(out, "kafka_consumergroup_lag_sum", "A group's lag in a topic", lags)
 }

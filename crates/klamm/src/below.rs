@@ -1,6 +1,9 @@
 //! What metrics tell of stores and disks.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use klamm_env::Space;
 use klamm_http::Below;
@@ -12,6 +15,7 @@ use crate::{stores::Stores, watch::Seen};
 pub(crate) struct OfBroker {
     pub(crate) stores: Arc<Stores>,
     pub(crate) seen: Seen,
+    pub(crate) refused_certificates: Arc<AtomicU64>,
 }
 
 impl Below for OfBroker {
@@ -21,6 +25,10 @@ impl Below for OfBroker {
 
     fn cache(&self) -> (u64, u64) {
         self.stores.cache.hits_and_misses()
+    }
+
+    fn refused_certificates(&self) -> u64 {
+        self.refused_certificates.load(Relaxed)
     }
 
     fn space(&self) -> Option<Space> {

@@ -1,6 +1,13 @@
 //! The broker's certificate. When its files change, new connections get the new one. A bad one is never used.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use klamm_env::{Env, Listener};
 use klamm_tls::{Acceptor, BadPem, Clients, Connector, Identity, SecuredNet, Trust};
@@ -32,6 +39,7 @@ struct Inner {
     /// The network between brokers, if it uses TLS.
     peers: Option<Arc<SecuredNet>>,
     known: Mutex<Pem>,
+    refused: Arc<AtomicU64>,
 }
 
 /// The certificate, and a task that looks after it. Dropping this ends the task.
@@ -62,7 +70,7 @@ impl Certificates {
             false => None,
         };
         let (env, config, known) = (env.clone(), config.clone(), Mutex::new(known));
-        let inner = Inner { env, config, acceptor, peers, known };
+        let inner = Inner { env, config, acceptor, peers, known, refused: Arc::default() };
         let inner = Arc::new(inner);
         let watched = Arc::clone(&inner);
         let watch = tokio::spawn(async move {
@@ -89,6 +97,11 @@ impl Certificates {
 
     pub(crate) fn acceptor(&self) -> Arc<Acceptor> {
         Arc::clone(&self.inner.acceptor)
+    }
+
+    /// Counts the reloads that failed.
+    pub(crate) fn refused(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.inner.refused)
     }
 
     /// Looks at the files now.
@@ -122,7 +135,10 @@ impl Inner {
         };
         match replaced {
             Ok(()) => tracing::info!("new connections get the new certificate"),
-            Err(error) => tracing::error!(%error, "the certificate stays as it was"),
+            Err(error) => {
+                self.refused.fetch_add(1, Relaxed);
+                tracing::error!(%error, "the certificate stays as it was");
+            }
         }
     }
 }

@@ -45,11 +45,16 @@ impl Issuer {
     /// Begins to read the keys; None if no tokens are believed.
     ///
     /// # Errors
-    /// If the URL is none.
+    /// If the URL is none, or tokens were asked for without one.
     pub(crate) fn start(env: &Env, config: &Config) -> Result<Option<Self>, String> {
         let text = &config.sasl_oauthbearer_jwks_endpoint_url;
         if text.is_empty() {
-            return Ok(None);
+            let mechanisms = &config.sasl_enabled_mechanisms;
+            let is_wanted = mechanisms.contains("OAUTHBEARER")
+                && *mechanisms != Config::default().sasl_enabled_mechanisms;
+            let why =
+                "sasl.enabled.mechanisms has OAUTHBEARER, which needs sasl.oauthbearer.jwks.endpoint.url";
+            return if is_wanted { Err(why.to_owned()) } else { Ok(None) };
         }
         let wrong = |why: String| format!("sasl.oauthbearer.jwks.endpoint.url {text}: {why}");
         let url = Url::parse(text).map_err(|error| wrong(error.to_string()))?;

@@ -32,5 +32,22 @@ pub use certificates::{CertificateError, between_brokers};
 pub use config::Config;
 pub use klamm_client as client;
 pub use klamm_env::Env;
+/// The codec of Kafka's protocol, for proxies, analysers and tests. `Decoder` reads, and `Encoder` writes.
+///
+/// ```
+/// use klamm::protocol::{Decode, Decoder, HeartbeatRequest, decode_request_header, encode_request_frame};
+///
+/// let request = HeartbeatRequest { group_id: "billing".into(), ..Default::default() };
+/// let frame = encode_request_frame(4, 7, Some("tool"), &request)?.concat();
+///
+/// let mut reader = Decoder::new(&frame[4..]);
+/// let header = decode_request_header(&mut reader)?;
+/// assert_eq!(header.correlation_id, 7);
+/// assert_eq!(HeartbeatRequest::decode_all(reader, header.request_api_version)?, request);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub mod protocol {
+    pub use klamm_protocol::*;
+}
 pub use node::{Klamm, StartError};
 pub use stores::{Connect, PlanError, StoreError};

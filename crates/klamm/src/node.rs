@@ -142,6 +142,9 @@ impl Klamm {
     ) -> Result<Self, StartError> {
         let began = env.clock.monotonic();
         let doors = config.listeners()?;
+        for address in config.open_addresses(&doors) {
+            tracing::warn!(address, "INSECURE: whoever reaches this address is served without a login");
+        }
         let mut listeners = Vec::with_capacity(doors.len());
         for door in doors {
             let listener = env.net.listen(&door.address).await;
@@ -234,7 +237,11 @@ impl Klamm {
         let server = Arc::new(server);
         let tuning = Tuning::start(config.clone(), id, parts, &broker, &server);
         let seen = Seen::default();
-        let below = Arc::new(OfBroker { stores: Arc::clone(&stores), seen: Arc::clone(&seen) });
+        let below = Arc::new(OfBroker {
+            stores: Arc::clone(&stores),
+            seen: Arc::clone(&seen),
+            refused_certificates: certificates.as_ref().map(Certificates::refused).unwrap_or_default(),
+        });
         #[cfg(feature = "sql")]
         let sql = Served::start(config, &stores.plan, &env, &broker, certificates.as_ref()).await?;
         let watched = Watched {

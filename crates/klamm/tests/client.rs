@@ -128,3 +128,18 @@ async fn records_without_a_key_spread() {
     let ends = client.offsets(&partitions, At::Latest, false).await.unwrap();
     assert!(ends.values().all(|end| *end > 60), "{ends:?}");
 }
+
+#[tokio::test]
+async fn a_member_streams_what_a_partitioner_has_placed() {
+    let (_broker, client) = start().await;
+    let options = ProducerOptions { partitioner: |key, _| key.len(), ..ProducerOptions::default() };
+    let mut producer = Producer::start(client.clone(), options, |_| {}).await.unwrap();
+    for key in ["a", "b", "c", "d", "e", "long"] {
+        producer.send(TOPIC, None, &Record::new("").key(key), Origin::default()).await.unwrap();
+    }
+    producer.finish().await.unwrap();
+    let counts = |fetched: klamm::client::Fetched| (fetched.of.partition, fetched.records.len());
+    let read: BTreeMap<_, _> =
+        member(&client).stream().take(2).map(Result::unwrap).map(counts).collect().await;
+    assert_eq!(read, [(0, 1), (1, 5)].into());
+}

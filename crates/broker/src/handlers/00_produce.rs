@@ -41,6 +41,7 @@ use crate::{
     incoming::{Incoming, Stop},
     inflate_budget::InflateBudget,
     nodes::{Hints, Node},
+    traffic::Direction,
     transactions,
 };
 
@@ -325,6 +326,7 @@ fn admit(
     let records = records.in_frame(&incoming.frame);
     // Asked first, as Kafka does: it is the request that may not, whatever else is wrong with the batch.
     let batch = admission.admit(&records, budget)?;
+    broker.traffic.count(topic.id, Direction::In, records.len(), batch.header().record_count.into());
     let foreign_producer =
         batch.header().has_producer_id() && !broker.parts.image.load().gave_out(batch.header().producer_id);
     let command = Command::Produce(Produce {

@@ -18,11 +18,13 @@ pub struct Place {
 }
 
 impl Client {
-    /// Where a topic is kept, as its leaders say.
-    pub async fn places(&self, topic: &str) -> Result<Vec<Place>> {
-        let partitions: Vec<i32> =
-            self.topic(topic, false).await?.partitions.iter().map(|one| one.index).collect();
-        let topics = Some(vec![DescribableLogDirTopic { topic: topic.into(), partitions }]);
+    /// Where a topic is kept, or all topics, as the leaders say.
+    pub async fn places(&self, topic: Option<&str>) -> Result<Vec<Place>> {
+        let mut topics = None;
+        if let Some(topic) = topic {
+            let partitions = self.topic(topic, false).await?.partitions.iter().map(|one| one.index).collect();
+            topics = Some(vec![DescribableLogDirTopic { topic: topic.into(), partitions }]);
+        }
         let request = DescribeLogDirsRequest { topics };
         let mut places = Vec::new();
         for broker in self.refresh(Some(&[]), false).await?.brokers.keys() {
@@ -30,7 +32,7 @@ impl Client {
             let Ok(connection) = self.node(*broker).await else { continue };
             let answer = connection.ask(&request, i16::MAX, self.timeout()).await?;
             for folder in answer.get()?.results {
-                Error::check(folder.error_code, None, || format!("asking where topic {topic} is kept"))?;
+                Error::check(folder.error_code, None, || "asking where topics are kept".to_owned())?;
                 for told in folder.topics.iter().flat_map(|topic| &topic.partitions) {
                     places.push(Place {
                         name: folder.log_dir.to_string(),

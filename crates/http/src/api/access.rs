@@ -5,7 +5,7 @@ use klamm_security::{ANY, Acl, AclFilter, Named, Operation, Permission, Quota, Q
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::{Body, Path, Query};
+use super::{Body, Path, Query, page::Page};
 use crate::{caller::Caller, problem::Problem};
 
 /// A user.
@@ -58,6 +58,11 @@ fn anywhere() -> String {
 pub(super) struct About {
     /// Only those about this principal, such as `User:alice`.
     principal: Option<String>,
+    /// `next` of the page before.
+    after: Option<String>,
+    /// How many at most; 100 if it is not given.
+    #[param(minimum = 1, maximum = 1000)]
+    limit: Option<usize>,
 }
 
 /// How much a user or a client may do on each broker. Null is no limit.
@@ -87,11 +92,37 @@ pub(super) struct Limits {
     connections: Option<f64>,
 }
 
+/// A page of users.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Users {
+    users: Vec<User>,
+    /// `after` for the next page; null on the last.
+    next: Option<String>,
+}
+
+/// A page of rules.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Rules {
+    acls: Vec<Rule>,
+    /// `after` for the next page; null on the last.
+    next: Option<String>,
+}
+
+/// A page of quotas.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Quotas {
+    quotas: Vec<Limits>,
+    /// `after` for the next page; null on the last.
+    next: Option<String>,
+}
+
 /// List the users who can log in
-#[utoipa::path(get, path = "/api/v1/users", tag = "access", responses((status = 200, body = Vec<User>), Problem))]
-pub(super) async fn users(caller: Caller) -> Result<Json<Vec<User>>, Problem> {
+#[utoipa::path(get, path = "/api/v1/users", tag = "access", params(Page), responses((status = 200, body = Users), Problem))]
+pub(super) async fn users(caller: Caller, Query(page): Query<Page>) -> Result<Json<Users>, Problem> {
     let user = |user: klamm_client::ListedUser| User { name: user.name, mechanisms: user.mechanisms };
-    Ok(Json(caller.client().users().await?.into_iter().map(user).collect()))
+    let (users, next) =
+        page.sorted(caller.client().users().await?.into_iter().map(user), |user| user.name.clone())?;
+    Ok(Json(Users { users, next }))
 }
 
 /// Give a user a password; a new user is made
@@ -149,10 +180,13 @@ impl Rule {
 }
 
 /// List the rules of the access control lists
-#[utoipa::path(get, path = "/api/v1/acls", tag = "access", params(About), responses((status = 200, body = Vec<Rule>), Problem))]
-pub(super) async fn acls(caller: Caller, Query(about): Query<About>) -> Result<Json<Vec<Rule>>, Problem> {
+#[utoipa::path(get, path = "/api/v1/acls", tag = "access", params(About), responses((status = 200, body = Rules), Problem))]
+pub(super) async fn acls(caller: Caller, Query(about): Query<About>) -> Result<Json<Rules>, Problem> {
     let filter = AclFilter { principal: about.principal, ..AclFilter::default() };
-    Ok(Json(caller.client().acls(&filter).await?.iter().map(Rule::of).collect()))
+    let page = Page { after: about.after, limit: about.limit };
+    let (acls, next) =
+        page.sorted(caller.client().acls(&filter).await?.into_iter(), |acl| format!("{acl:?}"))?;
+    Ok(Json(Rules { acls: acls.iter().map(Rule::of).collect(), next }))
 }
 
 /// Add rules
@@ -187,9 +221,11 @@ impl Limits {
 }
 
 /// List the quotas of users, clients and addresses
-#[utoipa::path(get, path = "/api/v1/quotas", tag = "access", responses((status = 200, body = Vec<Limits>), Problem))]
-pub(super) async fn quotas(caller: Caller) -> Result<Json<Vec<Limits>>, Problem> {
-    Ok(Json(caller.client().quotas().await?.into_iter().map(Limits::of).collect()))
+#[utoipa::path(get, path = "/api/v1/quotas", tag = "access", params(Page), responses((status = 200, body = Quotas), Problem))]
+pub(super) async fn quotas(caller: Caller, Query(page): Query<Page>) -> Result<Json<Quotas>, Problem> {
+    let (quotas, next) =
+        page.sorted(caller.client().quotas().await?.into_iter(), |(owner, _)| format!("{owner:?}"))?;
+    Ok(Json(Quotas { quotas: quotas.into_iter().map(Limits::of).collect(), next }))
 }
 
 /// Set all quotas of a user, a client or an address; what is not given is no longer limited

@@ -1,5 +1,7 @@
 //! Long lists come in pages.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -14,10 +16,10 @@ pub(super) const LIMIT_MAX: usize = 1000;
 #[into_params(parameter_in = Query)]
 pub(super) struct Page {
     /// Only what comes after this name: `next` of the page before.
-    after: Option<String>,
+    pub(super) after: Option<String>,
     /// How many at most; 100 if it is not given.
     #[param(minimum = 1, maximum = 1000)]
-    limit: Option<usize>,
+    pub(super) limit: Option<usize>,
 }
 
 impl Page {
@@ -33,6 +35,17 @@ impl Page {
         let items: Vec<_> = rest.by_ref().take(limit).collect();
         let next = rest.next().and_then(|_| items.last()).map(|last| name(last).to_owned());
         Ok((items, next))
+    }
+
+    /// The same of items in any order, which get their names here.
+    pub(super) fn sorted<T>(
+        &self,
+        all: impl Iterator<Item = T>,
+        name: impl Fn(&T) -> String,
+    ) -> Result<(Vec<T>, Option<String>), Problem> {
+        let named: BTreeMap<_, _> = all.map(|one| (name(&one), one)).collect();
+        let (page, next) = self.of(named, |(name, _)| name)?;
+        Ok((page.into_iter().map(|(_, one)| one).collect(), next))
     }
 }
 

@@ -81,6 +81,21 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
             tell(advertised(&env, address).await)?;
         }
     }
+    let others = [
+        ("http", &config.http),
+        ("grpc", &config.grpc),
+        ("postgres", &config.postgres),
+        ("peer.listen", &config.peer_listen),
+    ];
+    for (key, address) in others.into_iter().filter(|(_, address)| !address.is_empty()) {
+        let (state, told) = match env.net.listen(address).await {
+            Ok(_) => (State::Good, "the port is free".to_owned()),
+            Err(error) => {
+                (State::Advice, format!("{error}; choose another address, unless this broker runs there"))
+            }
+        };
+        tell(Finding { what: format!("{key} {address}"), state, told })?;
+    }
     tell(open_files(&fit))?;
     if let Some(folder) = storage::folder(&config).map_err(Stop::failed)? {
         for finding in disk(&env, &folder).await {

@@ -148,15 +148,19 @@ impl Config {
                 "nothing: it needs sql.enable, and a klamm built with --features sql".to_owned(),
             ));
         }
-        let open = doors.iter().filter(|door| !self.knows_clients(door)).map(|door| &door.address);
-        // Whoever comes by another protocol is asked who it is if clients are.
-        let asks = doors.iter().any(|door| self.knows_clients(door));
-        let others = [&self.http, &self.grpc, &self.postgres].into_iter().filter(|_| !asks);
-        let open = open.chain(others).find(|address| !address.is_empty() && !is_loopback(address));
-        match open {
-            Some(address) if !self.insecure => Err(ConfigError::Open { address: address.clone() }),
+        match self.open_addresses(&doors).into_iter().next() {
+            Some(address) if !self.insecure => Err(ConfigError::Open { address }),
             _ => Ok(doors),
         }
+    }
+
+    /// The addresses beyond loopback at which nobody is asked who they are.
+    pub(crate) fn open_addresses(&self, doors: &[Door]) -> Vec<String> {
+        let open = doors.iter().filter(|door| !self.knows_clients(door)).map(|door| &door.address);
+        // Whoever comes by another protocol is asked if any clients are.
+        let asks = doors.iter().any(|door| self.knows_clients(door));
+        let others = [&self.http, &self.grpc, &self.postgres].into_iter().filter(|_| !asks);
+        open.chain(others).filter(|address| !address.is_empty() && !is_loopback(address)).cloned().collect()
     }
 
     /// Whether something needs the broker's certificate.

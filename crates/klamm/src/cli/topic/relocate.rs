@@ -40,7 +40,7 @@ pub(super) async fn run(client: &Client, args: &MoveArgs) -> Result<(), Stop> {
     }
     let shows_progress = std::io::stderr().is_terminal();
     loop {
-        let (done, line) = progress(&client.places(name).await?, partitions);
+        let (done, line) = progress(&client.places(Some(name)).await?, partitions);
         if done {
             if shows_progress {
                 say("");
