@@ -26,6 +26,12 @@ def test_bad_statements(broker):
     for sql in ["", "SELECT 1; SELECT 2", "SELECT '", "SELECT \0", "SELECT $1", "SELECT " + "(" * 100000, "SELECT 1" + "+1" * 100000, "SELECT 1" + " UNION SELECT 1" * 9000]:
         with pytest.raises(Refused, match="400"):
             broker.sql(sql)
+    doubling = "WITH a0 AS (SELECT 1)" + "".join(f", a{n + 1} AS (SELECT * FROM a{n} UNION ALL SELECT * FROM a{n})" for n in range(50)) + " SELECT * FROM a50"
+    sessions = "SELECT 1 FROM SESSION(t, a, INTERVAL '1 second') GROUP BY (" * 12 + "1" + ")" * 12
+    for sql, why in [(doubling, "steps"), (sessions, "too many windows"), ("SELECT NULL::INT" + "[]" * 40, "nested"),
+                     ("SELECT arrow_cast(NULL, 'FixedSizeBinary(2000000000)')", "Invalid function")]:
+        with pytest.raises(Refused, match=why):
+            broker.sql(sql)
     assert broker.sql("SELECT 1" + "+1" * 500 + " AS n") == [(501,)]
 
 
@@ -35,6 +41,8 @@ def test_an_endless_statement_gives_its_place_back(start):
     for sql in [ENDLESS, "WITH RECURSIVE r AS (SELECT 1 AS n UNION ALL SELECT n FROM r) SELECT count(*) FROM r"]:
         with pytest.raises(Refused, match="422 .* time limit"):
             broker.sql(sql, timeout_ms=300)
+    with broker.post(HUGE):
+        assert has_place(), "beside a reader that stalls"
     by_http, by_postgres = http.client.HTTPConnection(broker.http), broker.connect()
     by_http.request("POST", "/api/v1/sql", json.dumps({"sql": ENDLESS}), {"Content-Type": "application/json"})
     by_postgres.pgconn.send_query(ENDLESS.encode())

@@ -47,6 +47,7 @@ def test_parameters_get_the_types_of_their_columns(broker):
             connection.execute(f"CREATE TABLE {name} (n BIGINT, x DOUBLE, day DATE) {options}")
             connection.execute(f"INSERT INTO {name} VALUES (%s, %s, %s), (%s, %s, %s)", [1, 2, "2026-01-02", 2**40, 0.5, None])
             assert broker.sql(f"SELECT * FROM {name} ORDER BY n") == [(1, 2, "2026-01-02"), (2**40, 0.5, None)]
+        assert connection.execute("DELETE FROM stored WHERE n = %s", [decimal.Decimal("1.5")]).rowcount == 0
     assert "\\u001b" not in broker.log() and "kernel" not in broker.log(), "libraries bring no colours and no lines into the log"
 
 

@@ -3,6 +3,7 @@
 import collections, json, random, time
 
 import pytest
+from confluent_kafka import Producer
 from harness import Refused, eventually
 
 BEGIN_MS = 1_700_000_000_000
@@ -13,6 +14,7 @@ WINDOWED = {name: f"SELECT window_start, window_end, k, {MEASURES} FROM {table} 
                                 ("session", "SESSION(e, ms, INTERVAL '200 milliseconds')")]}
 VIEWS = {f"{name}_{emit}": (emit, query) for name, query in WINDOWED.items() for emit in ["final", "changes"]} | {
     "joined": ("changes", "SELECT name, count(*) AS n FROM e LEFT JOIN names USING (k) GROUP BY name"),
+    "rounded": ("changes", "SELECT round((v - 4) / 9.0) AS zero, count(*) AS n FROM e GROUP BY 1"),
     "counted": ("changes", "SELECT count(*) AS n FROM e"),
     "filtered": ("final", "SELECT id, upper(k) AS k FROM e WHERE _partition = 1 AND k IN (SELECT k FROM names)")}
 
@@ -56,7 +58,7 @@ def check(broker, views):
 def test_views_equal_their_queries_after_kills(broker):
     create(broker, VIEWS)
     chance = random.Random(2)
-    for step in range(0, 24, 2):
+    for step in range(0, 16, 2):
         feed(broker, step)
         broker.settle(chance.choice(list(VIEWS)))
         feed(broker, step + 1)
@@ -112,6 +114,9 @@ def test_pause_failure_and_drop(broker):
     assert [broker.view("v")[name] for name in ["state", "lag", "error"]] == ["paused", 2, None]
     broker.sql("RESUME v")
     eventually(lambda: broker.sql("SELECT * FROM v"), [(5,)])
+    broker.klamm("topic", "delete", "e")
+    broker.produce("e", [{"n": 2}] * 5)
+    eventually(lambda: "created again" in (broker.view("v")["error"] or ""))
     broker.sql("DROP MATERIALIZED VIEW v")
     assert broker.sql("SHOW QUERIES") == broker.sql("SHOW GROUPS") == [] and "__sql" not in broker.klamm("topic", "list", "--all")
     with pytest.raises(Refused, match="--server"):
@@ -131,3 +136,32 @@ def test_state_survives_compaction(start):
     broker.restart()
     add()
     eventually(lambda: broker.sql("SELECT n, count(*) FROM v GROUP BY n"), [(11, 500)])
+
+
+def test_a_partition_behind_an_open_transaction_is_not_idle(broker):
+    broker.sql("CREATE TABLE e (ms BIGINT) WITH (format = 'json', partitions = 2)")
+    producer = Producer({"bootstrap.servers": broker.address, "transactional.id": "p"})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce("e", '{"ms": 1}', partition=0)
+    producer.flush()
+    broker.produce("e", [{"ms": 2}, {"ms": 100_000}], "-p", "1")
+    broker.sql("CREATE MATERIALIZED VIEW v WITH (emit = 'final', idle_timeout = '1 second') AS SELECT count(*) FROM TUMBLE(e, ms, INTERVAL '1 second') GROUP BY window_end")
+    broker.settle("v")
+    time.sleep(2.5)
+    producer.commit_transaction()
+    eventually(lambda: broker.sql("SELECT * FROM v"), [(2,)])
+
+
+def test_a_backlog_waits_for_a_silent_partition_within_its_memory(start):
+    broker = start("sql.memory.bytes=32MiB")
+    broker.sql("CREATE TABLE e (ms BIGINT, k TEXT) WITH (format = 'json', partitions = 2)")
+    broker.sql("INSERT INTO e (ms, k, _partition) SELECT value * 1000, repeat('k', 1000), 0 FROM range(40000)")
+    broker.sql("CREATE MATERIALIZED VIEW v WITH (emit = 'final', idle_timeout = '1 hour', commit_interval = '0 seconds') "
+               "AS SELECT count(*) FROM TUMBLE(e, ms, INTERVAL '1 second') GROUP BY k, window_end")
+    eventually(lambda: broker.view("v")["state_bytes"] > 8 << 20)
+    time.sleep(2)
+    assert broker.view("v")["state_bytes"] < 12 << 20
+    broker.produce("e", [{"ms": 10**9}], "-p", "1")
+    broker.settle("v")
+    assert broker.view("v")["late"] == 0

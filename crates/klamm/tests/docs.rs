@@ -4,7 +4,7 @@
 
 use std::{path::Path, time::Duration};
 
-use klamm_testing::{Process, Signal, command, servers::free_port};
+use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
 
 const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
 
@@ -72,20 +72,33 @@ fn is_true(name: &str) {
     let examples = examples(&page);
     assert!(examples.len() > 8, "the page has {} commands", examples.len());
     let limit = Duration::from_secs(30);
-    let http = format!("127.0.0.1:{}", free_port());
-    let args = ["dev", "--listen", "127.0.0.1:0"];
+    let [http, postgres] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let here = TempDir::new();
+    let args = [
+        "dev",
+        "--listen",
+        "127.0.0.1:0",
+        "-c",
+        &format!("postgres={}", if name == "sql.md" { &postgres } else { "" }),
+    ];
     let mut broker = Process::spawn(command(KLAMM).args(args).env("KLAMM_HTTP", &http)).expect("it starts");
     let address = broker.ready(limit).expect("it serves");
     let folder = Path::new(KLAMM).parent().expect("it lies in a folder").display();
     let path = format!("{folder}:{}", std::env::var("PATH").unwrap_or_default());
+    // A build without optimisation gets fewer trips. They still fill more than an hour in each partition.
+    let trips = include_str!("../../../demos/trips.sql").replace("10000000", "60000");
+    std::fs::create_dir(here.file("demos"))
+        .and_then(|()| std::fs::write(here.file("demos/trips.sql"), trips))
+        .expect("it is written");
     let mut wrong = Vec::new();
     for Example { line, output } in examples {
         if line == "klamm dev" {
             continue; // it runs already
         }
-        let run = line.replace("localhost:8080", &http);
+        let run = line.replace("localhost:8080", &http).replace("localhost:5432", &postgres);
         let result = command("sh")
             .args(["-c", &format!("{{ {run}; }} 2>&1")])
+            .current_dir(here.path())
             .env("PATH", &path)
             .env("KLAMM_BOOTSTRAP", &address)
             .output()

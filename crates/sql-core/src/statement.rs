@@ -10,7 +10,7 @@ use datafusion::{
     sql::{
         parser::{self, CopyToSource, DFParser},
         sqlparser::{
-            ast::{Ident, VisitMut as _, VisitorMut},
+            ast::{DollarQuotedString, Expr, Ident, Value, VisitMut as _, VisitorMut},
             dialect::GenericDialect,
             keywords::Keyword,
             parser::ParserError,
@@ -108,7 +108,27 @@ impl Statement {
             }
         }
         let parsed = DFParser::parse_sql_with_dialect(&text, &GenericDialect {})?.pop_front();
-        parsed.ok_or_else(|| plan_datafusion_err!("there is no statement"))
+        let mut parsed = parsed.ok_or_else(|| plan_datafusion_err!("there is no statement"))?;
+        let _ = visit(&mut parsed, &mut Printable);
+        Ok(parsed)
+    }
+}
+
+/// Parts of statements are printed and parsed again. The library prints some quotes in texts wrongly, but not between dollars.
+struct Printable;
+
+impl VisitorMut for Printable {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        if let Expr::Value(literal) = expr
+            && let Value::SingleQuotedString(text) = &literal.value
+            && (text.contains("''") || text.contains("\\'"))
+        {
+            let tag = Some("q".repeat(text.matches('q').count() + 1));
+            literal.value = Value::DollarQuotedString(DollarQuotedString { value: text.clone(), tag });
+        }
+        ControlFlow::Continue(())
     }
 }
 

@@ -34,6 +34,8 @@ pub(crate) const SHORT_FORMS: [(&str, &str); 3] =
     [("tumbling", "tumble"), ("hopping", "hop"), ("session", "session")];
 /// A row is in at most so many windows.
 const HOPS_MAX: i64 = 100;
+/// A session repeats parts of its query, which may have sessions again.
+const EXPANDED_BYTES_MAX: usize = 64 << 10;
 /// Ten years.
 const INTERVAL_MS_MAX: i64 = 3653 * DAY_MS;
 const DAY_MS: i64 = 86_400_000;
@@ -91,7 +93,7 @@ pub enum Assigner {
 /// # Errors
 /// If the arguments of a window are wrong.
 pub fn expand(statement: &mut Statement, assigner: Assigner) -> Result<Vec<Window>> {
-    let mut expanding = Expanding { assigner, found: Vec::new() };
+    let mut expanding = Expanding { assigner, found: Vec::new(), bytes: 0 };
     visit(statement, &mut expanding).break_value().map_or(Ok(expanding.found), Err)
 }
 
@@ -113,6 +115,8 @@ pub fn interval_ms(text: &str) -> Result<i64> {
 struct Expanding {
     assigner: Assigner,
     found: Vec<Window>,
+    /// Of the SQL that was written so far.
+    bytes: usize,
 }
 
 impl VisitorMut for Expanding {
@@ -142,7 +146,14 @@ impl Expanding {
             if needs_no_window && matches!(select.group_by, GroupByExpr::All(_)) {
                 return plan_err!("this window needs the columns of GROUP BY by name");
             }
-            *table = parse_table(&format!("({}) AS {}", window.query(self.assigner, select), window.alias))?;
+            let query = format!("({}) AS {}", window.query(self.assigner, select), window.alias);
+            self.bytes += query.len();
+            if self.bytes > EXPANDED_BYTES_MAX {
+                return plan_err!(
+                    "the statement has too many windows, or too long conditions on its sessions"
+                );
+            }
+            *table = parse_table(&query)?;
             self.found.push(window);
         }
         select.from = from;
@@ -239,11 +250,15 @@ fn session_keys(select: &Select) -> String {
         GroupByExpr::Expressions(grouped, _) => &grouped[..],
         GroupByExpr::All(_) => &[],
     };
-    // A group may be named by the number or the alias of a result column.
+    // A group may be named by the number or the alias of a result column. A column of the input comes first.
     let keys = grouped.iter().map(|key| {
         let text = key.to_string();
         let named = select.projection.iter().zip(1..).find_map(|(item, number): (_, usize)| match item {
-            SelectItem::ExprWithAlias { expr, alias } if alias.to_string() == text => Some(expr),
+            SelectItem::ExprWithAlias { expr, alias }
+                if alias.to_string() == text && !names(expr, &[&spelled(alias)]) =>
+            {
+                Some(expr)
+            }
             SelectItem::ExprWithAlias { expr, .. } | SelectItem::UnnamedExpr(expr)
                 if number.to_string() == text =>
             {
@@ -288,13 +303,17 @@ fn lengthen(select: &mut Select) -> Result<()> {
 }
 
 fn names_window(part: &impl Visit) -> bool {
+    names(part, &[START, END])
+}
+
+fn names(part: &impl Visit, columns: &[&str]) -> bool {
     let look = |expr: &Expr| {
         let name = match expr {
             Expr::Identifier(name) => Some(name),
             Expr::CompoundIdentifier(parts) => parts.last(),
             _ => None,
         };
-        if name.is_some_and(|name| [START, END].contains(&&*spelled(name))) {
+        if name.is_some_and(|name| columns.contains(&&*spelled(name))) {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())

@@ -2,14 +2,15 @@
 //!
 //! Contract: each record counts exactly once. One Kafka transaction has a step's results, its changes of the state, and its source offsets.
 //!
-//! Code map: here, what a view is. `supervisor` starts the views of this process. `runner` is one view's loop. `pipeline` splits its query, and
+//! Code map: here, what a view is. `supervisor` starts the views of this process. `runner` is one view's loop. `pipeline` splits its query into `stage`s, and
 //! `grouping` keeps its groups with the help of `folding`. `watermark` says which windows are complete, and `emit` what goes out.
-//! `checkpoint` has the form of the state's topic, and `results` writes the view's table.
+//! `checkpoint` has the form of the state's topic, `outbox` the results that wait, and `results` the view's table.
 
 mod checkpoint;
 mod emit;
 mod folding;
 mod grouping;
+mod outbox;
 mod pipeline;
 mod results;
 mod runner;
@@ -17,7 +18,7 @@ mod stage;
 mod supervisor;
 mod watermark;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use datafusion::{catalog::TableProvider, common::plan_err, error::Result};
 use klamm_client::{At, NewTopic};
@@ -88,6 +89,9 @@ impl View {
         let pipeline = Box::pin(Pipeline::plan(scope, &query)).await?;
         let emit = match (options.text("emit").unwrap_or("changes"), &pipeline.grouped) {
             ("final" | "changes", None) => Emit::Final,
+            ("changes", Some(grouped)) if grouped.per_group.joins_tables => {
+                return plan_err!("a view of changes reads tables only before its GROUP BY");
+            }
             ("changes", _) => Emit::Changes,
             ("final", _) if pipeline.window.is_some() => Emit::Final,
             ("final", _) => {
@@ -133,6 +137,8 @@ impl View {
             compact(),
             ("max.message.bytes".to_owned(), checkpoint::RECORD_BYTES_MAX.to_string()),
             ("delete.retention.ms".to_owned(), "3600000".to_owned()),
+            // Apache Kafka does not compact its newest segment.
+            ("segment.bytes".to_owned(), (2 * checkpoint::RECORD_BYTES_MAX).to_string()),
         ];
         let state = NewTopic { name: view.state_name(), partitions: Some(1), replicas: None, configs };
         scope.shared.own_client()?.create_topic(&state).await.map_err(of_broker)?;
@@ -141,6 +147,10 @@ impl View {
 
     fn state_name(&self) -> String {
         format!("{PREFIX}{}", self.id)
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        Duration::from_millis(self.idle_timeout_ms as u64)
     }
 
     fn outputs(&self) -> impl Iterator<Item = &String> {

@@ -71,7 +71,9 @@ pub(crate) struct Shared {
     pub(crate) host: Box<dyn Host>,
     pub(crate) threads: Handle,
     pub(crate) limits: Limits,
-    pub(crate) running: Semaphore,
+    pub(crate) running: Arc<Semaphore>,
+    /// Places for statements that wait for their readers, and have let others run meanwhile.
+    pub(crate) stalled: Semaphore,
     pub(crate) for_statements: Arc<RuntimeEnv>,
     /// With memory of its own: a greedy statement must not make views fail.
     pub(crate) for_views: Arc<RuntimeEnv>,
@@ -104,7 +106,8 @@ impl Database {
             host: Box::new(host),
             threads: threads.handle().clone(),
             limits,
-            running: Semaphore::new(limits.running),
+            running: Arc::new(Semaphore::new(limits.running)),
+            stalled: Semaphore::new(4 * limits.running),
             for_statements: with_pool(Arc::new(FairSpillPool::new(limits.memory_bytes))),
             for_views: with_pool(Arc::new(GreedyMemoryPool::new(limits.memory_bytes))),
             store,

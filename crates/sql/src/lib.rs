@@ -20,6 +20,7 @@ mod plan;
 mod scope;
 mod session;
 mod show;
+mod size;
 mod store;
 mod table;
 mod topic;

@@ -28,6 +28,7 @@ use crate::{
     options::Options,
     scope::{Scope, own_name},
     show::Show,
+    size::check_plan,
     store::Entry,
     topic::{TopicTable, hidden},
 };
@@ -223,7 +224,7 @@ impl Scope {
         hidden::hide(&mut parsed, |name| Some(self.found(name)?.downcast_ref::<TopicTable>()?.fields()));
         let windows = windows::expand(&mut parsed, assigner)?;
         match state.statement_to_plan(parsed).await {
-            Ok(plan) => Ok((plan, windows)),
+            Ok(plan) => check_plan(&plan).map(|()| (plan, windows)),
             // A missing name may also be a table function, or what the statement creates.
             Err(error) => {
                 match missing.iter().find(|name| error.message().contains(&format!(".{name}' not found"))) {

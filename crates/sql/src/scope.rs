@@ -72,6 +72,10 @@ impl Scope {
             .with_runtime_env(Arc::clone(runtime));
         let context = SessionContext::new_with_state(state.with_query_planner(DeltaPlanner::new()).build());
         klamm_sql_core::functions::register(&context);
+        if *caller != Caller::PROGRAM {
+            // They take any type, also one whose single value fills the memory.
+            ["arrow_cast", "arrow_try_cast"].into_iter().for_each(|name| context.deregister_udf(name));
+        }
         #[cfg(feature = "onnx")]
         context.register_udf(crate::files::onnx_predictor(Arc::clone(shared)));
         let found = Arc::default();

@@ -16,13 +16,16 @@ use datafusion::{
 use futures_util::{FutureExt as _, StreamExt as _};
 use serde_json::Value;
 use tokio::{
-    sync::{OnceCell, mpsc, oneshot},
+    sync::{OnceCell, OwnedSemaphorePermit, mpsc, oneshot},
     time::timeout,
 };
 
 use crate::{
     Caller, Dialect, Error, ErrorKind, Progress, Statement, database::Shared, plan::Action, scope::Scope,
 };
+
+/// A statement whose reader takes no rows for so long lets another run.
+const STALL: Duration = Duration::from_millis(200);
 
 /// The statements of one caller, one after the other.
 pub struct Session {
@@ -106,7 +109,7 @@ impl Session {
         statement: Statement,
         given: Vec<Option<DataType>>,
     ) -> Result<Description, Error> {
-        self.spawn(async move |scope| scope.plan(&statement).await?.describe(given)).outcome().await
+        self.spawn(async move |scope, _turn| scope.plan(&statement).await?.describe(given)).outcome().await
     }
 
     /// Runs a statement, with values for `$1`, `$2`, ….
@@ -130,13 +133,22 @@ impl Session {
         F: Future<Output = Result<Action>> + Send,
     {
         let ((began, schema), (sender, rows)) = (oneshot::channel(), mpsc::channel(1));
-        let mut task = self.spawn(async move |scope| {
+        let mut task = self.spawn(async move |scope, mut turn| {
             let action = plan(Arc::clone(&scope)).await?;
             let (is_query, mut batches) = (action.is_query(), scope.execute(action).await?);
             let _ = began.send((batches.schema(), is_query));
-            while let Some(batch) = batches.next().await
-                && sender.send(batch?).await.is_ok()
-            {}
+            while let Some(batch) = batches.next().await {
+                if timeout(STALL, sender.reserve()).await.is_err()
+                    && let Ok(_place) = scope.shared.stalled.try_acquire()
+                {
+                    drop(turn);
+                    let _ = sender.reserve().await;
+                    turn = next_turn(&scope.shared).await;
+                }
+                if sender.send(batch?).await.is_err() {
+                    break;
+                }
+            }
             Ok(())
         });
         match schema.await {
@@ -145,20 +157,23 @@ impl Session {
         }
     }
 
-    fn spawn<T: Send + 'static, F>(&self, work: impl FnOnce(Arc<Scope>) -> F + Send + 'static) -> Task<T>
+    fn spawn<T: Send + 'static, F>(
+        &self,
+        work: impl FnOnce(Arc<Scope>, OwnedSemaphorePermit) -> F + Send + 'static,
+    ) -> Task<T>
     where
         F: Future<Output = Result<T>> + Send,
     {
         let (seed, time_max) = (Arc::clone(&self.seed), self.time_max);
         let in_turn = async move {
             let Seed { shared, caller, dialect, progress, scope } = &*seed;
-            let _turn = shared.running.acquire().await;
+            let turn = next_turn(shared).await;
             let new = || async {
                 Scope::new(shared, caller, &shared.for_statements, dialect.clone(), Arc::clone(progress))
             };
             let scope = scope.get_or_try_init(new).await?;
             scope.begin();
-            work(Arc::clone(scope)).await
+            work(Arc::clone(scope), turn).await
         }
         .boxed();
         let late = move |_| {
@@ -172,6 +187,10 @@ impl Session {
         );
         Task(task)
     }
+}
+
+async fn next_turn(shared: &Shared) -> OwnedSemaphorePermit {
+    Arc::clone(&shared.running).acquire_owned().await.expect("it is never closed")
 }
 
 /// A JSON value as a parameter. Lists and objects become their text.

@@ -3,7 +3,7 @@
 pub(crate) mod delta;
 mod write;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use datafusion::{
@@ -18,7 +18,10 @@ use datafusion::{
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{delta::Delta, write::held};
-use crate::{Access, Error, scope::Scope};
+use crate::{Access, Error, database::Shared, scope::Scope};
+
+/// Old versions can be read for so long.
+const HISTORY: Duration = Duration::from_hours(24);
 
 /// What the catalog knows of a table. The columns are in the Delta log.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -60,22 +63,31 @@ pub(crate) async fn create(
         Field::new(field.name(), field.data_type().clone(), is_nullable)
     };
     let schema = Schema::new(fields.iter().map(column).collect::<Vec<_>>());
-    let (store, id) = (scope.shared.store()?, scope.shared.new_id(name));
-    let table = store.table(&id);
-    let written = async {
-        table.create(&schema, None, "1 day").await?;
-        if is_declared {
-            return Ok(());
-        }
+    let id = scope.shared.new_id(name);
+    let table = scope.shared.store()?.table(&id);
+    let mut unfinished = Unfinished(Some((Arc::clone(&scope.shared), id.clone())));
+    table.create(&schema, None, HISTORY).await?;
+    if !is_declared {
         let written = delta::append(table.load().await?, rows, delta::on_this_version()).await?;
-        write::check_unique(scope.context.read_table(delta::provider(&written, &state).await?)?, &primary_key)
-            .await
-    };
-    if let Err(error) = Box::pin(written).await {
-        let _ = store.remove_table(&id).await;
-        return Err(error);
+        write::check_unique(
+            scope.context.read_table(delta::provider(&written, &state).await?)?,
+            &primary_key,
+        )
+        .await?;
     }
+    unfinished.0 = None;
     Ok(Definition { id, primary_key, defaults })
+}
+
+/// Removes the files of a table whose statement fails or is cancelled.
+struct Unfinished(Option<(Arc<Shared>, String)>);
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if let Some((shared, id)) = self.0.take() {
+            shared.threads.clone().spawn(async move { shared.store()?.remove_table(&id).await });
+        }
+    }
 }
 
 /// A table in one version, for one caller.

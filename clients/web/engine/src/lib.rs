@@ -8,11 +8,19 @@ mod statement;
 use std::{collections::BTreeMap, sync::Arc};
 
 use datafusion::{
-    arrow::{array::RecordBatch, compute::concat_batches, datatypes::{Schema, SchemaRef}, ipc::reader::StreamReader},
+    arrow::{
+        array::RecordBatch,
+        compute::concat_batches,
+        datatypes::{Schema, SchemaRef},
+        ipc::reader::StreamReader,
+    },
     common::{TableReference, plan_datafusion_err},
     datasource::MemTable,
     error::{DataFusionError, Result},
-    execution::{disk_manager::{DiskManagerBuilder, DiskManagerMode}, runtime_env::RuntimeEnvBuilder},
+    execution::{
+        disk_manager::{DiskManagerBuilder, DiskManagerMode},
+        runtime_env::RuntimeEnvBuilder,
+    },
     prelude::{SessionConfig, SessionContext},
 };
 use klamm_sql_core::{Form, Renderer, Statement, TableSchema, functions, json};
@@ -78,8 +86,14 @@ impl Engine {
     #[wasm_bindgen(constructor)]
     pub fn new() -> Result<Engine, Failure> {
         let no_disk = DiskManagerBuilder::default().with_mode(DiskManagerMode::Disabled);
-        let limits = RuntimeEnvBuilder::new().with_disk_manager_builder(no_disk).with_memory_limit(MEMORY_BYTES, 1.0).build_arc()?;
-        let config = SessionConfig::new().with_target_partitions(1).with_information_schema(true).with_default_catalog_and_schema("klamm", "public");
+        let limits = RuntimeEnvBuilder::new()
+            .with_disk_manager_builder(no_disk)
+            .with_memory_limit(MEMORY_BYTES, 1.0)
+            .build_arc()?;
+        let config = SessionConfig::new()
+            .with_target_partitions(1)
+            .with_information_schema(true)
+            .with_default_catalog_and_schema("klamm", "public");
         let context = SessionContext::new_with_config_rt(config, limits);
         functions::register(&context);
         Ok(Self { runtime: Builder::new_current_thread().build()?, context, tables: BTreeMap::new() })
@@ -92,7 +106,9 @@ impl Engine {
 
     /// The statement that creates a table, which is described in JSON.
     pub fn definition(table: &str) -> Result<String, Failure> {
-        Ok(serde_json::from_str::<TableSchema>(table).map_err(|error| Failure(error.to_string()))?.to_sql()?)
+        Ok(serde_json::from_str::<TableSchema>(table)
+            .map_err(|error| Failure(error.to_string()))?
+            .to_sql()?)
     }
 
     /// Runs one statement.
@@ -110,8 +126,10 @@ impl Engine {
     /// Rows for a table, from the values of records. What does not fit is NULL. A new table gets the columns that the values have.
     pub fn arrival(&self, table: &str, values: Vec<String>) -> Result<Write, Failure> {
         let values: Vec<_> = values.iter().map(String::as_bytes).collect();
-        let fields = self.tables.get(table).map(|rows| rows.schema.fields().clone()).or_else(|| json::infer(&values));
-        let fields = fields.ok_or_else(|| Failure(format!("the records show no columns; create the table {table} first")))?;
+        let fields =
+            self.tables.get(table).map(|rows| rows.schema.fields().clone()).or_else(|| json::infer(&values));
+        let fields = fields
+            .ok_or_else(|| Failure(format!("the records show no columns; create the table {table} first")))?;
         let columns = json::decode(&fields, values.into_iter().map(Some))?.columns;
         Ok(Rows::of(RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?).write(table, false)?)
     }
@@ -128,7 +146,10 @@ impl Engine {
         for batch in new {
             rows.push(batch?)?;
         }
-        self.context.register_table(TableReference::bare(table), Arc::new(MemTable::try_new(rows.schema.clone(), vec![rows.batches.clone()])?))?;
+        self.context.register_table(
+            TableReference::bare(table),
+            Arc::new(MemTable::try_new(rows.schema.clone(), vec![rows.batches.clone()])?),
+        )?;
         self.tables.insert(table.to_owned(), rows);
         Ok(())
     }

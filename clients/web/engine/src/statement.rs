@@ -3,14 +3,20 @@
 use std::sync::Arc;
 
 use datafusion::{
-    arrow::{array::{RecordBatch, UInt64Array}, datatypes::{Field, Schema, SchemaRef}},
+    arrow::{
+        array::{RecordBatch, UInt64Array},
+        datatypes::{Field, Schema, SchemaRef},
+    },
     common::{not_impl_err, plan_err},
     error::Result,
     logical_expr::{CreateMemoryTable, DdlStatement, DmlStatement, LogicalPlan, WriteOp, dml::InsertOp},
     physical_plan::collect,
     prelude::{DataFrame, SQLOptions},
 };
-use klamm_sql_core::{Change, Statement, windows::{self, Assigner}};
+use klamm_sql_core::{
+    Change, Statement,
+    windows::{self, Assigner},
+};
 
 use crate::{Engine, Rows, Write};
 
@@ -26,7 +32,10 @@ impl Engine {
             },
             LogicalPlan::Dml(statement) => {
                 let (count, write) = self.change(&statement).await?;
-                let count = RecordBatch::try_from_iter([("count", Arc::new(UInt64Array::from(vec![count as u64])) as _)])?;
+                let count = RecordBatch::try_from_iter([(
+                    "count",
+                    Arc::new(UInt64Array::from(vec![count as u64])) as _,
+                )])?;
                 return Ok((Rows::of(count), Some(write)));
             }
             query => return Ok((self.query(&query).await?, None)),
@@ -35,7 +44,11 @@ impl Engine {
     }
 
     async fn query(&self, plan: &LogicalPlan) -> Result<Rows> {
-        SQLOptions::new().with_allow_ddl(false).with_allow_dml(false).with_allow_statements(false).verify_plan(plan)?;
+        SQLOptions::new()
+            .with_allow_ddl(false)
+            .with_allow_dml(false)
+            .with_allow_statements(false)
+            .verify_plan(plan)?;
         let plan = self.context.state().create_physical_plan(plan).await?;
         Ok(Rows { schema: plan.schema(), batches: collect(plan, self.context.task_ctx()).await? })
     }
@@ -46,10 +59,17 @@ impl Engine {
             return not_impl_err!("tables in the browser have no primary keys and no defaults");
         }
         if self.tables.contains_key(name) && !create.or_replace {
-            return if create.if_not_exists { Ok(None) } else { plan_err!("there is a table {name} already") };
+            return if create.if_not_exists {
+                Ok(None)
+            } else {
+                plan_err!("there is a table {name} already")
+            };
         }
-        let (rows, is_declared) = (self.query(&create.input).await?, matches!(*create.input, LogicalPlan::EmptyRelation(_)));
-        let fields = rows.schema.fields().iter().map(|field| Field::new(field.name(), field.data_type().clone(), field.is_nullable() || !is_declared));
+        let (rows, is_declared) =
+            (self.query(&create.input).await?, matches!(*create.input, LogicalPlan::EmptyRelation(_)));
+        let fields = rows.schema.fields().iter().map(|field| {
+            Field::new(field.name(), field.data_type().clone(), field.is_nullable() || !is_declared)
+        });
         fitted(&rows, &Arc::new(Schema::new(fields.collect::<Vec<_>>())))?.write(name, true).map(Some)
     }
 
@@ -63,7 +83,11 @@ impl Engine {
             WriteOp::Update | WriteOp::Delete => {
                 let change = Change::of(&statement.input)?;
                 let table: DataFrame = self.context.table(statement.table_name.clone()).await?;
-                (change.matching(table.clone())?.count().await?, self.query(change.applied(table)?.logical_plan()).await?, true)
+                (
+                    change.matching(table.clone())?.count().await?,
+                    self.query(change.applied(table)?.logical_plan()).await?,
+                    true,
+                )
             }
             _ => return not_impl_err!("{} is not supported in the browser", statement.op),
         };
@@ -73,6 +97,7 @@ impl Engine {
 
 /// The rows with the table's schema. This checks `NOT NULL`.
 fn fitted(rows: &Rows, schema: &SchemaRef) -> Result<Rows> {
-    let batches = rows.batches.iter().map(|batch| RecordBatch::try_new(Arc::clone(schema), batch.columns().to_vec()));
+    let batches =
+        rows.batches.iter().map(|batch| RecordBatch::try_new(Arc::clone(schema), batch.columns().to_vec()));
     Ok(Rows { schema: Arc::clone(schema), batches: batches.collect::<Result<_, _>>()? })
 }

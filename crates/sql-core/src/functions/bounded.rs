@@ -27,34 +27,34 @@ pub(super) fn all(context: &SessionContext) -> Vec<ScalarUDF> {
 struct Bounded(Arc<ScalarUDF>);
 
 impl Bounded {
-    /// About how many bytes the result has.
+    /// About how many bytes the result has. A constant has one row here, since it may be large.
     fn bytes(&self, arguments: &[ArrayRef]) -> Result<f64> {
-        let rows = arguments[0].len();
-        let total =
-            |column| numbers(column).map(|numbers| numbers.iter().map(|number| number.max(0.0)).sum::<f64>());
-        match (self.name(), arguments) {
-            ("repeat", [text, count]) => {
-                let texts = cast(text, &DataType::Utf8View)?;
-                Ok(texts
-                    .as_string_view()
-                    .lengths()
-                    .zip(numbers(count)?)
-                    .map(|(length, count)| f64::from(length) * count.max(0.0))
-                    .sum())
-            }
-            ("array_repeat", [value, count]) | ("array_resize", [_, count, value]) => {
-                Ok(total(count)? * (value.to_data().get_slice_memory_size()? / rows.max(1)).max(1) as f64)
-            }
-            ("lpad" | "rpad", [_, count, ..]) => total(count),
-            ("array_resize", [_, count]) | (_, [count]) => Ok(total(count)? * 8.0),
+        let rows = arguments.iter().map(|column| column.len()).max().unwrap_or(0);
+        let each = |values: Vec<f64>| values.into_iter().cycle().take(rows);
+        let (counts, sizes) = match (self.name(), arguments) {
+            ("repeat", [text, count]) => (
+                numbers(count)?,
+                cast(text, &DataType::Utf8View)?.as_string_view().lengths().map(f64::from).collect(),
+            ),
+            ("array_repeat", [value, count]) | ("array_resize", [_, count, value]) => (
+                numbers(count)?,
+                vec![(value.to_data().get_slice_memory_size()? / value.len().max(1)).max(1) as f64],
+            ),
+            ("lpad" | "rpad", [_, count, ..]) => (numbers(count)?, vec![1.0]),
+            ("array_resize", [_, count]) | (_, [count]) => (numbers(count)?, vec![8.0]),
             (_, [from, to, step @ ..]) => {
-                let (from, to, steps) =
-                    (numbers(from)?, numbers(to)?, step.first().map_or(Ok(vec![1.0; rows]), numbers)?);
-                let counts = (0..rows).map(|row| (to[row] - from[row]) / steps[row]);
-                Ok(counts.filter(|count| count.is_finite()).map(|count| count.max(0.0) * 8.0).sum())
+                let ranges = each(numbers(from)?)
+                    .zip(each(numbers(to)?))
+                    .zip(each(step.first().map_or(Ok(vec![1.0]), numbers)?));
+                (ranges.map(|((from, to), step)| (to - from) / step).collect(), vec![8.0])
             }
-            _ => Ok(0.0),
-        }
+            _ => return Ok(0.0),
+        };
+        Ok(each(counts)
+            .zip(each(sizes))
+            .filter(|(count, _)| count.is_finite())
+            .map(|(count, size)| count.max(0.0) * size)
+            .sum())
     }
 }
 
@@ -101,7 +101,9 @@ impl ScalarUDFImpl for Bounded {
     }
 
     fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        if self.bytes(&ColumnarValue::values_to_arrays(&arguments.args)?)? > f64::from(RESULT_MIB_MAX << 20) {
+        let columns =
+            arguments.args.iter().map(|argument| argument.to_array(1)).collect::<Result<Vec<_>>>()?;
+        if self.bytes(&columns)? > f64::from(RESULT_MIB_MAX << 20) {
             return resources_err!("{} would make more than {RESULT_MIB_MAX} MiB at once", self.name());
         }
         self.0.invoke_with_args(arguments)

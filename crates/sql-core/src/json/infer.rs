@@ -7,6 +7,9 @@ use serde_json::Value;
 
 /// An object with more names is used as a map: it stays JSON text. The values themselves keep their most frequent names.
 const FIELDS_MAX: usize = 256;
+/// Even an empty object takes room in each of its columns. So wider objects, and wider items of lists, stay JSON text.
+const LEAVES_MAX: usize = 512;
+const ITEM_LEAVES_MAX: usize = 32;
 /// What is nested deeper stays JSON text.
 const DEPTH_MAX: usize = 8;
 
@@ -27,7 +30,23 @@ fn fields(objects: &[&Value], depth: usize) -> Fields {
     named.sort_by_key(|(_, values)| std::cmp::Reverse(values.len()));
     named.truncate(FIELDS_MAX);
     named.sort_by_key(|(name, _)| *name);
-    named.into_iter().map(|(name, values)| Field::new(name, data_type(values, depth + 1), true)).collect()
+    let mut left = LEAVES_MAX;
+    let field = |(name, values)| {
+        let data_type = Some(data_type(values, depth + 1))
+            .filter(|found| leaves(found) <= left.max(1))
+            .unwrap_or(DataType::Utf8);
+        left = left.saturating_sub(leaves(&data_type));
+        Field::new(name, data_type, true)
+    };
+    named.into_iter().map(field).collect()
+}
+
+fn leaves(data_type: &DataType) -> usize {
+    match data_type {
+        DataType::List(item) => leaves(item.data_type()),
+        DataType::Struct(fields) => fields.iter().map(|field| leaves(field.data_type())).sum(),
+        _ => 1,
+    }
 }
 
 /// Text if the values don't fit together, or if nothing is known.
@@ -42,7 +61,8 @@ fn data_type(mut values: Vec<&Value>, depth: usize) -> DataType {
         DataType::Boolean
     } else if all(Value::is_array) && depth < DEPTH_MAX {
         let items = values.iter().filter_map(|value| value.as_array()).flatten();
-        DataType::new_list(data_type(items.collect(), depth + 1), true)
+        let item = data_type(items.collect(), depth + 1);
+        DataType::new_list(if leaves(&item) > ITEM_LEAVES_MAX { DataType::Utf8 } else { item }, true)
     } else if all(Value::is_object)
         && depth < DEPTH_MAX
         && let fields = fields(&values, depth)

@@ -34,6 +34,8 @@ pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
 pub(super) struct Position {
     /// How groups are encoded. A view does not go on with another encoding.
     pub(super) encoding: String,
+    /// The id of the topic that the offsets are of.
+    pub(super) source_id: Option<[u8; 16]>,
     /// The next offset of each partition.
     pub(super) offsets: BTreeMap<i32, i64>,
     pub(super) watermark: Watermark,

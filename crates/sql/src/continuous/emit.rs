@@ -7,12 +7,12 @@ use std::sync::Arc;
 use datafusion::{
     arrow::{
         array::{AsArray as _, RecordBatch, UInt32Array},
-        datatypes::UInt32Type,
+        datatypes::{DataType, UInt32Type},
     },
     error::Result,
 };
 use klamm_client::Record;
-use klamm_sql_core::windows::START;
+use klamm_sql_core::{as_text, windows::START};
 
 use super::{
     Emit,
@@ -127,7 +127,8 @@ impl Grouped {
         let names = if named.is_empty() {
             vec![Record::new("{}")]
         } else {
-            Format::Json.encode(&RecordBatch::try_from_iter(named)?)?
+            // JSON would write null for all numbers that are not finite.
+            Format::Json.encode(&as_text(&RecordBatch::try_from_iter(named)?, DataType::is_floating)?)?
         };
         let mut found: Vec<_> =
             names.into_iter().map(|name| (Record { key: name.value, ..Record::default() }, None)).collect();

@@ -8,7 +8,7 @@ use datafusion::{
     arrow::{
         array::{ArrayRef, AsArray as _, BooleanArray, RecordBatch, TimestampNanosecondArray, UInt32Array},
         compute::take_record_batch,
-        datatypes::{DataType, TimestampNanosecondType},
+        datatypes::{DataType, Float32Type, Float64Type, TimestampNanosecondType},
         row::{RowConverter, Rows, SortField},
     },
     common::{DFSchema, plan_err},
@@ -99,7 +99,7 @@ impl Folding {
         };
         let keys = self
             .keys
-            .encode(of_role(true).map(|(_, column)| Arc::clone(column)).collect(), rows.num_rows())?;
+            .encode(of_role(true).map(|(_, column)| with_one_zero(column)).collect(), rows.num_rows())?;
         let times = of_role(false).next().map(|(_, column)| column.as_primitive::<TimestampNanosecondType>());
         let timed: Vec<_> = keys
             .iter()
@@ -197,6 +197,19 @@ impl Folding {
             Ok(accumulator)
         };
         self.aggregates.iter().map(revive).collect()
+    }
+}
+
+/// `-0.0` and `0.0` are one group, and have different bytes.
+fn with_one_zero(key: &ArrayRef) -> ArrayRef {
+    match key.data_type() {
+        DataType::Float32 => {
+            Arc::new(key.as_primitive::<Float32Type>().unary::<_, Float32Type>(|number| number + 0.0))
+        }
+        DataType::Float64 => {
+            Arc::new(key.as_primitive::<Float64Type>().unary::<_, Float64Type>(|number| number + 0.0))
+        }
+        _ => Arc::clone(key),
     }
 }
 

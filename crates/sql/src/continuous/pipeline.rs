@@ -17,11 +17,11 @@ use datafusion::{
     datasource::source_as_provider,
     error::Result,
     execution::SessionState,
-    logical_expr::{Aggregate, LogicalPlan, LogicalPlanBuilder, TableScan, Volatility},
+    logical_expr::{Aggregate, ExprSchemable as _, LogicalPlan, LogicalPlanBuilder, TableScan, Volatility},
     prelude::{DataFrame, Expr, ident, lit},
 };
 use klamm_sql_core::{
-    functions::event_times,
+    functions::{event_times, time_type},
     spelled,
     windows::{Assigner, END, START, Shape},
 };
@@ -140,9 +140,11 @@ impl Grouped {
         shape: Option<Shape>,
     ) -> Result<(LogicalPlan, Self)> {
         let role = |expr: &Expr| match expr {
+            Expr::GroupingSet(_) => plan_err!("a materialized view has no ROLLUP, CUBE or GROUPING SETS"),
+            // A joined table may have columns of these names, too. Its times have another type.
+            _ if expr.get_type(aggregate.input.schema())? != time_type() => Ok(Role::Key),
             Expr::Column(column) if shape.is_some() && column.name == START => Ok(Role::Start),
             Expr::Column(column) if shape.is_some() && column.name == END => Ok(Role::End),
-            Expr::GroupingSet(_) => plan_err!("a materialized view has no ROLLUP, CUBE or GROUPING SETS"),
             _ => Ok(Role::Key),
         };
         let roles = aggregate.group_expr.iter().map(role).collect::<Result<Vec<_>>>()?;

@@ -5,6 +5,7 @@
 use std::{
     collections::{BTreeMap, HashSet},
     sync::Arc,
+    time::Duration,
 };
 
 use datafusion::{
@@ -38,6 +39,8 @@ const OPEN: &str = "__open";
 /// Only in results that wait: the row is to be deleted.
 const GONE: &str = "__gone";
 const APPLICATION: &str = "klamm";
+/// Queries may still read files that were replaced within this time.
+pub(super) const HISTORY: Duration = Duration::from_mins(10);
 
 pub(super) async fn create(table: &Delta, results: &Schema, emit: Emit) -> Result<()> {
     let mut fields: Vec<_> = results
@@ -48,7 +51,7 @@ pub(super) async fn create(table: &Delta, results: &Schema, emit: Emit) -> Resul
     if emit == Emit::Changes {
         fields.extend([Field::new(KEY, DataType::Utf8, true), Field::new(OPEN, DataType::Boolean, true)]);
     }
-    table.create(&Schema::new(fields), (emit == Emit::Changes).then_some(OPEN), "15 minutes").await
+    table.create(&Schema::new(fields), (emit == Emit::Changes).then_some(OPEN), HISTORY).await
 }
 
 pub(super) async fn read(scope: &Scope, table: &Delta) -> Result<Arc<dyn TableProvider>> {

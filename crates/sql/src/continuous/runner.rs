@@ -9,27 +9,26 @@ use datafusion::{
         array::{BooleanArray, RecordBatch},
         compute::{filter_record_batch, max},
     },
-    common::{plan_err, runtime::JoinSet},
+    common::plan_err,
     error::Result,
     execution::memory_pool::{MemoryConsumer, MemoryReservation},
 };
 use klamm_client::{
-    At, Error, Fetcher, GroupMetadata, Isolation, Origin, Producer, ProducerOptions, Record, TopicPartition,
+    At, Fetcher, GroupMetadata, Isolation, Origin, Producer, ProducerOptions, Record, TopicPartition,
 };
 use klamm_sql_core::functions::event_times;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{
     View,
-    checkpoint::{Checkpoint, position_record, results_record},
+    checkpoint::{Checkpoint, position_record},
     emit::Output,
     grouping::is_late,
+    outbox::Outbox,
     pipeline::Pipeline,
-    results,
     supervisor::runnable,
 };
 use crate::{
-    ErrorKind,
     database::Shared,
     error::of_broker,
     scope::Scope,
@@ -41,12 +40,6 @@ const STEP_BYTES: usize = 16 << 20;
 const FETCH_BYTES: usize = 4 << 20;
 /// How often new partitions are looked for, and joined tables are read again.
 const REFRESH: Duration = Duration::from_secs(10);
-/// The least time between two writes of the table.
-const TABLE_PAUSE: Duration = Duration::from_secs(1);
-/// The view waits for its table while so many results wait.
-const WAITING_BYTES_MAX: usize = 128 << 20;
-/// About the size of one record of results in the state's topic.
-const RESULTS_BYTES: usize = 1 << 20;
 
 pub(super) struct Runner {
     scope: Arc<Scope>,
@@ -55,8 +48,7 @@ pub(super) struct Runner {
     known: Checkpoint,
     producer: (Producer, FirstError),
     memory: MemoryReservation,
-    /// The write of the table that is under way. It returns the numbers of its results.
-    table_write: JoinSet<Result<Vec<i64>>>,
+    outbox: Outbox,
     /// The offsets and the watermark of the last commit. The first step always commits, which ends an earlier error.
     committed: Option<(BTreeMap<i32, i64>, Option<i64>)>,
 }
@@ -78,33 +70,17 @@ impl Runner {
         let pipeline = plan(&scope, &view, &mut known).await?;
         let memory =
             MemoryConsumer::new(format!("the state of {id}")).register(&shared.for_views.memory_pool);
-        let mut runner = Self {
-            scope,
-            view,
-            pipeline,
-            known,
-            producer,
-            memory,
-            table_write: JoinSet::new(),
-            committed: None,
-        };
-        // Also a view whose next step always fails shows all that it has committed.
-        if !runner.known.results.is_empty() {
-            results::write(
-                &runner.scope,
-                &shared.store()?.table(&id),
-                runner.view.emit,
-                &runner.known.results,
-            )
-            .await?;
-        }
+        let outbox = Outbox::open(Arc::clone(&scope), &view, std::mem::take(&mut known.results)).await?;
+        let mut runner = Self { scope, view, pipeline, known, producer, memory, outbox, committed: None };
         loop {
             let (mut fetcher, until) = (runner.fetcher().await?, runner.now() + REFRESH);
             while runner.now() < until {
+                runner.align(&mut fetcher);
                 let records = runner.fetch(&mut fetcher).await?;
+                runner.check_source()?;
                 let output = runner.work(records).await?;
                 runner.commit(output).await?;
-                runner.write_table()?;
+                runner.outbox.write();
             }
             if runner.pipeline.joins_tables() {
                 runner.pipeline = plan(&runner.scope, &runner.view, &mut runner.known).await?;
@@ -137,8 +113,35 @@ impl Runner {
             }
         }
         let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, self.offsets());
+        self.check_source()?;
         fetcher.limit(FETCH_BYTES);
         Ok(fetcher)
+    }
+
+    /// The offsets mean nothing in a new topic of the same name.
+    fn check_source(&mut self) -> Result<()> {
+        let topic = &self.view.source.topic;
+        match self.scope.client()?.known().topics.get(topic).filter(|known| known.error.is_ok()) {
+            Some(known) if *self.known.position.source_id.get_or_insert(known.id.0) != known.id.0 => {
+                plan_err!(
+                    "the topic {topic} was deleted and created again; drop the view and create it again"
+                )
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// While the state is large, partitions that are ahead wait for the others. Otherwise a backlog would open all its windows at once.
+    fn align(&self, fetcher: &mut Fetcher) {
+        let Checkpoint { position, groups, .. } = &self.known;
+        fetcher.resume(self.offsets().keys());
+        if groups.bytes() > self.scope.shared.limits.memory_bytes / 4 {
+            for partition in
+                position.watermark.ahead(position.offsets.keys().copied(), self.view.idle_timeout())
+            {
+                fetcher.pause([&TopicPartition::new(&self.view.source.topic, partition)]);
+            }
+        }
     }
 
     /// What comes within the commit interval.
@@ -151,18 +154,12 @@ impl Runner {
             && !patience.is_zero()
             && let Ok(polled) = timeout(patience, fetcher.poll()).await
         {
-            let polled = polled.map_err(|error| match error {
-                Error::OutOfRange { of, offset } => ErrorKind::Invalid.because(format!(
-                    "{of} has no offset {offset}: records were deleted, or the topic is a new one"
-                )),
-                error => of_broker(error),
-            });
-            for mut fetched in polled? {
+            for mut fetched in polled.map_err(of_broker)? {
                 let (now, position) = (self.now(), &mut self.known.position);
                 position.offsets.insert(fetched.of.partition, fetched.next);
                 position.watermark.fetched(
                     fetched.of.partition,
-                    fetched.records.is_empty() && fetched.at_end(),
+                    fetched.records.is_empty() && fetched.next >= fetched.high_watermark,
                     now,
                 );
                 bytes += fetched.records.iter().map(Record::bytes_max).sum::<usize>();
@@ -196,7 +193,7 @@ impl Runner {
         position.watermark.advance(
             position.offsets.keys().copied(),
             view.watermark_delay_ms,
-            Duration::from_millis(view.idle_timeout_ms as u64),
+            view.idle_timeout(),
         );
         if let (Some(grouped), Some(watermark_ms)) = (&pipeline.grouped, position.watermark.ms()) {
             output.add_closed(grouped, view.emit, groups.close(watermark_ms)).await?;
@@ -242,7 +239,7 @@ impl Runner {
     }
 
     async fn commit(&mut self, mut output: Output) -> Result<()> {
-        self.queue_results(&mut output).await?;
+        self.outbox.queue(&mut self.known.position.sequence, &mut output).await?;
         let reached = Some((self.known.position.offsets.clone(), self.known.position.watermark.ms()));
         if output.state.is_empty() && reached == self.committed {
             return Ok(());
@@ -273,45 +270,6 @@ impl Runner {
         self.committed = reached;
         committed.map_err(of_broker)
     }
-
-    /// Has the state forget the results that the table has by now, and keep the new ones.
-    async fn queue_results(&mut self, output: &mut Output) -> Result<()> {
-        let Checkpoint { position, results, .. } = &mut self.known;
-        let is_full = results.values().map(bytes).sum::<usize>() > WAITING_BYTES_MAX;
-        if let Some(written) =
-            if is_full { self.table_write.join_next().await } else { self.table_write.try_join_next() }
-        {
-            for number in written.map_err(|panic| ErrorKind::Internal.because(panic))?? {
-                results.remove(&number);
-                output.state.push(results_record(number, None)?);
-            }
-        }
-        for rows in &output.rows {
-            let each = rows.num_rows().div_ceil(bytes(rows) / RESULTS_BYTES + 1).max(1);
-            for first in (0..rows.num_rows()).step_by(each) {
-                let part = rows.slice(first, each.min(rows.num_rows() - first));
-                position.sequence += 1;
-                output.state.push(results_record(position.sequence, Some(&part))?);
-                results.insert(position.sequence, part);
-            }
-        }
-        Ok(())
-    }
-
-    /// Starts a write of the committed results, unless one is under way.
-    fn write_table(&mut self) -> Result<()> {
-        if self.table_write.is_empty() && !self.known.results.is_empty() {
-            let (scope, emit, results) =
-                (Arc::clone(&self.scope), self.view.emit, self.known.results.clone());
-            let table = scope.shared.store()?.table(&self.view.id);
-            self.table_write.spawn(async move {
-                results::write(&scope, &table, emit, &results).await?;
-                sleep(TABLE_PAUSE).await;
-                Ok(results.into_keys().collect())
-            });
-        }
-        Ok(())
-    }
 }
 
 /// Plans the query with the tables as they are now.
@@ -332,9 +290,4 @@ async fn plan(scope: &Scope, view: &View, known: &mut Checkpoint) -> Result<Pipe
     }
     known.position.encoding = encoding;
     Ok(pipeline)
-}
-
-/// Without what a slice shares with others.
-fn bytes(rows: &RecordBatch) -> usize {
-    rows.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or_default()).sum()
 }

@@ -39,14 +39,28 @@ impl Watermark {
     }
 
     pub(super) fn advance(&mut self, partitions: impl Iterator<Item = i32>, delay_ms: i64, idle: Duration) {
+        let least = self
+            .active(partitions, idle)
+            .first()
+            .map_or(self.newest_ms.values().max().copied(), |(ms, _)| *ms);
+        self.ms = self.ms.max(least.map(|ms| ms - delay_ms));
+    }
+
+    /// The partitions whose further records would close no window, since another is behind them.
+    pub(super) fn ahead(&self, partitions: impl Iterator<Item = i32>, idle: Duration) -> Vec<i32> {
+        let active = self.active(partitions, idle);
+        active.iter().filter(|(ms, _)| *ms > active[0].0).map(|(_, partition)| *partition).collect()
+    }
+
+    /// The newest times of the partitions that are not idle, the least first.
+    fn active(&self, partitions: impl Iterator<Item = i32>, idle: Duration) -> Vec<(Option<i64>, i32)> {
         let active = partitions.filter(|partition| {
             self.quiet.get(partition).is_none_or(|(since, until)| *until - *since < idle)
         });
-        let least = active
-            .map(|partition| self.newest_ms.get(&partition))
-            .min()
-            .unwrap_or(self.newest_ms.values().max());
-        self.ms = self.ms.max(least.map(|ms| ms - delay_ms));
+        let mut newest: Vec<_> =
+            active.map(|partition| (self.newest_ms.get(&partition).copied(), partition)).collect();
+        newest.sort_unstable();
+        newest
     }
 }
 

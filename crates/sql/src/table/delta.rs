@@ -45,27 +45,22 @@ impl Delta {
         Self { known: Mutex::new(table), writing: tokio::sync::Mutex::default() }
     }
 
-    /// Writes the first version. Old versions can be read for the time `history`, such as `1 day`.
+    /// Writes the first version. Old versions can be read for the time `history`.
     pub(crate) async fn create(
         &self,
         schema: &Schema,
         partitioned_by: Option<&str>,
-        history: &str,
+        history: Duration,
     ) -> Result<()> {
         let columns: StructType = schema.try_into_kernel()?;
+        let history = Some(format!("interval {} seconds", history.as_secs()));
         let create = self.known.lock().create();
         create
             .with_columns(columns.fields().cloned())
             .with_partition_columns(partitioned_by)
             .with_configuration_property(TableProperty::CheckpointInterval, Some("20"))
-            .with_configuration_property(
-                TableProperty::DeletedFileRetentionDuration,
-                Some(format!("interval {history}")),
-            )
-            .with_configuration_property(
-                TableProperty::LogRetentionDuration,
-                Some(format!("interval {history}")),
-            )
+            .with_configuration_property(TableProperty::DeletedFileRetentionDuration, history.clone())
+            .with_configuration_property(TableProperty::LogRetentionDuration, history.clone())
             .await?;
         Ok(())
     }
@@ -103,17 +98,14 @@ impl Delta {
         }
     }
 
-    async fn tidy(self: Arc<Self>, state: Arc<SessionState>) {
+    /// Deletes the files that no version of the history needs, and merges small ones.
+    pub(crate) async fn tidy(self: Arc<Self>, state: Arc<SessionState>) {
         let _turn = self.writing.lock().await;
         let tidied = async {
-            let (table, _) = self
-                .load()
-                .await?
-                .optimize()
-                .with_target_size(MERGED_BYTES)
-                .with_session_state(state)
-                .await?;
-            Ok::<_, DataFusionError>(table.vacuum().with_mode(VacuumMode::Full).await?)
+            let (table, _) = self.load().await?.vacuum().with_mode(VacuumMode::Full).await?;
+            Ok::<_, DataFusionError>(
+                table.optimize().with_target_size(MERGED_BYTES).with_session_state(state).await?,
+            )
         };
         if let Err(error) = tidied.await {
             let table = self.known.lock().table_url().path().to_owned();

@@ -20,7 +20,7 @@ use klamm_sql_core::json::{self, Decoded};
 use serde::{Deserialize, Serialize};
 
 use super::hidden;
-use crate::{Access, Statement, error::of_broker, scope::Scope};
+use crate::{Access, Statement, error::of_broker, scope::Scope, size::check_types};
 
 /// About so many of the newest records are looked at.
 const SAMPLE_RECORDS: usize = 1000;
@@ -126,6 +126,7 @@ impl Layout {
         };
         let layout = Self::new(format, &columns);
         let fields = layout.fields()?;
+        check_types(&fields)?;
         layout.format.decode(&fields, &fields, &[])?;
         Ok(layout)
     }

@@ -138,13 +138,12 @@ impl<F: Fn(&str) -> Option<Fields>> Hiding<F> {
                 match join_operator {
                     // Only the left side is seen.
                     Semi(_) | LeftSemi(_) | Anti(_) | LeftAnti(_) => {}
+                    // A row may have only the right side's key, so that is shown, too.
+                    Right(_) | RightOuter(_) | FullOuter(_) => tables.push(self.table(relation, vec![])?),
                     Join(constraint)
                     | Inner(constraint)
                     | Left(constraint)
                     | LeftOuter(constraint)
-                    | Right(constraint)
-                    | RightOuter(constraint)
-                    | FullOuter(constraint)
                     | CrossJoin(constraint) => match constraint {
                         JoinConstraint::Using(shared) => tables.push(self.table(relation, shared.clone())?),
                         JoinConstraint::Natural => return None,
