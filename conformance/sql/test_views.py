@@ -114,8 +114,10 @@ def test_pause_failure_and_drop(broker):
     assert [broker.view("v")[name] for name in ["state", "lag", "error"]] == ["paused", 2, None]
     broker.sql("RESUME v")
     eventually(lambda: broker.sql("SELECT * FROM v"), [(5,)])
+    broker.sql("PAUSE v")
     broker.klamm("topic", "delete", "e")
     broker.produce("e", [{"n": 2}] * 5)
+    broker.sql("RESUME v")
     eventually(lambda: "created again" in (broker.view("v")["error"] or ""))
     broker.sql("DROP MATERIALIZED VIEW v")
     assert broker.sql("SHOW QUERIES") == broker.sql("SHOW GROUPS") == [] and "__sql" not in broker.klamm("topic", "list", "--all")

@@ -28,7 +28,7 @@ use crate::{
     options::Options,
     scope::{Scope, own_name},
     show::Show,
-    size::check_plan,
+    size::{check_plan, check_statement},
     store::Entry,
     topic::{TopicTable, hidden},
 };
@@ -206,6 +206,7 @@ impl Scope {
         mut parsed: Parsed,
         assigner: Assigner,
     ) -> Result<(LogicalPlan, Vec<Window>)> {
+        check_statement(&mut parsed)?;
         let state = Box::new(self.context.state());
         let mut missing = Vec::new();
         if !matches!(parsed, Parsed::CreateExternalTable(_)) {

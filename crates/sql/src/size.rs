@@ -1,11 +1,18 @@
 //! Refuses plans and types that are small as text and huge once they are unfolded.
 
+use std::{collections::BTreeMap, ops::ControlFlow};
+
 use datafusion::{
     arrow::datatypes::{DataType, Field, Fields},
     common::{plan_err, tree_node::TreeNodeRecursion},
     error::Result,
     logical_expr::LogicalPlan,
+    sql::{
+        parser::Statement,
+        sqlparser::ast::{Query, VisitorMut, visit_relations},
+    },
 };
+use klamm_sql_core::{spelled, visit};
 
 const NODES_MAX: usize = 5000;
 /// Results are encoded by recursion, on threads with small stacks.
@@ -13,15 +20,39 @@ const NESTING_MAX: usize = 32;
 /// Each NULL of such a type takes as many bytes.
 const FIXED_BYTES_MAX: i32 = 256;
 
-/// Each use of a view or of a `WITH` counts, so a chain of them may double with each link.
+/// A chain of `WITH` queries may double with each link. Planning it would not end.
+pub(crate) fn check_statement(statement: &mut Statement) -> Result<()> {
+    if visit(statement, &mut Scans::default()).is_break() { too_large() } else { Ok(()) }
+}
+
+/// How many scans each `WITH` query stands for.
+#[derive(Default)]
+struct Scans(BTreeMap<String, usize>);
+
+impl VisitorMut for Scans {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
+        for named in query.with.iter().flat_map(|with| &with.cte_tables) {
+            let mut scans = 1;
+            visit_relations(&named.query, |table| {
+                scans += table.0.last().and_then(|name| self.0.get(&spelled(name.as_ident()?))).unwrap_or(&1);
+                if scans > NODES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            })?;
+            self.0.insert(spelled(&named.alias.name), scans);
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn too_large<T>() -> Result<T> {
+    plan_err!("the statement has more than {NODES_MAX} steps once its views and WITH queries are written out")
+}
+
+/// Counts each use of a view with all its steps.
 pub(crate) fn check_plan(plan: &LogicalPlan) -> Result<()> {
     let mut nodes = 0..NODES_MAX;
-    plan.apply_with_subqueries(|_| match nodes.next() {
-        Some(_) => Ok(TreeNodeRecursion::Continue),
-        None => plan_err!(
-            "the statement has more than {NODES_MAX} steps once its views and WITH queries are written out"
-        ),
-    })?;
+    plan.apply_with_subqueries(|_| nodes.next().map_or_else(too_large, |_| Ok(TreeNodeRecursion::Continue)))?;
     check_types(plan.schema().fields())
 }
 
