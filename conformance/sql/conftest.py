@@ -19,7 +19,8 @@ def start(folder):
     brokers = []
 
     def start(*configs, **more):
-        brokers.append(Broker(folder / f"broker-{len(brokers)}", *configs, **more))
+        # The machine may be busy with other work.
+        brokers.append(Broker(folder / f"broker-{len(brokers)}", "sql.priority=normal", *configs, **more))
         return brokers[-1]
 
     yield start

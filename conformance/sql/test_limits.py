@@ -1,6 +1,6 @@
 """Statements that are wrong, huge, endless or many."""
 
-import concurrent.futures, http.client, json, time
+import concurrent.futures, http.client, json, os, time
 
 import psycopg, pyarrow, pytest
 from harness import Refused
@@ -72,6 +72,13 @@ def test_memory_is_bounded(start):
         rows.close()
     with pytest.raises(Refused, match="422 .* too much memory"):
         broker.sql(f"SELECT array_agg(text || value) FROM ({HUGE})")
+
+
+def test_statements_give_way(start):
+    broker = start("sql.priority=idle")
+    broker.sql("SELECT 1")
+    threads = os.listdir(f"/proc/{broker.process.pid}/task")
+    assert any(os.sched_getscheduler(int(thread)) == os.SCHED_IDLE for thread in threads)
 
 
 def test_a_hundred_at_once(broker):

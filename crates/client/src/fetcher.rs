@@ -81,6 +81,8 @@ pub struct Fetcher {
     filter: Option<Filter>,
     /// Of records of a partition that are handed out at a time, uncompressed.
     bytes_max: usize,
+    /// Of one response.
+    fetch_bytes_max: i32,
     /// How long a broker waits for records.
     wait_ms: i32,
     /// Whether a partition has another leader than the one that was asked.
@@ -106,6 +108,7 @@ impl Fetcher {
             retry_at: Duration::ZERO,
             filter: None,
             bytes_max,
+            fetch_bytes_max: FETCH_BYTES_MAX,
             wait_ms: WAIT_MS_MAX,
             has_moved: false,
             failed: None,
@@ -172,6 +175,19 @@ impl Fetcher {
     /// Does not wait for records that are not there yet.
     pub fn at_once(self) -> Self {
         Self { wait_ms: 0, ..self }
+    }
+
+    /// Asks a broker for so many bytes at a time (`fetch.max.bytes`).
+    pub fn in_responses_of(self, fetch_bytes_max: i32) -> Self {
+        Self { fetch_bytes_max, ..self }
+    }
+
+    /// Asks for the next records now, so that they are on their way while the caller works.
+    pub async fn prefetch(&mut self) -> Result<()> {
+        self.start().await?;
+        // The requests are sent by tasks of their own.
+        tokio::task::yield_now().await;
+        Ok(())
     }
 
     /// What came next; empty when nothing came within half a second.
@@ -272,7 +288,7 @@ impl Fetcher {
         FetchRequest {
             max_wait_ms: self.wait_ms,
             min_bytes: 1,
-            max_bytes: i32::try_from(self.bytes_max).unwrap_or(i32::MAX).min(FETCH_BYTES_MAX),
+            max_bytes: i32::try_from(self.bytes_max).unwrap_or(i32::MAX).min(self.fetch_bytes_max),
             isolation_level: i8::from(self.isolation == Isolation::ReadCommitted),
             topics,
             ..Default::default()

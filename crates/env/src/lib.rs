@@ -3,7 +3,6 @@
 //! Everything else in the workspace is handed an [`Env`]; the simulator hands it one of its own.
 #![allow(clippy::disallowed_methods, reason = "this crate is the adapter that the rule points to")]
 
-mod background;
 mod blocks;
 mod busy;
 mod clock;
@@ -23,7 +22,6 @@ pub mod watch;
 
 use std::sync::Arc;
 
-pub use background::Background;
 pub use blocks::{BLOCK_BYTES, Blocks, Gate};
 pub use busy::busy;
 pub use clock::{Clock, OsClock};

@@ -332,8 +332,9 @@ impl Cursor {
                     .await;
             };
             let count = rows.num_rows().min(rows_max - sent);
-            for row in types::rows(&self.fields, &rows.slice(0, count))? {
-                output.add(Told::DataRow(row?)).await?;
+            let (fields, first) = (Arc::clone(&self.fields), rows.slice(0, count));
+            for row in self.answer.aside(move || types::rows(fields, &first)).await.map_err(of_sql)?? {
+                output.add(Told::DataRow(row)).await?;
             }
             self.unsent = (count < rows.num_rows()).then(|| rows.slice(count, rows.num_rows() - count));
             sent += count;

@@ -41,11 +41,8 @@ pub(crate) fn fields(schema: &SchemaRef, format: &Format) -> PgWireResult<Vec<Fi
     arrow_schema_to_pg_fields(sent.schema_ref(), format, None)
 }
 
-pub(crate) fn rows(
-    fields: &Arc<Vec<FieldInfo>>,
-    rows: &RecordBatch,
-) -> PgWireResult<impl Iterator<Item = PgWireResult<DataRow>> + use<>> {
-    Ok(encode_recordbatch(Arc::clone(fields), as_text(rows, is_lacking).map_err(of_sql)?))
+pub(crate) fn rows(fields: Arc<Vec<FieldInfo>>, rows: &RecordBatch) -> PgWireResult<Vec<DataRow>> {
+    encode_recordbatch(fields, as_text(rows, is_lacking).map_err(of_sql)?).collect()
 }
 
 /// The type of a parameter that the client has declared. None leaves it to the statement.

@@ -1,6 +1,6 @@
 //! What all sessions share: threads, memory, the store, and the views that run.
 //!
-//! Invariant: all work on SQL happens on the database's own threads. They give way to the broker's.
+//! Invariant: all work on SQL happens on the database's own threads. Views have others than statements.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,19 +14,16 @@ use datafusion::{
     },
 };
 use klamm_client::Client;
-use klamm_env::{Background, Env};
+use klamm_env::Env;
 use tokio::{
     runtime::Handle,
     sync::{Notify, Semaphore},
 };
 
 use crate::{
-    Caller, Dialect, Error, ErrorKind, FileAccess, Host, OpenStore, Session, continuous, files::Files,
-    store::Store,
+    Caller, Dialect, Error, FileAccess, Host, OpenStore, Session, continuous, files::Files, store::Store,
+    threads::Threads,
 };
-
-/// Statements are trees that libraries walk by recursion. A stack takes memory only as far as it is used.
-const STACK_BYTES: usize = 256 << 20;
 
 /// How a database is set up.
 pub struct Settings {
@@ -51,19 +48,21 @@ pub struct Limits {
     pub running: usize,
     /// From a statement's arrival to its last row.
     pub time: Duration,
+    /// Whether statements get only the processor time that no other thread wants. Only on Linux.
+    pub gives_way: bool,
 }
 
 impl Default for Limits {
     /// For a program that has the database to itself.
     fn default() -> Self {
-        Self { memory_bytes: 1 << 30, running: 64, time: Duration::MAX }
+        Self { memory_bytes: 1 << 30, running: 64, time: Duration::MAX, gives_way: false }
     }
 }
 
 /// Topics, tables and views. Dropping it ends its statements and stops its views.
 pub struct Database {
     shared: Arc<Shared>,
-    _threads: Background,
+    _threads: [Threads; 2],
 }
 
 pub(crate) struct Shared {
@@ -98,9 +97,8 @@ impl Database {
         };
         let store = store.map(|url| Store::open(&url, &*open, &runtime)).transpose()?;
         let files = Files::new(files, open, Arc::clone(&runtime))?;
-        let threads = Background::start("klamm-sql", STACK_BYTES);
-        let threads = threads
-            .map_err(|error| ErrorKind::Unavailable.because(format!("can't start threads: {error}")))?;
+        let (threads, of_views) =
+            (Threads::start("klamm-sql", limits.gives_way)?, Threads::start("klamm-views", false)?);
         let shared = Arc::new(Shared {
             env,
             host: Box::new(host),
@@ -119,9 +117,9 @@ impl Database {
             && shared.store.is_some()
             && let Ok(client) = shared.own_client()
         {
-            shared.threads.spawn(continuous::supervise(Arc::clone(&shared), client));
+            of_views.handle().spawn(continuous::supervise(Arc::clone(&shared), client));
         }
-        Ok(Self { shared, _threads: threads })
+        Ok(Self { shared, _threads: [threads, of_views] })
     }
 
     /// A session of the caller. `dialect` adds the habits of another database.

@@ -23,6 +23,7 @@ mod show;
 mod size;
 mod store;
 mod table;
+mod threads;
 mod topic;
 
 pub use database::{Database, Limits, Settings};

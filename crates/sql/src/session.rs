@@ -13,9 +13,10 @@ use datafusion::{
     common::{ScalarValue, runtime::JoinSet},
     error::Result,
 };
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _, future::BoxFuture};
 use serde_json::Value;
 use tokio::{
+    runtime::Handle,
     sync::{OnceCell, OwnedSemaphorePermit, mpsc, oneshot},
     time::timeout,
 };
@@ -28,6 +29,7 @@ use crate::{
 const STALL: Duration = Duration::from_millis(200);
 
 /// The statements of one caller, one after the other.
+// The futures are boxed, or each crate that awaits one would compile all of SQL again.
 pub struct Session {
     seed: Arc<Seed>,
     time_max: Duration,
@@ -57,6 +59,7 @@ pub struct Answer {
     is_query: bool,
     rows: mpsc::Receiver<RecordBatch>,
     task: Task<()>,
+    threads: Handle,
 }
 
 /// Work on the database's threads. Dropping this ends it.
@@ -104,28 +107,33 @@ impl Session {
     ///
     /// # Errors
     /// If the statement is wrong, or names what the caller may not see.
-    pub async fn describe(
+    pub fn describe(
         &self,
         statement: Statement,
         given: Vec<Option<DataType>>,
-    ) -> Result<Description, Error> {
-        self.spawn(async move |scope, _turn| scope.plan(&statement).await?.describe(given)).outcome().await
+    ) -> BoxFuture<'_, Result<Description, Error>> {
+        let mut task = self.spawn(async move |scope, _turn| scope.plan(&statement).await?.describe(given));
+        async move { task.outcome().await }.boxed()
     }
 
     /// Runs a statement, with values for `$1`, `$2`, ….
     ///
     /// # Errors
     /// As [`Self::describe`]. Errors that come later are in the answer.
-    pub async fn run(&self, statement: Statement, parameters: Vec<ScalarValue>) -> Result<Answer, Error> {
-        self.answer(async move |scope| scope.plan(&statement).await?.bind(parameters)).await
+    pub fn run(
+        &self,
+        statement: Statement,
+        parameters: Vec<ScalarValue>,
+    ) -> BoxFuture<'_, Result<Answer, Error>> {
+        self.answer(async move |scope| scope.plan(&statement).await?.bind(parameters)).boxed()
     }
 
     /// Adds JSON objects to a table or a topic, and counts them.
     ///
     /// # Errors
     /// As `INSERT`, and if an object does not fit the columns.
-    pub async fn insert(&self, table: String, rows: Vec<Value>) -> Result<u64, Error> {
-        self.answer(async move |scope| scope.plan_insert(&table, &rows).await).await?.count().await
+    pub fn insert(&self, table: String, rows: Vec<Value>) -> BoxFuture<'_, Result<u64, Error>> {
+        self.answer(async move |scope| scope.plan_insert(&table, &rows).await).and_then(Answer::count).boxed()
     }
 
     async fn answer<F>(&self, plan: impl FnOnce(Arc<Scope>) -> F + Send + 'static) -> Result<Answer, Error>
@@ -152,7 +160,9 @@ impl Session {
             Ok(())
         });
         match schema.await {
-            Ok((schema, is_query)) => Ok(Answer { schema, is_query, rows, task }),
+            Ok((schema, is_query)) => {
+                Ok(Answer { schema, is_query, rows, task, threads: self.seed.shared.threads.clone() })
+            }
             Err(_) => Err(task.outcome().await.expect_err("a statement that succeeds has begun")),
         }
     }
@@ -224,6 +234,17 @@ impl Answer {
             Some(rows) => Ok(Some(rows)),
             None => self.task.outcome().await.map(|()| None),
         }
+    }
+
+    /// Does work on the database's threads, such as encoding rows. It would hold up other clients on the caller's.
+    ///
+    /// # Errors
+    /// If the work panics, or the database stops.
+    pub async fn aside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        Ok(self.threads.spawn(async { work() }).await.map_err(|error| ErrorKind::Internal.because(error))?)
     }
 
     /// All rows, in memory.

@@ -39,6 +39,8 @@ pub(crate) use self::{
 };
 use crate::{error::of_broker, scope::Scope};
 
+/// One decodes while another waits for the broker.
+const READERS_PER_CORE: usize = 2;
 /// A partition with fewer records than this has one reader.
 const PIECE_RECORDS: i64 = 50_000;
 
@@ -147,7 +149,7 @@ impl TableProvider for TopicTable {
             client: self.client.clone(),
             progress: Arc::clone(&self.progress),
             decoder: Arc::new(self.decoder(projection)?),
-            shares: shared(ranges, state.config().target_partitions()),
+            shares: shared(ranges, READERS_PER_CORE * state.config().target_partitions()),
             key: bounds.key,
             limit,
         }))

@@ -11,10 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures_util::{StreamExt as _, stream};
-use klamm_env::busy;
-use klamm_sql::{
-    Answer, Caller, Database, Error, ErrorKind, Form, Renderer, Statement, arrow::array::RecordBatch,
-};
+use klamm_sql::{Answer, Caller, Database, Error, ErrorKind, Form, Renderer, Statement};
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -74,25 +71,35 @@ pub(super) async fn run(
     session.limit_time(asked.timeout_ms.map(Duration::from_millis));
     let mut answer =
         session.run(statement, asked.parameters.iter().map(klamm_sql::parameter).collect()).await?;
-    let mut renderer = Renderer::new(form, answer.schema()).map_err(Error::from)?;
-    let first = next(&mut answer, &mut renderer).await?;
+    let renderer = Renderer::new(form, answer.schema()).map_err(Error::from)?;
+    let (renderer, first) = next(&mut answer, renderer).await?;
     let rest = stream::unfold(Some(Ok((answer, renderer))), async |state| match state? {
-        Ok((mut answer, mut renderer)) => Some(match next(&mut answer, &mut renderer).await {
-            Ok(Some(bytes)) => (Ok(bytes), Some(Ok((answer, renderer)))),
-            Ok(None) => (Ok(renderer.finish()), None),
-            Err(error) => (Ok(renderer.fail(&error.message)), Some(Err(error))),
+        Ok((mut answer, renderer)) => Some(match next(&mut answer, renderer).await {
+            Ok((renderer, Ok(Some(bytes)))) => (Ok(bytes), Some(Ok((answer, renderer)))),
+            Ok((renderer, Ok(None))) => (Ok(renderer.finish()), None),
+            Ok((renderer, Err(error))) => (Ok(renderer.fail(&error.message)), Some(Err(error))),
+            Err(error) => (Err(error), None),
         }),
         Err(error) => {
             tokio::time::sleep(LINGER).await;
             Some((Err(error), None))
         }
     });
-    let body = axum::body::Body::from_stream(stream::iter(first.map(Ok)).chain(rest));
+    let body = axum::body::Body::from_stream(stream::iter(first?.map(Ok)).chain(rest));
     Ok(([(header::CONTENT_TYPE, form.media_type())], body).into_response())
 }
 
-async fn next(answer: &mut Answer, renderer: &mut Renderer) -> Result<Option<Vec<u8>>, Error> {
-    Ok(answer.next().await?.map(|rows: RecordBatch| busy(|| renderer.push(&rows))).transpose()?)
+/// The next piece of the body; None after the last rows.
+type Piece = Result<Option<Vec<u8>>, Error>;
+
+async fn next(answer: &mut Answer, mut renderer: Renderer) -> Result<(Renderer, Piece), Error> {
+    let rows = answer.next().await;
+    answer
+        .aside(move || {
+            let piece = rows.and_then(|rows| Ok(rows.map(|rows| renderer.push(&rows)).transpose()?));
+            (renderer, piece)
+        })
+        .await
 }
 
 impl From<Error> for Problem {

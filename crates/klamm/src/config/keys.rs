@@ -132,6 +132,8 @@ keys! {
     sql_memory_bytes: usize, "sql.memory.bytes" = "1GiB", Kind::Bytes { min: 32 * MIB, max: 1 << 42 };
     /// So many statements run at a time, and the others wait.
     sql_statements_max: usize, "sql.statements.max" = "8", Kind::Int { min: 1, max: 256 };
+    /// With idle, statements get only the processor time that nothing else wants (on Linux).
+    sql_priority: String, "sql.priority" = "idle", Kind::Word(&["idle", "normal"]);
     /// A statement is stopped after this time.
     sql_timeout_ms: u64, "sql.timeout.ms" = "300000", Kind::Millis { min: 1, max: MILLIS_MAX };
     /// The folder that clients/web/build has made: SQL in the browser, served by HTTP at /sql/.

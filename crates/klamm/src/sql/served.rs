@@ -45,6 +45,7 @@ impl Served {
                 memory_bytes: config.sql_memory_bytes,
                 running: config.sql_statements_max,
                 time: Duration::from_millis(config.sql_timeout_ms),
+                gives_way: config.sql_priority == "idle",
             },
         };
         let host = InBroker { broker: Arc::clone(broker), threads: Handle::current() };

@@ -24,7 +24,9 @@ use klamm_client::{At, Client, Error, Fetched, Fetcher, Filter, Isolation, Topic
 use super::Decoder;
 use crate::error::of_broker;
 
-/// What is fetched and decoded at a time, uncompressed.
+/// A larger response would hold up the broker's other clients for longer.
+const RESPONSE_BYTES: i32 = 1 << 20;
+/// What is decoded at a time, uncompressed.
 const FETCH_BYTES: usize = 4 << 20;
 
 /// A partition, and a half-open range of its offsets.
@@ -132,7 +134,9 @@ impl DataSource for Scan {
         let condition = key.map(|key| format!("key = '{}'", key.replace('\'', "''")));
         let filter = condition.and_then(|text| text.parse::<Filter>().ok());
         let begins = ranges.iter().map(|(of, from, _)| (of.clone(), *from)).collect();
-        let mut fetcher = Fetcher::new(self.client.apart(), Isolation::ReadCommitted, begins).only(filter);
+        let mut fetcher = Fetcher::new(self.client.apart(), Isolation::ReadCommitted, begins)
+            .only(filter)
+            .in_responses_of(RESPONSE_BYTES);
         fetcher.limit(FETCH_BYTES);
         self.progress.total.fetch_add(ranges.iter().map(|(_, from, to)| to - from).sum(), Relaxed);
         let state = State {
@@ -166,6 +170,9 @@ impl State {
                 self.left -= fetched.records.len();
                 self.advance(&fetched.of, fetched.next);
                 if !fetched.records.is_empty() {
+                    if self.fetched.iter().all(|other| other.records.is_empty()) {
+                        self.fetcher.prefetch().await.map_err(of_broker)?;
+                    }
                     return self.decoder.decode(&fetched.of, &fetched.records).map(Some);
                 }
             } else if self.unread.is_empty() {
