@@ -13,6 +13,7 @@ use datafusion::{
     execution::SendableRecordBatchStream,
     logical_expr::{LogicalPlan, Statement, WriteOp},
     physical_plan::stream::RecordBatchStreamAdapter,
+    prelude::DataFrame,
 };
 use futures_util::stream;
 
@@ -37,6 +38,12 @@ impl Scope {
         {
             let count = UInt64Array::from(vec![Box::pin(table.change(self, statement)).await?]);
             return Ok(only(RecordBatch::try_from_iter([("count", Arc::new(count) as _)])?));
+        }
+        if matches!(plan, LogicalPlan::Dml(_)) {
+            // The order of a topic's records matters, and several threads would mix the rows.
+            let mut state = self.context.state();
+            state.config_mut().options_mut().execution.target_partitions = 1;
+            return Box::pin(DataFrame::new(state, plan).execute_stream()).await;
         }
         self.context.execute_logical_plan(plan).await?.execute_stream().await
     }

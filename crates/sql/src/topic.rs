@@ -145,11 +145,15 @@ impl TableProvider for TopicTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let bounds = Bounds::of(filters);
         let ranges = self.ranges(&bounds).await.map_err(of_broker)?;
+        let readers = match state.config().target_partitions() {
+            1 => 1,
+            cores => READERS_PER_CORE * cores,
+        };
         Ok(DataSourceExec::from_data_source(Scan {
             client: self.client.clone(),
             progress: Arc::clone(&self.progress),
             decoder: Arc::new(self.decoder(projection)?),
-            shares: shared(ranges, READERS_PER_CORE * state.config().target_partitions()),
+            shares: shared(ranges, readers),
             key: bounds.key,
             limit,
         }))
