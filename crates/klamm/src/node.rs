@@ -462,7 +462,7 @@ impl Starting<'_> {
         let refused = |error| StartError::Listen { address: address.clone(), error };
         let listener = env.net.listen(address).await.map_err(refused)?;
         let listener = match certificates.filter(|_| self.config.http_ssl) {
-            Some(certificates) => certificates.secure(listener),
+            Some(certificates) => certificates.acceptor().secure_http2(listener),
             None => listener,
         };
         klamm_grpc::Grpc::start(listener, Arc::clone(broker), Arc::clone(&env.clock))

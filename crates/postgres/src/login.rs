@@ -41,7 +41,7 @@ impl Server {
                 Asked::SslNegotiation(Negotiation::PostgresSsl(_)) => match tls.take() {
                     Some(acceptor) => {
                         wire.output.send(Told::SslResponse(SslResponse::Accept)).await?;
-                        wire = Wire::new(acceptor.accept(wire.into_connection())?);
+                        wire = Wire::new(acceptor.accept(wire.into_connection(), None)?);
                     }
                     None => wire.output.send(Told::SslResponse(SslResponse::Refuse)).await?,
                 },

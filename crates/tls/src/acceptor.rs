@@ -53,19 +53,32 @@ impl Acceptor {
         Ok(())
     }
 
-    /// The connection inside TLS. The handshake happens when it is first used.
+    /// The connection inside TLS. The handshake happens when it is first used. `protocol` is what ALPN agrees on (RFC 7301).
     ///
     /// # Errors
     /// If the other end is gone already.
-    pub fn accept(&self, inner: Box<dyn Connection>) -> io::Result<Box<dyn Connection>> {
+    pub fn accept(
+        &self,
+        inner: Box<dyn Connection>,
+        protocol: Option<&str>,
+    ) -> io::Result<Box<dyn Connection>> {
         let (local, peer) = (inner.local_address()?, inner.peer_address()?);
-        let accept = TlsAcceptor::from(self.config.load_full()).accept(inner);
+        let mut config = self.config.load_full();
+        if let Some(protocol) = protocol {
+            Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
+        }
+        let accept = TlsAcceptor::from(config).accept(inner);
         Ok(Box::new(Secured::accepting(accept, local, peer)))
     }
 
     /// A listener whose connections are inside TLS.
     pub fn secure(self: Arc<Self>, listener: Box<dyn Listener>) -> Box<dyn Listener> {
-        Box::new(SecureListener { acceptor: self, listener })
+        Box::new(SecureListener { acceptor: self, listener, protocol: None })
+    }
+
+    /// The same for HTTP/2, whose clients refuse a server that does not agree on it.
+    pub fn secure_http2(self: Arc<Self>, listener: Box<dyn Listener>) -> Box<dyn Listener> {
+        Box::new(SecureListener { acceptor: self, listener, protocol: Some("h2") })
     }
 }
 
@@ -93,13 +106,14 @@ fn config(identity: Identity<'_>, clients: Clients<'_>) -> Result<Arc<ServerConf
 struct SecureListener {
     acceptor: Arc<Acceptor>,
     listener: Box<dyn Listener>,
+    protocol: Option<&'static str>,
 }
 
 #[async_trait]
 impl Listener for SecureListener {
     async fn accept(&self) -> io::Result<Box<dyn Connection>> {
         loop {
-            if let Ok(secured) = self.acceptor.accept(self.listener.accept().await?) {
+            if let Ok(secured) = self.acceptor.accept(self.listener.accept().await?, self.protocol) {
                 return Ok(secured);
             }
         }
