@@ -43,7 +43,7 @@ pub use klamm_env::Env;
 /// let mut reader = Decoder::new(&frame[4..]);
 /// let header = decode_request_header(&mut reader)?;
 /// assert_eq!(header.correlation_id, 7);
-/// assert_eq!(HeartbeatRequest::decode_all(reader, header.request_api_version)?, request);
+/// assert_eq!(HeartbeatRequest::decode_all(reader, header.api_version)?, request);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub mod protocol {
