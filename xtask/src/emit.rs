@@ -44,8 +44,12 @@ pub fn module(stem: &str, file: &File) -> String {
         out += &types::definition(&context, s);
         if let (Some(api), Kind::Request | Kind::Response) = (&file.api, s.kind) {
             let lifetime = context.lifetime(&s.name, "'_");
+            let throttle = match s.fields.iter().any(|field| field.name == "throttleTimeMs") {
+                true => "\n\nfn set_throttle_time_ms(&mut self, ms: i32) { self.throttle_time_ms = ms; }",
+                false => "",
+            };
             out += &format!(
-                "\nimpl Message for {}{lifetime} {{ const API: ApiKey = ApiKey::{}; }}\n",
+                "\nimpl Message for {}{lifetime} {{ const API: ApiKey = ApiKey::{};{throttle} }}\n",
                 s.name, api.name
             );
             if s.kind == Kind::Request {

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+	xdg "github.com/xdg-go/scram"
 )
 
 // login says how to log in (conformance/tests/clients/security.rs).
@@ -72,7 +73,26 @@ func franzSecurity() ([]kgo.Opt, error) {
 	return options, nil
 }
 
-// saramaSecurity has PLAIN only: sarama leaves SCRAM to its users.
+// saramaScram is the SCRAM that sarama leaves to its users.
+type saramaScram struct {
+	*xdg.ClientConversation
+	hash xdg.HashGeneratorFcn
+}
+
+func (s *saramaScram) Begin(user, password, authzID string) error {
+	client, err := s.hash.NewClient(user, password, authzID)
+	if err == nil {
+		s.ClientConversation = client.NewConversation()
+	}
+	return err
+}
+
+type saramaToken struct{}
+
+func (saramaToken) Token() (*sarama.AccessToken, error) {
+	return &sarama.AccessToken{Token: login.Token}, nil
+}
+
 func saramaSecurity(config *sarama.Config) {
 	tls, err := secure()
 	if err != nil {
@@ -83,7 +103,10 @@ func saramaSecurity(config *sarama.Config) {
 	}
 	config.Net.TLS.Enable, config.Net.TLS.Config = true, tls
 	if login.User != "" {
-		config.Net.SASL.Enable, config.Net.SASL.Mechanism = true, sarama.SASLTypePlaintext
+		config.Net.SASL.Enable, config.Net.SASL.Mechanism = true, sarama.SASLMechanism(login.Mechanism)
 		config.Net.SASL.User, config.Net.SASL.Password = login.User, login.Password
+		hash := map[string]xdg.HashGeneratorFcn{"SCRAM-SHA-256": xdg.SHA256, "SCRAM-SHA-512": xdg.SHA512}[login.Mechanism]
+		config.Net.SASL.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &saramaScram{hash: hash} }
+		config.Net.SASL.TokenProvider = saramaToken{}
 	}
 }

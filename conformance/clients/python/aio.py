@@ -7,6 +7,7 @@ import time
 import driver
 import groups
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition
+from aiokafka.abc import AbstractTokenProvider
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from aiokafka.coordinator.assignors.roundrobin import RoundRobinPartitionAssignor
@@ -27,6 +28,11 @@ class Listener(ConsumerRebalanceListener):
         self.member.on_partitions_revoked(revoked)
 
 
+class TokenProvider(AbstractTokenProvider):
+    async def token(self):
+        return driver.LOGIN["token"]
+
+
 class Client:
     def __init__(self, bootstrap):
         self.broker = {"bootstrap_servers": bootstrap} | driver.identity(
@@ -35,6 +41,8 @@ class Client:
         if driver.LOGIN:
             files = driver.identity(ca="cafile", certificate="certfile", key="keyfile")
             self.broker["ssl_context"] = create_ssl_context(**files)
+        if driver.LOGIN.get("token"):
+            self.broker["sasl_oauth_token_provider"] = TokenProvider()
         self.members = {}
         self.transactional = driver.Transactional()
 

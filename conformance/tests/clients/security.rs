@@ -127,11 +127,7 @@ fn klamm(words: &[&str]) {
 fn check(tool: Tool) {
     let broker = Secure::start();
     let [by_login, by_certificate, _] = &broker.addresses[..] else { panic!("three listeners") };
-    let mechanisms: &[&str] = match tool {
-        Tool::Sarama => &["PLAIN"],
-        _ => &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"],
-    };
-    for mechanism in mechanisms {
+    for mechanism in ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         works(tool, by_login, &broker.by_password(mechanism, "wonderland"));
     }
     works(tool, by_certificate, &broker.by_certificate());
@@ -139,8 +135,8 @@ fn check(tool: Tool) {
     if matches!(tool, Tool::Java | Tool::FranzGo) {
         works(tool, by_login, &broker.by_delegation());
     }
-    // The other libraries leave tokens to their users.
-    if !matches!(tool, Tool::Sarama | Tool::Aiokafka | Tool::Rust) {
+    // It has no OAUTHBEARER.
+    if tool != Tool::Rust {
         works(tool, by_login, &broker.by_token(600));
     }
     // The others give up after the same refusal.

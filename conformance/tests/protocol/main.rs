@@ -12,6 +12,7 @@ mod configs;
 mod delete_records;
 mod fetching;
 mod groups;
+mod listeners;
 mod listing;
 mod memory;
 mod obeyed;

@@ -5,27 +5,35 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use klamm_conformance::{Raw, Server, batch, run_klamm, to_produce};
-use klamm_protocol::ApiVersionsRequest;
+use klamm_conformance::{Raw, Server, batch, run_klamm, to_fetch, to_produce};
+use klamm_protocol::{
+    ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode,
+    MetadataRequest, create_partitions::CreatePartitionsTopic, create_topics::CreatableTopic,
+};
 
 /// Bytes a second. Ten seconds' worth may come at once.
 const RATE: usize = 10_000;
 
+fn klamm(server: &Server, line: &str) {
+    let words: Vec<_> = line.split(' ').chain(["-b", server.addr()]).collect();
+    run_klamm(&words, &[]).expect_success(line);
+}
+
+fn connect(server: &Server, client_id: &str) -> Raw {
+    let mut raw = Raw::connect(server.addr());
+    raw.client_id = client_id.to_owned();
+    raw
+}
+
 #[test]
 fn producers_wait() {
     let server = Server::start(&[]);
-    let words = ["quota", "set", "--client", "greedy", "--produce", &RATE.to_string(), "-b", server.addr()];
-    assert!(run_klamm(&words, &[]).status.success());
-    let connect = |name: &str| {
-        let mut raw = Raw::connect(server.addr());
-        raw.client_id = name.to_owned();
-        raw
-    };
+    klamm(&server, &format!("quota set --client greedy --produce {RATE}"));
     let value = "v".repeat(12 * RATE);
     let produce = to_produce("limited", 0, batch(&[&value]));
     let ask = || ApiVersionsRequest { client_software_name: "t".into(), client_software_version: "1".into() };
 
-    let (mut modest, mut greedy) = (connect("modest"), connect("greedy"));
+    let (mut modest, mut greedy) = (connect(&server, "modest"), connect(&server, "greedy"));
     modest.create("limited", 1, &[]);
     assert_eq!(modest.ask(9, &produce).throttle_time_ms, 0);
     let began = Instant::now();
@@ -39,10 +47,79 @@ fn producers_wait() {
 }
 
 #[test]
+fn consumers_wait() {
+    let server = Server::start(&[]);
+    klamm(&server, &format!("quota set --client thirsty --fetch {RATE}"));
+    let (mut modest, mut thirsty) = (connect(&server, "modest"), connect(&server, "thirsty"));
+    modest.create("filled", 1, &[]);
+    modest.ask(9, &to_produce("filled", 0, batch(&["v".repeat(12 * RATE)])));
+    let fetch = to_fetch("filled", 0, 0);
+    assert_eq!(modest.ask(12, &fetch).throttle_time_ms, 0);
+    let began = Instant::now();
+    let told_ms = thirsty.ask(12, &fetch).throttle_time_ms;
+    assert!((1_500..=3_000).contains(&told_ms), "{told_ms}");
+    thirsty.ask(9, &MetadataRequest::default());
+    assert!(began.elapsed() > Duration::from_millis(1_400), "the client waits: {:?}", began.elapsed());
+}
+
+#[test]
+fn busy_clients_wait() {
+    let server = Server::start(&[]);
+    klamm(&server, "quota set --client busy --requests 0.000001");
+    connect(&server, "modest").create("worked", 1, &[]);
+    let (mut busy, began) = (connect(&server, "busy"), Instant::now());
+    let told_ms = [(); 3].map(|()| busy.ask(9, &MetadataRequest::default()).throttle_time_ms);
+    assert!(began.elapsed() > Duration::from_millis(900), "the client waits: {:?}", began.elapsed());
+    assert!((500..=1_000).contains(&told_ms[2]), "it is told so, and a second at most: {told_ms:?}");
+}
+
+/// Each request has a connection of its own: one that was told to wait would do so.
+#[test]
+fn changes_of_partitions_are_refused_or_wait() {
+    const EXCEEDED: ErrorCode = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+    let server = Server::start(&[]);
+    klamm(&server, "quota set --client restless --mutations 0.1");
+    connect(&server, "modest").create("there", 1, &[]);
+    let create = |version, name: &'static str| {
+        let topic = CreatableTopic {
+            name: name.into(),
+            num_partitions: 6,
+            replication_factor: 1,
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
+        let told = connect(&server, "restless").ask(version, &request);
+        (told.topics[0].error_code, told.throttle_time_ms > 10_000)
+    };
+    assert_eq!(create(7, "first"), (ErrorCode::NONE, false), "who has no debt may make one");
+    assert_eq!(create(7, "second"), (EXCEEDED, true));
+    assert_eq!(create(7, "there"), (ErrorCode::TOPIC_ALREADY_EXISTS, false));
+    let topics = vec![CreatePartitionsTopic { name: "there".into(), count: 2, assignments: None }];
+    let grow = CreatePartitionsRequest { topics, timeout_ms: 10_000, validate_only: false };
+    assert_eq!(connect(&server, "restless").ask(3, &grow).results[0].error_code, EXCEEDED);
+    let delete =
+        DeleteTopicsRequest { topic_names: vec!["there".into()], timeout_ms: 10_000, ..Default::default() };
+    assert_eq!(connect(&server, "restless").ask(5, &delete).responses[0].error_code, EXCEEDED);
+    assert_eq!(create(5, "second"), (ErrorCode::NONE, true), "an old client does not know the error");
+}
+
+#[test]
+fn the_command_line_tries_refused_changes_again() {
+    let server = Server::start(&[]);
+    klamm(&server, "quota set --client * --mutations 5");
+    let began = Instant::now();
+    for line in
+        ["topic create large -p 55", "topic create one -p 5", "topic create two", "topic delete one two"]
+    {
+        klamm(&server, line);
+    }
+    assert!(began.elapsed() > Duration::from_secs(3));
+}
+
+#[test]
 fn addresses_open_so_many_connections() {
     let server = Server::start(&[]);
-    let words = ["quota", "set", "--address", "127.0.0.1", "--connections", "1", "-b", server.addr()];
-    assert!(run_klamm(&words, &[]).status.success());
+    klamm(&server, "quota set --address 127.0.0.1 --connections 1");
     let open: Vec<_> = (0..30).map(|_| TcpStream::connect(server.addr()).expect("it listens")).collect();
     thread::sleep(Duration::from_millis(1_500));
     let is_served = |mut connection: &TcpStream| {

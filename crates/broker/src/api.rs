@@ -1,13 +1,17 @@
 //! The table of supported APIs. Dispatch and ApiVersions both use it. Each handler decides what to ask the
 //! authorizer; `tests/authorization.rs` has a row for each API.
 
-use std::pin::Pin;
+use std::{
+    future::poll_fn,
+    pin::{Pin, pin},
+};
 
-use klamm_protocol::{ApiKey, Decode as _, Decoder, ErrorCode, encode_response_frame};
+use klamm_protocol::{ApiKey, Decode as _, Decoder, ErrorCode, Message as _, encode_response_frame};
 
 use crate::{
     handlers,
     incoming::{Answer, Answered, Incoming, Stop},
+    quotas::Meter,
 };
 
 /// A served API, in all versions that the codec knows.
@@ -34,16 +38,19 @@ macro_rules! apis {
         pub(crate) fn dispatch(incoming: &Incoming) -> Pin<Box<dyn Future<Output = Answered> + Send + '_>> {
             match incoming.api {
                 $(ApiKey::$name => Box::pin(async move {
-                    let mut decoder = Decoder::new(&incoming.frame);
+                    let (mut decoder, mut meter) = (Decoder::new(&incoming.frame), Meter::of(incoming));
                     // Bytes after the request are passed over, as Kafka does: librdkafka 2 sends some with Metadata v12.
                     let request = match incoming.skip_header(&mut decoder)
-                        .and_then(|()| klamm_protocol::$request::decode(&mut decoder, incoming.version)) {
+                        .and_then(|()| meter.time(|| klamm_protocol::$request::decode(&mut decoder, incoming.version))) {
                         Ok(request) => request,
                         Err(error) => return close(format!("a bad {} request: {error}", incoming.api)),
                     };
-                    match handlers::$handler::handle(incoming, request).await {
-                        Ok(response) => {
-                            match encode_response_frame(incoming.version, incoming.correlation_id, &response) {
+                    let mut handling = pin!(handlers::$handler::handle(incoming, request));
+                    match poll_fn(|cx| meter.time(|| handling.as_mut().poll(cx))).await {
+                        Ok(mut response) => {
+                            meter.charge();
+                            response.set_throttle_time_ms(incoming.throttle_ms());
+                            match meter.time(|| encode_response_frame(incoming.version, incoming.correlation_id, &response)) {
                                 Ok((frame, error)) => Answered { answer: Answer::Frame(frame), error },
                                 Err(error) => {
                                     tracing::error!(api = %incoming.api, version = incoming.version, %error, "the answer can't be encoded");

@@ -45,13 +45,9 @@ impl Sasl {
     }
 }
 
-/// How clients log in on listeners that ask for it.
+/// What the logins of all listeners have in common.
 #[derive(Debug, Clone, Default)]
 pub struct Logins {
-    /// The mechanisms that may be used (`sasl.enabled.mechanisms`).
-    pub mechanisms: Vec<Sasl>,
-    /// After this time a client has to log in again (`connections.max.reauth.ms`, KIP-368).
-    pub valid_for: Option<Duration>,
     /// Who believes tokens, if somebody does.
     pub tokens: Option<Arc<dyn Tokens>>,
     /// Whether those who call by HTTP log in, too: as soon as one listener asks clients who they are.
@@ -67,6 +63,10 @@ pub struct Listener {
     pub advertised: Option<(String, u16)>,
     /// Whether clients log in by SASL.
     pub has_sasl: bool,
+    /// The mechanisms that may be used (`sasl.enabled.mechanisms`).
+    pub mechanisms: Vec<Sasl>,
+    /// After this time a client has to log in again (`connections.max.reauth.ms`, KIP-368).
+    pub login_valid_for: Option<Duration>,
     /// Makes principals of the names in clients' certificates.
     pub names: Names,
 }

@@ -8,7 +8,7 @@ use klamm_env::busy;
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
 
-use crate::{Broker, Logins, Principal, audit, listener::Sasl};
+use crate::{Broker, Listener, Logins, Principal, audit, listener::Sasl};
 
 /// Whoever guesses passwords waits so long after each.
 pub(crate) const FAILURE_DELAY: Duration = Duration::from_millis(100);
@@ -152,7 +152,7 @@ impl Login {
     }
 
     /// Takes a token.
-    pub(crate) fn step(&self, broker: &Broker, token: &[u8]) -> Result<Step, Refused> {
+    pub(crate) fn step(&self, broker: &Broker, listener: &Listener, token: &[u8]) -> Result<Step, Refused> {
         let mut state = self.0.lock();
         match state.advance(broker, token) {
             Ok((token, None)) => Ok(Step { token, lifetime_ms: 0 }),
@@ -165,7 +165,7 @@ impl Login {
                 let left_ms =
                     known.until_ms.map(|until_ms| until_ms.saturating_sub(broker.env.clock.wall_ms()));
                 let left = left_ms.map(|left_ms| Duration::from_millis(left_ms.max(0).unsigned_abs()));
-                let valid_for = broker.config.logins.valid_for.into_iter().chain(left).min();
+                let valid_for = listener.login_valid_for.into_iter().chain(left).min();
                 state.until = valid_for.map(|valid_for| broker.env.clock.monotonic() + valid_for);
                 (state.principal, state.is_raw) = (Some(principal), false);
                 let lifetime_ms = valid_for.map_or(0, |valid_for| valid_for.as_millis() as i64);

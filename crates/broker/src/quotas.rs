@@ -1,17 +1,19 @@
 //! Has clients wait that do more than their quotas allow (KIP-13, KIP-124, KIP-219). They get their answer at once, with how long they should
-//! wait; what they ask before is answered after that time.
+//! wait; what they ask before is answered after that time. Newer clients that make or delete too many partitions are refused (KIP-599).
 
 use std::{
     collections::BTreeMap,
+    mem,
     net::IpAddr,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
+use klamm_protocol::{ApiKey, ErrorCode};
 use klamm_security::Quota;
 use parking_lot::Mutex;
 
-use crate::{Broker, incoming::Incoming};
+use crate::{Broker, incoming::Incoming, session::BEFORE_LOGIN, topics::TopicError};
 
 /// So much can be done at once by whoever did nothing before (Kafka's `quota.window.num` and `quota.window.size.seconds`).
 const BURST: Duration = Duration::from_secs(10);
@@ -111,6 +113,44 @@ impl Muted {
     }
 }
 
+/// Measures how long a request keeps a processor busy, if its client has a quota for that. Dropping this charges the rest.
+pub(crate) struct Meter<'a> {
+    incoming: &'a Incoming,
+    /// What was not charged yet; None without a quota.
+    busy: Option<Duration>,
+}
+
+impl<'a> Meter<'a> {
+    pub(crate) fn of(incoming: &'a Incoming) -> Self {
+        let counts = !BEFORE_LOGIN.contains(&incoming.api) && incoming.has_quota(Quota::Requests);
+        Self { incoming, busy: counts.then_some(Duration::ZERO) }
+    }
+
+    /// Does a piece of the request's work.
+    pub(crate) fn time<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        let clock = &self.incoming.broker.env.clock;
+        let began = self.busy.map(|_| clock.monotonic());
+        let done = work();
+        if let Some((busy, began)) = self.busy.as_mut().zip(began) {
+            *busy += clock.monotonic().saturating_sub(began);
+        }
+        done
+    }
+
+    /// Charges the work so far.
+    pub(crate) fn charge(&mut self) {
+        if let Some(busy) = self.busy.as_mut().map(mem::take) {
+            self.incoming.charge(Quota::Requests, busy.as_secs_f64() * 100.0);
+        }
+    }
+}
+
+impl Drop for Meter<'_> {
+    fn drop(&mut self) {
+        self.charge();
+    }
+}
+
 impl Incoming {
     /// Whether the client has a quota.
     pub(crate) fn has_quota(&self, quota: Quota) -> bool {
@@ -137,20 +177,51 @@ impl Incoming {
         i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Charges the client for something. Gives how long it should wait, in milliseconds.
-    pub(crate) fn charge(&self, quota: Quota, amount: f64) -> i32 {
+    /// Charges the client for something.
+    pub(crate) fn charge(&self, quota: Quota, amount: f64) {
+        let wait = self.book(quota, amount);
+        match quota {
+            // The next change is refused instead.
+            Quota::Mutations if self.can_be_refused() => {}
+            Quota::Requests => self.mute(wait.min(WORK_WAIT_MAX)),
+            _ => self.mute(wait),
+        }
+    }
+
+    /// Refuses to make or delete partitions while the client is in debt for earlier ones.
+    pub(crate) fn admit_mutation(&self) -> Result<(), TopicError> {
+        let wait = self.book(Quota::Mutations, 0.0);
+        if wait.is_zero() || !self.can_be_refused() {
+            return Ok(());
+        }
+        self.mute(wait);
+        let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+        Err((code, code.text().to_owned()))
+    }
+
+    /// Whether the request's version knows THROTTLING_QUOTA_EXCEEDED.
+    fn can_be_refused(&self) -> bool {
+        matches!(
+            (self.api, self.version),
+            (ApiKey::CreateTopics, 6..) | (ApiKey::CreatePartitions, 3..) | (ApiKey::DeleteTopics, 5..)
+        )
+    }
+
+    /// Puts an amount on the client's account. Gives how long it takes to pay its debt.
+    fn book(&self, quota: Quota, amount: f64) -> Duration {
         let image = self.broker.parts.image.load();
         let (user, client) = (self.principal.name(), &*self.client.name);
-        let Some(found) = image.quotas().find(quota, user, client) else { return 0 };
+        let Some(found) = image.quotas().find(quota, user, client) else { return Duration::ZERO };
         let part = |counts: bool, name: &str| if counts { name.to_owned() } else { String::new() };
         let owner = (quota, part(found.by_user, user), part(found.by_client, client));
-        let now = self.broker.env.clock.monotonic();
-        let wait = self.broker.accounts.charge(owner, amount, found.rate.get(), now);
-        let wait = if quota == Quota::Requests { wait.min(WORK_WAIT_MAX) } else { wait };
+        self.broker.accounts.charge(owner, amount, found.rate.get(), self.broker.env.clock.monotonic())
+    }
+
+    /// Has the connection's next requests wait.
+    fn mute(&self, wait: Duration) {
         if !wait.is_zero() {
-            self.muted.extend(now + wait);
+            self.muted.extend(self.broker.env.clock.monotonic() + wait);
         }
-        i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 }
 

@@ -1,9 +1,7 @@
 //! A connection's session: from a frame to its handler.
 
 use std::{
-    future::poll_fn,
     net::SocketAddr,
-    pin::pin,
     sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
@@ -13,8 +11,6 @@ use klamm_model::{Bug, planted};
 use klamm_protocol::{
     ApiKey, ApiVersionsResponse, Decoder, ErrorCode, decode_request_header, encode_response_frame,
 };
-
-use klamm_security::Quota;
 use klamm_shard::ShardError;
 use tracing::{Instrument as _, Span, field::Empty, trace_span};
 
@@ -52,7 +48,8 @@ const FOR_CONTROLLER: [ApiKey; 17] = [
 ];
 
 /// What a client may ask before it has logged in.
-const BEFORE_LOGIN: [ApiKey; 3] = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
+pub(crate) const BEFORE_LOGIN: [ApiKey; 3] =
+    [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
 /// The largest request before a login. Tokens are much smaller.
 const FRAME_BYTES_BEFORE_LOGIN: usize = 64 << 10;
@@ -101,19 +98,6 @@ async fn is_fresh(incoming: &Incoming) -> Result<(), ShardError> {
     }
 }
 
-/// Waits for something, and measures how long it keeps a processor busy.
-async fn timed<T>(broker: &Broker, work: impl Future<Output = T>) -> (T, Duration) {
-    let (mut work, mut busy, clock) = (pin!(work), Duration::ZERO, &broker.env.clock);
-    let done = poll_fn(|cx| {
-        let began = clock.monotonic();
-        let polled = work.as_mut().poll(cx);
-        busy += clock.monotonic().saturating_sub(began);
-        polled
-    });
-    let done = done.await;
-    (done, busy)
-}
-
 /// The span of a request, if anybody collects traces.
 fn traced(incoming: &Incoming) -> Span {
     let (api, client, address) = (incoming.api.name(), &*incoming.client.name, incoming.peer);
@@ -130,11 +114,6 @@ async fn answer(incoming: Incoming) -> Answer {
     let answered = match forwards(&incoming) {
         Some(others) => forward(&incoming, &others).await,
         None => match is_fresh(&incoming).await {
-            Ok(()) if !BEFORE_LOGIN.contains(&incoming.api) && incoming.has_quota(Quota::Requests) => {
-                let (answered, busy) = timed(&broker, api::dispatch(&incoming)).await;
-                incoming.charge(Quota::Requests, busy.as_secs_f64() * 100.0);
-                answered
-            }
             Ok(()) => api::dispatch(&incoming).await,
             Err(error) => {
                 let why = format!("another broker may have taken over, and the store does not tell: {error}");
@@ -246,7 +225,7 @@ impl Session {
 
     /// Answers a token that came without a header.
     fn take_token(&self, token: &[u8]) -> Answer {
-        match self.login.step(&self.broker, token) {
+        match self.login.step(&self.broker, &self.door.listener, token) {
             Ok(Step { token, .. }) => {
                 let length = (token.len() as u32).to_be_bytes();
                 Answer::Frame(vec![Bytes::copy_from_slice(&length), token.into()])

@@ -9,7 +9,6 @@ use std::{
 use klamm_env::Env;
 use klamm_filter::Filter;
 use klamm_protocol::{ApiKey, ErrorCode, MetadataRequest, Request, metadata::MetadataRequestTopic};
-use klamm_tls::Connector;
 use parking_lot::Mutex;
 
 use crate::{
@@ -31,7 +30,8 @@ pub struct Options {
     /// After this time a call gives up.
     pub timeout: Duration,
     /// How brokers are reached by TLS; None without.
-    pub tls: Option<Connector>,
+    #[cfg(feature = "tls")]
+    pub tls: Option<klamm_tls::Connector>,
     /// Who the client is; None where nobody asks.
     pub login: Option<Login>,
 }
@@ -42,6 +42,7 @@ impl Default for Options {
             bootstrap: vec!["127.0.0.1:9092".to_owned()],
             client_id: "klamm".to_owned(),
             timeout: Duration::from_secs(30),
+            #[cfg(feature = "tls")]
             tls: None,
             login: None,
         }

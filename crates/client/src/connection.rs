@@ -91,21 +91,9 @@ impl<R: Request> Answer<R> {
 impl Connection {
     /// Connects, asks what is served, and logs in.
     pub(crate) async fn open(env: &Env, address: &str, client_id: &str, options: &Options) -> Result<Self> {
-        let Options { tls, login, .. } = options;
         let wait_max = CONNECT_WAIT_MAX.min(options.timeout);
         let no = |why| Error::Connect { address: address.to_owned(), why, told_by: None };
-        let connecting = async {
-            let stream = env.net.connect(address).await?;
-            let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-            match tls {
-                Some(tls) => tls
-                    .secure(stream, host)
-                    .await
-                    .map_err(|error| io::Error::other(format!("no TLS: {error}"))),
-                None => Ok(stream),
-            }
-        };
-        let stream = match timeout(wait_max, connecting).await {
+        let stream = match timeout(wait_max, connect(env, address, options)).await {
             Ok(stream) => stream.map_err(|error| no(error.to_string()))?,
             Err(_) => return Err(no(io::Error::from(io::ErrorKind::TimedOut).to_string())),
         };
@@ -126,7 +114,7 @@ impl Connection {
         };
         match connection.negotiate(wait_max).await {
             Ok(()) => {
-                if let Some(login) = login {
+                if let Some(login) = &options.login {
                     login.log_in(&connection, env.entropy.bytes16(), wait_max).await?;
                 }
                 Ok(connection)
@@ -245,6 +233,17 @@ impl Connection {
 }
 
 type Stream = Box<dyn klamm_env::Connection>;
+
+#[cfg_attr(not(feature = "tls"), expect(unused_variables))]
+async fn connect(env: &Env, address: &str, options: &Options) -> io::Result<Stream> {
+    let stream = env.net.connect(address).await?;
+    #[cfg(feature = "tls")]
+    if let Some(tls) = &options.tls {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        return tls.secure(stream, host).await.map_err(|error| io::Error::other(format!("no TLS: {error}")));
+    }
+    Ok(stream)
+}
 
 async fn run(stream: Stream, mut queue: mpsc::Receiver<Call>, broken: Arc<OnceLock<String>>) {
     let (reader, mut writer) = tokio::io::split(stream);

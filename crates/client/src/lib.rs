@@ -1,4 +1,5 @@
-//! A Kafka client in Rust. It needs no library of the system; only the crates `zstd` and `ring` compile C of their own.
+//! A Kafka client in Rust. It has no C, and reads and writes all of Kafka's codecs. Two features compile C:
+//! `tls` (the ciphers of rustls), and `libzstd` (a faster Zstandard, with levels).
 //! It works with any broker that speaks the Kafka protocol. Klamm's command line, HTTP and gRPC use it, too.
 //!
 //! Contract: each connection negotiates its versions and uses the highest common one. Every wait has a

@@ -13,7 +13,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::Blocks;
+use crate::{Blocks, Counted};
 
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,6 +63,10 @@ pub trait Disk: Send + Sync {
     /// The space around a folder; `Unsupported` where there is no such thing.
     async fn space(&self, _folder: &Path) -> io::Result<Space> {
         Err(io::ErrorKind::Unsupported.into())
+    }
+    /// How long the syncs of files' data took so far; None where nobody counts.
+    fn syncs(&self) -> Option<Counted> {
+        None
     }
 }
 

@@ -6,18 +6,20 @@ use std::{
     os::unix::fs::{FileExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
+    time::Instant,
 };
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 
-use crate::{Blocks, Disk, File, FolderLock, OpenMode, Space, folders::Folders};
+use crate::{Blocks, Counted, Disk, File, FolderLock, OpenMode, Space, Times, folders::Folders};
 
 /// Files and folders of the operating system.
 #[derive(Debug, Default)]
 pub struct OsDisk {
     folders: Folders,
+    syncs: Arc<Times>,
 }
 
 /// The kernel's limit on slices in one call.
@@ -150,13 +152,14 @@ impl Disk for OsDisk {
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let (folders, path): (Folders, PathBuf) = (self.folders.clone(), path.to_owned());
+        let syncs = Arc::clone(&self.syncs);
         blocking(move || {
             if mode == OpenMode::Create {
                 // Before there is a file: where no handle is left for the folder, none is made.
                 folders.open(parent(&path))?;
             }
             if mode == OpenMode::Append {
-                return Ok(Arc::new(OsFile(Arc::new(open_direct(&path)?))) as Arc<dyn File>);
+                return Ok(Arc::new(OsFile { file: Arc::new(open_direct(&path)?), syncs }) as Arc<dyn File>);
             }
             let file = fs::OpenOptions::new()
                 .read(true)
@@ -170,7 +173,7 @@ impl Disk for OsDisk {
                 OpenMode::Write => rustix::fs::fadvise(&file, 0, None, Advice::Random)?,
                 OpenMode::Read | OpenMode::Append => {}
             }
-            Ok(Arc::new(OsFile(Arc::new(file))) as Arc<dyn File>)
+            Ok(Arc::new(OsFile { file: Arc::new(file), syncs }) as Arc<dyn File>)
         })
         .await
     }
@@ -194,6 +197,10 @@ impl Disk for OsDisk {
         })
         .await
     }
+
+    fn syncs(&self) -> Option<Counted> {
+        Some(self.syncs.read())
+    }
 }
 
 impl OsDisk {
@@ -215,7 +222,17 @@ struct OsLock {
 
 impl FolderLock for OsLock {}
 
-struct OsFile(Arc<fs::File>);
+struct OsFile {
+    file: Arc<fs::File>,
+    syncs: Arc<Times>,
+}
+
+fn sync_data(file: &fs::File, syncs: &Times) -> io::Result<()> {
+    let began = Instant::now();
+    let done = file.sync_data();
+    syncs.count(began.elapsed());
+    done
+}
 
 #[async_trait]
 impl File for OsFile {
@@ -223,7 +240,7 @@ impl File for OsFile {
         let mut rest = slices;
         while rest.iter().any(|slice| !slice.is_empty()) {
             let take = rest.len().min(SLICES_MAX);
-            match rustix::io::pwritev(&*self.0, &rest[..take], position) {
+            match rustix::io::pwritev(&*self.file, &rest[..take], position) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
                     position += written as u64;
@@ -237,11 +254,11 @@ impl File for OsFile {
     }
 
     async fn append(&self, mut blocks: Blocks, pieces: Vec<Bytes>, durable: bool) -> io::Result<Blocks> {
-        let file = Arc::clone(&self.0);
+        let (file, syncs) = (Arc::clone(&self.file), Arc::clone(&self.syncs));
         blocking(move || {
             blocks.append(&pieces, |position, bytes| write_blocks(&file, position, bytes))?;
             if durable {
-                file.sync_data()?;
+                sync_data(&file, &syncs)?;
             }
             Ok(blocks)
         })
@@ -249,7 +266,7 @@ impl File for OsFile {
     }
 
     async fn read_at(&self, position: u64, bytes: usize) -> io::Result<Bytes> {
-        let file = Arc::clone(&self.0);
+        let file = Arc::clone(&self.file);
         blocking(move || {
             let mut buffer = Vec::with_capacity(bytes); // not zeroed: the kernel fills it
             while buffer.len() < bytes {
@@ -267,22 +284,22 @@ impl File for OsFile {
     }
 
     async fn sync_data(&self) -> io::Result<()> {
-        let file = Arc::clone(&self.0);
-        blocking(move || file.sync_data()).await
+        let (file, syncs) = (Arc::clone(&self.file), Arc::clone(&self.syncs));
+        blocking(move || sync_data(&file, &syncs)).await
     }
 
     async fn size(&self) -> io::Result<u64> {
-        let file = Arc::clone(&self.0);
+        let file = Arc::clone(&self.file);
         blocking(move || Ok(file.metadata()?.len())).await
     }
 
     async fn data_end(&self) -> io::Result<u64> {
-        let file = Arc::clone(&self.0);
+        let file = Arc::clone(&self.file);
         blocking(move || data_end(&file)).await
     }
 
     async fn allocate(&self, bytes: u64) -> io::Result<()> {
-        let file = Arc::clone(&self.0);
+        let file = Arc::clone(&self.file);
         blocking(move || {
             let before = file.metadata()?.len();
             match rustix::fs::fallocate(&*file, FallocateFlags::empty(), 0, bytes) {
@@ -301,7 +318,7 @@ impl File for OsFile {
     }
 
     async fn truncate(&self, bytes: u64) -> io::Result<()> {
-        let file = Arc::clone(&self.0);
+        let file = Arc::clone(&self.file);
         blocking(move || {
             file.set_len(bytes)?;
             file.sync_all()
@@ -313,6 +330,14 @@ impl File for OsFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn syncs_are_counted() {
+        let (folder, disk) = (klamm_testing::TempDir::new(), OsDisk::default());
+        let file = disk.open(&folder.file("file"), OpenMode::Create).await.unwrap();
+        file.sync_data().await.unwrap();
+        assert_eq!(disk.syncs().unwrap().count(), 1);
+    }
 
     #[tokio::test]
     async fn beyond_the_data_there_are_zeros() {

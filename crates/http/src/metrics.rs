@@ -102,6 +102,14 @@ impl Collector for Watched {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
         self.requests(&mut out)?;
         self.shards(&mut out)?;
+        if let Some(syncs) = self.env.disk.syncs() {
+            histograms(
+                &mut out,
+                "klamm_disk_sync_seconds",
+                "How long syncs of journals and segments took",
+                one(syncs),
+            )?;
+        }
         machine::encode(&*self.below, &mut out)?;
         self.connections(&mut out)?;
         let (brokers, controller) = self.broker.broker_figures();

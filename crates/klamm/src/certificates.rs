@@ -1,6 +1,7 @@
-//! The broker's certificate. When its files change, new connections get the new one. A bad one is never used.
+//! The broker's certificates. When the files of one change, new connections get the new one. A bad one is never used.
 
 use std::{
+    collections::BTreeMap,
     path::Path,
     sync::{
         Arc,
@@ -9,11 +10,11 @@ use std::{
     time::Duration,
 };
 
-use klamm_env::{Env, Listener};
+use klamm_env::Env;
 use klamm_tls::{Acceptor, BadPem, Clients, Connector, Identity, SecuredNet, Trust};
 use tokio::{sync::Mutex, task::JoinHandle};
 
-use crate::Config;
+use crate::{Config, config::Door};
 
 /// Between two looks at the files.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -22,6 +23,15 @@ const INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 #[error("no certificate for TLS: {0}")]
 pub struct CertificateError(String);
+
+/// What the configuration says of a certificate. Listeners for which it says the same share one.
+#[derive(Debug, PartialEq, Eq)]
+struct Files {
+    certificates: String,
+    key: String,
+    roots: String,
+    client_auth: String,
+}
 
 /// The files' contents.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,20 +42,26 @@ struct Pem {
     roots: Vec<u8>,
 }
 
-struct Inner {
-    env: Env,
-    config: Config,
+struct Certificate {
+    files: Files,
     acceptor: Arc<Acceptor>,
-    /// The network between brokers, if it uses TLS.
+    /// The network between brokers, if it uses this certificate.
     peers: Option<Arc<SecuredNet>>,
     known: Mutex<Pem>,
+}
+
+struct Watched {
+    env: Env,
+    all: Vec<Certificate>,
     refused: Arc<AtomicU64>,
 }
 
-/// The certificate, and a task that looks after it. Dropping this ends the task.
+/// The certificates that are in use, and a task that looks after them. Dropping this ends the task.
 pub(crate) struct Certificates {
-    inner: Arc<Inner>,
-    watch: JoinHandle<()>,
+    watched: Arc<Watched>,
+    by_listener: BTreeMap<String, Arc<Acceptor>>,
+    of_http: Option<Arc<Acceptor>>,
+    watch: Option<JoinHandle<()>>,
 }
 
 /// The environment in which the brokers of a cluster reach each other, for somebody who is none of them.
@@ -54,92 +70,124 @@ pub(crate) struct Certificates {
 /// If they use TLS, and there is no certificate.
 pub async fn between_brokers(env: &Env, config: &Config) -> Result<Env, CertificateError> {
     match config.peer_ssl {
-        true => Ok(Certificates::load(env, config).await?.between_brokers(env)),
+        true => Ok(Certificates::load(env, config, &[]).await?.between_brokers()),
         false => Ok(env.clone()),
     }
 }
 
 impl Certificates {
-    /// Reads the files that the configuration names.
-    pub(crate) async fn load(env: &Env, config: &Config) -> Result<Self, CertificateError> {
-        let known = read(env, config).await?;
-        let acceptor = Acceptor::new(known.identity(), known.clients(config));
-        let acceptor = Arc::new(acceptor.map_err(|error| unfit(config, &error))?);
-        let peers = match config.peer_ssl {
-            true => Some(Arc::new(known.peers(env).map_err(|error| unfit(config, &error))?)),
+    /// Reads the files of everything that uses TLS.
+    pub(crate) async fn load(env: &Env, config: &Config, doors: &[Door]) -> Result<Self, CertificateError> {
+        let mut watched = Watched { env: env.clone(), all: Vec::new(), refused: Arc::default() };
+        if config.peer_ssl {
+            watched.all.push(Certificate::load(env, Files::of(config), true).await?);
+        }
+        let of_http = match config.http_ssl {
+            true => Some(watched.acceptor(Files::of(config)).await?),
             false => None,
         };
-        let (env, config, known) = (env.clone(), config.clone(), Mutex::new(known));
-        let inner = Inner { env, config, acceptor, peers, known, refused: Arc::default() };
-        let inner = Arc::new(inner);
-        let watched = Arc::clone(&inner);
-        let watch = tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(INTERVAL).await;
-                watched.reload().await;
-            }
-        });
-        Ok(Self { inner, watch })
+        let mut by_listener = BTreeMap::new();
+        for door in doors.iter().filter(|door| door.protocol.has_tls()) {
+            let files = Files::of(&config.of_listener(&door.name));
+            by_listener.insert(door.name.clone(), watched.acceptor(files).await?);
+        }
+        let watched = Arc::new(watched);
+        let watch = (!watched.all.is_empty()).then(|| tokio::spawn(Arc::clone(&watched).watch()));
+        Ok(Self { watched, by_listener, of_http, watch })
     }
 
     /// The environment in which brokers reach each other.
-    pub(crate) fn between_brokers(&self, env: &Env) -> Env {
-        match &self.inner.peers {
-            Some(peers) => Env { net: Arc::clone(peers) as _, ..env.clone() },
+    pub(crate) fn between_brokers(&self) -> Env {
+        let Watched { env, all, .. } = &*self.watched;
+        match all.iter().find_map(|certificate| certificate.peers.clone()) {
+            Some(peers) => Env { net: peers, ..env.clone() },
             None => env.clone(),
         }
     }
 
-    /// Has the connections of a listener use TLS.
-    pub(crate) fn secure(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
-        self.acceptor().secure(listener)
+    /// The TLS of a listener, if it has any.
+    pub(crate) fn of_listener(&self, name: &str) -> Option<Arc<Acceptor>> {
+        self.by_listener.get(name).cloned()
     }
 
-    pub(crate) fn acceptor(&self) -> Arc<Acceptor> {
-        Arc::clone(&self.inner.acceptor)
+    /// The TLS of HTTP, gRPC and PostgreSQL's protocol, if they have any.
+    pub(crate) fn of_http(&self) -> Option<Arc<Acceptor>> {
+        self.of_http.clone()
     }
 
     /// Counts the reloads that failed.
     pub(crate) fn refused(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.inner.refused)
+        Arc::clone(&self.watched.refused)
     }
 
     /// Looks at the files now.
     pub(crate) async fn reload(&self) {
-        self.inner.reload().await;
+        self.watched.reload().await;
     }
 }
 
 impl Drop for Certificates {
     fn drop(&mut self) {
-        self.watch.abort();
+        if let Some(watch) = &self.watch {
+            watch.abort();
+        }
     }
 }
 
-impl Inner {
+impl Watched {
+    /// The acceptor of these files, which are read unless they are watched already.
+    async fn acceptor(&mut self, files: Files) -> Result<Arc<Acceptor>, CertificateError> {
+        if let Some(known) = self.all.iter().find(|known| known.files == files) {
+            return Ok(Arc::clone(&known.acceptor));
+        }
+        let new = Certificate::load(&self.env, files, false).await?;
+        let acceptor = Arc::clone(&new.acceptor);
+        self.all.push(new);
+        Ok(acceptor)
+    }
+
+    async fn watch(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            self.reload().await;
+        }
+    }
+
     async fn reload(&self) {
-        let mut known = self.known.lock().await;
-        let replaced = match read(&self.env, &self.config).await {
-            Ok(new) if new == *known => return,
-            Ok(new) => {
-                let replaced = self.acceptor.replace(new.identity(), new.clients(&self.config));
-                let replaced = replaced.and_then(|()| match &self.peers {
-                    Some(peers) => new.replace_peers(peers),
-                    None => Ok(()),
-                });
-                // A bad one is told of once.
-                *known = new;
-                replaced.map_err(|error| unfit(&self.config, &error))
-            }
-            Err(error) => Err(error),
-        };
-        match replaced {
-            Ok(()) => tracing::info!("new connections get the new certificate"),
-            Err(error) => {
+        for certificate in &self.all {
+            if let Err(error) = certificate.reload(&self.env).await {
                 self.refused.fetch_add(1, Relaxed);
                 tracing::error!(%error, "the certificate stays as it was");
             }
         }
+    }
+}
+
+impl Certificate {
+    async fn load(env: &Env, files: Files, is_for_peers: bool) -> Result<Self, CertificateError> {
+        let known = files.read(env).await?;
+        let acceptor =
+            Acceptor::new(known.identity(), known.clients(&files)).map_err(|error| files.unfit(&error))?;
+        let peers =
+            is_for_peers.then(|| known.peers(env)).transpose().map_err(|error| files.unfit(&error))?;
+        Ok(Self { files, acceptor: Arc::new(acceptor), peers: peers.map(Arc::new), known: Mutex::new(known) })
+    }
+
+    async fn reload(&self, env: &Env) -> Result<(), CertificateError> {
+        let mut known = self.known.lock().await;
+        let new = self.files.read(env).await?;
+        if new == *known {
+            return Ok(());
+        }
+        // A bad one is told of once.
+        *known = new;
+        let unfit = |error| self.files.unfit(&error);
+        self.acceptor.replace(known.identity(), known.clients(&self.files)).map_err(unfit)?;
+        if let Some(peers) = &self.peers {
+            known.replace_peers(peers).map_err(unfit)?;
+        }
+        tracing::info!(file = self.files.certificates, "new connections get the new certificate");
+        Ok(())
     }
 }
 
@@ -159,8 +207,8 @@ impl Pem {
         peers.replace(self.identity(), Connector::new(Trust::Only(&self.roots), None)?)
     }
 
-    fn clients(&self, config: &Config) -> Clients<'_> {
-        match config.ssl_client_auth.as_str() {
+    fn clients(&self, files: &Files) -> Clients<'_> {
+        match files.client_auth.as_str() {
             "required" => Clients::MustHave(&self.roots),
             "requested" => Clients::MayHave(&self.roots),
             _ => Clients::Anyone,
@@ -168,23 +216,34 @@ impl Pem {
     }
 }
 
-fn unfit(config: &Config, error: &BadPem) -> CertificateError {
-    let files = [&config.ssl_certificate_location, &config.ssl_key_location, &config.ssl_ca_location];
-    let files: Vec<_> = files.into_iter().filter(|file| !file.is_empty()).map(String::as_str).collect();
-    CertificateError(format!("{}: {error}", files.join(", ")))
-}
-
-async fn read(env: &Env, config: &Config) -> Result<Pem, CertificateError> {
-    let read = async |file: &str| match file {
-        "" => Ok(Vec::new()),
-        file => {
-            let bytes = env.disk.read(Path::new(file)).await;
-            bytes.map_err(|error| CertificateError(format!("can't read {file}: {error}")))
+impl Files {
+    fn of(config: &Config) -> Self {
+        Self {
+            certificates: config.ssl_certificate_location.clone(),
+            key: config.ssl_key_location.clone(),
+            roots: config.ssl_ca_location.clone(),
+            client_auth: config.ssl_client_auth.clone(),
         }
-    };
-    Ok(Pem {
-        certificates: read(&config.ssl_certificate_location).await?,
-        key: read(&config.ssl_key_location).await?,
-        roots: read(&config.ssl_ca_location).await?,
-    })
+    }
+
+    fn unfit(&self, error: &BadPem) -> CertificateError {
+        let files = [&self.certificates, &self.key, &self.roots];
+        let files: Vec<_> = files.into_iter().filter(|file| !file.is_empty()).map(String::as_str).collect();
+        CertificateError(format!("{}: {error}", files.join(", ")))
+    }
+
+    async fn read(&self, env: &Env) -> Result<Pem, CertificateError> {
+        let read = async |file: &str| match file {
+            "" => Ok(Vec::new()),
+            file => {
+                let bytes = env.disk.read(Path::new(file)).await;
+                bytes.map_err(|error| CertificateError(format!("can't read {file}: {error}")))
+            }
+        };
+        Ok(Pem {
+            certificates: read(&self.certificates).await?,
+            key: read(&self.key).await?,
+            roots: read(&self.roots).await?,
+        })
+    }
 }

@@ -13,6 +13,7 @@ pub mod kafka;
 mod keys;
 mod listeners;
 mod open_files;
+mod overrides;
 mod value;
 
 use std::{
@@ -27,6 +28,7 @@ pub use keys::{Config, KEYS, Key};
 pub(crate) use listeners::is_loopback;
 pub use listeners::{Door, Protocol};
 pub use open_files::Fit;
+pub use overrides::{LISTENER_KEYS, Overrides};
 pub use value::{Kind, Value};
 
 /// Where a value came from.
@@ -135,8 +137,12 @@ impl Config {
     }
 
     fn set(&mut self, Setting { key: name, value: text, source }: Setting) -> Result<(), ConfigError> {
+        if let Some((listener, key)) = overrides::split(&name) {
+            return self.overrides.set(listener, key, text, source);
+        }
         let Some(key) = Key::named(&name) else {
-            let nearest = nearest(&name, KEYS.iter().map(|key| key.name.to_owned()));
+            let known = KEYS.iter().map(|key| key.name.to_owned()).chain(overrides::keys_like(&name));
+            let nearest = nearest(&name, known);
             return Err(ConfigError::UnknownKey { key: name, source, nearest });
         };
         let value = key.kind.read(&text);
@@ -160,7 +166,9 @@ impl Config {
             let (expected, source) = ("-1, or 1 and above".to_owned(), self.sources.of(key).clone());
             return Err(ConfigError::BadValue { key, value: "0".to_owned(), expected, source });
         }
-        self.listeners()?;
+        for door in self.listeners()? {
+            self.of_listener(&door.name).names()?;
+        }
         self.names()?;
         if self.message_max_bytes > self.socket_request_max_bytes {
             return Err(ConfigError::Conflict {

@@ -49,9 +49,9 @@ impl Issuer {
     pub(crate) fn start(env: &Env, config: &Config) -> Result<Option<Self>, String> {
         let text = &config.sasl_oauthbearer_jwks_endpoint_url;
         if text.is_empty() {
-            let mechanisms = &config.sasl_enabled_mechanisms;
-            let is_wanted = mechanisms.contains("OAUTHBEARER")
-                && *mechanisms != Config::default().sasl_enabled_mechanisms;
+            let default = Config::default().sasl_enabled_mechanisms;
+            let mut lists = config.and_of_listeners().map(|of| of.sasl_enabled_mechanisms);
+            let is_wanted = lists.any(|list| list.contains("OAUTHBEARER") && list != default);
             let why =
                 "sasl.enabled.mechanisms has OAUTHBEARER, which needs sasl.oauthbearer.jwks.endpoint.url";
             return if is_wanted { Err(why.to_owned()) } else { Ok(None) };

@@ -113,7 +113,7 @@ pub struct Klamm {
     grpc: Option<klamm_grpc::Grpc>,
     #[cfg(feature = "sql")]
     sql: Option<Served>,
-    certificates: Option<Certificates>,
+    certificates: Certificates,
     broker: Arc<Broker>,
     member: Member,
     retention: Retention,
@@ -145,6 +145,7 @@ impl Klamm {
         for address in config.open_addresses(&doors) {
             tracing::warn!(address, "INSECURE: whoever reaches this address is served without a login");
         }
+        let certificates = Certificates::load(&env, &config, &doors).await?;
         let mut listeners = Vec::with_capacity(doors.len());
         for door in doors {
             let listener = env.net.listen(&door.address).await;
@@ -153,11 +154,7 @@ impl Klamm {
             listeners.push((door, listener));
         }
         let plan = Plan::of(&config).map_err(StoreError::from)?;
-        let certificates = match config.has_tls() {
-            true => Some(Certificates::load(&env, &config).await?),
-            false => None,
-        };
-        let between = certificates.as_ref().map_or_else(|| env.clone(), |all| all.between_brokers(&env));
+        let between = certificates.between_brokers();
         let stores = Stores::open(&between, plan, &config, Patience::Wait, connect).await?;
         let failure = stores.failure();
         // A shard whose store is dead for good tries for ever: the start must not wait for it.
@@ -188,7 +185,7 @@ impl Klamm {
         between: Env,
         listeners: Vec<(Door, Box<dyn Listener>)>,
         stores: Stores,
-        certificates: Option<Certificates>,
+        certificates: Certificates,
     ) -> Result<Self, StartError> {
         let stores = Arc::new(stores);
         let start = Starting { config, stores: &stores };
@@ -217,8 +214,8 @@ impl Klamm {
         }
 
         let served = listeners.into_iter().map(|(door, listener)| {
-            let listener = match certificates.as_ref().filter(|_| door.protocol.has_tls()) {
-                Some(certificates) => certificates.secure(listener),
+            let listener = match certificates.of_listener(&door.name) {
+                Some(tls) => tls.secure(listener),
                 None => listener,
             };
             let known = broker.listener(&door.name);
@@ -240,10 +237,10 @@ impl Klamm {
         let below = Arc::new(OfBroker {
             stores: Arc::clone(&stores),
             seen: Arc::clone(&seen),
-            refused_certificates: certificates.as_ref().map(Certificates::refused).unwrap_or_default(),
+            refused_certificates: certificates.refused(),
         });
         #[cfg(feature = "sql")]
-        let sql = Served::start(config, &stores.plan, &env, &broker, certificates.as_ref()).await?;
+        let sql = Served::start(config, &stores.plan, &env, &broker, &certificates).await?;
         let watched = Watched {
             broker: Arc::clone(&broker),
             server: Arc::clone(&server),
@@ -252,9 +249,9 @@ impl Klamm {
             #[cfg(feature = "sql")]
             sql: sql.as_ref().map(|sql| sql.http.clone()),
         };
-        let http = start.http(watched, certificates.as_ref()).await?;
+        let http = start.http(watched, &certificates).await?;
         #[cfg(feature = "grpc")]
-        let grpc = start.grpc(&env, &broker, certificates.as_ref()).await?;
+        let grpc = start.grpc(&env, &broker, &certificates).await?;
         let (weak_server, weak_broker) = (Arc::downgrade(&server), Arc::downgrade(&broker));
         let folder = stores.plan.folder();
         let watch = Watch::start(env.clone(), folder, weak_server, weak_broker, seen);
@@ -337,9 +334,7 @@ impl Klamm {
     /// certificate.
     pub async fn reload(&self, config: &Config) {
         self.tuning.reload(config);
-        if let Some(certificates) = &self.certificates {
-            certificates.reload().await;
-        }
+        self.certificates.reload().await;
     }
 
     /// What is to be logged, as `klamm.log` says it. It changes while the broker runs.
@@ -423,11 +418,7 @@ impl Starting<'_> {
     }
 
     /// Tells health and metrics. Several brokers of a machine need not choose addresses: the default is the first one's.
-    async fn http(
-        &self,
-        watched: Watched,
-        certificates: Option<&Certificates>,
-    ) -> Result<Option<Http>, StartError> {
+    async fn http(&self, watched: Watched, certificates: &Certificates) -> Result<Option<Http>, StartError> {
         let address = &self.config.http;
         if address.is_empty() {
             return Ok(None);
@@ -440,8 +431,8 @@ impl Starting<'_> {
             }
             listener => listener.map_err(refused)?,
         };
-        let listener = match certificates.filter(|_| self.config.http_ssl) {
-            Some(certificates) => certificates.secure(listener),
+        let listener = match certificates.of_http() {
+            Some(tls) => tls.secure(listener),
             None => listener,
         };
         Http::start(listener, watched).map(Some).map_err(refused)
@@ -453,7 +444,7 @@ impl Starting<'_> {
         &self,
         env: &Env,
         broker: &Arc<Broker>,
-        certificates: Option<&Certificates>,
+        certificates: &Certificates,
     ) -> Result<Option<klamm_grpc::Grpc>, StartError> {
         let address = &self.config.grpc;
         if address.is_empty() {
@@ -461,8 +452,8 @@ impl Starting<'_> {
         }
         let refused = |error| StartError::Listen { address: address.clone(), error };
         let listener = env.net.listen(address).await.map_err(refused)?;
-        let listener = match certificates.filter(|_| self.config.http_ssl) {
-            Some(certificates) => certificates.acceptor().secure_http2(listener),
+        let listener = match certificates.of_http() {
+            Some(tls) => tls.secure_http2(listener),
             None => listener,
         };
         klamm_grpc::Grpc::start(listener, Arc::clone(broker), Arc::clone(&env.clock))
@@ -538,27 +529,15 @@ impl Starting<'_> {
         doors: &[&Door],
         tokens: Option<Arc<dyn Tokens>>,
     ) -> Result<BrokerConfig, ConfigError> {
-        let names = self.config.names()?;
-        let listener = |door: &&Door| klamm_broker::Listener {
-            name: door.name.clone(),
-            advertised: door.advertised.as_deref().and_then(host_and_port),
-            has_sasl: door.protocol.has_sasl(),
-            names: names.clone(),
-        };
-        let enabled =
-            self.config.sasl_enabled_mechanisms.split(',').filter_map(|name| Sasl::named(name.trim()));
-        let valid_for = Duration::from_millis(self.config.connections_max_reauth_ms);
-        let logins = Logins {
-            mechanisms: enabled.filter(|sasl| *sasl != Sasl::Token || tokens.is_some()).collect(),
-            tokens,
-            valid_for: Some(valid_for).filter(|valid_for| !valid_for.is_zero()),
-            are_asked_by_http: doors.iter().any(|door| self.config.knows_clients(door)),
-        };
+        let listeners = doors.iter().map(|door| listener(self.config, door, tokens.is_some()));
+        let listeners = listeners.collect::<Result<_, _>>()?;
+        let logins =
+            Logins { tokens, are_asked_by_http: doors.iter().any(|door| self.config.knows_clients(door)) };
         let config = self.config;
         Ok(BrokerConfig {
             id,
             rack: Some(config.broker_rack.clone()).filter(|rack| !rack.is_empty()),
-            listeners: doors.iter().map(listener).collect(),
+            listeners,
             logins,
             storage_class: config.klamm_storage_class.unwrap_or(self.stores.plan.classes()[0]),
             request_bytes_max: config.socket_request_max_bytes,
@@ -579,6 +558,21 @@ impl Starting<'_> {
             ..Limits::default()
         }
     }
+}
+
+/// A listener as the broker knows it. It offers OAUTHBEARER only if tokens can be checked.
+fn listener(config: &Config, door: &Door, has_tokens: bool) -> Result<klamm_broker::Listener, ConfigError> {
+    let config = config.of_listener(&door.name);
+    let enabled = config.sasl_enabled_mechanisms.split(',').filter_map(|name| Sasl::named(name.trim()));
+    let valid_for = Duration::from_millis(config.connections_max_reauth_ms);
+    Ok(klamm_broker::Listener {
+        name: door.name.clone(),
+        advertised: door.advertised.as_deref().and_then(host_and_port),
+        has_sasl: door.protocol.has_sasl(),
+        mechanisms: enabled.filter(|sasl| *sasl != Sasl::Token || has_tokens).collect(),
+        login_valid_for: Some(valid_for).filter(|valid_for| !valid_for.is_zero()),
+        names: config.names()?,
+    })
 }
 
 /// Where clients of a listener reach the broker, if they are on other machines.

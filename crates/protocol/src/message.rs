@@ -37,6 +37,9 @@ pub trait Encode {
 pub trait Message: Encode {
     /// Its API.
     const API: ApiKey;
+
+    /// Tells the client how long it should wait (KIP-219). A message without such a field stays as it is.
+    fn set_throttle_time_ms(&mut self, _ms: i32) {}
 }
 
 /// A request, and what answers it.

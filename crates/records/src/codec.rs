@@ -8,16 +8,19 @@
 mod gzip;
 mod lz4;
 mod snappy;
-#[cfg(feature = "zstd")]
-mod zstd;
-#[cfg(not(feature = "zstd"))]
-#[path = "codec/zstd_absent.rs"]
-mod zstd;
+#[cfg(feature = "libzstd")]
+mod zstd_c;
+#[cfg(any(test, not(feature = "libzstd")))]
+mod zstd_rust;
 
 use std::{fmt, ops::RangeInclusive, str::FromStr};
 
 use bytes::Bytes;
 
+#[cfg(feature = "libzstd")]
+use self::zstd_c as zstd;
+#[cfg(not(feature = "libzstd"))]
+use self::zstd_rust as zstd;
 use crate::BatchError;
 
 /// How a payload is compressed.
@@ -164,16 +167,12 @@ pub(crate) enum Fault {
     Cap,
     /// At bad bytes.
     Bad(&'static str),
-    /// Not in this build.
-    #[cfg(not(feature = "zstd"))]
-    Absent,
 }
 
 /// Returns the payload, uncompressed. A payload without compression is returned as it is, without a copy and
 /// without a limit.
 ///
-/// Errors: `Inflated` at the limit; `Payload` if the codec cannot read the bytes; `UnknownCodec` if this
-/// build lacks the codec.
+/// Errors: `Inflated` at the limit; `Payload` if the codec cannot read the bytes.
 pub fn decompress(codec: Codec, payload: &Bytes, cap: DecompressCap) -> Result<Bytes, BatchError> {
     let limit_bytes = cap.limit_bytes(payload.len());
     let result = match codec {
@@ -192,7 +191,7 @@ pub fn decompress(codec: Codec, payload: &Bytes, cap: DecompressCap) -> Result<B
     }
 }
 
-/// Compresses a payload. Errors: `UnknownCodec` if left out of the build.
+/// Compresses a payload. Errors: `Payload` if the codec fails.
 pub fn compress(compression: Compression, payload: &[u8]) -> Result<Vec<u8>, BatchError> {
     let Compression { codec, level } = compression;
     let result = match codec {
@@ -209,8 +208,6 @@ fn error(codec: Codec, fault: Fault, bytes: usize, bytes_max: usize) -> BatchErr
     match fault {
         Fault::Cap => BatchError::Inflated { codec, bytes, bytes_max },
         Fault::Bad(what) => BatchError::Payload { codec, what },
-        #[cfg(not(feature = "zstd"))]
-        Fault::Absent => BatchError::UnknownCodec { id: codec.id() },
     }
 }
 

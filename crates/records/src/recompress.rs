@@ -40,7 +40,7 @@ mod tests {
         let cap = DecompressCap::default();
         let payload = first.payload();
         let mut batch = first.clone();
-        for codec in Codec::ALL.into_iter().filter(|codec| cfg!(feature = "zstd") || *codec != Codec::Zstd) {
+        for codec in Codec::ALL {
             batch = recompress(&batch, &payload, Compression::of(codec), &limits).unwrap();
             assert_eq!(batch.codec(), codec);
             assert_eq!(decompress(codec, &batch.payload(), cap).unwrap(), payload);

@@ -97,9 +97,6 @@ pub fn validate(batch: RawBatch, limits: &Limits) -> Result<ValidBatch, BatchErr
         return Err(BatchError::Crc { stored: header.crc, computed });
     }
     let codec = header.attributes.codec()?;
-    if cfg!(not(feature = "zstd")) && codec == Codec::Zstd {
-        return Err(BatchError::UnknownCodec { id: codec.id() });
-    }
     offsets(&header, limits.origin)?;
     flags(&header, limits.origin)?;
     producer(&header)?;

@@ -18,9 +18,9 @@ fn bombs_stop_at_the_cap() {
         (Codec::Snappy, snappy_raw()),
         (Codec::Snappy, snappy_xerial()),
         (Codec::Lz4, lz4()),
-        #[cfg(feature = "zstd")]
+        #[cfg(feature = "libzstd")]
         (Codec::Zstd, zstd_frame(true)),
-        #[cfg(feature = "zstd")]
+        #[cfg(feature = "libzstd")]
         (Codec::Zstd, zstd_frame(false)),
     ];
     let before_bytes = reset_peak();
@@ -87,7 +87,7 @@ fn lz4() -> Bytes {
 }
 
 /// Blocks of 128 KiB, each one byte repeated: four bytes a block. With its content's size, or a window of 128 MiB.
-#[cfg(feature = "zstd")]
+#[cfg(feature = "libzstd")]
 fn zstd_frame(sized: bool) -> Bytes {
     let mut bomb = vec![0x28, 0xb5, 0x2f, 0xfd];
     if sized {

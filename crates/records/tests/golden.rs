@@ -2,8 +2,6 @@
 //! to what was put in, and what has one right encoding is encoded alike. `print_ours` writes ours for those libraries.
 //! `golden/Gen.java` and `gen.py` made the batches; `Read.java` and `read.py` read ours.
 
-#![cfg(feature = "zstd")]
-
 use bytes::Bytes;
 use klamm_records::*;
 

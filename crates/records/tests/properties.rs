@@ -26,7 +26,7 @@ fn row() -> impl Strategy<Value = Row> {
 }
 
 fn codec() -> impl Strategy<Value = Codec> {
-    (0..if cfg!(feature = "zstd") { 5u8 } else { 4 }).prop_map(|id| Codec::from_id(id).unwrap())
+    (0..5u8).prop_map(|id| Codec::from_id(id).unwrap())
 }
 
 fn build(mut builder: BatchBuilder, rows: &[Row]) -> Bytes {

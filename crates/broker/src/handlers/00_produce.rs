@@ -159,7 +159,7 @@ pub(crate) async fn handle<'a>(
         }
     }
     incoming.broker.request_log.produced(incoming, &responses);
-    let throttle_time_ms = incoming.charge(Quota::Produce, incoming.frame.len() as f64);
+    incoming.charge(Quota::Produce, incoming.frame.len() as f64);
     if acks == 0 {
         return Err(unanswered(&responses));
     }
@@ -184,7 +184,11 @@ pub(crate) async fn handle<'a>(
         port: node.port,
         rack: node.rack.map(Into::into),
     };
-    Ok(ProduceResponse { throttle_time_ms, responses, node_endpoints: hints.nodes().map(endpoint).collect() })
+    Ok(ProduceResponse {
+        responses,
+        node_endpoints: hints.nodes().map(endpoint).collect(),
+        ..Default::default()
+    })
 }
 
 /// Takes those batches out that are part of no open transaction, and answers them.

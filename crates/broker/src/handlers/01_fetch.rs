@@ -255,10 +255,6 @@ fn respond<'a>(
     };
     let records = responses.iter().flat_map(|topic| &topic.partitions).filter_map(|of| of.records.as_ref());
     let bytes: usize = records.map(Records::len).sum();
-    FetchResponse {
-        throttle_time_ms: incoming.charge(Quota::Fetch, bytes as f64),
-        responses,
-        node_endpoints: hints.nodes().map(endpoint).collect(),
-        ..Default::default()
-    }
+    incoming.charge(Quota::Fetch, bytes as f64);
+    FetchResponse { responses, node_endpoints: hints.nodes().map(endpoint).collect(), ..Default::default() }
 }

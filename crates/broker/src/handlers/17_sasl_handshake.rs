@@ -8,7 +8,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: SaslHandshakeRequest<'a>,
 ) -> Result<SaslHandshakeResponse<'a>, Stop> {
-    let enabled = &incoming.broker.config.logins.mechanisms;
+    let enabled = &incoming.door.listener.mechanisms;
     let (error_code, told) = match incoming.login.choose(&request.mechanism, enabled, incoming.version == 0) {
         Ok(true) => (ErrorCode::NONE, &enabled[..]),
         Ok(false) => (ErrorCode::UNSUPPORTED_SASL_MECHANISM, &enabled[..]),

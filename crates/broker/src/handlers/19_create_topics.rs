@@ -39,7 +39,7 @@ pub(crate) async fn handle<'a>(
             },
         });
     }
-    Ok(CreateTopicsResponse { throttle_time_ms: incoming.throttle_ms(), topics })
+    Ok(CreateTopicsResponse { topics, ..Default::default() })
 }
 
 async fn create(
@@ -69,6 +69,11 @@ async fn create(
     if validate_only {
         broker.check_name(&plan.name)?;
     } else {
+        if incoming.has_quota(Quota::Mutations) {
+            // Whoever only makes sure that a topic is there is told so, and does not wait.
+            broker.check_name(&plan.name)?;
+            incoming.admit_mutation()?;
+        }
         match &fork {
             Some(fork) => broker.fork_topic(fork, plan.clone()).await?,
             None => broker.create_topic(plan.clone()).await?,

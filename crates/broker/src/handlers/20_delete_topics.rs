@@ -47,7 +47,7 @@ pub(crate) async fn handle<'a>(
             Occurrence::Only => delete(incoming, wanted, &mut ids).await,
         });
     }
-    Ok(DeleteTopicsResponse { throttle_time_ms: incoming.throttle_ms(), responses })
+    Ok(DeleteTopicsResponse { responses, ..Default::default() })
 }
 
 fn refused(wanted: DeleteTopicState<'_>, why: String) -> DeletableTopicResult<'_> {
@@ -107,7 +107,11 @@ async fn delete<'a>(
             ..result
         };
     }
-    if let Err((error_code, why)) = broker.delete_topic(topic.id).await {
+    let deleted = async {
+        incoming.admit_mutation()?;
+        broker.delete_topic(topic.id).await
+    };
+    if let Err((error_code, why)) = deleted.await {
         result.error_code = error_code;
         result.error_message = Some(why.into());
     } else {

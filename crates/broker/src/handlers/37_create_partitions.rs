@@ -42,7 +42,7 @@ pub(crate) async fn handle<'a>(
             error_message: why.map(Into::into),
         });
     }
-    Ok(CreatePartitionsResponse { throttle_time_ms: incoming.throttle_ms(), results })
+    Ok(CreatePartitionsResponse { results, ..Default::default() })
 }
 
 async fn grow(
@@ -70,6 +70,7 @@ async fn grow(
     if validate_only {
         return Ok(());
     }
+    incoming.admit_mutation()?;
     let failed = |_| errors::unfinished("the partitions may have been made");
     let change = Command::AddPartitions { topic: topic.id, total: asked.count, assigned };
     match broker.change(topic.id, change).await.map_err(failed)? {

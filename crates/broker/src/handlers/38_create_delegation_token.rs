@@ -96,6 +96,6 @@ pub(crate) async fn handle<'a>(
         max_timestamp_ms: token.ends_ms,
         token_id: token.id.into(),
         hmac: hmac.into(),
-        throttle_time_ms: incoming.throttle_ms(),
+        ..Default::default()
     })
 }

@@ -25,6 +25,6 @@ pub(crate) async fn handle(
     Ok(RenewDelegationTokenResponse {
         error_code: renewed.err().unwrap_or(ErrorCode::NONE),
         expiry_timestamp_ms: renewed.unwrap_or(-1),
-        throttle_time_ms: incoming.throttle_ms(),
+        ..Default::default()
     })
 }

@@ -28,6 +28,6 @@ pub(crate) async fn handle(
     Ok(ExpireDelegationTokenResponse {
         error_code: expired.err().unwrap_or(ErrorCode::NONE),
         expiry_timestamp_ms: expired.unwrap_or(-1),
-        throttle_time_ms: incoming.throttle_ms(),
+        ..Default::default()
     })
 }

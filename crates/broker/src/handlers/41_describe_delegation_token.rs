@@ -56,9 +56,5 @@ pub(crate) async fn handle<'a>(
             renewers: token.renewers.iter().map(renewer).collect(),
         }
     });
-    Ok(DescribeDelegationTokenResponse {
-        tokens: tokens.collect(),
-        throttle_time_ms: incoming.throttle_ms(),
-        ..Default::default()
-    })
+    Ok(DescribeDelegationTokenResponse { tokens: tokens.collect(), ..Default::default() })
 }

@@ -21,7 +21,6 @@ pub(crate) async fn handle<'a>(
     };
     let subscription = Subscription::of(&broker.parts.image.load(), &client(incoming, instance));
     Ok(GetTelemetrySubscriptionsResponse {
-        throttle_time_ms: incoming.throttle_ms(),
         client_instance_id: instance,
         subscription_id: subscription.id,
         accepted_compression_types: CODECS.to_vec(),

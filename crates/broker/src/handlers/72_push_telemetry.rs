@@ -14,7 +14,7 @@ pub(crate) async fn handle(
     request: PushTelemetryRequest<'_>,
 ) -> Result<PushTelemetryResponse, Stop> {
     let error_code = push(incoming, &request).err().unwrap_or(ErrorCode::NONE);
-    Ok(PushTelemetryResponse { throttle_time_ms: incoming.throttle_ms(), error_code })
+    Ok(PushTelemetryResponse { error_code, ..Default::default() })
 }
 
 fn push(incoming: &Incoming, request: &PushTelemetryRequest<'_>) -> Result<(), ErrorCode> {

@@ -36,12 +36,12 @@ impl Client {
         let mut backoff = self.backoff();
         loop {
             let answer = self.controller().await?.ask(request, i16::MAX, self.timeout()).await?;
-            let moved = code(&answer.get()?) == ErrorCode::NOT_CONTROLLER;
-            if !moved {
+            let code = code(&answer.get()?);
+            if !matches!(code, ErrorCode::NOT_CONTROLLER | ErrorCode::THROTTLING_QUOTA_EXCEEDED) {
                 return Ok(answer);
             }
             let what = format!("{} at the controller", R::API);
-            let error = Error::Refused { what: what.clone(), code: ErrorCode::NOT_CONTROLLER, message: None };
+            let error = Error::Refused { what: what.clone(), code, message: None };
             self.pause(&mut backoff, &what, error).await?;
         }
     }
@@ -85,8 +85,25 @@ impl Client {
         }
     }
 
-    /// Deletes topics: what became of each.
+    /// Deletes topics: what became of each. Those that a quota holds back are tried again until the timeout (KIP-599).
     pub async fn delete_topics(&self, names: &[String]) -> Result<Vec<(String, Result<()>)>> {
+        let (mut backoff, mut outcomes) = (self.backoff(), self.delete_once(names).await?);
+        loop {
+            let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+            let is_held = |done: &Result<()>| done.as_ref().is_err_and(|error| error.code() == Some(code));
+            let held: Vec<_> =
+                outcomes.iter().filter(|(_, done)| is_held(done)).map(|(name, _)| name.clone()).collect();
+            let what = "deleting topics";
+            let error = Error::Refused { what: what.to_owned(), code, message: None };
+            if held.is_empty() || self.pause(&mut backoff, what, error).await.is_err() {
+                return Ok(outcomes);
+            }
+            outcomes.retain(|(_, done)| !is_held(done));
+            outcomes.extend(self.delete_once(&held).await?);
+        }
+    }
+
+    async fn delete_once(&self, names: &[String]) -> Result<Vec<(String, Result<()>)>> {
         let state =
             |name: &String| DeleteTopicState { name: Some(name.clone().into()), ..Default::default() };
         let request = DeleteTopicsRequest {

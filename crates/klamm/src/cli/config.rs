@@ -104,6 +104,9 @@ pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), S
                 let value = config.get(key.name).filter(|value| !value.is_empty());
                 listing.push(vec![json!(key.name), json!(value), json!(source)]);
             }
+            for (key, value, source) in config.overrides.iter() {
+                listing.push(vec![json!(key), json!(value), json!(source.to_string())]);
+            }
             listing.print(&args.list)
         }
         ConfigCommand::Show { whose, list } => {

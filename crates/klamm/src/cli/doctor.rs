@@ -1,6 +1,6 @@
 //! `klamm doctor`: looks at what a broker needs of its machine, and says what to do about it.
 
-use std::{fmt, io::IoSlice, path::Path, process::Stdio, time::Duration};
+use std::{collections::BTreeSet, fmt, io::IoSlice, path::Path, process::Stdio, time::Duration};
 
 use clap::Args;
 use klamm::{
@@ -230,10 +230,8 @@ async fn sync_time(env: &Env, folder: &Path) -> std::io::Result<Duration> {
 /// When certificates expire.
 async fn certificates(env: &Env, config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for file in [&config.ssl_certificate_location, &config.ssl_ca_location] {
-        if file.is_empty() {
-            continue;
-        }
+    let files = config.and_of_listeners().flat_map(|of| [of.ssl_certificate_location, of.ssl_ca_location]);
+    for file in &files.filter(|file| !file.is_empty()).collect::<BTreeSet<_>>() {
         let expires = match env.disk.read(Path::new(file)).await {
             Ok(pem) => klamm_tls::expires(&pem).map_err(|error| error.to_string()),
             Err(error) => Err(error.to_string()),

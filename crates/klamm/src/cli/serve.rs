@@ -5,7 +5,7 @@ use std::{ffi::OsString, fmt::Write as _, io::Write as _, path::PathBuf, time::D
 use clap::Args;
 use klamm::{
     Config, Env, Klamm,
-    config::{ConfigError, Fit, Flag, Inputs, KEYS, variable_of},
+    config::{ConfigError, Fit, Flag, Inputs, KEYS, LISTENER_KEYS, variable_of},
 };
 use klamm_env::Disk;
 
@@ -75,6 +75,10 @@ pub(super) fn keys_help() -> String {
         let (name, variable) = (key.name, variable_of(key.name));
         let _ =
             write!(help, "\n  {name}  [{default}]  {variable}\n      {}\n      {}\n", key.doc(), key.kind);
+    }
+    help += "\n  listener.name.NAME.KEY  KLAMM_LISTENER_NAME_…\n      One of these keys for one listener:\n";
+    for key in LISTENER_KEYS {
+        let _ = writeln!(help, "      {key}");
     }
     help
 }

@@ -1,6 +1,6 @@
 //! Which keys can change while the broker runs, and the configuration after such changes.
 
-use super::{Config, KEYS, Key, Setting, Source};
+use super::{Config, KEYS, Key, Setting, Source, overrides};
 
 /// The keys that take effect at once when a client sets them or when the configuration is read again. All others need a restart.
 const DYNAMIC: [&str; 24] = [
@@ -43,7 +43,7 @@ impl Config {
     /// # Errors
     /// Why it may not, for a person.
     pub fn check_change(name: &str, value: &str) -> Result<(), String> {
-        if Key::named(name).is_some_and(|key| !key.is_dynamic()) {
+        if Key::named(name).is_some_and(|key| !key.is_dynamic()) || overrides::split(name).is_some() {
             return Err(format!(
                 "Cannot update these configs dynamically: {name}; set it where the broker is started, and start it again"
             ));
@@ -66,6 +66,9 @@ impl Config {
                 *self = before;
                 left_out.push(key.name);
             }
+        }
+        if !self.overrides.same_as(&new.overrides) {
+            left_out.push("listener.name.*");
         }
         left_out
     }

@@ -4,7 +4,7 @@
 //! that is named klamm (`KLAMM_SERVICE_HOST`, `KLAMM_PORT_9092_TCP`, …). `KLAMM_CONFIG` names the configuration file
 //! and is read earlier. Others belong to the commands and to this project's scripts and tests.
 
-use super::{ConfigError, KEYS, Setting, Source, nearest};
+use super::{ConfigError, KEYS, Setting, Source, nearest, overrides};
 
 const PREFIX: &str = "KLAMM_";
 /// The variable that names the configuration file.
@@ -26,9 +26,10 @@ pub(super) fn read(variables: &[(String, String)]) -> Result<Vec<Setting>, Confi
         if !name.starts_with(PREFIX) || name == CONFIG {
             continue;
         }
-        match KEYS.iter().find(|key| variable_of(key.name) == *name) {
+        let key = KEYS.iter().find(|key| variable_of(key.name) == *name).map(|key| key.name.to_owned());
+        match key.or_else(|| overrides::key_of_variable(name)) {
             Some(key) => settings.push(Setting {
-                key: key.name.to_owned(),
+                key,
                 value: value.clone(),
                 source: Source::Environment(name.clone()),
             }),

@@ -23,6 +23,15 @@ pub enum ConfigError {
         /// The known one that is most like it.
         nearest: Option<String>,
     },
+    /// A key for a listener that is not there.
+    UnknownListener {
+        /// The key.
+        key: String,
+        /// Where it stands.
+        source: Source,
+        /// The listeners that are there.
+        known: Vec<String>,
+    },
     /// A value outside what the key allows.
     BadValue {
         /// The key.
@@ -100,6 +109,9 @@ impl fmt::Display for ConfigError {
             Self::UnknownVariable { name, nearest } => {
                 write!(f, "environment variable {name} is not a configuration key; ")?;
                 did_you_mean(f, nearest)
+            }
+            Self::UnknownListener { key, source, known } => {
+                write!(f, "{key} ({source}) names no listener; listen has {}", known.join(", "))
             }
             Self::BadValue { key, value, expected, source } => {
                 write!(f, "{key} is {value:?} ({source}); expected {expected}")

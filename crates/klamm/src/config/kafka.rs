@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Key, listeners::entries};
+use super::{Key, listeners::entries, overrides};
 
 /// What becomes of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -10,7 +10,7 @@ pub enum Fate {
     /// It applies.
     Applies {
         /// Klamm's key.
-        key: &'static str,
+        key: String,
         /// Its value.
         value: String,
     },
@@ -45,9 +45,10 @@ const RENAMED: [(&str, &str); 6] = [
 ];
 
 /// What keys begin with that have no effect, and why. Everything else is unknown.
-const IGNORED: [(&str, &str); 26] = [
+const IGNORED: [(&str, &str); 27] = [
     ("process.roles", "each broker can be the controller"),
     ("controller.", "each broker can be the controller"),
+    ("listener.name.controller.", "each broker can be the controller"),
     ("metadata.log.", "metadata needs no care"),
     ("zookeeper.", "there is no ZooKeeper"),
     ("num.network.threads", "Klamm uses all processors"),
@@ -92,8 +93,9 @@ fn fate(name: &str, value: &str) -> Fate {
         "authorizer.class.name" if !value.is_empty() => "acls".to_owned(),
         _ => value.to_owned(),
     };
-    match Key::named(ours) {
-        Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: key.name, value },
+    let overridden = overrides::split(ours).filter(|(listener, _)| listener != "controller");
+    match Key::named(overridden.map_or(ours, |(_, key)| key)) {
+        Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: ours.to_owned(), value },
         Some(key) => Fate::Unfit { expected: key.kind.to_string() },
         None => {
             let known = IGNORED.iter().find(|(begin, _)| name.starts_with(begin));
@@ -166,6 +168,7 @@ log.dirs=/tmp/kraft-combined-logs,\\
 num.partitions = 3
 compression.type=best
 offsets.topic.replication.factor=1
+listener.name.plaintext.sasl.enabled.mechanisms=PLAIN
 my.own=x
 ";
 
@@ -183,6 +186,7 @@ my.own=x
                 "\"num.partitions\" = 3",
                 "# compression.type=best does not fit: expected one of producer, uncompressed, gzip, snappy, lz4, zstd",
                 "# offsets.topic.replication.factor=1 has no effect: offsets are kept with the metadata of groups",
+                "\"listener.name.plaintext.sasl.enabled.mechanisms\" = \"PLAIN\"",
                 "# my.own=x has no effect: Klamm has no such setting",
             ]
         );

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use klamm_model::StorageClass;
 
 use super::{
-    Sources,
+    Overrides, Sources,
     value::{Field, Kind, Value},
 };
 
@@ -41,6 +41,8 @@ macro_rules! keys {
         #[derive(Debug, Clone, PartialEq, Eq)]
         pub struct Config {
             $($(#[doc = $doc])+ pub $field: $type,)*
+            /// What listeners have of their own.
+            pub overrides: Overrides,
             /// Where each value came from.
             pub sources: Sources,
         }
@@ -59,6 +61,7 @@ macro_rules! keys {
             fn default() -> Self {
                 Self {
                     $($field: $kind.read($default).and_then(Field::from_value).expect("defaults are in their range"),)*
+                    overrides: Overrides::default(),
                     sources: Sources::default(),
                 }
             }

@@ -1,10 +1,10 @@
 //! Where clients come in, as `listen` and the keys beside it say.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, iter, net::IpAddr};
 
 use klamm_security::Names;
 
-use super::{Config, ConfigError, value::is_address};
+use super::{Config, ConfigError, overrides::normal, value::is_address};
 
 /// How the clients of a listener speak: Kafka's security protocols.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Config {
             let protocol = protocol.ok_or_else(|| {
                 of("listen", name, format!("PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL, or a name of {MAP}"))
             })?;
-            if doors.iter().any(|door| door.name == name) {
+            if doors.iter().any(|door| normal(&door.name) == normal(name)) {
                 return Err(of("listen", name, "each name once".to_owned()));
             }
             // An address without a name is for the only listener there is, whatever its name.
@@ -128,18 +128,16 @@ impl Config {
         if let Some((name, _)) = advertised.pop_first() {
             return Err(of("advertised.address", name, "the names of listen".to_owned()));
         }
-        let secured = doors.iter().find(|door| door.protocol.has_tls());
-        let secured = secured.map(|door| format!("the listener {} uses TLS", door.name));
-        let secured = secured.or_else(|| self.http_ssl.then(|| "http.ssl is true".to_owned()));
-        let secured = secured.or_else(|| self.peer_ssl.then(|| "peer.ssl is true".to_owned()));
-        let lacks = |key: &'static str, value: &str| match secured.as_ref().filter(|_| value.is_empty()) {
-            Some(why) => Err(of(key, value, format!("a PEM file: {why}"))),
-            None => Ok(()),
-        };
-        lacks("ssl.certificate.location", &self.ssl_certificate_location)?;
-        lacks("ssl.key.location", &self.ssl_key_location)?;
-        if self.ssl_client_auth != "none" || self.peer_ssl {
-            lacks("ssl.ca.location", &self.ssl_ca_location)?;
+        self.check_overrides()?;
+        for door in doors.iter().filter(|door| door.protocol.has_tls()) {
+            self.of_listener(&door.name)
+                .check_pem_files(&format!("the listener {} uses TLS", door.name), false)?;
+        }
+        if self.http_ssl {
+            self.check_pem_files("http.ssl is true", false)?;
+        }
+        if self.peer_ssl {
+            self.check_pem_files("peer.ssl is true", true)?;
         }
         if !(self.postgres.is_empty() || cfg!(feature = "sql") && self.sql_enable) {
             return Err(of(
@@ -154,6 +152,11 @@ impl Config {
         }
     }
 
+    /// The broker's configuration, and then that of each listener.
+    pub fn and_of_listeners(&self) -> impl Iterator<Item = Self> {
+        iter::once(self.clone()).chain(entries(&self.listen).map(|(name, _)| self.of_listener(name)))
+    }
+
     /// The addresses beyond loopback at which nobody is asked who they are.
     pub(crate) fn open_addresses(&self, doors: &[Door]) -> Vec<String> {
         let open = doors.iter().filter(|door| !self.knows_clients(door)).map(|door| &door.address);
@@ -163,15 +166,23 @@ impl Config {
         open.chain(others).filter(|address| !address.is_empty() && !is_loopback(address)).cloned().collect()
     }
 
-    /// Whether something needs the broker's certificate.
-    pub(crate) fn has_tls(&self) -> bool {
-        let doors = self.listeners().unwrap_or_default();
-        self.http_ssl || self.peer_ssl || doors.iter().any(|door| door.protocol.has_tls())
+    /// Whether the files are named that TLS needs. `why` says who uses it.
+    fn check_pem_files(&self, why: &str, calls_others: bool) -> Result<(), ConfigError> {
+        let needs_roots = calls_others || self.ssl_client_auth != "none";
+        let key = match () {
+            () if self.ssl_certificate_location.is_empty() => "ssl.certificate.location",
+            () if self.ssl_key_location.is_empty() => "ssl.key.location",
+            () if self.ssl_ca_location.is_empty() && needs_roots => "ssl.ca.location",
+            () => return Ok(()),
+        };
+        let (expected, source) = (format!("a PEM file: {why}"), self.sources.of(key).clone());
+        Err(ConfigError::BadValue { key, value: String::new(), expected, source })
     }
 
     /// Whether it is known who the clients of a listener are.
     pub(crate) fn knows_clients(&self, door: &Door) -> bool {
-        door.protocol.has_sasl() || door.protocol.has_tls() && self.ssl_client_auth == "required"
+        door.protocol.has_sasl()
+            || door.protocol.has_tls() && self.of_listener(&door.name).ssl_client_auth == "required"
     }
 
     /// What users with certificates are called.

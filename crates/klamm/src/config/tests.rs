@@ -259,3 +259,44 @@ fn no_protocol_is_open_to_the_network_by_mistake() {
         assert!(doors.is_err_and(|why| why.contains("--insecure")), "{key}");
     }
 }
+
+const TWO_LISTENERS: &str = r#"
+listen = "IN-HOUSE://127.0.0.1:1,SSL://0.0.0.0:2"
+"listener.security.protocol.map" = "IN-HOUSE:SASL_PLAINTEXT"
+[listener.name.ssl]
+ssl.certificate.location = "own.pem"
+ssl.key.location = "own.key"
+ssl.ca.location = "ca.pem"
+ssl.client.auth = "required"
+"#;
+
+#[test]
+fn listeners_have_values_of_their_own() {
+    let environment = [("KLAMM_LISTENER_NAME_IN_HOUSE_SASL_ENABLED_MECHANISMS", "PLAIN")];
+    let flags =
+        [("listener.name.SSL.ssl.key.location", "later.key"), ("sasl.enabled.mechanisms", "SCRAM-SHA-512")];
+    let mut config = load(TWO_LISTENERS, &environment, &flags).unwrap();
+    let (inside, outside) = (config.of_listener("IN-HOUSE"), config.of_listener("SSL"));
+    assert_eq!([inside.sasl_enabled_mechanisms, inside.ssl_key_location], ["PLAIN", ""]);
+    assert_eq!([outside.sasl_enabled_mechanisms, outside.ssl_key_location], ["SCRAM-SHA-512", "later.key"]);
+
+    let moved = load(&format!("\n{TWO_LISTENERS}"), &environment, &flags).unwrap();
+    assert!(config.reload(&moved).is_empty());
+    assert_eq!(config.reload(&load(TWO_LISTENERS, &[], &flags).unwrap()), ["listener.name.*"]);
+    assert!(Config::check_change("listener.name.plaintext.ssl.client.auth", "none").is_err());
+}
+
+#[test]
+fn mistakes_about_listeners_are_refused() {
+    for (key, value, told) in [
+        ("tls.ssl.client.auth", "required", "names no listener; listen has IN-HOUSE, SSL"),
+        ("ssl.ssl.client.oath", "required", "did you mean listener.name.ssl.ssl.client.auth?"),
+        ("ssl.ssl.client.auth", "always", "expected one of none"),
+        ("ssl.ssl.client.auth", "requested", "whoever reaches 0.0.0.0:2"),
+        ("ssl.ssl.ca.location", "", "a PEM file: the listener SSL uses TLS"),
+        ("ssl.ssl.principal.mapping.rules", "RULE:(", "ssl.principal.mapping.rules is"),
+    ] {
+        let refusal = refusal(TWO_LISTENERS, &[], &[(&format!("listener.name.{key}"), value)]);
+        assert!(refusal.contains(told), "{refusal}");
+    }
+}

@@ -30,7 +30,7 @@ impl Served {
         plan: &Plan,
         env: &Env,
         broker: &Arc<Broker>,
-        certificates: Option<&Certificates>,
+        certificates: &Certificates,
     ) -> Result<Option<Self>, StartError> {
         if !config.sql_enable {
             return Ok(None);
@@ -56,7 +56,7 @@ impl Served {
         if let Some(address) = given(&config.postgres) {
             let refused = |error| StartError::Listen { address: address.clone(), error };
             let listener = env.net.listen(&address).await.map_err(refused)?;
-            let tls = certificates.filter(|_| config.http_ssl).map(Certificates::acceptor);
+            let tls = certificates.of_http();
             postgres = Some(
                 Postgres::start(listener, Arc::clone(broker), Arc::clone(&database), tls, env.clone())
                     .map_err(refused)?,

@@ -263,6 +263,10 @@ pub struct ProduceResponse<'a> {
 
 impl Message for ProduceResponse<'_> {
     const API: ApiKey = ApiKey::Produce;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ProduceResponse<'a> {

@@ -660,6 +660,10 @@ pub struct FetchResponse<'a> {
 
 impl Message for FetchResponse<'_> {
     const API: ApiKey = ApiKey::Fetch;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for FetchResponse<'a> {

@@ -277,6 +277,10 @@ pub struct ListOffsetsResponse<'a> {
 
 impl Message for ListOffsetsResponse<'_> {
     const API: ApiKey = ApiKey::ListOffsets;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ListOffsetsResponse<'a> {

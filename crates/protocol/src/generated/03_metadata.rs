@@ -266,6 +266,10 @@ impl Default for MetadataResponse<'_> {
 
 impl Message for MetadataResponse<'_> {
     const API: ApiKey = ApiKey::Metadata;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for MetadataResponse<'a> {

@@ -347,6 +347,10 @@ pub struct OffsetCommitResponse<'a> {
 
 impl Message for OffsetCommitResponse<'_> {
     const API: ApiKey = ApiKey::OffsetCommit;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for OffsetCommitResponse<'a> {

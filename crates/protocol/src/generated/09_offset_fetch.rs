@@ -423,6 +423,10 @@ pub struct OffsetFetchResponse<'a> {
 
 impl Message for OffsetFetchResponse<'_> {
     const API: ApiKey = ApiKey::OffsetFetch;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for OffsetFetchResponse<'a> {

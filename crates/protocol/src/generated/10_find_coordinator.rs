@@ -156,6 +156,10 @@ impl Default for FindCoordinatorResponse<'_> {
 
 impl Message for FindCoordinatorResponse<'_> {
     const API: ApiKey = ApiKey::FindCoordinator;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for FindCoordinatorResponse<'a> {

@@ -271,6 +271,10 @@ impl Default for JoinGroupResponse<'_> {
 
 impl Message for JoinGroupResponse<'_> {
     const API: ApiKey = ApiKey::JoinGroup;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for JoinGroupResponse<'a> {

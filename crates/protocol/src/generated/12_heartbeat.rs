@@ -115,6 +115,10 @@ pub struct HeartbeatResponse {
 
 impl Message for HeartbeatResponse {
     const API: ApiKey = ApiKey::Heartbeat;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for HeartbeatResponse {

@@ -201,6 +201,10 @@ pub struct LeaveGroupResponse<'a> {
 
 impl Message for LeaveGroupResponse<'_> {
     const API: ApiKey = ApiKey::LeaveGroup;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for LeaveGroupResponse<'a> {

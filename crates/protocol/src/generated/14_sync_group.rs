@@ -224,6 +224,10 @@ pub struct SyncGroupResponse<'a> {
 
 impl Message for SyncGroupResponse<'_> {
     const API: ApiKey = ApiKey::SyncGroup;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for SyncGroupResponse<'a> {

@@ -111,6 +111,10 @@ pub struct DescribeGroupsResponse<'a> {
 
 impl Message for DescribeGroupsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeGroups;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeGroupsResponse<'a> {

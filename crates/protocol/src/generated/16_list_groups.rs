@@ -122,6 +122,10 @@ pub struct ListGroupsResponse<'a> {
 
 impl Message for ListGroupsResponse<'_> {
     const API: ApiKey = ApiKey::ListGroups;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ListGroupsResponse<'a> {

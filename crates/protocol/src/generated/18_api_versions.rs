@@ -134,6 +134,10 @@ impl Default for ApiVersionsResponse<'_> {
 
 impl Message for ApiVersionsResponse<'_> {
     const API: ApiKey = ApiKey::ApiVersions;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ApiVersionsResponse<'a> {

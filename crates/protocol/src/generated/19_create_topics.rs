@@ -329,6 +329,10 @@ pub struct CreateTopicsResponse<'a> {
 
 impl Message for CreateTopicsResponse<'_> {
     const API: ApiKey = ApiKey::CreateTopics;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for CreateTopicsResponse<'a> {

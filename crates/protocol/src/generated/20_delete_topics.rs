@@ -176,6 +176,10 @@ pub struct DeleteTopicsResponse<'a> {
 
 impl Message for DeleteTopicsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteTopics;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DeleteTopicsResponse<'a> {

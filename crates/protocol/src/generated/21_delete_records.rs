@@ -223,6 +223,10 @@ pub struct DeleteRecordsResponse<'a> {
 
 impl Message for DeleteRecordsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteRecords;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DeleteRecordsResponse<'a> {

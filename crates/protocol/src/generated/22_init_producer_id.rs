@@ -152,6 +152,10 @@ impl Default for InitProducerIdResponse {
 
 impl Message for InitProducerIdResponse {
     const API: ApiKey = ApiKey::InitProducerId;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for InitProducerIdResponse {

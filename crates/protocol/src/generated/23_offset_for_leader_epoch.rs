@@ -251,6 +251,10 @@ pub struct OffsetForLeaderEpochResponse<'a> {
 
 impl Message for OffsetForLeaderEpochResponse<'_> {
     const API: ApiKey = ApiKey::OffsetForLeaderEpoch;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for OffsetForLeaderEpochResponse<'a> {

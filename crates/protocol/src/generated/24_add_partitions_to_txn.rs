@@ -331,6 +331,10 @@ pub struct AddPartitionsToTxnResponse<'a> {
 
 impl Message for AddPartitionsToTxnResponse<'_> {
     const API: ApiKey = ApiKey::AddPartitionsToTxn;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for AddPartitionsToTxnResponse<'a> {

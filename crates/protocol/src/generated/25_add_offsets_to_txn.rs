@@ -104,6 +104,10 @@ pub struct AddOffsetsToTxnResponse {
 
 impl Message for AddOffsetsToTxnResponse {
     const API: ApiKey = ApiKey::AddOffsetsToTxn;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for AddOffsetsToTxnResponse {

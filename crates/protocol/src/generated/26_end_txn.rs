@@ -116,6 +116,10 @@ impl Default for EndTxnResponse {
 
 impl Message for EndTxnResponse {
     const API: ApiKey = ApiKey::EndTxn;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for EndTxnResponse {

@@ -347,6 +347,10 @@ pub struct TxnOffsetCommitResponse<'a> {
 
 impl Message for TxnOffsetCommitResponse<'_> {
     const API: ApiKey = ApiKey::TxnOffsetCommit;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for TxnOffsetCommitResponse<'a> {

@@ -156,6 +156,10 @@ impl Default for DescribeAclsResponse<'_> {
 
 impl Message for DescribeAclsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeAcls;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeAclsResponse<'a> {

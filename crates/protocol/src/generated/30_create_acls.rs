@@ -194,6 +194,10 @@ pub struct CreateAclsResponse<'a> {
 
 impl Message for CreateAclsResponse<'_> {
     const API: ApiKey = ApiKey::CreateAcls;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for CreateAclsResponse<'a> {

@@ -200,6 +200,10 @@ pub struct DeleteAclsResponse<'a> {
 
 impl Message for DeleteAclsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteAcls;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DeleteAclsResponse<'a> {

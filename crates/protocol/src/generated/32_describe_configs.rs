@@ -203,6 +203,10 @@ pub struct DescribeConfigsResponse<'a> {
 
 impl Message for DescribeConfigsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeConfigs;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeConfigsResponse<'a> {

@@ -235,6 +235,10 @@ pub struct AlterConfigsResponse<'a> {
 
 impl Message for AlterConfigsResponse<'_> {
     const API: ApiKey = ApiKey::AlterConfigs;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for AlterConfigsResponse<'a> {

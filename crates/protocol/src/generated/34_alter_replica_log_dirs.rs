@@ -220,6 +220,10 @@ pub struct AlterReplicaLogDirsResponse<'a> {
 
 impl Message for AlterReplicaLogDirsResponse<'_> {
     const API: ApiKey = ApiKey::AlterReplicaLogDirs;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for AlterReplicaLogDirsResponse<'a> {

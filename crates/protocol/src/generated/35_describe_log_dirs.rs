@@ -163,6 +163,10 @@ pub struct DescribeLogDirsResponse<'a> {
 
 impl Message for DescribeLogDirsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeLogDirs;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeLogDirsResponse<'a> {

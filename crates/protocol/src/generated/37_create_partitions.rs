@@ -244,6 +244,10 @@ pub struct CreatePartitionsResponse<'a> {
 
 impl Message for CreatePartitionsResponse<'_> {
     const API: ApiKey = ApiKey::CreatePartitions;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for CreatePartitionsResponse<'a> {

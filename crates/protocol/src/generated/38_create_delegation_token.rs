@@ -236,6 +236,10 @@ pub struct CreateDelegationTokenResponse<'a> {
 
 impl Message for CreateDelegationTokenResponse<'_> {
     const API: ApiKey = ApiKey::CreateDelegationToken;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for CreateDelegationTokenResponse<'a> {

@@ -94,6 +94,10 @@ pub struct RenewDelegationTokenResponse {
 
 impl Message for RenewDelegationTokenResponse {
     const API: ApiKey = ApiKey::RenewDelegationToken;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for RenewDelegationTokenResponse {

@@ -94,6 +94,10 @@ pub struct ExpireDelegationTokenResponse {
 
 impl Message for ExpireDelegationTokenResponse {
     const API: ApiKey = ApiKey::ExpireDelegationToken;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ExpireDelegationTokenResponse {

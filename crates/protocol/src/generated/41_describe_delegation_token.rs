@@ -161,6 +161,10 @@ pub struct DescribeDelegationTokenResponse<'a> {
 
 impl Message for DescribeDelegationTokenResponse<'_> {
     const API: ApiKey = ApiKey::DescribeDelegationToken;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeDelegationTokenResponse<'a> {

@@ -89,6 +89,10 @@ pub struct DeleteGroupsResponse<'a> {
 
 impl Message for DeleteGroupsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteGroups;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DeleteGroupsResponse<'a> {

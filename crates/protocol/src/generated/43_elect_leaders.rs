@@ -194,6 +194,10 @@ pub struct ElectLeadersResponse<'a> {
 
 impl Message for ElectLeadersResponse<'_> {
     const API: ApiKey = ApiKey::ElectLeaders;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ElectLeadersResponse<'a> {

@@ -245,6 +245,10 @@ pub struct IncrementalAlterConfigsResponse<'a> {
 
 impl Message for IncrementalAlterConfigsResponse<'_> {
     const API: ApiKey = ApiKey::IncrementalAlterConfigs;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for IncrementalAlterConfigsResponse<'a> {

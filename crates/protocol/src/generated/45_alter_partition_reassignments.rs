@@ -245,6 +245,10 @@ impl Default for AlterPartitionReassignmentsResponse<'_> {
 
 impl Message for AlterPartitionReassignmentsResponse<'_> {
     const API: ApiKey = ApiKey::AlterPartitionReassignments;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for AlterPartitionReassignmentsResponse<'a> {

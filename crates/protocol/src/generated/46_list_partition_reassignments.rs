@@ -169,6 +169,10 @@ impl Default for ListPartitionReassignmentsResponse<'_> {
 
 impl Message for ListPartitionReassignmentsResponse<'_> {
     const API: ApiKey = ApiKey::ListPartitionReassignments;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ListPartitionReassignmentsResponse<'a> {

@@ -187,6 +187,10 @@ pub struct OffsetDeleteResponse<'a> {
 
 impl Message for OffsetDeleteResponse<'_> {
     const API: ApiKey = ApiKey::OffsetDelete;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for OffsetDeleteResponse<'a> {

@@ -188,6 +188,10 @@ impl Default for DescribeClientQuotasResponse<'_> {
 
 impl Message for DescribeClientQuotasResponse<'_> {
     const API: ApiKey = ApiKey::DescribeClientQuotas;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeClientQuotasResponse<'a> {

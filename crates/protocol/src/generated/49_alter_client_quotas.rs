@@ -295,6 +295,10 @@ pub struct AlterClientQuotasResponse<'a> {
 
 impl Message for AlterClientQuotasResponse<'_> {
     const API: ApiKey = ApiKey::AlterClientQuotas;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for AlterClientQuotasResponse<'a> {

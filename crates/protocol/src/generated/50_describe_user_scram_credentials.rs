@@ -152,6 +152,10 @@ impl Default for DescribeUserScramCredentialsResponse<'_> {
 
 impl Message for DescribeUserScramCredentialsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeUserScramCredentials;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeUserScramCredentialsResponse<'a> {

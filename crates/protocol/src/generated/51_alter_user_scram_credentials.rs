@@ -216,6 +216,10 @@ pub struct AlterUserScramCredentialsResponse<'a> {
 
 impl Message for AlterUserScramCredentialsResponse<'_> {
     const API: ApiKey = ApiKey::AlterUserScramCredentials;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for AlterUserScramCredentialsResponse<'a> {

@@ -222,6 +222,10 @@ impl Default for UpdateFeaturesResponse<'_> {
 
 impl Message for UpdateFeaturesResponse<'_> {
     const API: ApiKey = ApiKey::UpdateFeatures;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for UpdateFeaturesResponse<'a> {

@@ -153,6 +153,10 @@ impl Default for DescribeClusterResponse<'_> {
 
 impl Message for DescribeClusterResponse<'_> {
     const API: ApiKey = ApiKey::DescribeCluster;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeClusterResponse<'a> {

@@ -135,6 +135,10 @@ pub struct DescribeProducersResponse<'a> {
 
 impl Message for DescribeProducersResponse<'_> {
     const API: ApiKey = ApiKey::DescribeProducers;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeProducersResponse<'a> {

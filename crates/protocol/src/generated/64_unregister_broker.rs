@@ -89,6 +89,10 @@ impl Default for UnregisterBrokerResponse<'_> {
 
 impl Message for UnregisterBrokerResponse<'_> {
     const API: ApiKey = ApiKey::UnregisterBroker;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for UnregisterBrokerResponse<'a> {

@@ -80,6 +80,10 @@ pub struct DescribeTransactionsResponse<'a> {
 
 impl Message for DescribeTransactionsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeTransactions;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeTransactionsResponse<'a> {

@@ -148,6 +148,10 @@ pub struct ListTransactionsResponse<'a> {
 
 impl Message for ListTransactionsResponse<'_> {
     const API: ApiKey = ApiKey::ListTransactions;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ListTransactionsResponse<'a> {

@@ -259,6 +259,10 @@ pub struct ConsumerGroupHeartbeatResponse<'a> {
 
 impl Message for ConsumerGroupHeartbeatResponse<'_> {
     const API: ApiKey = ApiKey::ConsumerGroupHeartbeat;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ConsumerGroupHeartbeatResponse<'a> {

@@ -87,6 +87,10 @@ pub struct ConsumerGroupDescribeResponse<'a> {
 
 impl Message for ConsumerGroupDescribeResponse<'_> {
     const API: ApiKey = ApiKey::ConsumerGroupDescribe;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ConsumerGroupDescribeResponse<'a> {

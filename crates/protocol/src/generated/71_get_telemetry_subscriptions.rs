@@ -92,6 +92,10 @@ pub struct GetTelemetrySubscriptionsResponse<'a> {
 
 impl Message for GetTelemetrySubscriptionsResponse<'_> {
     const API: ApiKey = ApiKey::GetTelemetrySubscriptions;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for GetTelemetrySubscriptionsResponse<'a> {

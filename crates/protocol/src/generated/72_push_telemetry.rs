@@ -102,6 +102,10 @@ pub struct PushTelemetryResponse {
 
 impl Message for PushTelemetryResponse {
     const API: ApiKey = ApiKey::PushTelemetry;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for PushTelemetryResponse {

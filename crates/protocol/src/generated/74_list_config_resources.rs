@@ -95,6 +95,10 @@ pub struct ListConfigResourcesResponse<'a> {
 
 impl Message for ListConfigResourcesResponse<'_> {
     const API: ApiKey = ApiKey::ListConfigResources;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ListConfigResourcesResponse<'a> {

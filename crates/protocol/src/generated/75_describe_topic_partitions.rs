@@ -202,6 +202,10 @@ pub struct DescribeTopicPartitionsResponse<'a> {
 
 impl Message for DescribeTopicPartitionsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeTopicPartitions;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeTopicPartitionsResponse<'a> {

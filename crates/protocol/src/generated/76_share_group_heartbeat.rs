@@ -120,6 +120,10 @@ pub struct ShareGroupHeartbeatResponse<'a> {
 
 impl Message for ShareGroupHeartbeatResponse<'_> {
     const API: ApiKey = ApiKey::ShareGroupHeartbeat;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ShareGroupHeartbeatResponse<'a> {

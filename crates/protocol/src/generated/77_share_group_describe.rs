@@ -87,6 +87,10 @@ pub struct ShareGroupDescribeResponse<'a> {
 
 impl Message for ShareGroupDescribeResponse<'_> {
     const API: ApiKey = ApiKey::ShareGroupDescribe;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ShareGroupDescribeResponse<'a> {

@@ -428,6 +428,10 @@ pub struct ShareFetchResponse<'a> {
 
 impl Message for ShareFetchResponse<'_> {
     const API: ApiKey = ApiKey::ShareFetch;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ShareFetchResponse<'a> {

@@ -314,6 +314,10 @@ pub struct ShareAcknowledgeResponse<'a> {
 
 impl Message for ShareAcknowledgeResponse<'_> {
     const API: ApiKey = ApiKey::ShareAcknowledge;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for ShareAcknowledgeResponse<'a> {

@@ -207,6 +207,10 @@ impl Default for AddRaftVoterResponse<'_> {
 
 impl Message for AddRaftVoterResponse<'_> {
     const API: ApiKey = ApiKey::AddRaftVoter;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for AddRaftVoterResponse<'a> {

@@ -112,6 +112,10 @@ impl Default for RemoveRaftVoterResponse<'_> {
 
 impl Message for RemoveRaftVoterResponse<'_> {
     const API: ApiKey = ApiKey::RemoveRaftVoter;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for RemoveRaftVoterResponse<'a> {

@@ -808,6 +808,10 @@ impl Default for StreamsGroupHeartbeatResponse<'_> {
 
 impl Message for StreamsGroupHeartbeatResponse<'_> {
     const API: ApiKey = ApiKey::StreamsGroupHeartbeat;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for StreamsGroupHeartbeatResponse<'a> {

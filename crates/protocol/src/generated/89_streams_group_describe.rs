@@ -86,6 +86,10 @@ pub struct StreamsGroupDescribeResponse<'a> {
 
 impl Message for StreamsGroupDescribeResponse<'_> {
     const API: ApiKey = ApiKey::StreamsGroupDescribe;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for StreamsGroupDescribeResponse<'a> {

@@ -206,6 +206,10 @@ pub struct DescribeShareGroupOffsetsResponse<'a> {
 
 impl Message for DescribeShareGroupOffsetsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeShareGroupOffsets;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DescribeShareGroupOffsetsResponse<'a> {

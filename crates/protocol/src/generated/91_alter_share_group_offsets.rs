@@ -202,6 +202,10 @@ pub struct AlterShareGroupOffsetsResponse<'a> {
 
 impl Message for AlterShareGroupOffsetsResponse<'_> {
     const API: ApiKey = ApiKey::AlterShareGroupOffsets;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for AlterShareGroupOffsetsResponse<'a> {

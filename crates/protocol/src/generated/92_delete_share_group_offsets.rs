@@ -139,6 +139,10 @@ pub struct DeleteShareGroupOffsetsResponse<'a> {
 
 impl Message for DeleteShareGroupOffsetsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteShareGroupOffsets;
+
+    fn set_throttle_time_ms(&mut self, ms: i32) {
+        self.throttle_time_ms = ms;
+    }
 }
 
 impl<'a> Decode<'a> for DeleteShareGroupOffsetsResponse<'a> {

@@ -8,13 +8,9 @@ fn samples() -> Vec<Vec<u8>> {
     vec![vec![], vec![7], b"abc".to_vec(), vec![0; 65_536], vec![0; 65_537], noise, text]
 }
 
-fn codecs() -> impl Iterator<Item = Codec> {
-    Codec::ALL.into_iter().filter(|codec| cfg!(feature = "zstd") || *codec != Codec::Zstd)
-}
-
 #[test]
 fn round_trip_at_every_level() {
-    for codec in codecs() {
+    for codec in Codec::ALL {
         let mut ways = vec![Compression::of(codec)];
         if let Some(levels) = codec.levels() {
             ways.extend(
@@ -32,7 +28,7 @@ fn round_trip_at_every_level() {
 
 #[test]
 fn the_cap_is_exact() {
-    for codec in codecs().skip(1) {
+    for codec in Codec::ALL.into_iter().skip(1) {
         for sample in samples().into_iter().filter(|sample| !sample.is_empty()) {
             let packed = Bytes::from(compress(Compression::of(codec), &sample).unwrap());
             let cap = |bytes_max| DecompressCap { bytes_max, ratio_max: usize::MAX };
@@ -94,7 +90,7 @@ fn gzip_members_and_snappy_streams_may_be_joined() {
 
 #[test]
 fn every_truncation_is_an_error() {
-    for codec in codecs().skip(1) {
+    for codec in Codec::ALL.into_iter().skip(1) {
         let packed =
             Bytes::from(compress(Compression::of(codec), &b"truncate me, please; ".repeat(50)).unwrap());
         let chunk_ends = if codec == Codec::Snappy { vec![16] } else { vec![] };
@@ -136,4 +132,21 @@ fn damaged_linked_lz4_does_not_panic() {
             let _ = decompress(Codec::Lz4, &bytes.into(), DecompressCap::of_bytes(100_000));
         }
     }
+}
+
+#[cfg(feature = "libzstd")]
+#[test]
+fn zstd_in_rust_agrees_with_libzstd() {
+    for sample in samples() {
+        let ours = zstd_rust::compress(&sample, None).unwrap();
+        assert_eq!(zstd_c::decompress(&ours, usize::MAX).unwrap(), sample);
+        for level in [-5, 3, 19] {
+            let two = zstd_c::compress(&sample, Some(level)).unwrap().repeat(2);
+            let bytes = 2 * sample.len();
+            assert_eq!(zstd_rust::decompress(&two, bytes).unwrap(), sample.repeat(2));
+            assert!(bytes == 0 || zstd_rust::decompress(&two, bytes - 1) == Err(Fault::Cap));
+        }
+    }
+    let packed = zstd_c::compress(&b"truncate me, please; ".repeat(50), None).unwrap();
+    assert!((0..packed.len()).all(|cut| zstd_rust::decompress(&packed[..cut], usize::MAX).is_err()));
 }

@@ -1,0 +1,34 @@
+//! Zstandard without C, for clients. It is slower than libzstd, and has one level.
+//!
+//! A frame's window fills before any of it comes out, so memory is bounded by the limit plus 128 MiB. Brokers, which read
+//! what strangers send, use libzstd.
+
+use std::io::Read as _;
+
+use ruzstd::{
+    decoding::StreamingDecoder,
+    encoding::{CompressionLevel, compress_to_vec},
+};
+
+use super::Fault;
+
+const BAD: Fault = Fault::Bad("not zstd, cut short or damaged");
+
+pub(super) fn decompress(mut input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
+    let mut out = Vec::new();
+    loop {
+        let frame = StreamingDecoder::new(&mut input).map_err(|_| BAD)?;
+        let one_more = ((limit_bytes - out.len()) as u64).saturating_add(1);
+        frame.take(one_more).read_to_end(&mut out).map_err(|_| BAD)?;
+        if out.len() > limit_bytes {
+            return Err(Fault::Cap);
+        }
+        if input.is_empty() {
+            return Ok(out);
+        }
+    }
+}
+
+pub(super) fn compress(payload: &[u8], _level: Option<i32>) -> Result<Vec<u8>, Fault> {
+    Ok(compress_to_vec(payload, CompressionLevel::Fastest))
+}
