@@ -45,7 +45,10 @@ pub fn module(stem: &str, file: &File) -> String {
         if let (Some(api), Kind::Request | Kind::Response) = (&file.api, s.kind) {
             let lifetime = context.lifetime(&s.name, "'_");
             let throttle = match s.fields.iter().any(|field| field.name == "throttleTimeMs") {
-                true => "\n\nfn set_throttle_time_ms(&mut self, ms: i32) { self.throttle_time_ms = ms; }",
+                true => {
+                    "\n\nfn throttle_time_ms(&self) -> i32 { self.throttle_time_ms }\n\n\
+                     fn set_throttle_time_ms(&mut self, ms: i32) { self.throttle_time_ms = ms; }"
+                }
                 false => "",
             };
             out += &format!(

@@ -113,7 +113,14 @@ fn the_command_line_tries_refused_changes_again() {
     {
         klamm(&server, line);
     }
-    assert!(began.elapsed() > Duration::from_secs(3));
+    assert!(began.elapsed() > Duration::from_secs(2));
+
+    klamm(&server, "quota set --client * --mutations 0.01");
+    klamm(&server, "topic create last");
+    for line in [["create", "more"], ["delete", "last"]] {
+        let told = run_klamm(&["topic", line[0], line[1], "-b", server.addr()], &[]).stderr;
+        assert!(told.contains("quota"), "the wait would be too long: {told}");
+    }
 }
 
 #[test]

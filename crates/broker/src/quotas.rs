@@ -13,7 +13,7 @@ use klamm_protocol::{ApiKey, ErrorCode};
 use klamm_security::Quota;
 use parking_lot::Mutex;
 
-use crate::{Broker, incoming::Incoming, session::BEFORE_LOGIN, topics::TopicError};
+use crate::{Broker, Principal, incoming::Incoming, session::BEFORE_LOGIN, topics::TopicError};
 
 /// So much can be done at once by whoever did nothing before (Kafka's `quota.window.num` and `quota.window.size.seconds`).
 const BURST: Duration = Duration::from_secs(10);
@@ -199,12 +199,14 @@ impl Incoming {
         Err((code, code.text().to_owned()))
     }
 
-    /// Whether the request's version knows THROTTLING_QUOTA_EXCEEDED.
+    /// Whether the request's version knows THROTTLING_QUOTA_EXCEEDED. The broker's own program waits instead: a view that is half made
+    /// or half dropped would leave its topics behind.
     fn can_be_refused(&self) -> bool {
-        matches!(
-            (self.api, self.version),
-            (ApiKey::CreateTopics, 6..) | (ApiKey::CreatePartitions, 3..) | (ApiKey::DeleteTopics, 5..)
-        )
+        self.principal != Principal::program()
+            && matches!(
+                (self.api, self.version),
+                (ApiKey::CreateTopics, 6..) | (ApiKey::CreatePartitions, 3..) | (ApiKey::DeleteTopics, 5..)
+            )
     }
 
     /// Puts an amount on the client's account. Gives how long it takes to pay its debt.

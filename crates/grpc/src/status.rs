@@ -22,7 +22,7 @@ fn code(error: &Error) -> Code {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => Code::PermissionDenied,
-            ErrorCode::KAFKA_STORAGE_ERROR => Code::ResourceExhausted,
+            ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::THROTTLING_QUOTA_EXCEEDED => Code::ResourceExhausted,
             ErrorCode::UNKNOWN_SERVER_ERROR => Code::Internal,
             code if code.is_retriable() => Code::Unavailable,
             _ => Code::InvalidArgument,

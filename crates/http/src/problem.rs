@@ -32,7 +32,7 @@ pub(crate) struct Problem {
 }
 
 /// What each status means.
-const STATUSES: [(StatusCode, &str); 9] = [
+const STATUSES: [(StatusCode, &str); 10] = [
     (StatusCode::BAD_REQUEST, "The request is wrong"),
     (StatusCode::UNAUTHORIZED, "Only users who may describe the cluster may ask"),
     (StatusCode::FORBIDDEN, "The user may not do this"),
@@ -40,6 +40,7 @@ const STATUSES: [(StatusCode, &str); 9] = [
     (StatusCode::CONFLICT, "It is there already, or in use"),
     (StatusCode::PAYLOAD_TOO_LARGE, "The request is too large"),
     (StatusCode::UNSUPPORTED_MEDIA_TYPE, "The request is not declared as JSON"),
+    (StatusCode::TOO_MANY_REQUESTS, "A quota is used up"),
     (StatusCode::INTERNAL_SERVER_ERROR, "The broker failed in a way that it did not foresee"),
     (StatusCode::SERVICE_UNAVAILABLE, "The cluster can't do it at the moment"),
 ];
@@ -77,6 +78,7 @@ fn status(error: &Error) -> StatusCode {
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED
             | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => StatusCode::FORBIDDEN,
+            ErrorCode::THROTTLING_QUOTA_EXCEEDED => StatusCode::TOO_MANY_REQUESTS,
             ErrorCode::UNKNOWN_SERVER_ERROR => StatusCode::INTERNAL_SERVER_ERROR,
             code if code.is_retriable() => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,

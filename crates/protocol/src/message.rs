@@ -38,7 +38,12 @@ pub trait Message: Encode {
     /// Its API.
     const API: ApiKey;
 
-    /// Tells the client how long it should wait (KIP-219). A message without such a field stays as it is.
+    /// How long the client should wait (KIP-219); 0 in a message without such a field.
+    fn throttle_time_ms(&self) -> i32 {
+        0
+    }
+
+    /// Tells the client how long it should wait. A message without such a field stays as it is.
     fn set_throttle_time_ms(&mut self, _ms: i32) {}
 }
 

@@ -1,13 +1,15 @@
 //! Topics: create, delete, grow.
 
+use std::time::Duration;
+
 use klamm_protocol::{
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, Request,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, Message as _, Request,
     create_partitions::CreatePartitionsTopic,
     create_topics::{CreatableTopic, CreatableTopicConfig},
     delete_topics::DeleteTopicState,
 };
 
-use crate::{Client, Error, Result, connection::Answer};
+use crate::{Client, Error, Result, backoff::Backoff, connection::Answer};
 
 /// A topic to be.
 #[derive(Debug, Clone, Default)]
@@ -36,14 +38,29 @@ impl Client {
         let mut backoff = self.backoff();
         loop {
             let answer = self.controller().await?.ask(request, i16::MAX, self.timeout()).await?;
-            let code = code(&answer.get()?);
-            if !matches!(code, ErrorCode::NOT_CONTROLLER | ErrorCode::THROTTLING_QUOTA_EXCEEDED) {
+            let (code, throttle_ms) = answer.get().map(|told| (code(&told), told.throttle_time_ms()))?;
+            if code == ErrorCode::THROTTLING_QUOTA_EXCEEDED
+                && self.wait_for_quota(&backoff, throttle_ms).await
+            {
+                continue;
+            }
+            if code != ErrorCode::NOT_CONTROLLER {
                 return Ok(answer);
             }
             let what = format!("{} at the controller", R::API);
             let error = Error::Refused { what: what.clone(), code, message: None };
             self.pause(&mut backoff, &what, error).await?;
         }
+    }
+
+    /// Waits as long as a broker asked for (KIP-599). False, at once, if the deadline would pass meanwhile.
+    async fn wait_for_quota(&self, backoff: &Backoff, throttle_ms: i32) -> bool {
+        let wait = Duration::from_millis(throttle_ms.max(1).unsigned_abs().into());
+        let has_time = wait < backoff.left(self.env().clock.monotonic());
+        if has_time {
+            tokio::time::sleep(wait).await;
+        }
+        has_time
     }
 
     /// Makes a topic and waits until it can be used.
@@ -87,23 +104,23 @@ impl Client {
 
     /// Deletes topics: what became of each. Those that a quota holds back are tried again until the timeout (KIP-599).
     pub async fn delete_topics(&self, names: &[String]) -> Result<Vec<(String, Result<()>)>> {
-        let (mut backoff, mut outcomes) = (self.backoff(), self.delete_once(names).await?);
+        let (backoff, mut names, mut outcomes) = (self.backoff(), names.to_vec(), Vec::new());
         loop {
-            let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
-            let is_held = |done: &Result<()>| done.as_ref().is_err_and(|error| error.code() == Some(code));
-            let held: Vec<_> =
-                outcomes.iter().filter(|(_, done)| is_held(done)).map(|(name, _)| name.clone()).collect();
-            let what = "deleting topics";
-            let error = Error::Refused { what: what.to_owned(), code, message: None };
-            if held.is_empty() || self.pause(&mut backoff, what, error).await.is_err() {
+            let (told, throttle_ms) = self.delete_once(&names).await?;
+            let is_held = |error: &Error| error.code() == Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
+            let (held, settled): (Vec<_>, Vec<_>) =
+                told.into_iter().partition(|(_, done)| done.as_ref().is_err_and(is_held));
+            outcomes.extend(settled);
+            if held.is_empty() || !self.wait_for_quota(&backoff, throttle_ms).await {
+                outcomes.extend(held);
                 return Ok(outcomes);
             }
-            outcomes.retain(|(_, done)| !is_held(done));
-            outcomes.extend(self.delete_once(&held).await?);
+            names = held.into_iter().map(|(name, _)| name).collect();
         }
     }
 
-    async fn delete_once(&self, names: &[String]) -> Result<Vec<(String, Result<()>)>> {
+    /// What became of each topic, and the throttle time.
+    async fn delete_once(&self, names: &[String]) -> Result<(Vec<(String, Result<()>)>, i32)> {
         let state =
             |name: &String| DeleteTopicState { name: Some(name.clone().into()), ..Default::default() };
         let request = DeleteTopicsRequest {
@@ -124,7 +141,8 @@ impl Client {
             let done = Error::check(told.error_code, told.error_message.as_deref(), what);
             (name, done)
         };
-        Ok(answer.get()?.responses.into_iter().map(one).collect())
+        let told = answer.get()?;
+        Ok((told.responses.into_iter().map(one).collect(), told.throttle_time_ms))
     }
 
     /// Gives a topic more partitions.

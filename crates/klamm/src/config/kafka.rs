@@ -93,7 +93,12 @@ fn fate(name: &str, value: &str) -> Fate {
         "authorizer.class.name" if !value.is_empty() => "acls".to_owned(),
         _ => value.to_owned(),
     };
-    let overridden = overrides::split(ours).filter(|(listener, _)| listener != "controller");
+    // Kafka also has `listener.name.NAME.MECHANISM.KEY`.
+    let is_of_listener = |listener: &str| {
+        listener != "controller"
+            && ours.split('.').nth(2).is_some_and(|name| overrides::normal(name) == listener)
+    };
+    let overridden = overrides::split(ours).filter(|(listener, _)| is_of_listener(listener));
     match Key::named(overridden.map_or(ours, |(_, key)| key)) {
         Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: ours.to_owned(), value },
         Some(key) => Fate::Unfit { expected: key.kind.to_string() },
@@ -168,9 +173,19 @@ log.dirs=/tmp/kraft-combined-logs,\\
 num.partitions = 3
 compression.type=best
 offsets.topic.replication.factor=1
-listener.name.plaintext.sasl.enabled.mechanisms=PLAIN
 my.own=x
 ";
+
+    #[test]
+    fn keys_of_listeners_apply() {
+        let applies = |whose| {
+            matches!(
+                fate(&format!("listener.name.{whose}.connections.max.reauth.ms"), "1000"),
+                Fate::Applies { .. }
+            )
+        };
+        assert_eq!(["sasl_ssl", "sasl_ssl.oauthbearer", "controller"].map(applies), [true, false, false]);
+    }
 
     #[test]
     fn the_result_is_a_configuration() {
@@ -186,7 +201,6 @@ my.own=x
                 "\"num.partitions\" = 3",
                 "# compression.type=best does not fit: expected one of producer, uncompressed, gzip, snappy, lz4, zstd",
                 "# offsets.topic.replication.factor=1 has no effect: offsets are kept with the metadata of groups",
-                "\"listener.name.plaintext.sasl.enabled.mechanisms\" = \"PLAIN\"",
                 "# my.own=x has no effect: Klamm has no such setting",
             ]
         );

@@ -128,7 +128,7 @@ impl Config {
         if let Some((name, _)) = advertised.pop_first() {
             return Err(of("advertised.address", name, "the names of listen".to_owned()));
         }
-        self.check_overrides()?;
+        self.check_overrides(&doors)?;
         for door in doors.iter().filter(|door| door.protocol.has_tls()) {
             self.of_listener(&door.name)
                 .check_pem_files(&format!("the listener {} uses TLS", door.name), false)?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Config, ConfigError, Setting, Source, listeners::entries, variable_of};
+use super::{Config, ConfigError, Door, Setting, Source, variable_of};
 
 const PREFIX: &str = "listener.name.";
 
@@ -86,15 +86,21 @@ impl Config {
         config
     }
 
-    /// Refuses values for listeners that are not there: with a misspelt name, a listener would ask less of its clients than was meant.
-    pub(super) fn check_overrides(&self) -> Result<(), ConfigError> {
+    /// Refuses values that can have no effect: a listener would ask less of its clients than was meant.
+    pub(super) fn check_overrides(&self, doors: &[Door]) -> Result<(), ConfigError> {
         for ((listener, key), setting) in &self.overrides.0 {
-            if !entries(&self.listen).any(|(name, _)| normal(name) == *listener) {
-                return Err(ConfigError::UnknownListener {
-                    key: join(listener, key),
-                    source: setting.source.clone(),
-                    known: entries(&self.listen).map(|(name, _)| name.to_owned()).collect(),
-                });
+            let source = setting.source.clone();
+            let Some(door) = doors.iter().find(|door| normal(&door.name) == *listener) else {
+                let known = doors.iter().map(|door| door.name.clone()).collect();
+                return Err(ConfigError::UnknownListener { key: join(listener, key), source, known });
+            };
+            let (needs, has) = match key.starts_with("ssl.") {
+                true => ("TLS", door.protocol.has_tls()),
+                false => ("SASL", door.protocol.has_sasl()),
+            };
+            if !has {
+                let expected = format!("no such key for the listener {}, which has no {needs}", door.name);
+                return Err(ConfigError::BadValue { key, value: setting.value.clone(), expected, source });
             }
         }
         Ok(())

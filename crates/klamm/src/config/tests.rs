@@ -290,6 +290,7 @@ fn listeners_have_values_of_their_own() {
 fn mistakes_about_listeners_are_refused() {
     for (key, value, told) in [
         ("tls.ssl.client.auth", "required", "names no listener; listen has IN-HOUSE, SSL"),
+        ("in-house.ssl.client.auth", "required", "IN-HOUSE, which has no TLS"),
         ("ssl.ssl.client.oath", "required", "did you mean listener.name.ssl.ssl.client.auth?"),
         ("ssl.ssl.client.auth", "always", "expected one of none"),
         ("ssl.ssl.client.auth", "requested", "whoever reaches 0.0.0.0:2"),

@@ -264,6 +264,10 @@ pub struct ProduceResponse<'a> {
 impl Message for ProduceResponse<'_> {
     const API: ApiKey = ApiKey::Produce;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

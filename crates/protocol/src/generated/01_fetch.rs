@@ -661,6 +661,10 @@ pub struct FetchResponse<'a> {
 impl Message for FetchResponse<'_> {
     const API: ApiKey = ApiKey::Fetch;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -278,6 +278,10 @@ pub struct ListOffsetsResponse<'a> {
 impl Message for ListOffsetsResponse<'_> {
     const API: ApiKey = ApiKey::ListOffsets;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -267,6 +267,10 @@ impl Default for MetadataResponse<'_> {
 impl Message for MetadataResponse<'_> {
     const API: ApiKey = ApiKey::Metadata;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

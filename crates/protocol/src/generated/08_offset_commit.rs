@@ -348,6 +348,10 @@ pub struct OffsetCommitResponse<'a> {
 impl Message for OffsetCommitResponse<'_> {
     const API: ApiKey = ApiKey::OffsetCommit;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -424,6 +424,10 @@ pub struct OffsetFetchResponse<'a> {
 impl Message for OffsetFetchResponse<'_> {
     const API: ApiKey = ApiKey::OffsetFetch;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

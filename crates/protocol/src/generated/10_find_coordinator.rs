@@ -157,6 +157,10 @@ impl Default for FindCoordinatorResponse<'_> {
 impl Message for FindCoordinatorResponse<'_> {
     const API: ApiKey = ApiKey::FindCoordinator;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

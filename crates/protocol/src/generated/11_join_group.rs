@@ -272,6 +272,10 @@ impl Default for JoinGroupResponse<'_> {
 impl Message for JoinGroupResponse<'_> {
     const API: ApiKey = ApiKey::JoinGroup;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -116,6 +116,10 @@ pub struct HeartbeatResponse {
 impl Message for HeartbeatResponse {
     const API: ApiKey = ApiKey::Heartbeat;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -202,6 +202,10 @@ pub struct LeaveGroupResponse<'a> {
 impl Message for LeaveGroupResponse<'_> {
     const API: ApiKey = ApiKey::LeaveGroup;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -225,6 +225,10 @@ pub struct SyncGroupResponse<'a> {
 impl Message for SyncGroupResponse<'_> {
     const API: ApiKey = ApiKey::SyncGroup;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

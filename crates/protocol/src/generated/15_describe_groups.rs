@@ -112,6 +112,10 @@ pub struct DescribeGroupsResponse<'a> {
 impl Message for DescribeGroupsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeGroups;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

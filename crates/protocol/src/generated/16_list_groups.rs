@@ -123,6 +123,10 @@ pub struct ListGroupsResponse<'a> {
 impl Message for ListGroupsResponse<'_> {
     const API: ApiKey = ApiKey::ListGroups;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

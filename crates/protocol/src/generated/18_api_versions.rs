@@ -135,6 +135,10 @@ impl Default for ApiVersionsResponse<'_> {
 impl Message for ApiVersionsResponse<'_> {
     const API: ApiKey = ApiKey::ApiVersions;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -330,6 +330,10 @@ pub struct CreateTopicsResponse<'a> {
 impl Message for CreateTopicsResponse<'_> {
     const API: ApiKey = ApiKey::CreateTopics;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -177,6 +177,10 @@ pub struct DeleteTopicsResponse<'a> {
 impl Message for DeleteTopicsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteTopics;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -224,6 +224,10 @@ pub struct DeleteRecordsResponse<'a> {
 impl Message for DeleteRecordsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteRecords;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -153,6 +153,10 @@ impl Default for InitProducerIdResponse {
 impl Message for InitProducerIdResponse {
     const API: ApiKey = ApiKey::InitProducerId;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -252,6 +252,10 @@ pub struct OffsetForLeaderEpochResponse<'a> {
 impl Message for OffsetForLeaderEpochResponse<'_> {
     const API: ApiKey = ApiKey::OffsetForLeaderEpoch;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

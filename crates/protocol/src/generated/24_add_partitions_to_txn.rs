@@ -332,6 +332,10 @@ pub struct AddPartitionsToTxnResponse<'a> {
 impl Message for AddPartitionsToTxnResponse<'_> {
     const API: ApiKey = ApiKey::AddPartitionsToTxn;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -105,6 +105,10 @@ pub struct AddOffsetsToTxnResponse {
 impl Message for AddOffsetsToTxnResponse {
     const API: ApiKey = ApiKey::AddOffsetsToTxn;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

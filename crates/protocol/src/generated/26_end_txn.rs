@@ -117,6 +117,10 @@ impl Default for EndTxnResponse {
 impl Message for EndTxnResponse {
     const API: ApiKey = ApiKey::EndTxn;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -348,6 +348,10 @@ pub struct TxnOffsetCommitResponse<'a> {
 impl Message for TxnOffsetCommitResponse<'_> {
     const API: ApiKey = ApiKey::TxnOffsetCommit;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -157,6 +157,10 @@ impl Default for DescribeAclsResponse<'_> {
 impl Message for DescribeAclsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeAcls;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -195,6 +195,10 @@ pub struct CreateAclsResponse<'a> {
 impl Message for CreateAclsResponse<'_> {
     const API: ApiKey = ApiKey::CreateAcls;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

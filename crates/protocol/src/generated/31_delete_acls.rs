@@ -201,6 +201,10 @@ pub struct DeleteAclsResponse<'a> {
 impl Message for DeleteAclsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteAcls;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

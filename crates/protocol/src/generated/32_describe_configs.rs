@@ -204,6 +204,10 @@ pub struct DescribeConfigsResponse<'a> {
 impl Message for DescribeConfigsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeConfigs;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -236,6 +236,10 @@ pub struct AlterConfigsResponse<'a> {
 impl Message for AlterConfigsResponse<'_> {
     const API: ApiKey = ApiKey::AlterConfigs;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -221,6 +221,10 @@ pub struct AlterReplicaLogDirsResponse<'a> {
 impl Message for AlterReplicaLogDirsResponse<'_> {
     const API: ApiKey = ApiKey::AlterReplicaLogDirs;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

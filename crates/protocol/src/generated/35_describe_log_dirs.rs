@@ -164,6 +164,10 @@ pub struct DescribeLogDirsResponse<'a> {
 impl Message for DescribeLogDirsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeLogDirs;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

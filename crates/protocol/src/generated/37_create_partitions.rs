@@ -245,6 +245,10 @@ pub struct CreatePartitionsResponse<'a> {
 impl Message for CreatePartitionsResponse<'_> {
     const API: ApiKey = ApiKey::CreatePartitions;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -237,6 +237,10 @@ pub struct CreateDelegationTokenResponse<'a> {
 impl Message for CreateDelegationTokenResponse<'_> {
     const API: ApiKey = ApiKey::CreateDelegationToken;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

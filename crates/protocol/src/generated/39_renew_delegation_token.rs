@@ -95,6 +95,10 @@ pub struct RenewDelegationTokenResponse {
 impl Message for RenewDelegationTokenResponse {
     const API: ApiKey = ApiKey::RenewDelegationToken;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -95,6 +95,10 @@ pub struct ExpireDelegationTokenResponse {
 impl Message for ExpireDelegationTokenResponse {
     const API: ApiKey = ApiKey::ExpireDelegationToken;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

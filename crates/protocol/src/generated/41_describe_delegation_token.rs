@@ -162,6 +162,10 @@ pub struct DescribeDelegationTokenResponse<'a> {
 impl Message for DescribeDelegationTokenResponse<'_> {
     const API: ApiKey = ApiKey::DescribeDelegationToken;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

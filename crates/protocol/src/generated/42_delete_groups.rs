@@ -90,6 +90,10 @@ pub struct DeleteGroupsResponse<'a> {
 impl Message for DeleteGroupsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteGroups;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -195,6 +195,10 @@ pub struct ElectLeadersResponse<'a> {
 impl Message for ElectLeadersResponse<'_> {
     const API: ApiKey = ApiKey::ElectLeaders;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

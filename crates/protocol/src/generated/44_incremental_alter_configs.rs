@@ -246,6 +246,10 @@ pub struct IncrementalAlterConfigsResponse<'a> {
 impl Message for IncrementalAlterConfigsResponse<'_> {
     const API: ApiKey = ApiKey::IncrementalAlterConfigs;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -246,6 +246,10 @@ impl Default for AlterPartitionReassignmentsResponse<'_> {
 impl Message for AlterPartitionReassignmentsResponse<'_> {
     const API: ApiKey = ApiKey::AlterPartitionReassignments;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

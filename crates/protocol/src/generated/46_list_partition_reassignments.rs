@@ -170,6 +170,10 @@ impl Default for ListPartitionReassignmentsResponse<'_> {
 impl Message for ListPartitionReassignmentsResponse<'_> {
     const API: ApiKey = ApiKey::ListPartitionReassignments;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

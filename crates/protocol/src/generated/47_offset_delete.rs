@@ -188,6 +188,10 @@ pub struct OffsetDeleteResponse<'a> {
 impl Message for OffsetDeleteResponse<'_> {
     const API: ApiKey = ApiKey::OffsetDelete;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -189,6 +189,10 @@ impl Default for DescribeClientQuotasResponse<'_> {
 impl Message for DescribeClientQuotasResponse<'_> {
     const API: ApiKey = ApiKey::DescribeClientQuotas;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -296,6 +296,10 @@ pub struct AlterClientQuotasResponse<'a> {
 impl Message for AlterClientQuotasResponse<'_> {
     const API: ApiKey = ApiKey::AlterClientQuotas;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -153,6 +153,10 @@ impl Default for DescribeUserScramCredentialsResponse<'_> {
 impl Message for DescribeUserScramCredentialsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeUserScramCredentials;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -217,6 +217,10 @@ pub struct AlterUserScramCredentialsResponse<'a> {
 impl Message for AlterUserScramCredentialsResponse<'_> {
     const API: ApiKey = ApiKey::AlterUserScramCredentials;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

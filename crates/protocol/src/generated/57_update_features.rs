@@ -223,6 +223,10 @@ impl Default for UpdateFeaturesResponse<'_> {
 impl Message for UpdateFeaturesResponse<'_> {
     const API: ApiKey = ApiKey::UpdateFeatures;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -154,6 +154,10 @@ impl Default for DescribeClusterResponse<'_> {
 impl Message for DescribeClusterResponse<'_> {
     const API: ApiKey = ApiKey::DescribeCluster;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

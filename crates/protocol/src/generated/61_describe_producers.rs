@@ -136,6 +136,10 @@ pub struct DescribeProducersResponse<'a> {
 impl Message for DescribeProducersResponse<'_> {
     const API: ApiKey = ApiKey::DescribeProducers;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

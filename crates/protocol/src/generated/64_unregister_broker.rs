@@ -90,6 +90,10 @@ impl Default for UnregisterBrokerResponse<'_> {
 impl Message for UnregisterBrokerResponse<'_> {
     const API: ApiKey = ApiKey::UnregisterBroker;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -81,6 +81,10 @@ pub struct DescribeTransactionsResponse<'a> {
 impl Message for DescribeTransactionsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeTransactions;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -149,6 +149,10 @@ pub struct ListTransactionsResponse<'a> {
 impl Message for ListTransactionsResponse<'_> {
     const API: ApiKey = ApiKey::ListTransactions;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

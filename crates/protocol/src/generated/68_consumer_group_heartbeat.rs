@@ -260,6 +260,10 @@ pub struct ConsumerGroupHeartbeatResponse<'a> {
 impl Message for ConsumerGroupHeartbeatResponse<'_> {
     const API: ApiKey = ApiKey::ConsumerGroupHeartbeat;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -88,6 +88,10 @@ pub struct ConsumerGroupDescribeResponse<'a> {
 impl Message for ConsumerGroupDescribeResponse<'_> {
     const API: ApiKey = ApiKey::ConsumerGroupDescribe;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

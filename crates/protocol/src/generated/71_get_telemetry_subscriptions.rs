@@ -93,6 +93,10 @@ pub struct GetTelemetrySubscriptionsResponse<'a> {
 impl Message for GetTelemetrySubscriptionsResponse<'_> {
     const API: ApiKey = ApiKey::GetTelemetrySubscriptions;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -103,6 +103,10 @@ pub struct PushTelemetryResponse {
 impl Message for PushTelemetryResponse {
     const API: ApiKey = ApiKey::PushTelemetry;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -96,6 +96,10 @@ pub struct ListConfigResourcesResponse<'a> {
 impl Message for ListConfigResourcesResponse<'_> {
     const API: ApiKey = ApiKey::ListConfigResources;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -203,6 +203,10 @@ pub struct DescribeTopicPartitionsResponse<'a> {
 impl Message for DescribeTopicPartitionsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeTopicPartitions;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -121,6 +121,10 @@ pub struct ShareGroupHeartbeatResponse<'a> {
 impl Message for ShareGroupHeartbeatResponse<'_> {
     const API: ApiKey = ApiKey::ShareGroupHeartbeat;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -88,6 +88,10 @@ pub struct ShareGroupDescribeResponse<'a> {
 impl Message for ShareGroupDescribeResponse<'_> {
     const API: ApiKey = ApiKey::ShareGroupDescribe;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

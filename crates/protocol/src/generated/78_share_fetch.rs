@@ -429,6 +429,10 @@ pub struct ShareFetchResponse<'a> {
 impl Message for ShareFetchResponse<'_> {
     const API: ApiKey = ApiKey::ShareFetch;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -315,6 +315,10 @@ pub struct ShareAcknowledgeResponse<'a> {
 impl Message for ShareAcknowledgeResponse<'_> {
     const API: ApiKey = ApiKey::ShareAcknowledge;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

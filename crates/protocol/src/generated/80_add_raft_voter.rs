@@ -208,6 +208,10 @@ impl Default for AddRaftVoterResponse<'_> {
 impl Message for AddRaftVoterResponse<'_> {
     const API: ApiKey = ApiKey::AddRaftVoter;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -113,6 +113,10 @@ impl Default for RemoveRaftVoterResponse<'_> {
 impl Message for RemoveRaftVoterResponse<'_> {
     const API: ApiKey = ApiKey::RemoveRaftVoter;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

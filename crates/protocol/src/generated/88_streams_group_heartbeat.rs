@@ -809,6 +809,10 @@ impl Default for StreamsGroupHeartbeatResponse<'_> {
 impl Message for StreamsGroupHeartbeatResponse<'_> {
     const API: ApiKey = ApiKey::StreamsGroupHeartbeat;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

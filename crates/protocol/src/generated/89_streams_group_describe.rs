@@ -87,6 +87,10 @@ pub struct StreamsGroupDescribeResponse<'a> {
 impl Message for StreamsGroupDescribeResponse<'_> {
     const API: ApiKey = ApiKey::StreamsGroupDescribe;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

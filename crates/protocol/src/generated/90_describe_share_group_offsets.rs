@@ -207,6 +207,10 @@ pub struct DescribeShareGroupOffsetsResponse<'a> {
 impl Message for DescribeShareGroupOffsetsResponse<'_> {
     const API: ApiKey = ApiKey::DescribeShareGroupOffsets;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -203,6 +203,10 @@ pub struct AlterShareGroupOffsetsResponse<'a> {
 impl Message for AlterShareGroupOffsetsResponse<'_> {
     const API: ApiKey = ApiKey::AlterShareGroupOffsets;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }

@@ -140,6 +140,10 @@ pub struct DeleteShareGroupOffsetsResponse<'a> {
 impl Message for DeleteShareGroupOffsetsResponse<'_> {
     const API: ApiKey = ApiKey::DeleteShareGroupOffsets;
 
+    fn throttle_time_ms(&self) -> i32 {
+        self.throttle_time_ms
+    }
+
     fn set_throttle_time_ms(&mut self, ms: i32) {
         self.throttle_time_ms = ms;
     }
