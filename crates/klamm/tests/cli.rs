@@ -414,10 +414,13 @@ fn a_broker_starts_as_images_of_kafka_do() {
         (format!("{}/../../deploy/kafka-run", env!("CARGO_MANIFEST_DIR")), folder.file("told"));
     let mut start = command("sh");
     start.args(["-c", &format!("exec {script} > {}", told.display())]);
+    let of_image =
+        include_str!("../../../deploy/Dockerfile").lines().find_map(|line| line.strip_prefix("ENV "));
+    start.envs(of_image.expect("the image has variables").split(' ').filter_map(|pair| pair.split_once('=')));
     start
         .env("PATH", path)
-        .env("KLAMM_INSECURE", "true")
-        .env("KLAMM_DATA", folder.path())
+        .env("KLAMM_DATA", folder.file("default"))
+        .env("KAFKA_LOG_DIRS", folder.file("volume"))
         .env("TMPDIR", folder.path());
     start.env("KLAMM_HTTP", "").env("KAFKA_NODE_ID", "1").env("KAFKA_PROCESS_ROLES", "broker,controller");
     start.env(
@@ -451,5 +454,6 @@ fn a_broker_starts_as_images_of_kafka_do() {
     };
     run("produce greetings");
     assert_eq!(run("consume greetings -e"), "hello\n");
+    assert!(folder.file("volume").exists() && !folder.file("default").exists());
     assert!(run("topic list").contains("greetings           3"));
 }
