@@ -27,15 +27,15 @@ services:
       sh -c "until mc alias set s3 http://s3:9000 klamm-local klamm-local; do sleep 1; done; mc mb -p s3/klamm"
   broker1:
     <<: *broker
-    ports: ["9092:9092"]
+    ports: ["127.0.0.1:9092:9092"]
     environment: { <<: *environment, KLAMM_ADVERTISED_ADDRESS: "127.0.0.1:9092", KLAMM_PEER_HOST: broker1 }
   broker2:
     <<: *broker
-    ports: ["9093:9092"]
+    ports: ["127.0.0.1:9093:9092"]
     environment: { <<: *environment, KLAMM_ADVERTISED_ADDRESS: "127.0.0.1:9093", KLAMM_PEER_HOST: broker2 }
   broker3:
     <<: *broker
-    ports: ["9094:9092"]
+    ports: ["127.0.0.1:9094:9092"]
     environment: { <<: *environment, KLAMM_ADVERTISED_ADDRESS: "127.0.0.1:9094", KLAMM_PEER_HOST: broker3 }
 
 volumes: { s3: {} }
