@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_conformance::{Broker, Client, Raw, Record, Tool, offsets_from, unique};
+use klamm_conformance::{Broker, Client, Raw, Record, Tool, offsets_from, run_klamm, unique};
 use klamm_protocol::{
     IncrementalAlterConfigsRequest,
     incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
@@ -50,6 +50,8 @@ fn check(tool: Tool) {
         done.store(true, Ordering::Relaxed);
     });
     println!("{tool:?}: {} moves", moves.into_inner());
+    // The last move has to end first. Its end is a change of leader, and kafkajs's admin client does not ask for offsets again after one.
+    run_klamm(&["topic", "move", &topic, "--class", "disk", "-b", server.addr()], &[]).expect_success("move");
     let read = client.consume(&topic, "earliest", records.len());
     for (got, want) in read.iter().zip(offsets_from(0, &records)) {
         assert!(*got == want, "\n got {got:?}\nwant {want:?}");
