@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read as _};
 use std::net::TcpStream;
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -10,6 +11,7 @@ use klamm_protocol::{
     ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode,
     MetadataRequest, create_partitions::CreatePartitionsTopic, create_topics::CreatableTopic,
 };
+use klamm_testing::servers::free_port;
 
 /// Bytes a second. Ten seconds' worth may come at once.
 const RATE: usize = 10_000;
@@ -121,6 +123,23 @@ fn the_command_line_tries_refused_changes_again() {
         let told = run_klamm(&["topic", line[0], line[1], "-b", server.addr()], &[]).stderr;
         assert!(told.contains("quota"), "the wait would be too long: {told}");
     }
+}
+
+#[test]
+fn http_refuses_changes_and_keeps_no_reader_waiting() {
+    let http = format!("127.0.0.1:{}", free_port());
+    let server = Server::start(&["-c", &format!("http={http}")]);
+    klamm(&server, "quota set --client * --mutations 0.01");
+    let status = |words: &[&str]| {
+        let mut curl = Command::new("curl");
+        curl.args(["-s", "-o/dev/null", "-w%{http_code}", &format!("{http}/api/v1/topics")]).args(words);
+        String::from_utf8(curl.output().expect("curl runs").stdout).unwrap()
+    };
+    let began = Instant::now();
+    assert_eq!(status(&["--json", r#"{"name": "first"}"#]), "201");
+    assert_eq!(status(&["--json", r#"{"name": "second"}"#]), "429");
+    assert_eq!([(); 4].map(|()| status(&[])), ["200"; 4]);
+    assert!(began.elapsed() < Duration::from_secs(15), "each wait would take 5 s: {:?}", began.elapsed());
 }
 
 #[test]

@@ -13,7 +13,7 @@ use klamm_protocol::{ApiKey, ErrorCode};
 use klamm_security::Quota;
 use parking_lot::Mutex;
 
-use crate::{Broker, Principal, incoming::Incoming, session::BEFORE_LOGIN, topics::TopicError};
+use crate::{Broker, Principal, handlers, incoming::Incoming, session::BEFORE_LOGIN, topics::TopicError};
 
 /// So much can be done at once by whoever did nothing before (Kafka's `quota.window.num` and `quota.window.size.seconds`).
 const BURST: Duration = Duration::from_secs(10);
@@ -163,7 +163,7 @@ impl Incoming {
     pub(crate) fn owed(&self) -> Duration {
         let now = self.broker.env.clock.monotonic();
         if self.is_passed_on {
-            for quota in Quota::ALL {
+            for quota in Quota::ALL.into_iter().filter(|quota| *quota != Quota::Mutations || self.mutates()) {
                 self.charge(quota, 0.0);
             }
         }
@@ -197,6 +197,15 @@ impl Incoming {
         self.mute(wait);
         let code = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
         Err((code, code.text().to_owned()))
+    }
+
+    /// Whether the request may make or delete partitions.
+    fn mutates(&self) -> bool {
+        match self.api {
+            ApiKey::CreateTopics | ApiKey::CreatePartitions | ApiKey::DeleteTopics => true,
+            ApiKey::Metadata => handlers::metadata::creates(self),
+            _ => false,
+        }
     }
 
     /// Whether the request's version knows THROTTLING_QUOTA_EXCEEDED. The broker's own program waits instead: a view that is half made

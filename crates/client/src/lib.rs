@@ -70,6 +70,8 @@ pub use group::{GroupConsumer, GroupEvent, GroupMetadata, GroupOptions};
 pub use klamm_filter::{Filter, FilterError};
 pub use klamm_protocol::{ApiKey, ErrorCode};
 pub use klamm_records::{Codec, Compression};
+#[cfg(feature = "tls")]
+pub use klamm_tls::{BadPem, Connector, Identity, Trust};
 pub use login::Login;
 pub use metadata::{Broker, Metadata, Partition, Topic};
 pub use offsets::At;

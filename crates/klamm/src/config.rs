@@ -141,8 +141,8 @@ impl Config {
             return self.overrides.set(listener, key, text, source);
         }
         let Some(key) = Key::named(&name) else {
-            let known = KEYS.iter().map(|key| key.name.to_owned()).chain(overrides::keys_like(&name));
-            let nearest = nearest(&name, known);
+            let known = KEYS.iter().map(|key| key.name.to_owned());
+            let nearest = overrides::nearest_key(&name).or_else(|| nearest(&name, known));
             return Err(ConfigError::UnknownKey { key: name, source, nearest });
         };
         let value = key.kind.read(&text);

@@ -23,14 +23,14 @@ pub enum ConfigError {
         /// The known one that is most like it.
         nearest: Option<String>,
     },
-    /// A key for a listener that is not there.
-    UnknownListener {
+    /// A key for a listener that is not there, or that can't use it.
+    WithoutEffect {
         /// The key.
         key: String,
         /// Where it stands.
         source: Source,
-        /// The listeners that are there.
-        known: Vec<String>,
+        /// Why, and what to do.
+        why: String,
     },
     /// A value outside what the key allows.
     BadValue {
@@ -110,8 +110,8 @@ impl fmt::Display for ConfigError {
                 write!(f, "environment variable {name} is not a configuration key; ")?;
                 did_you_mean(f, nearest)
             }
-            Self::UnknownListener { key, source, known } => {
-                write!(f, "{key} ({source}) names no listener; listen has {}", known.join(", "))
+            Self::WithoutEffect { key, source, why } => {
+                write!(f, "{key} ({source}) would have no effect: {why}")
             }
             Self::BadValue { key, value, expected, source } => {
                 write!(f, "{key} is {value:?} ({source}); expected {expected}")

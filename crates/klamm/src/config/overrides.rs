@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Config, ConfigError, Door, Setting, Source, variable_of};
+use super::{Config, ConfigError, Door, Setting, Source, nearest, variable_of};
 
 const PREFIX: &str = "listener.name.";
 
@@ -70,10 +70,10 @@ pub(super) fn key_of_variable(variable: &str) -> Option<String> {
     split(&name).map(|(listener, key)| join(&listener, key))
 }
 
-/// The keys of the listener that an unknown key is about, if it is about one.
-pub(super) fn keys_like(name: &str) -> impl Iterator<Item = String> {
-    let listener = name.strip_prefix(PREFIX).and_then(|rest| rest.split('.').next());
-    listener.into_iter().flat_map(|listener| LISTENER_KEYS.map(|key| join(listener, key)))
+/// The key of a listener that is most like an unknown one. Only what follows the listener's name is compared.
+pub(super) fn nearest_key(name: &str) -> Option<String> {
+    let (listener, key) = name.strip_prefix(PREFIX)?.split_once('.')?;
+    nearest(key, LISTENER_KEYS.into_iter().map(str::to_owned)).map(|key| join(listener, &key))
 }
 
 impl Config {
@@ -89,18 +89,24 @@ impl Config {
     /// Refuses values that can have no effect: a listener would ask less of its clients than was meant.
     pub(super) fn check_overrides(&self, doors: &[Door]) -> Result<(), ConfigError> {
         for ((listener, key), setting) in &self.overrides.0 {
-            let source = setting.source.clone();
+            let refuse = |why| ConfigError::WithoutEffect {
+                key: join(listener, key),
+                source: setting.source.clone(),
+                why,
+            };
             let Some(door) = doors.iter().find(|door| normal(&door.name) == *listener) else {
-                let known = doors.iter().map(|door| door.name.clone()).collect();
-                return Err(ConfigError::UnknownListener { key: join(listener, key), source, known });
+                let known: Vec<_> = doors.iter().map(|door| door.name.as_str()).collect();
+                return Err(refuse(format!("there is no such listener; name one of {}", known.join(", "))));
             };
             let (needs, has) = match key.starts_with("ssl.") {
                 true => ("TLS", door.protocol.has_tls()),
                 false => ("SASL", door.protocol.has_sasl()),
             };
             if !has {
-                let expected = format!("no such key for the listener {}, which has no {needs}", door.name);
-                return Err(ConfigError::BadValue { key, value: setting.value.clone(), expected, source });
+                return Err(refuse(format!(
+                    "{} has no {needs}; change its protocol, or remove the key",
+                    door.name
+                )));
             }
         }
         Ok(())

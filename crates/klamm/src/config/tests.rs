@@ -289,8 +289,9 @@ fn listeners_have_values_of_their_own() {
 #[test]
 fn mistakes_about_listeners_are_refused() {
     for (key, value, told) in [
-        ("tls.ssl.client.auth", "required", "names no listener; listen has IN-HOUSE, SSL"),
-        ("in-house.ssl.client.auth", "required", "IN-HOUSE, which has no TLS"),
+        ("tls.ssl.client.auth", "required", "no such listener; name one of IN-HOUSE, SSL"),
+        ("in-house.ssl.client.auth", "required", "IN-HOUSE has no TLS; change its protocol"),
+        ("in-house.num.partitions", "3", "lists all keys"),
         ("ssl.ssl.client.oath", "required", "did you mean listener.name.ssl.ssl.client.auth?"),
         ("ssl.ssl.client.auth", "always", "expected one of none"),
         ("ssl.ssl.client.auth", "requested", "whoever reaches 0.0.0.0:2"),
