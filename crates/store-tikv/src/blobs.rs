@@ -82,7 +82,7 @@ impl TikvBlobs {
             if self.size(name).await?.is_none() {
                 parts::delete(&self.server, &self.key("part", name), bytes).await?;
             }
-            self.server.delete(vec![note]).await?;
+            again(|| self.server.delete(vec![note.clone()])).await?;
         }
         Ok(())
     }

@@ -63,8 +63,10 @@ impl Server {
     /// Whether the cluster can be used now.
     pub(crate) async fn check(&self) -> Result<(), Failure> {
         let key = format!("{}/check", self.prefix);
-        self.put_new_once(key.clone(), b"klamm".to_vec()).await?;
-        match self.get(key).await? {
+        // A cluster that is away is waited for once. One that is busy is asked again.
+        self.clients.next(|| self.late(), || self.connect()).await?;
+        self.put_new(key.clone(), b"klamm".to_vec()).await?;
+        match again(|| self.get(key.clone())).await? {
             Some(_) => Ok(()),
             None => {
                 let text = format!("{}: it does not give back what it just took", self.place);

@@ -112,7 +112,8 @@ fn storage_check(stores: &[String; 3]) -> String {
     check.args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]]);
     let output = check.envs(environment()).output().expect("it starts");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success() && said.contains("metadata") && said.contains("partitions"), "{said}");
+    assert!(output.status.success(), "{stores:?}: {said}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(said.contains("metadata") && said.contains("partitions"), "{said}");
     said
 }
 

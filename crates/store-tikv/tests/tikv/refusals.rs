@@ -22,6 +22,16 @@ async fn tls_with_a_certificate_of_our_own() {
     assert!(matches!(&missing, Err(ConnectError::Refused(text)) if text.contains("/none/")), "{missing:?}");
 }
 
+/// The stand-in is busy for one request in 271.
+#[tokio::test]
+async fn a_busy_moment_fails_no_check() {
+    let Some(server) = server(&[]) else { return };
+    let store = open(&server.url()).unwrap();
+    for _ in 0..500 {
+        store.check().await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn a_cluster_that_is_away_is_waited_for() {
     let Some(mut server) = server(&[]) else { return };
