@@ -16,7 +16,7 @@ struct Kept {
     bytes: usize,
 }
 
-/// Entries that are known to be durable. Their bytes are shared with readers.
+/// Entries that were written or read. Their bytes are shared with readers.
 #[derive(Default)]
 pub(crate) struct Entries(Mutex<Kept>);
 

@@ -97,6 +97,15 @@ impl Driver for RemoteShard {
         Ok(small)
     }
 
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+        let confirmed = self.driver.confirm(name, prefix).await;
+        if !matches!(confirmed, Ok(true)) {
+            // A failover may give this key to another entry.
+            self.entries.forget(&[name]);
+        }
+        confirmed
+    }
+
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         self.driver.list(listing).await
     }

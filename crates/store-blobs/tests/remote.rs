@@ -59,6 +59,15 @@ async fn journal() {
 }
 
 #[tokio::test]
+async fn cached_entries_do_not_survive_a_failover() {
+    fn connect(store: Arc<dyn Driver>) -> Arc<dyn Driver> {
+        let blobs: Arc<dyn Blobs> = Arc::new(MemoryBlobs::default());
+        Arc::new(RemoteShard::new(suite::SHARD, store, Arc::clone(&blobs), blobs, BlockCache::new(1 << 20)))
+    }
+    suite::all_passed(&suite::failover_outcomes(connect).await);
+}
+
+#[tokio::test]
 async fn segments() {
     suite::segments::<Remote>().await;
 }

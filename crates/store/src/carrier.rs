@@ -1,5 +1,6 @@
 //! The journal over any driver, by the rules of `docs/adr/0002` (numbers in brackets below).
 //! Invariant: a scan's result counts only if the chain that it read contains the highest head marker [7].
+//! Invariant: nothing is acknowledged, returned or deleted because of a value that is visible but may not be durable [11].
 
 use std::sync::Arc;
 
@@ -10,7 +11,11 @@ use tokio::time::timeout;
 
 use crate::{
     AppendError, Driver, DriverError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Listing, Name,
-    PutError, ReadError, Tail, TrimError, Value, Written, ahead::Ahead, chain::Chain, entry, flatten,
+    PutError, ReadError, Tail, TrimError, Value, Written,
+    ahead::Ahead,
+    chain::Chain,
+    entry, flatten,
+    unconfirmed::{Unconfirmed, confirm},
 };
 
 /// How often a put with a lost answer is tried again before the owner gives up and drops its state.
@@ -61,7 +66,11 @@ impl<D: Driver> Carrier<D> {
     }
 
     /// One walk from a head marker to the end of the chain.
-    async fn walk(&self, head: Option<&Head>) -> Result<(Chain, Key, EntryHash, End), ReadError> {
+    async fn walk(
+        &self,
+        head: Option<&Head>,
+        unconfirmed: &mut Unconfirmed,
+    ) -> Result<(Chain, Key, EntryHash, End), ReadError> {
         let mut next = match head {
             Some(head) => Key { epoch: head.key_epoch, slot: head.slot },
             None => Key { epoch: Epoch(0), slot: Slot(0) },
@@ -83,11 +92,62 @@ impl<D: Driver> Carrier<D> {
             };
             if !chains && !planted(Bug::IgnoreHashChain) {
                 let what = "the entry does not follow the one before it (its hash differs)".to_owned();
+                unconfirmed.push_unchained(entry.header);
                 return Ok((chain, next, hash, End::Bad(what)));
             }
             hash = own;
+            unconfirmed.push(entry.header);
             next = chain.step(&entry.header);
         }
+    }
+
+    /// Entries from a slot on, durable or not. Those beyond the known chain are added to `unconfirmed`.
+    async fn read_visible(
+        &self,
+        from: Slot,
+        bytes_max: usize,
+        unconfirmed: &mut Unconfirmed,
+    ) -> Result<Vec<Entry>, ReadError> {
+        let (first, end) = {
+            let chain = self.chain.lock();
+            (chain.key(from).ok_or(ReadError::Trimmed { asked: from, head: chain.start() })?, chain.end())
+        };
+        let (mut key, mut hash, mut bytes, mut entries) = (first, None, 0, Vec::<Entry>::new());
+        let mut ahead = Ahead::new(&*self.driver);
+        while bytes < bytes_max || entries.is_empty() {
+            let guess = |n| {
+                if n == 0 {
+                    return Some(key);
+                }
+                // What is not known to be there, or is probably too much, is not got ahead.
+                let (slot, chain) = (later(key.slot, n)?, self.chain.lock());
+                let wanted = bytes + n * bytes / entries.len().max(1) < bytes_max;
+                if wanted && slot < chain.end() { chain.key(slot) } else { None }
+            };
+            let entry = match ahead.get(guess).await.map_err(io)?.map(|value| self.decode(key, &value)) {
+                None if entries.is_empty() && from < end => {
+                    return Err(match self.head().await? {
+                        Some(head) if head.slot > from => ReadError::Trimmed { asked: from, head: head.slot },
+                        _ => ReadError::Damaged { slot: from, what: "it was there and is gone".to_owned() },
+                    });
+                }
+                None => break,
+                Some(Err(what)) => return Err(ReadError::Damaged { slot: key.slot, what }),
+                Some(Ok(entry)) => entry,
+            };
+            if hash.is_some_and(|hash| hash != entry.header.previous) {
+                let what = "the entry does not follow the one before it".to_owned();
+                return Err(ReadError::Damaged { slot: key.slot, what });
+            }
+            hash = Some(entry.header.hash());
+            bytes += entry.header.payload_bytes as usize + entry::HEADER_BYTES;
+            if key.slot >= end {
+                unconfirmed.push(entry.header);
+            }
+            key = Key { epoch: entry.header.epoch, slot: key.slot.next() };
+            entries.push(entry);
+        }
+        Ok(entries)
     }
 
     /// Whether the walked chain, which ends before `next`, contains the head marker's entry [7].
@@ -148,11 +208,17 @@ impl<D: Driver> Carrier<D> {
                 }
                 Err(PutError::Unknown(why)) => *last = why,
             }
-            // [4]: own bytes are durable, absent is tried again, anything else fences.
+            // [4]: own bytes are confirmed, absent is tried again, anything else fences.
             match self.entry(key).await {
                 Ok(Some(Ok(found))) if found.header == entry.header => {
-                    self.chain.lock().step(&entry.header);
-                    return Ok(());
+                    match confirm(&*self.driver, &entry.header).await {
+                        Ok(true) => {
+                            self.chain.lock().step(&entry.header);
+                            return Ok(());
+                        }
+                        Ok(false) => "the store lost the entry before it was durable".clone_into(last),
+                        Err(error) => *last = error.to_string(),
+                    }
                 }
                 Ok(Some(_)) => return Err(AppendError::Occupied(key.slot)),
                 // Taken, yet nothing is there: it was trimmed, so others own what follows.
@@ -167,6 +233,11 @@ impl<D: Driver> Carrier<D> {
             }
         }
         Err(AppendError::Unknown(key.slot, last.clone()))
+    }
+
+    /// Makes a head marker durable that was read. False if the store no longer has it.
+    async fn confirm_head(&self, head: &Head) -> Result<bool, DriverError> {
+        self.driver.confirm(Name::Head(head.slot), &head.encode()).await
     }
 
     async fn delete_below(&self, slot: Slot) -> Result<(), DriverError> {
@@ -220,50 +291,37 @@ impl<D: Driver> Journal for Carrier<D> {
     }
 
     async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
-        let (first, end) = {
-            let chain = self.chain.lock();
-            (chain.key(from).ok_or(ReadError::Trimmed { asked: from, head: chain.start() })?, chain.end())
-        };
-        let (mut key, mut hash, mut bytes, mut entries) = (first, None, 0, Vec::<Entry>::new());
-        let mut ahead = Ahead::new(&*self.driver);
-        while bytes < bytes_max || entries.is_empty() {
-            let guess = |n| {
-                if n == 0 {
-                    return Some(key);
-                }
-                // What is not known to be there, or is probably too much, is not got ahead.
-                let (slot, chain) = (later(key.slot, n)?, self.chain.lock());
-                let wanted = bytes + n * bytes / entries.len().max(1) < bytes_max;
-                if wanted && slot < chain.end() { chain.key(slot) } else { None }
-            };
-            let entry = match ahead.get(guess).await.map_err(io)?.map(|value| self.decode(key, &value)) {
-                None if entries.is_empty() && from < end => {
-                    return Err(match self.head().await? {
-                        Some(head) if head.slot > from => ReadError::Trimmed { asked: from, head: head.slot },
-                        _ => ReadError::Damaged { slot: from, what: "it was there and is gone".to_owned() },
-                    });
-                }
-                None => break,
-                Some(Err(what)) => return Err(ReadError::Damaged { slot: key.slot, what }),
-                Some(Ok(entry)) => entry,
-            };
-            if hash.is_some_and(|hash| hash != entry.header.previous) {
-                let what = "the entry does not follow the one before it".to_owned();
-                return Err(ReadError::Damaged { slot: key.slot, what });
+        for _ in 0..SCAN_TRIES_MAX {
+            let mut unconfirmed = Unconfirmed::default();
+            let read = self.read_visible(from, bytes_max, &mut unconfirmed).await;
+            if matches!(read, Err(ReadError::Io(_))) {
+                return read;
             }
-            hash = Some(entry.header.hash());
-            bytes += entry.header.payload_bytes as usize + entry::HEADER_BYTES;
-            key = self.chain.lock().step(&entry.header);
-            entries.push(entry);
+            if unconfirmed.confirm(&*self.driver).await.map_err(io)? {
+                let (entries, mut chain) = (read?, self.chain.lock());
+                for entry in &entries {
+                    chain.step(&entry.header);
+                }
+                return Ok(entries);
+            }
         }
-        Ok(entries)
+        Err(ReadError::Io("trims overtook every read; try again".to_owned()))
     }
 
     async fn tail(&self) -> Result<Tail, ReadError> {
         let before = self.chain.lock().epoch();
         for _ in 0..SCAN_TRIES_MAX {
             let head = self.head().await?;
-            let (chain, next, hash, end) = self.walk(head.as_ref()).await?;
+            if let Some(head) = &head
+                && !self.confirm_head(head).await.map_err(io)?
+            {
+                continue;
+            }
+            let mut unconfirmed = Unconfirmed::default();
+            let (chain, next, hash, end) = self.walk(head.as_ref(), &mut unconfirmed).await?;
+            if !unconfirmed.confirm(&*self.driver).await.map_err(io)? {
+                continue;
+            }
             let now = self.head().await?;
             let counts = match &now {
                 None => true,
@@ -342,9 +400,14 @@ impl<D: Driver> Journal for Carrier<D> {
                     other.slot
                 )));
             }
-            let below = highest.map_or(head.slot, |highest| highest.slot.min(head.slot));
-            return self.delete_below(below).await.map_err(|e| failed(&e));
+            // A store may report a name as taken although nothing was written: only a marker that was read, and is durable,
+            // allows deletes.
+            if let Some(highest) = highest.filter(|highest| highest.slot >= head.slot)
+                && self.confirm_head(&highest).await.map_err(|e| failed(&e))?
+            {
+                return self.delete_below(head.slot).await.map_err(|e| failed(&e));
+            }
         }
-        Err(TrimError("the store did not answer".to_owned()))
+        Err(TrimError("the store did not take the head marker".to_owned()))
     }
 }

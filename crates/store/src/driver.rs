@@ -140,6 +140,15 @@ pub trait Driver: Send + Sync + 'static {
     /// Removes names; those that are not there are fine.
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError>;
 
+    /// Makes a value durable that a `get` returned. True if the name holds a durable value that begins with `prefix`; false if
+    /// it is absent or holds another one, as after a failover.
+    ///
+    /// The default suits stores in which all that can be read is durable. Any other store must compare and write in one atomic
+    /// step, and wait for that write as it does for a `put`. A driver that wraps another one must forward this call.
+    async fn confirm(&self, _name: Name, _prefix: &[u8]) -> Result<bool, DriverError> {
+        Ok(true)
+    }
+
     /// The value if it has no more than so many bytes; what is larger is not kept. For values that must wait for their turn.
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
         Ok(match self.get(name).await? {
@@ -177,6 +186,9 @@ impl<D: Driver + ?Sized> Driver for std::sync::Arc<D> {
     }
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         (**self).delete(names).await
+    }
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+        (**self).confirm(name, prefix).await
     }
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
         (**self).get_small(name, bytes_max).await

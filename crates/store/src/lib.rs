@@ -29,6 +29,7 @@ mod replication;
 mod segments;
 mod snapshots;
 pub mod suite;
+mod unconfirmed;
 mod usage;
 
 pub use acquire::{AcquireError, Claim, Ownership, acquire};

@@ -1,4 +1,4 @@
-//! The test suite that every carrier must pass: the ten rules of `docs/adr/0002` as named, deterministic
+//! The test suite that every carrier must pass: the rules of `docs/adr/0002` as named, deterministic
 //! scenarios, and a randomized scenario with fixed seeds.
 //!
 //! Contract: a scenario receives an empty store and panics when a rule is broken.
@@ -27,6 +27,7 @@
 mod basics;
 mod blobs;
 mod damage;
+mod failover;
 mod faults;
 mod merging;
 mod owner;
@@ -43,6 +44,7 @@ use async_trait::async_trait;
 use klamm_model::ShardId;
 
 pub use blobs::blobs;
+pub use failover::failover_outcomes;
 pub use faults::{Fate, Held, Lossy, Op};
 pub use servers::{appends_during, old_state_is_noticed};
 

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use klamm_store::{
     Blobs, Driver, DriverError, Listing, Name, PutError, Value, Written, flatten,
     memory::{MemoryBlobs, MemoryStore},
-    suite::{Harness, outcomes},
+    suite::{Harness, all_passed, failover_outcomes, outcomes},
 };
 
 struct Memory(Arc<MemoryStore>);
@@ -110,4 +110,35 @@ async fn segments() {
 async fn blobs() {
     let store: Arc<dyn Blobs> = Arc::new(MemoryBlobs::default());
     klamm_store::suite::blobs(|| std::future::ready(Arc::clone(&store))).await;
+}
+
+#[tokio::test]
+async fn visible_is_not_durable() {
+    all_passed(&failover_outcomes(|store| store).await);
+}
+
+/// A driver that takes all that it can read for durable.
+struct Unconfirming(Arc<dyn Driver>);
+
+#[async_trait]
+impl Driver for Unconfirming {
+    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
+        self.0.put(name, value, written).await
+    }
+    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+        self.0.get(name).await
+    }
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        self.0.list(listing).await
+    }
+    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+        self.0.delete(names).await
+    }
+}
+
+#[tokio::test]
+async fn failover_scenarios_fail_without_confirmation() {
+    for outcome in failover_outcomes(|store| Arc::new(Unconfirming(store))).await {
+        assert!(outcome.result.is_err(), "{}", outcome.scenario);
+    }
 }

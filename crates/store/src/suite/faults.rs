@@ -186,6 +186,10 @@ impl<D: Driver> Driver for Held<D> {
         self.driver.delete(names).await
     }
 
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+        self.driver.confirm(name, prefix).await
+    }
+
     fn gets_ahead(&self) -> usize {
         self.gets_ahead
     }
@@ -267,6 +271,10 @@ impl<D: Driver> Driver for Lossy<D> {
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         self.driver.list(listing).await
+    }
+
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+        self.driver.confirm(name, prefix).await
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
