@@ -2,7 +2,9 @@
 
 use klamm_conformance::{Raw, batch, batch_of, records, to_produce, unique};
 use klamm_protocol::{ErrorCode, ProduceRequest};
-use klamm_records::{BatchBuilder, Codec, Compression, crc32c, field};
+use klamm_records::{
+    BatchBuilder, Codec, Compression, HEAD_BYTES, LENGTH_PREFIX_BYTES, compress, crc32c, field,
+};
 
 use crate::{Attacked, MIB};
 
@@ -86,6 +88,49 @@ fn nothing_bad_is_appended() {
     assert!(raw.ask(9, &null).responses[0].partition_responses[0].error_code.is_err(), "null");
     assert_eq!(records(&raw.fetch(&topic, 0, 0)).len(), 3);
     attacked.survived(4 * MIB);
+}
+
+#[test]
+fn bad_compressed_batches_are_refused_and_good_ones_keep_their_order() {
+    let attacked = Attacked::start(&[]);
+    let mut raw = attacked.connect();
+    let plain = batch(&["a", "b", "c"]);
+    let (head, three) = plain.split_at(HEAD_BYTES);
+    let first = &three[..three.len() / 3];
+    for codec in Codec::ALL.into_iter().skip(1) {
+        let topic = unique("compressed");
+        raw.create(&topic, 1, &[]);
+        let pack = |records: &[u8]| compress(Compression::of(codec), records).expect("a payload");
+        let good = pack(three);
+        for (what, payload) in [
+            ("truncated", good[..good.len() - 3].to_vec()),
+            ("not compressed", three.to_vec()),
+            ("compressed twice", pack(&good)),
+            ("equal offset deltas", pack(&first.repeat(3))),
+            ("too few records", pack(first)),
+            ("too many records", pack(&three.repeat(2))),
+        ] {
+            let mut bad = [head, &payload[..]].concat();
+            let length = (bad.len() - LENGTH_PREFIX_BYTES) as i32;
+            bad[field::BATCH_LENGTH..][..4].copy_from_slice(&length.to_be_bytes());
+            bad[field::ATTRIBUTES + 1] = codec.id();
+            assert_eq!(
+                raw.produce(&topic, 0, sign(bad)).error_code,
+                ErrorCode::INVALID_RECORD,
+                "{codec}: {what}"
+            );
+        }
+        let requests = [500_000, 1, 100_000, 1].map(|bytes| {
+            let mut builder = BatchBuilder::new(Compression::of(codec));
+            builder.push(1, None, Some(&vec![0; bytes]), &[]);
+            to_produce(&topic, 0, builder.build().expect("a batch"))
+        });
+        let pipelined = requests.map(|request| raw.send(9, &request));
+        let offsets = pipelined.map(|sent| {
+            raw.receive::<ProduceRequest<'_>>(sent).responses[0].partition_responses[0].base_offset
+        });
+        assert_eq!(offsets, [0, 1, 2, 3], "{codec}");
+    }
 }
 
 #[test]

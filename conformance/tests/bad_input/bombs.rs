@@ -1,9 +1,10 @@
-//! Small batches that inflate to very much: produced and fetched without inflating; looked up by time within a cap.
+//! Small batches that inflate to very much: refused by default. A topic without validation stores and serves them as they
+//! are, and looks them up by time within a cap.
 
 use klamm_conformance::{batch, records, unique};
 use klamm_protocol::ErrorCode;
 use klamm_records::{
-    BatchBuilder, Codec, Compression, HEAD_BYTES, LENGTH_PREFIX_BYTES, compress, crc32c, field,
+    BatchBuilder, Codec, Compression, HEAD_BYTES, LENGTH_PREFIX_BYTES, compress, crc32c, field, put_varint,
 };
 
 use crate::{Attacked, MIB, SLACK_BYTES};
@@ -19,8 +20,8 @@ fn a_bomb_is_not_inflated() {
     let attacked = Attacked::start(&[]);
     let topic = unique("bomb");
     let mut raw = attacked.connect();
-    raw.create(&topic, 1, &[]);
-    let bomb = bomb();
+    raw.create(&topic, 1, &[("klamm.validate.compressed", "false")]);
+    let bomb = bomb(INFLATED_BYTES);
     assert!(bomb.len() < 1 << 20, "{} bytes", bomb.len());
     for i in 0..20 {
         let answer = raw.produce(&topic, 0, bomb.clone());
@@ -43,14 +44,29 @@ fn a_bomb_is_not_inflated() {
     assert_eq!(records(&raw.fetch(&topic, 0, 20)), [(20, "behind".to_owned())], "the topic lives on");
 }
 
-/// A batch with a valid head over many zstd frames of zeros.
-fn bomb() -> Vec<u8> {
+#[test]
+fn validation_streams_large_records_and_refuses_bombs() {
+    let attacked = Attacked::start(&[]);
+    let (topic, mut raw) = (unique("bomb"), attacked.connect());
+    raw.create(&topic, 1, &[]);
+    assert_eq!(raw.produce(&topic, 0, bomb(INFLATED_BYTES)).error_code, ErrorCode::MESSAGE_TOO_LARGE);
+    assert_eq!(raw.append(&topic, 0, bomb(128 << 20)), 0);
+    attacked.survived(24 * MIB);
+}
+
+/// A valid batch of one record, whose value is many zstd frames of zeros.
+fn bomb(value_bytes: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(Compression::of(Codec::Zstd));
     builder.push(10, None, Some(b"x"), &[]);
     let good = builder.build().expect("a batch");
-    let zeros = compress(Compression::of(Codec::Zstd), &vec![0; FRAME_BYTES]).expect("a frame");
-    let mut bomb = good[..HEAD_BYTES].to_vec();
-    (0..INFLATED_BYTES / FRAME_BYTES).for_each(|_| bomb.extend_from_slice(&zeros));
+    let frame = |plain: &[u8]| compress(Compression::of(Codec::Zstd), plain).expect("a frame");
+    // Attributes, two deltas and a null key precede the value. The header count follows it.
+    let (mut prefix, mut fields) = (Vec::new(), vec![0, 0, 0, 1]);
+    put_varint(&mut fields, value_bytes as i64);
+    put_varint(&mut prefix, (fields.len() + value_bytes + 1) as i64);
+    prefix.extend(fields);
+    let zeros = frame(&vec![0; FRAME_BYTES]).repeat(value_bytes / FRAME_BYTES);
+    let mut bomb = [good[..HEAD_BYTES].to_vec(), frame(&prefix), zeros, frame(&[0])].concat();
     let length = (bomb.len() - LENGTH_PREFIX_BYTES) as i32;
     bomb[field::BATCH_LENGTH..field::PARTITION_LEADER_EPOCH].copy_from_slice(&length.to_be_bytes());
     let crc = crc32c(&bomb[field::ATTRIBUTES..]);

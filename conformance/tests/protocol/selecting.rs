@@ -80,8 +80,8 @@ fn records_or_whole_batches_come() {
 fn odd_batches_come_as_they_are() {
     let (broker, mut raw) = pair();
     let topic = unique("odd");
-    raw.create(&topic, 1, &[]);
-    // Two records at the same place. Brokers do not look into compressed batches.
+    raw.create(&topic, 1, &[("klamm.validate.compressed", "false")]);
+    // Two records at the same offset.
     let plain = batch(&["a", "b"]);
     let mut records = plain[HEAD_BYTES..].to_vec();
     let second = records.len() / 2;

@@ -1,17 +1,17 @@
 //! Checks a batch against its topic's configuration before it is appended, and converts it where necessary. This is
-//! Kafka's `LogValidator`. Pure, except that it tells the runtime when compression will block the thread.
+//! Kafka's `LogValidator`.
 //!
-//! By default, the records of an uncompressed batch are walked, the header of a compressed batch is trusted, and
-//! nothing is copied. A compressed batch is decompressed only in two cases. Either the topic's configuration requires
-//! it (a different `compression.type`, `cleanup.policy=compact`, `message.timestamp.before.max.ms`), or a timestamp
-//! in the header is out of bounds or implausible.
+//! All records are validated, those of a compressed batch as a stream. A batch is decompressed into memory only to change
+//! its codec or to report bad records one by one. With `klamm.validate.compressed=false`, the header of a compressed
+//! batch is trusted, unless its timestamps are out of bounds or implausible, or the topic's configuration depends on
+//! the records (a different `compression.type`, `cleanup.policy=compact`, `message.timestamp.before.max.ms`).
 
 use bytes::Bytes;
 use klamm_env::busy;
 use klamm_protocol::ErrorCode;
 use klamm_records::{
-    BatchError, BatchHeader, Codec, Compression, Limits, NO_TIMESTAMP, PatchedHead, RecordIter, RecordsInfo,
-    TimestampType, ValidBatch, recompress, single, validate, walk,
+    BatchError, BatchHeader, Codec, Compression, DecompressCap, HEAD_BYTES, Limits, NO_TIMESTAMP,
+    PatchedHead, RecordIter, RecordsInfo, TimestampType, ValidBatch, recompress, single, validate, walk,
 };
 
 use crate::{LogConfig, errors, inflate_budget::InflateBudget};
@@ -57,12 +57,25 @@ impl Admission<'_> {
     fn check(&self, records: &Bytes, budget: &mut InflateBudget) -> Result<ValidBatch, Refused> {
         let batch = validate(single(records)?, &Limits::client(self.log.message_bytes_max))?;
         let to = self.log.compression.unwrap_or(batch.codec());
-        let asked = to != batch.codec() || self.log.cleanup_compact || self.checks_early_times();
-        if batch.codec() != Codec::None && !asked && self.believes(&batch) {
-            return Ok(batch);
-        }
         if (batch.codec(), to) == (Codec::None, Codec::None) {
             return self.look_inside(batch, to, budget);
+        }
+        if to == batch.codec() {
+            let must_validate =
+                self.log.validate_compressed || self.log.cleanup_compact || self.checks_early_times();
+            if !must_validate && self.believes(&batch) {
+                return Ok(batch);
+            }
+            let info = budget.streaming.scan(&batch)?;
+            // Compaction decompresses batches into memory.
+            let bytes = batch.bytes().len() - HEAD_BYTES;
+            let bytes_max = DecompressCap::default().limit_bytes(bytes);
+            if self.log.cleanup_compact && info.bytes > bytes_max {
+                return Err(BatchError::Inflated { codec: to, bytes, bytes_max }.into());
+            }
+            if !self.may_be_bad(&info) {
+                return self.correct_max_timestamp(batch, &info);
+            }
         }
         busy(|| self.look_inside(batch, to, budget))
     }
@@ -80,11 +93,16 @@ impl Admission<'_> {
         }
         let limits = Limits::client(self.log.message_bytes_max);
         let batch = recompress(&batch, &plain, self.compression(to)?, &limits)?;
+        self.correct_max_timestamp(batch, &info)
+    }
+
+    fn correct_max_timestamp(&self, batch: ValidBatch, info: &RecordsInfo) -> Result<ValidBatch, Refused> {
         // The append time takes the place of a producer's; else the head tells what is true.
         let is_true = info.max_timestamp == batch.header().max_timestamp;
         if is_true || self.log.timestamp_type == TimestampType::LogAppendTime {
             return Ok(batch);
         }
+        let limits = Limits::client(self.log.message_bytes_max);
         let (head, rest) = PatchedHead::split(&batch);
         Ok(validate(single(&head.with_max_timestamp(info.max_timestamp).join(&rest))?, &limits)?)
     }
@@ -219,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn compressed_batches_are_believed_unless_asked() {
+    fn compressed_batches_are_validated_unless_the_topic_opts_out() {
         let broken = |codec| {
             let good =
                 validate(single(&built(codec, &[(1, Some("k"))])).unwrap(), &Limits::broker()).unwrap();
@@ -232,7 +250,13 @@ mod tests {
             bytes[klamm_records::field::CRC..][..4].copy_from_slice(&crc.to_be_bytes());
             Bytes::from(bytes)
         };
-        let log = LogConfig::default();
+        for codec in Codec::ALL {
+            assert_eq!(
+                admit(&LogConfig::default(), &broken(codec)).unwrap_err().code,
+                ErrorCode::INVALID_RECORD
+            );
+        }
+        let log = LogConfig { validate_compressed: false, ..LogConfig::default() };
         let compact = LogConfig { cleanup_compact: true, ..log.clone() };
         assert!(admit(&log, &broken(Codec::Snappy)).is_ok());
         assert_eq!(admit(&compact, &broken(Codec::Snappy)).unwrap_err().code, ErrorCode::INVALID_RECORD);
@@ -263,6 +287,8 @@ mod tests {
         let bomb = bomb.build().unwrap();
         let log = LogConfig { compression: Some(Codec::None), ..LogConfig::default() };
         assert_eq!(admit(&log, &bomb).unwrap_err().code, ErrorCode::MESSAGE_TOO_LARGE);
+        let compact = LogConfig { cleanup_compact: true, ..LogConfig::default() };
+        assert_eq!(admit(&compact, &bomb).unwrap_err().code, ErrorCode::MESSAGE_TOO_LARGE);
         assert!(admit(&LogConfig::default(), &bomb).is_ok());
     }
 
@@ -298,9 +324,13 @@ mod tests {
     #[test]
     fn a_lying_head_is_put_right() {
         for codec in [Codec::None, Codec::Lz4] {
-            for (claim, times, max_timestamp) in
-                [(NOW_MS * 2, &[5, 9][..], 9), (-1, &[5, 9], 9), (-5, &[-5], -1), (i64::MIN, &[-1, -7], -1)]
-            {
+            for (claim, times, max_timestamp) in [
+                (NOW_MS * 2, &[5, 9][..], 9),
+                (7, &[5, 9], 9),
+                (-1, &[5, 9], 9),
+                (-5, &[-5], -1),
+                (i64::MIN, &[-1, -7], -1),
+            ] {
                 let admitted = admit(&LogConfig::default(), &claiming(claim, codec, times)).unwrap();
                 assert_eq!(admitted.header().max_timestamp, max_timestamp, "{codec} {claim} {times:?}");
             }

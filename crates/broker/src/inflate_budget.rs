@@ -4,6 +4,8 @@
 //! The batches of one request may inflate to as many bytes as the largest request may have. Memory that a
 //! connection's requests hold outside their frames counts towards the connection's limit, as the frames do.
 
+mod scan;
+
 use std::sync::{
     Arc,
     atomic::{AtomicUsize, Ordering},
@@ -11,6 +13,8 @@ use std::sync::{
 
 use bytes::Bytes;
 use klamm_records::{BatchError, Codec, DecompressCap, decompress};
+
+use self::scan::ScanBudget;
 
 /// How many bad records of a request are reported one by one. Kafka reports all.
 const RECORDS_REPORTED_MAX: usize = 5000;
@@ -27,6 +31,7 @@ impl ExtraMemory {
     /// The budget of a request that may inflate this many bytes.
     pub(crate) fn budget(&self, bytes_max: usize) -> InflateBudget {
         InflateBudget {
+            streaming: ScanBudget::default(),
             left_bytes: bytes_max,
             left_records: RECORDS_REPORTED_MAX,
             held_bytes: 0,
@@ -38,6 +43,8 @@ impl ExtraMemory {
 /// What a request may still inflate and report, and what it holds until it is answered.
 #[derive(Debug)]
 pub(crate) struct InflateBudget {
+    /// For validation, which keeps nothing in memory.
+    pub(crate) streaming: ScanBudget,
     left_bytes: usize,
     left_records: usize,
     held_bytes: usize,

@@ -22,6 +22,8 @@ pub struct LogConfig {
     pub lz4_level: i32,
     /// `compression.zstd.level`
     pub zstd_level: i32,
+    /// Whether the records of compressed batches are validated (`klamm.validate.compressed`).
+    pub validate_compressed: bool,
     /// The largest batch, in bytes (`max.message.bytes`).
     pub message_bytes_max: usize,
     /// Whose time records have (`message.timestamp.type`).
@@ -61,6 +63,7 @@ impl Default for LogConfig {
             gzip_level: -1,
             lz4_level: 9,
             zstd_level: 3,
+            validate_compressed: true,
             message_bytes_max: 0,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: 0,
@@ -139,6 +142,7 @@ impl LogConfig {
             "compression.gzip.level" => read(&mut self.gzip_level, int()),
             "compression.lz4.level" => read(&mut self.lz4_level, int()),
             "compression.zstd.level" => read(&mut self.zstd_level, int()),
+            "klamm.validate.compressed" => read(&mut self.validate_compressed, value.parse().ok()),
             "max.message.bytes" => read(&mut self.message_bytes_max, value.parse().ok()),
             "message.timestamp.type" => {
                 self.timestamp_type = match value {

@@ -19,9 +19,12 @@ fn kind(form: &Form) -> ConfigType {
     }
 }
 
-/// All configurations of a topic, by name. Those for SQL mean nothing to Kafka's tools, so they are shown only where they are set.
+/// All configurations of a topic, by name. Klamm's own mean nothing to Kafka's tools, so all but the storage class are
+/// shown only where they are set.
 pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> impl Iterator<Item = Row> {
-    let is_shown = |config: &&Config| !config.name.starts_with("klamm.sql.") || own.contains_key(config.name);
+    let is_shown = |config: &&Config| {
+        !config.name.starts_with("klamm.") || config.name == STORAGE_CLASS || own.contains_key(config.name)
+    };
     CONFIGS.iter().filter(is_shown).map(move |config| {
         let own = own.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
         let is_set = |key: &&str| broker.settings.iter().any(|setting| setting.name == *key);

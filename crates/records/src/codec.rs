@@ -13,7 +13,7 @@ mod zstd_c;
 #[cfg(any(test, not(feature = "libzstd")))]
 mod zstd_rust;
 
-use std::{fmt, ops::RangeInclusive, str::FromStr};
+use std::{fmt, io::Read, ops::RangeInclusive, str::FromStr};
 
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ use bytes::Bytes;
 use self::zstd_c as zstd;
 #[cfg(not(feature = "libzstd"))]
 use self::zstd_rust as zstd;
-use crate::BatchError;
+use crate::{BatchError, RecordFault};
 
 /// How a payload is compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -167,6 +167,33 @@ pub(crate) enum Fault {
     Cap,
     /// At bad bytes.
     Bad(&'static str),
+    /// The sink found a bad record, at this index.
+    Record(u32, RecordFault),
+}
+
+/// Receives decompressed bytes, chunk by chunk. An error stops the codec.
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), Fault>;
+
+/// Decompresses a payload into a sink. Codecs allocate no block above `limit_bytes`; the sink must limit the total.
+pub(crate) fn stream(codec: Codec, payload: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), Fault> {
+    match codec {
+        Codec::None => sink(payload),
+        Codec::Gzip => gzip::stream(payload, sink),
+        Codec::Snappy => snappy::stream(payload, limit_bytes, sink),
+        Codec::Lz4 => lz4::stream(payload, limit_bytes, sink),
+        Codec::Zstd => zstd::stream(payload, sink),
+    }
+}
+
+/// Copies a decoder's output into a sink. `bad` is the result if the decoder fails.
+fn drain(mut decoder: impl Read, bad: Fault, sink: Sink<'_>) -> Result<(), Fault> {
+    let mut chunk = vec![0; 32 << 10];
+    loop {
+        match decoder.read(&mut chunk).map_err(|_| bad)? {
+            0 => return Ok(()),
+            bytes => sink(&chunk[..bytes])?,
+        }
+    }
 }
 
 /// Returns the payload, uncompressed. A payload without compression is returned as it is, without a copy and
@@ -204,10 +231,11 @@ pub fn compress(compression: Compression, payload: &[u8]) -> Result<Vec<u8>, Bat
     result.map_err(|fault| error(codec, fault, payload.len(), usize::MAX))
 }
 
-fn error(codec: Codec, fault: Fault, bytes: usize, bytes_max: usize) -> BatchError {
+pub(crate) fn error(codec: Codec, fault: Fault, bytes: usize, bytes_max: usize) -> BatchError {
     match fault {
         Fault::Cap => BatchError::Inflated { codec, bytes, bytes_max },
         Fault::Bad(what) => BatchError::Payload { codec, what },
+        Fault::Record(index, fault) => BatchError::Record { index, fault },
     }
 }
 

@@ -1,14 +1,15 @@
 //! Record batches v2: parse, validate, iterate, build, compress.
 //!
-//! Contract: all functions are pure functions of bytes, without I/O, clock or global variables. No input
+//! Contract: all functions are pure functions of bytes, without I/O, clock or shared state. No input
 //! causes a panic. No allocation is larger than the received bytes justify, whatever their length fields
-//! claim. KIP-98 defines the format, KIP-110 adds zstd, and KIP-534 adds the delete horizon.
+//! claim, except for the window of a zstd frame in [`scan`].
+//! KIP-98 defines the format, KIP-110 adds zstd, and KIP-534 adds the delete horizon.
 //!
 //! These are the steps of a produced batch:
 //!
 //! 1. [`single`] (or [`batches`]) cuts a records field into [`RawBatch`]es without copying.
 //! 2. [`validate`] checks the header and the CRC and returns a [`ValidBatch`]. A log appends nothing else.
-//! 3. [`validate_records`] checks the records, if the caller wants that.
+//! 3. [`scan`] checks the records while it decompresses them, without keeping them.
 //! 4. [`PatchedHead`] is the header with the offset and the leader epoch. It is stored and sent beside the
 //!    unchanged rest.
 //!
@@ -26,6 +27,7 @@ mod header;
 mod patch;
 mod recompress;
 mod record;
+mod scan;
 mod split;
 mod time;
 mod validate;
@@ -46,6 +48,7 @@ pub use header::{
 pub use patch::PatchedHead;
 pub use recompress::recompress;
 pub use record::{Headers, Record, RecordIter};
+pub use scan::scan;
 pub use split::{Batches, RawBatch, batches, batches_lenient, single};
 pub use time::{TimestampOffset, first_at_or_after, max_timestamp};
 pub use validate::{Limits, Origin, ValidBatch, validate};

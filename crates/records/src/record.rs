@@ -30,10 +30,15 @@ impl Record<'_> {
 
     /// Its timestamp in milliseconds: its own, or the append time of the batch.
     pub fn timestamp(&self, header: &BatchHeader) -> i64 {
-        match header.attributes.timestamp_type() {
-            TimestampType::CreateTime => header.base_timestamp.wrapping_add(self.timestamp_delta),
-            TimestampType::LogAppendTime => header.max_timestamp,
-        }
+        timestamp(header, self.timestamp_delta)
+    }
+}
+
+/// The timestamp of a record with this delta, in milliseconds.
+pub(crate) fn timestamp(header: &BatchHeader, delta: i64) -> i64 {
+    match header.attributes.timestamp_type() {
+        TimestampType::CreateTime => header.base_timestamp.wrapping_add(delta),
+        TimestampType::LogAppendTime => header.max_timestamp,
     }
 }
 
@@ -96,7 +101,7 @@ impl<'a> Iterator for RecordIter<'a> {
 
 impl std::iter::FusedIterator for RecordIter<'_> {}
 
-fn record<'a>(payload: &mut Reader<'a>) -> Result<Record<'a>, RecordFault> {
+pub(crate) fn record<'a>(payload: &mut Reader<'a>) -> Result<Record<'a>, RecordFault> {
     let length = usize::try_from(payload.varint()?).map_err(|_| RecordFault::Length)?;
     let mut body = Reader(payload.take(length).ok_or(RecordFault::Truncated)?);
     body.u8().map_err(within)?; // attributes: no bit is in use

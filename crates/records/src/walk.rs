@@ -2,14 +2,14 @@
 //!
 //! Contract: after `Ok`, the payload contains exactly `record_count` well-formed records. Their offset deltas
 //! increase within `0..=last_offset_delta`. For a client's batch, whose record count fills that range, the
-//! deltas are 0, 1, 2, … Kafka checks this for every produced batch. Here the caller decides whether
-//! decompressing a compressed batch is worth the cost.
+//! deltas are 0, 1, 2, … Kafka checks this for every produced batch. [`crate::scan`] checks the same
+//! without holding the decompressed records.
 
 use bytes::Bytes;
 
 use crate::{
     BatchError, BatchHeader, Codec, DecompressCap, NO_TIMESTAMP, RecordFault, RecordIter, ValidBatch,
-    decompress,
+    decompress, record::timestamp,
 };
 
 /// What a walk learned.
@@ -46,25 +46,57 @@ pub fn validate_records(
 ///
 /// Errors: `Record`.
 pub fn walk(header: &BatchHeader, payload: &Bytes) -> Result<RecordsInfo, BatchError> {
-    let mut info = RecordsInfo {
-        max_timestamp: NO_TIMESTAMP,
-        min_timestamp: NO_TIMESTAMP,
-        has_keyless: false,
-        bytes: payload.len(),
-    };
-    let mut last_delta = -1;
-    for (index, record) in (0u32..).zip(RecordIter::new(payload, header.record_count)) {
+    let mut summary = Summary::new(header);
+    for record in RecordIter::new(payload, header.record_count) {
         let record = record?;
-        if record.offset_delta <= last_delta || record.offset_delta > header.last_offset_delta {
-            return Err(BatchError::Record { index, fault: RecordFault::OffsetDelta });
-        }
-        last_delta = record.offset_delta;
-        let timestamp = record.timestamp(header);
-        info.max_timestamp = info.max_timestamp.max(timestamp);
-        info.min_timestamp = if index == 0 { timestamp } else { info.min_timestamp.min(timestamp) };
-        info.has_keyless |= record.key.is_none();
+        let added = summary.add(record.offset_delta, record.timestamp_delta, record.key.is_some());
+        added.map_err(|fault| BatchError::Record { index: summary.count, fault })?;
     }
-    Ok(info)
+    Ok(RecordsInfo { bytes: payload.len(), ..summary.info })
+}
+
+/// Checks the offsets of a batch's records, one by one, and collects their [`RecordsInfo`], except for the size.
+pub(crate) struct Summary<'a> {
+    header: &'a BatchHeader,
+    last_delta: i32,
+    pub(crate) count: u32,
+    pub(crate) info: RecordsInfo,
+}
+
+impl<'a> Summary<'a> {
+    pub(crate) fn new(header: &'a BatchHeader) -> Self {
+        let info = RecordsInfo {
+            max_timestamp: NO_TIMESTAMP,
+            min_timestamp: NO_TIMESTAMP,
+            has_keyless: false,
+            bytes: 0,
+        };
+        Self { header, last_delta: -1, count: 0, info }
+    }
+
+    /// Whether all records that the header counts were added.
+    pub(crate) fn is_complete(&self) -> bool {
+        i64::from(self.count) >= i64::from(self.header.record_count)
+    }
+
+    #[inline]
+    pub(crate) fn add(
+        &mut self,
+        offset_delta: i32,
+        timestamp_delta: i64,
+        has_key: bool,
+    ) -> Result<(), RecordFault> {
+        if offset_delta <= self.last_delta || offset_delta > self.header.last_offset_delta {
+            return Err(RecordFault::OffsetDelta);
+        }
+        self.last_delta = offset_delta;
+        let (timestamp, info) = (timestamp(self.header, timestamp_delta), &mut self.info);
+        info.max_timestamp = info.max_timestamp.max(timestamp);
+        info.min_timestamp = if self.count == 0 { timestamp } else { info.min_timestamp.min(timestamp) };
+        info.has_keyless |= !has_key;
+        self.count += 1;
+        Ok(())
+    }
 }
 
 #[cfg(test)]

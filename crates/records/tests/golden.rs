@@ -77,6 +77,7 @@ fn produced_batches_of_others() {
         assert_eq!(batch.codec(), codec);
         assert_eq!(decode(&batch), rows(big), "{name}");
         let info = validate_records(&batch, true, DecompressCap::default()).unwrap().unwrap();
+        assert_eq!(klamm_records::scan(&batch, &mut (1 << 30)), Ok(info), "{name}");
         assert_eq!((info.max_timestamp, info.has_keyless), (T + 5, true));
         let header = batch.header();
         assert_eq!((header.producer_id, header.producer_epoch, header.base_sequence), (4711, 3, 17));

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use klamm_records::{
     BatchHeader, Codec, Compression, DecompressCap, HEAD_BYTES, LENGTH_PREFIX_BYTES, Limits, batches,
-    compress, crc32c, decompress, field, first_at_or_after, max_timestamp, recompress, single, validate,
-    validate_records,
+    compress, crc32c, decompress, field, first_at_or_after, max_timestamp, recompress, scan, single,
+    validate, validate_records,
 };
 
 const CAP: DecompressCap = DecompressCap::of_bytes(1 << 20);
@@ -66,7 +66,11 @@ fn judge(records: &Bytes) -> bool {
         let (header, payload) = (valid.header(), valid.payload());
         let _ = first_at_or_after(header, &payload, header.base_offset, header.max_timestamp, CAP);
         let _ = max_timestamp(header, &payload, CAP);
-        let Ok(info) = validate_records(&valid, true, CAP) else {
+        let walked = validate_records(&valid, true, CAP);
+        if let Ok(scanned) = scan(&valid, &mut CAP.limit_bytes(payload.len())) {
+            assert_eq!(walked, Ok(Some(scanned)), "what a broker accepts can be read");
+        }
+        let Ok(info) = walked else {
             all = false;
             continue;
         };

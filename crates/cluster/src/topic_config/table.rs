@@ -65,6 +65,8 @@ configs! {
     "klamm.sql.schema" = "", Text, None;
     /// Where the topic is kept: disk, memory, object, postgres or redis. If it changes, the topic moves there with all records.
     "klamm.storage.class" = "", OneOf(&StorageClass::NAMES), Some("klamm.storage.class");
+    /// Whether compressed batches are validated before they are appended. Without it, one bad batch can block all consumers.
+    "klamm.validate.compressed" = "true", Bool, None;
     /// Which leaders' replication is throttled: partition:broker, or * for all.
     "leader.replication.throttled.replicas" = "", Replicas, None;
     /// With tiered storage, how many bytes of a partition stay local; -2 is retention.bytes.

@@ -4,13 +4,18 @@ use std::io::{Read, Write};
 
 use flate2::{Compression, bufread::MultiGzDecoder, write::GzEncoder};
 
-use super::Fault;
+use super::{Fault, Sink, drain};
+
+const BAD: Fault = Fault::Bad("not gzip, cut short or damaged");
+
+pub(super) fn stream(input: &[u8], sink: Sink<'_>) -> Result<(), Fault> {
+    drain(MultiGzDecoder::new(input), BAD, sink)
+}
 
 pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
     let mut out = Vec::new();
     let one_more = (limit_bytes as u64).saturating_add(1);
-    let bad = |_| Fault::Bad("not gzip, cut short or damaged");
-    MultiGzDecoder::new(input).take(one_more).read_to_end(&mut out).map_err(bad)?;
+    MultiGzDecoder::new(input).take(one_more).read_to_end(&mut out).map_err(|_| BAD)?;
     if out.len() > limit_bytes { Err(Fault::Cap) } else { Ok(out) }
 }
 

@@ -1,24 +1,26 @@
 //! Reads one LZ4 frame block by block. The frame reader of `lz4_flex` is not suitable: it allocates up to 12
 //! MiB for a header of seven bytes, and it accepts a frame without its end mark.
 //!
-//! The checksums of the frame, the blocks and the content are skipped, because the batch's CRC32C covers
-//! them. Java skips the content checksum too. Dictionaries, skippable frames and legacy frames are refused;
-//! Kafka does not use them.
+//! `stream` validates new batches, so it refuses what a consumer would: wrong checksums, and linked blocks, which Java
+//! can't read. `decompress` reads stored batches, and accepts both. Dictionaries, skippable frames and legacy frames are
+//! refused; Kafka does not use them.
 
-use std::io::Write;
+use std::{hash::Hasher as _, io::Write};
 
 use lz4_flex::{
     block::{DecompressError, decompress_into, decompress_into_with_dict},
     frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo},
 };
+use twox_hash::XxHash32;
 
-use super::Fault;
+use super::{Fault, Sink};
 
 const MAGIC: [u8; 4] = 0x184d_2204u32.to_le_bytes();
 const WINDOW_BYTES: usize = 64 << 10;
 const STORED: u32 = 1 << 31;
 
 struct Head {
+    checksum_matches: bool,
     linked: bool,
     block_checksum_bytes: usize,
     content_checksum_bytes: usize,
@@ -26,42 +28,97 @@ struct Head {
     block_bytes_max: usize,
 }
 
+struct Block<'a> {
+    bytes: &'a [u8],
+    is_compressed: bool,
+    /// Empty if the frame has no block checksums.
+    checksum: &'a [u8],
+}
+
 pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
     let mut rest = input;
     let head = head(&mut rest)?;
     let mut out = Vec::new();
-    loop {
-        let size = u32::from_le_bytes(array(&mut rest)?);
-        if size == 0 {
-            break;
-        }
-        let block = take(&mut rest, (size & !STORED) as usize)?;
-        take(&mut rest, head.block_checksum_bytes)?;
-        if block.len() > head.block_bytes_max {
-            return Err(Fault::Bad("block above the frame's block size"));
-        }
-        if size & STORED == 0 {
-            inflate(block, head.linked, head.block_bytes_max, &mut out, limit_bytes)?;
-        } else if block.len() > limit_bytes - out.len() {
+    while let Some(block) = next_block(&mut rest, &head)? {
+        if block.is_compressed {
+            inflate(block.bytes, head.linked, head.block_bytes_max, &mut out, limit_bytes)?;
+        } else if block.bytes.len() > limit_bytes - out.len() {
             return Err(Fault::Cap);
         } else {
-            out.extend_from_slice(block);
+            out.extend_from_slice(block.bytes);
         }
     }
-    take(&mut rest, head.content_checksum_bytes)?;
+    trailer(rest, &head, out.len())?;
+    Ok(out)
+}
+
+/// Holds one block at a time.
+pub(super) fn stream(input: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), Fault> {
+    let mut rest = input;
+    let head = head(&mut rest)?;
+    if !head.checksum_matches {
+        return Err(Fault::Bad("wrong checksum of the frame descriptor"));
+    }
+    if head.linked {
+        return Err(Fault::Bad("linked blocks; Kafka's format needs independent ones"));
+    }
+    let mut hasher = (head.content_checksum_bytes > 0).then(|| XxHash32::with_seed(0));
+    let (mut out, mut content_bytes) = (Vec::new(), 0);
+    while let Some(block) = next_block(&mut rest, &head)? {
+        if !block.checksum.is_empty() && block.checksum != XxHash32::oneshot(0, block.bytes).to_le_bytes() {
+            return Err(Fault::Bad("wrong block checksum"));
+        }
+        let plain = if block.is_compressed {
+            out.clear();
+            inflate(block.bytes, false, head.block_bytes_max, &mut out, limit_bytes)?;
+            &out[..]
+        } else {
+            block.bytes
+        };
+        sink(plain)?;
+        content_bytes += plain.len();
+        if let Some(hasher) = &mut hasher {
+            hasher.write(plain);
+        }
+    }
+    let checksum = trailer(rest, &head, content_bytes)?;
+    if hasher.is_some_and(|hasher| checksum != hasher.finish_32().to_le_bytes()) {
+        return Err(Fault::Bad("wrong content checksum"));
+    }
+    Ok(())
+}
+
+/// `None` at the end mark.
+fn next_block<'a>(rest: &mut &'a [u8], head: &Head) -> Result<Option<Block<'a>>, Fault> {
+    let size = u32::from_le_bytes(array(rest)?);
+    if size == 0 {
+        return Ok(None);
+    }
+    let bytes = take(rest, (size & !STORED) as usize)?;
+    let checksum = take(rest, head.block_checksum_bytes)?;
+    if bytes.len() > head.block_bytes_max {
+        return Err(Fault::Bad("block above the frame's block size"));
+    }
+    Ok(Some(Block { bytes, is_compressed: size & STORED == 0, checksum }))
+}
+
+/// Checks what follows the end mark, and returns the content checksum, which may be empty.
+fn trailer<'a>(mut rest: &'a [u8], head: &Head, content_bytes: usize) -> Result<&'a [u8], Fault> {
+    let checksum = take(&mut rest, head.content_checksum_bytes)?;
     if !rest.is_empty() {
         return Err(Fault::Bad("bytes after the frame"));
     }
-    if head.content_bytes.is_some_and(|bytes| bytes != out.len() as u64) {
+    if head.content_bytes.is_some_and(|bytes| bytes != content_bytes as u64) {
         return Err(Fault::Bad("content is not as long as the frame says"));
     }
-    Ok(out)
+    Ok(checksum)
 }
 
 fn head(rest: &mut &[u8]) -> Result<Head, Fault> {
     if array(rest)? != MAGIC {
         return Err(Fault::Bad("not an LZ4 frame"));
     }
+    let descriptor = *rest;
     let [flags, block_descriptor] = array(rest)?;
     let flag = |bit: u8| flags >> bit & 1 == 1;
     if flags >> 6 != 1 || flag(1) || block_descriptor & 0x8f != 0 {
@@ -75,8 +132,10 @@ fn head(rest: &mut &[u8]) -> Result<Head, Fault> {
         _ => return Err(Fault::Bad("unknown block size")),
     };
     let content_bytes = if flag(3) { Some(u64::from_le_bytes(array(rest)?)) } else { None };
-    array::<1>(rest)?; // checksum of the head
+    let hash = XxHash32::oneshot(0, &descriptor[..descriptor.len() - rest.len()]);
+    let [checksum] = array(rest)?;
     Ok(Head {
+        checksum_matches: checksum == hash.to_le_bytes()[1],
         linked: !flag(5),
         block_checksum_bytes: if flag(4) { 4 } else { 0 },
         content_checksum_bytes: if flag(2) { 4 } else { 0 },

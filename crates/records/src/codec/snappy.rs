@@ -4,7 +4,7 @@
 //! A chunk declares its decompressed size. No element of the format expands 3 bytes to more than 64. So a
 //! larger declared size is false and is refused before anything is allocated.
 
-use super::Fault;
+use super::{Fault, Sink};
 
 const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
 const HEAD_BYTES: usize = 16; // magic, version, lowest compatible version
@@ -12,9 +12,23 @@ const BLOCK_BYTES: usize = 32 << 10; // snappy-java's default
 
 pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
     let mut out = Vec::new();
+    for_each_chunk(input, |compressed| chunk(compressed, &mut out, limit_bytes))?;
+    Ok(out)
+}
+
+/// Holds one chunk at a time. A raw block is a single chunk: any part of it may refer to any earlier one.
+pub(super) fn stream(input: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), Fault> {
+    let mut out = Vec::new();
+    for_each_chunk(input, |compressed| {
+        out.clear();
+        chunk(compressed, &mut out, limit_bytes)?;
+        sink(&out)
+    })
+}
+
+fn for_each_chunk(input: &[u8], mut visit: impl FnMut(&[u8]) -> Result<(), Fault>) -> Result<(), Fault> {
     if !input.starts_with(MAGIC) {
-        chunk(input, &mut out, limit_bytes)?;
-        return Ok(out);
+        return visit(input);
     }
     let mut rest = input;
     while !rest.is_empty() {
@@ -27,10 +41,10 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fa
             rest.split_first_chunk::<4>().ok_or(Fault::Bad("cut short in a chunk length"))?;
         let length = u32::from_be_bytes(*length) as usize;
         let (compressed, after) = after.split_at_checked(length).ok_or(Fault::Bad("cut short in a chunk"))?;
-        chunk(compressed, &mut out, limit_bytes)?;
+        visit(compressed)?;
         rest = after;
     }
-    Ok(out)
+    Ok(())
 }
 
 fn chunk(compressed: &[u8], out: &mut Vec<u8>, limit_bytes: usize) -> Result<(), Fault> {

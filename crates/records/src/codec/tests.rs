@@ -144,6 +144,14 @@ fn zstd_in_rust_agrees_with_libzstd() {
             let two = zstd_c::compress(&sample, Some(level)).unwrap().repeat(2);
             let bytes = 2 * sample.len();
             assert_eq!(zstd_rust::decompress(&two, bytes).unwrap(), sample.repeat(2));
+            let mut streamed = Vec::new();
+            let mut sink = |chunk: &[u8]| {
+                streamed.extend_from_slice(chunk);
+                Ok(())
+            };
+            zstd_rust::stream(&two, &mut sink).unwrap();
+            zstd_c::stream(&two, &mut sink).unwrap();
+            assert_eq!(streamed, sample.repeat(4));
             assert!(bytes == 0 || zstd_rust::decompress(&two, bytes - 1) == Err(Fault::Cap));
         }
     }

@@ -1,13 +1,19 @@
-//! Zstandard with libzstd: one pass into a buffer that doubles up to the limit.
+//! Zstandard with libzstd.
 //!
-//! Streaming would allocate the window that the frame's header asks for, which is up to 128 MiB for seven
-//! bytes. Doubling costs at most one more pass, and it holds at most twice as much as the frame has proved to
-//! contain.
+//! `decompress` makes one pass into a buffer that doubles up to the limit, and so needs no window. Doubling costs at most
+//! one more pass, and it holds at most twice as much as the frame has proved to contain.
+//!
+//! `stream` reserves the window that the frame's header asks for, up to 128 MiB like Java's decoder. It touches only as
+//! much of it as it has decompressed.
 
-use zstd::zstd_safe::{CCtx, DCtx, get_error_name, get_frame_content_size};
+use std::cell::Cell;
 
-use super::Fault;
+use zstd::zstd_safe::{CCtx, DCtx, InBuffer, OutBuffer, get_error_name, get_frame_content_size};
 
+use super::{Fault, Sink};
+
+/// A thread keeps a context up to this size, which covers the window of the default level.
+const CACHED_BYTES_MAX: usize = 3 << 20;
 const FIRST_BYTES: usize = 64 << 10;
 /// How much of a frame's own claim is believed, for each byte of input.
 const CLAIM_RATIO_MAX: usize = 16;
@@ -34,6 +40,34 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fa
             Err(code) => return Err(Fault::Bad(get_error_name(code))),
         }
     }
+}
+
+thread_local! {
+    /// A context between two frames. Creating one costs more than decompressing a small batch.
+    static CONTEXT: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
+}
+
+pub(super) fn stream(input: &[u8], sink: Sink<'_>) -> Result<(), Fault> {
+    let mut context = CONTEXT.take().or_else(DCtx::try_create).ok_or(Fault::Bad("no memory for zstd"))?;
+    let mut source = InBuffer::around(input);
+    let mut chunk: Vec<u8> = Vec::with_capacity(DCtx::out_size());
+    loop {
+        chunk.clear();
+        let hint = context.decompress_stream(&mut OutBuffer::around(&mut chunk), &mut source);
+        let frame_ended = hint.map_err(|code| Fault::Bad(get_error_name(code)))? == 0;
+        sink(&chunk)?;
+        let input_ended = source.pos() == input.len();
+        if input_ended && frame_ended {
+            break;
+        }
+        if input_ended && chunk.is_empty() {
+            return Err(Fault::Bad("cut short"));
+        }
+    }
+    if context.sizeof() <= CACHED_BYTES_MAX {
+        CONTEXT.set(Some(context));
+    }
+    Ok(())
 }
 
 pub(super) fn compress(payload: &[u8], level: Option<i32>) -> Result<Vec<u8>, Fault> {

@@ -10,7 +10,7 @@ use ruzstd::{
     encoding::{CompressionLevel, compress_to_vec},
 };
 
-use super::Fault;
+use super::{Fault, Sink, drain};
 
 const BAD: Fault = Fault::Bad("not zstd, cut short or damaged");
 
@@ -25,6 +25,15 @@ pub(super) fn decompress(mut input: &[u8], limit_bytes: usize) -> Result<Vec<u8>
         }
         if input.is_empty() {
             return Ok(out);
+        }
+    }
+}
+
+pub(super) fn stream(mut input: &[u8], sink: Sink<'_>) -> Result<(), Fault> {
+    loop {
+        drain(StreamingDecoder::new(&mut input).map_err(|_| BAD)?, BAD, sink)?;
+        if input.is_empty() {
+            return Ok(());
         }
     }
 }

@@ -46,8 +46,8 @@ fn story(run: &mut Run, about: &str, configs: Value, batches: &[Vec<u8>]) {
 
 pub(super) fn rows(run: &mut Run) {
     let (none, gzip) = (Codec::None, Codec::Gzip);
-    // Not compressed: Klamm looks into compressed batches only if the times of their heads are odd.
     story(run, "the first moment behind another", json!([]), &[at(none, &[OLD, i64::MIN])]);
+    story(run, "the first moment behind another, compressed", json!([]), &[at(gzip, &[OLD, i64::MIN])]);
     for (about, timestamps) in [
         ("before 1970", vec![-5]),
         ("before 1970, then after", vec![-5, OLD]),

@@ -1,0 +1,196 @@
+//! Validates the records of a batch while they are decompressed.
+//!
+//! Contract: it accepts the same records as [`crate::walk`], and stops at the first bad one. It buffers no record, so
+//! memory is the codec's alone: a window (gzip, zstd) or a block (LZ4, snappy).
+
+use std::mem;
+
+use crate::{
+    BatchError, BatchHeader, HEAD_BYTES, RecordFault, RecordsInfo, ValidBatch,
+    codec::{self, Fault},
+    record::record,
+    varint::Reader,
+    walk::Summary,
+};
+
+const VARINT_BYTES_MAX: usize = 10;
+
+/// Checks the compressed stream and the records of a batch. The records may take `budget_bytes` uncompressed. What was
+/// decompressed is subtracted from it, also after an error.
+///
+/// Errors: `Payload`; `Record`; `Inflated` as soon as a record's length reaches beyond the budget.
+pub fn scan(batch: &ValidBatch, budget_bytes: &mut usize) -> Result<RecordsInfo, BatchError> {
+    let (payload, limit_bytes) = (&batch.bytes()[HEAD_BYTES..], *budget_bytes);
+    let mut parser = Parser::new(batch.header(), limit_bytes);
+    let streamed = codec::stream(batch.codec(), payload, limit_bytes, &mut |chunk| parser.feed(chunk));
+    *budget_bytes = limit_bytes.saturating_sub(parser.bytes);
+    let scanned = streamed.and_then(|()| parser.finish());
+    scanned.map_err(|fault| codec::error(batch.codec(), fault, payload.len(), limit_bytes))
+}
+
+/// Parses records from chunks that may end anywhere.
+struct Parser<'a> {
+    summary: Summary<'a>,
+    partial: Option<PartialRecord>,
+    bytes: usize,
+    limit_bytes: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn new(header: &'a BatchHeader, limit_bytes: usize) -> Self {
+        Self { summary: Summary::new(header), partial: None, bytes: 0, limit_bytes }
+    }
+
+    fn feed(&mut self, chunk: &[u8]) -> Result<(), Fault> {
+        self.bytes = self.bytes.saturating_add(chunk.len());
+        self.parse(chunk).map_err(|fault| Fault::Record(self.summary.count, fault))?;
+        let announced_bytes =
+            self.partial.as_ref().map_or(0, |partial| partial.left_bytes + partial.skip_bytes);
+        if self.bytes.saturating_add(announced_bytes) > self.limit_bytes { Err(Fault::Cap) } else { Ok(()) }
+    }
+
+    fn parse(&mut self, mut chunk: &[u8]) -> Result<(), RecordFault> {
+        while !chunk.is_empty() {
+            if let Some(partial) = &mut self.partial {
+                if partial.advance(&mut chunk)? {
+                    self.summary.add(partial.offset_delta, partial.timestamp_delta, partial.has_key)?;
+                    self.partial = None;
+                }
+                continue;
+            }
+            if self.summary.is_complete() {
+                return Err(RecordFault::Trailing);
+            }
+            let mut rest = Reader(chunk);
+            match record(&mut rest) {
+                Ok(whole) => {
+                    self.summary.add(whole.offset_delta, whole.timestamp_delta, whole.key.is_some())?;
+                    chunk = rest.0;
+                }
+                Err(RecordFault::Truncated) => self.partial = Some(PartialRecord::default()),
+                Err(fault) => return Err(fault),
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<RecordsInfo, Fault> {
+        if !self.summary.is_complete() {
+            return Err(Fault::Record(self.summary.count, RecordFault::Truncated));
+        }
+        Ok(RecordsInfo { bytes: self.bytes, ..self.summary.info })
+    }
+}
+
+/// The varints of a record, in order.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Field {
+    #[default]
+    Length,
+    TimestampDelta,
+    OffsetDelta,
+    KeyLength,
+    ValueLength,
+    HeaderCount,
+    HeaderKeyLength,
+    HeaderValueLength,
+}
+
+/// A record that spans chunks.
+#[derive(Default)]
+struct PartialRecord {
+    next: Field,
+    /// Bytes to pass over before the next varint: the attributes, a key or a value.
+    skip_bytes: usize,
+    /// Bytes of the record behind those.
+    left_bytes: usize,
+    varint: [u8; VARINT_BYTES_MAX],
+    varint_bytes: usize,
+    headers_left: u32,
+    timestamp_delta: i64,
+    offset_delta: i32,
+    has_key: bool,
+}
+
+impl PartialRecord {
+    /// Consumes the record's bytes from the front of the chunk. Returns whether the record is complete.
+    fn advance(&mut self, chunk: &mut &[u8]) -> Result<bool, RecordFault> {
+        loop {
+            let skipped = self.skip_bytes.min(chunk.len());
+            self.skip_bytes -= skipped;
+            *chunk = &chunk[skipped..];
+            if self.next == Field::HeaderKeyLength && self.headers_left == 0 {
+                return if self.left_bytes == 0 {
+                    Ok(self.skip_bytes == 0)
+                } else {
+                    Err(RecordFault::Length)
+                };
+            }
+            let Some((&byte, rest)) = chunk.split_first() else { return Ok(false) };
+            *chunk = rest;
+            if self.next != Field::Length {
+                self.left_bytes = self.left_bytes.checked_sub(1).ok_or(RecordFault::Length)?;
+            }
+            *self.varint.get_mut(self.varint_bytes).ok_or(RecordFault::Varint)? = byte;
+            self.varint_bytes += 1;
+            if byte < 0x80 {
+                let (varint, bytes) = (self.varint, mem::take(&mut self.varint_bytes));
+                self.next = self.read_field(Reader(&varint[..bytes]))?;
+            }
+        }
+    }
+
+    /// Takes a complete varint, and returns the field after it.
+    fn read_field(&mut self, mut varint: Reader<'_>) -> Result<Field, RecordFault> {
+        Ok(match self.next {
+            Field::Length => {
+                self.left_bytes = usize::try_from(varint.varint()?).map_err(|_| RecordFault::Length)?;
+                self.skip(1, RecordFault::Length)?;
+                Field::TimestampDelta
+            }
+            Field::TimestampDelta => {
+                self.timestamp_delta = varint.varlong()?;
+                Field::OffsetDelta
+            }
+            Field::OffsetDelta => {
+                self.offset_delta = varint.varint()?;
+                Field::KeyLength
+            }
+            Field::KeyLength => {
+                self.has_key = self.skip_nullable(varint.varint()?, RecordFault::Key)?;
+                Field::ValueLength
+            }
+            Field::ValueLength => {
+                self.skip_nullable(varint.varint()?, RecordFault::Value)?;
+                Field::HeaderCount
+            }
+            Field::HeaderCount => {
+                self.headers_left = u32::try_from(varint.varint()?).map_err(|_| RecordFault::Headers)?;
+                Field::HeaderKeyLength
+            }
+            Field::HeaderKeyLength => {
+                self.skip(varint.varint()?, RecordFault::Headers)?;
+                Field::HeaderValueLength
+            }
+            Field::HeaderValueLength => {
+                self.skip_nullable(varint.varint()?, RecordFault::Headers)?;
+                self.headers_left -= 1;
+                Field::HeaderKeyLength
+            }
+        })
+    }
+
+    fn skip(&mut self, length: i32, fault: RecordFault) -> Result<(), RecordFault> {
+        self.skip_bytes = usize::try_from(length).map_err(|_| fault)?;
+        self.left_bytes = self.left_bytes.checked_sub(self.skip_bytes).ok_or(fault)?;
+        Ok(())
+    }
+
+    /// Returns whether the field is present.
+    fn skip_nullable(&mut self, length: i32, fault: RecordFault) -> Result<bool, RecordFault> {
+        if length == -1 { Ok(false) } else { self.skip(length, fault).map(|()| true) }
+    }
+}
+
+#[cfg(test)]
+mod tests;
