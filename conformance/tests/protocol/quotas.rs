@@ -6,7 +6,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use klamm_conformance::{Raw, Server, batch, run_klamm, to_fetch, to_produce};
+use klamm_conformance::{Raw, Server, batch, records, run_klamm, to_fetch, to_produce};
 use klamm_protocol::{
     ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode,
     MetadataRequest, create_partitions::CreatePartitionsTopic, create_topics::CreatableTopic,
@@ -62,6 +62,25 @@ fn consumers_wait() {
     assert!((1_500..=3_000).contains(&told_ms), "{told_ms}");
     thirsty.ask(9, &MetadataRequest::default());
     assert!(began.elapsed() > Duration::from_millis(1_400), "the client waits: {:?}", began.elapsed());
+}
+
+#[test]
+fn fetches_are_capped_and_reconnecting_gains_nothing() {
+    let server = Server::start(&[]);
+    klamm(&server, &format!("quota set --client limited --fetch {RATE}"));
+    let mut unlimited = connect(&server, "unlimited");
+    unlimited.create("backlog", 1, &[]);
+    for seconds in [4, 4, 60, 4] {
+        unlimited.append("backlog", 0, batch(&["v".repeat(seconds * RATE)]));
+    }
+    let fetch = |offset| {
+        let response = connect(&server, "limited").ask(12, &to_fetch("backlog", 0, offset));
+        (records(&response.responses[0].partitions[0]).len(), response.throttle_time_ms > 0)
+    };
+    assert_eq!(fetch(0), (2, false), "ten seconds' worth at most");
+    assert_eq!(fetch(2), (1, true), "a larger batch does not block its consumer");
+    assert_eq!(fetch(3), (0, true), "the quota is overdrawn");
+    assert_eq!(records(&unlimited.fetch("backlog", 0, 0)).len(), 4);
 }
 
 #[test]

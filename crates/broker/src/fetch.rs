@@ -3,7 +3,7 @@
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use klamm_model::ShardId;
+use klamm_model::{ShardId, TopicId};
 use klamm_partition::{AbortedTransaction, Phase};
 use klamm_protocol::ErrorCode;
 use klamm_shard::{PartitionView, ReadError, Room, Waiter, Watermarks};
@@ -15,7 +15,7 @@ use crate::{
     fetch_sessions::{PartitionKey, Wanted, WantedPartitions},
     incoming::Incoming,
     selection::{Range, Selection},
-    traffic::{Direction, Traffic},
+    traffic::Direction,
 };
 
 /// The most bytes of a response that may come from batches that are not in memory yet. The response keeps these
@@ -72,6 +72,13 @@ struct Passed {
     has_records: bool,
     /// Places, and the offsets after what was read.
     ends: Vec<(usize, i64)>,
+}
+
+/// What was read of a partition, for quotas and metrics.
+struct Volume {
+    topic: TopicId,
+    bytes: usize,
+    offsets: i64,
 }
 
 /// A partition that can be read.
@@ -151,13 +158,12 @@ impl Broker {
             }
             if settled || time_is_up || available >= bounds.bytes_min {
                 let mut passed = Passed::default();
-                let outcomes =
-                    read(&incoming.broker.traffic, selection, &found, (known, &wanted), bounds, &mut passed)
-                        .await;
+                let (outcomes, volumes) =
+                    read(selection, &found, (known, &wanted), bounds, &mut passed).await;
                 time_is_up |= clock.monotonic() >= until;
                 if settled || time_is_up || passed.has_records || passed.ends.is_empty() {
                     drop(waiter);
-                    return outcomes;
+                    return deliver(incoming, outcomes, &volumes);
                 }
                 for (place, end) in passed.ends {
                     wanted.to_mut()[place].offset = end;
@@ -182,6 +188,21 @@ impl Broker {
     }
 }
 
+/// Charges and counts the records, or withholds them if the client's quota is overdrawn.
+fn deliver(incoming: &Incoming, mut outcomes: Vec<Outcome>, volumes: &[Volume]) -> Vec<Outcome> {
+    if incoming.admit_fetched(volumes.iter().map(|volume| volume.bytes).sum()) {
+        for volume in volumes {
+            incoming.broker.traffic.count(volume.topic, Direction::Out, volume.bytes, volume.offsets);
+        }
+    } else {
+        for outcome in &mut outcomes {
+            outcome.pieces.clear();
+            outcome.aborted = Box::default();
+        }
+    }
+    outcomes
+}
+
 fn find(incoming: &Incoming, key: &PartitionKey, wanted: &Wanted) -> Result<Readable, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
     let located = incoming.broker.locate(topic, key.index)?;
@@ -192,17 +213,17 @@ fn find(incoming: &Incoming, key: &PartitionKey, wanted: &Wanted) -> Result<Read
 /// Reads in order, until the response is full. The first batch of the first partition that has one comes whole. `known` is what the client
 /// asked for; it may have been read further already.
 async fn read(
-    traffic: &Traffic,
     selection: Option<&Selection>,
     found: &[Result<Readable, ErrorCode>],
     (known, wanted): (&WantedPartitions, &WantedPartitions),
     bounds: &Bounds,
     passed: &mut Passed,
-) -> Vec<Outcome> {
+) -> (Vec<Outcome>, Vec<Volume>) {
     // Each partition has its share, so that one with little for the client does not hold up the others.
     let share = (SCANNED_BYTES_MAX / found.len().max(1)).max(SCANNED_BYTES_MIN);
     let mut results = Vec::with_capacity(found.len());
     let mut left = Room { stored_bytes: STORED_BYTES_MAX, ..Room::from(bounds.bytes_max) };
+    let mut volumes = Vec::new();
     let mut nothing_yet = true;
     for (place, (found, wanted)) in found.iter().zip(wanted.values()).enumerate() {
         let readable = match found {
@@ -241,7 +262,8 @@ async fn read(
         match read {
             Ok(fetched) => {
                 if fetched.bytes > 0 {
-                    traffic.count(view.id.topic, Direction::Out, fetched.bytes, fetched.end - wanted.offset);
+                    let offsets = fetched.end - known[place].offset;
+                    volumes.push(Volume { topic: view.id.topic, bytes: fetched.bytes, offsets });
                 }
                 left.bytes = left.bytes.saturating_sub(fetched.bytes);
                 left.stored_bytes = left.stored_bytes.saturating_sub(fetched.stored_bytes);
@@ -269,5 +291,5 @@ async fn read(
             Err(error) => results.push(Outcome::error(place, errors::of_read(&error))),
         }
     }
-    results
+    (results, volumes)
 }

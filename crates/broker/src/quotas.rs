@@ -1,5 +1,7 @@
 //! Has clients wait that do more than their quotas allow (KIP-13, KIP-124, KIP-219). They get their answer at once, with how long they should
 //! wait; what they ask before is answered after that time. Newer clients that make or delete too many partitions are refused (KIP-599).
+//!
+//! A fetch returns at most one burst of its quota, and no records while the quota is overdrawn. So reconnecting gains nothing.
 
 use std::{
     collections::BTreeMap,
@@ -49,11 +51,27 @@ struct Paid {
 impl Accounts {
     /// Charges an owner; how long it has to wait.
     fn charge(&self, owner: Owner, amount: f64, rate: f64, now: Duration) -> Duration {
+        self.try_charge(owner, amount, rate, now, Duration::MAX).unwrap_or_else(|wait| wait)
+    }
+
+    /// Charges an owner unless its debt is above `debt_max` already. Either way, returns how long it has to wait.
+    fn try_charge(
+        &self,
+        owner: Owner,
+        amount: f64,
+        rate: f64,
+        now: Duration,
+        debt_max: Duration,
+    ) -> Result<Duration, Duration> {
         let mut paid = self.0.lock();
         let paid_at = paid.of(owner, now);
+        let debt = paid_at.saturating_sub(now + BURST);
+        if debt > debt_max {
+            return Err(debt);
+        }
         // All times are later by the burst, so that none is negative.
         *paid_at = ((*paid_at).max(now) + cost(amount, rate)).min(now + BURST + WAIT_MAX);
-        paid_at.saturating_sub(now + BURST)
+        Ok(paid_at.saturating_sub(now + BURST))
     }
 
     /// Charges an owner for one thing, unless it would have to wait.
@@ -106,6 +124,11 @@ impl Muted {
     /// How long they wait from now on.
     pub(crate) fn left(&self, now: Duration) -> Duration {
         Duration::from_micros(self.0.load(Relaxed)).saturating_sub(now)
+    }
+
+    /// Whether the connection was throttled, and has waited for all of that time.
+    fn has_waited(&self, now: Duration) -> bool {
+        self.0.load(Relaxed) > 0 && self.left(now).is_zero()
     }
 
     fn extend(&self, until: Duration) {
@@ -188,6 +211,24 @@ impl Incoming {
         }
     }
 
+    /// The most bytes that the client's quota allows in one fetch. The first batch is returned even if it is larger.
+    pub(crate) fn fetch_bytes_max(&self) -> usize {
+        self.account(Quota::Fetch)
+            .map_or(usize::MAX, |(_, rate)| ((rate * BURST.as_secs_f64()) as usize).max(1))
+    }
+
+    /// Charges the client for fetched records. False if its quota is overdrawn: the records must be withheld, and are not charged.
+    pub(crate) fn admit_fetched(&self, bytes: usize) -> bool {
+        let Some((owner, rate)) = self.account(Quota::Fetch) else { return true };
+        let now = self.broker.env.clock.monotonic();
+        // Consumers that share a quota wake at the same time. Without this allowance, the fastest would starve the others.
+        let debt_max = if self.muted.has_waited(now) { WAIT_MAX - BURST } else { Duration::ZERO };
+        let charged = self.broker.accounts.try_charge(owner, bytes as f64, rate, now, debt_max);
+        let (Ok(wait) | Err(wait)) = charged;
+        self.mute(wait);
+        charged.is_ok()
+    }
+
     /// Refuses to make or delete partitions while the client is in debt for earlier ones.
     pub(crate) fn admit_mutation(&self) -> Result<(), TopicError> {
         let wait = self.book(Quota::Mutations, 0.0);
@@ -220,12 +261,18 @@ impl Incoming {
 
     /// Puts an amount on the client's account. Gives how long it takes to pay its debt.
     fn book(&self, quota: Quota, amount: f64) -> Duration {
+        let Some((owner, rate)) = self.account(quota) else { return Duration::ZERO };
+        self.broker.accounts.charge(owner, amount, rate, self.broker.env.clock.monotonic())
+    }
+
+    /// The account that the client is charged to, and its rate; None without a quota.
+    fn account(&self, quota: Quota) -> Option<(Owner, f64)> {
         let image = self.broker.parts.image.load();
         let (user, client) = (self.principal.name(), &*self.client.name);
-        let Some(found) = image.quotas().find(quota, user, client) else { return Duration::ZERO };
+        let found = image.quotas().find(quota, user, client)?;
         let part = |counts: bool, name: &str| if counts { name.to_owned() } else { String::new() };
         let owner = (quota, part(found.by_user, user), part(found.by_client, client));
-        self.broker.accounts.charge(owner, amount, found.rate.get(), self.broker.env.clock.monotonic())
+        Some((owner, found.rate.get()))
     }
 
     /// Has the connection's next requests wait.

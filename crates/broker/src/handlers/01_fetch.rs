@@ -14,7 +14,6 @@ use klamm_protocol::{
         AbortedTransaction, FetchTopic, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
     },
 };
-use klamm_security::Quota;
 
 use crate::{
     Broker,
@@ -50,11 +49,14 @@ pub(crate) async fn handle<'a>(
     if follower && !incoming.may(Operation::ClusterAction, Resource::Cluster) {
         return refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
+    let quota_bytes = incoming.fetch_bytes_max();
     let bounds = Bounds {
         wait: Duration::from_millis(request.max_wait_ms.max(0).unsigned_abs().into()),
-        bytes_min: request.min_bytes.max(0).unsigned_abs().into(),
+        bytes_min: u64::from(request.min_bytes.max(0).unsigned_abs()).min(quota_bytes as u64),
         committed: request.isolation_level == READ_COMMITTED,
-        bytes_max: (request.max_bytes.max(0).unsigned_abs() as usize).min(broker.tunables().fetch_bytes_max),
+        bytes_max: (request.max_bytes.max(0).unsigned_abs() as usize)
+            .min(broker.tunables().fetch_bytes_max)
+            .min(quota_bytes),
     };
     let sessions = &broker.fetch_sessions;
     let now = || broker.env.clock.monotonic();
@@ -253,8 +255,5 @@ fn respond<'a>(
         port: node.port,
         rack: node.rack.map(Into::into),
     };
-    let records = responses.iter().flat_map(|topic| &topic.partitions).filter_map(|of| of.records.as_ref());
-    let bytes: usize = records.map(Records::len).sum();
-    incoming.charge(Quota::Fetch, bytes as f64);
     FetchResponse { responses, node_endpoints: hints.nodes().map(endpoint).collect(), ..Default::default() }
 }
