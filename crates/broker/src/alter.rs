@@ -67,6 +67,7 @@ pub(crate) async fn apply_all(
             Ok(Change::Drain(..) | Change::Loggers(_) | Change::Owner(..)) if validate_only => Ok(()),
             Ok(Change::Owner(owner, change)) => configure(incoming, owner, change).await,
             Ok(Change::Loggers(changes)) => {
+                audit::log_levels_changed(incoming, &changes);
                 incoming.broker.loggers.change(changes);
                 Ok(())
             }
@@ -179,7 +180,12 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
     let incarnation = broker.registration.incarnation;
     let failed = |error| (errors::of_shard(&error), "ask again".to_owned());
     let cluster = parts.cluster().map_err(failed)?;
-    cluster.ask(Command::SetStanding { id, incarnation, standing }).await.map_err(failed)?;
+    let Reply::Done =
+        cluster.ask(Command::SetStanding { id, incarnation, standing }).await.map_err(failed)?
+    else {
+        return Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned()));
+    };
+    audit::drain_changed(incoming, id, drains);
     Ok(())
 }
 

@@ -1,13 +1,18 @@
 //! The audit log: one line for each successful change by a client, with who made it. Handlers call these functions
-//! once the change is durable.
+//! once the change is durable. The public ones are for changes that no handler of Kafka's protocol sees as such.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
 
 use klamm_cluster::{ConfigOwner, NewTopic, Topic};
+use klamm_model::BrokerId;
+use klamm_partition::Ending;
 use klamm_protocol::alter_client_quotas::{OpData, RequestEntityData, RequestEntryData};
 use klamm_security::{Acl, DelegationToken};
 
-use crate::{Broker, incoming::Incoming};
+use crate::{Broker, Identity, Principal, incoming::Incoming, loggers};
 
 /// A line with who changed what: first the fields of the change, then those of the client.
 macro_rules! audit {
@@ -56,6 +61,54 @@ pub(crate) fn configs_changed(incoming: &Incoming, before: &Topic) {
 pub(crate) fn brokers_configured(incoming: &Incoming, owner: &ConfigOwner) {
     let configs = incoming.broker.parts.image.load().configs_of(owner);
     audit!(incoming, "broker configuration changed", of = ?owner, ?configs);
+}
+
+/// A broker gives its shards to others, or takes some again.
+pub(crate) fn drain_changed(incoming: &Incoming, broker: BrokerId, drains: bool) {
+    audit!(incoming, "broker drain changed", broker, drains);
+}
+
+/// The cluster forgot a broker.
+pub(crate) fn broker_unregistered(incoming: &Incoming, broker: BrokerId) {
+    audit!(incoming, "broker unregistered", broker);
+}
+
+/// Log levels change. Call it before the change, which may silence this log.
+pub(crate) fn log_levels_changed(incoming: &Incoming, changes: &[loggers::Change]) {
+    let levels = changes.iter().map(|(logger, level)| format!("{logger}={}", level.unwrap_or("(default)")));
+    let levels = levels.collect::<Vec<_>>().join(",");
+    audit!(incoming, "log levels changed", levels);
+}
+
+/// A feature has another level.
+pub(crate) fn feature_changed(incoming: &Incoming, feature: &str, version: i16) {
+    audit!(incoming, "feature changed", feature, version);
+}
+
+/// A partition has no records below `log_start` any more.
+pub(crate) fn records_deleted(incoming: &Incoming, topic: &str, partition: i32, log_start: i64) {
+    audit!(incoming, "records deleted", topic, partition, log_start);
+}
+
+/// A transaction was ended in a partition without its coordinator.
+pub(crate) fn marker_written(incoming: &Incoming, topic: &str, partition: i32, ending: Ending) {
+    let Ending { producer_id, commit, .. } = ending;
+    audit!(incoming, "transaction marker written", topic, partition, producer_id, commit);
+}
+
+/// The broker is to read its configuration and its certificates again.
+pub fn reload_requested(by: &Identity) {
+    tracing::info!(principal = %by.principal, address = %by.address, "reload requested");
+}
+
+/// A group's offsets were set. In Kafka's protocol, that looks like the commit of a consumer that chose its own partitions.
+pub fn offsets_reset(by: &Identity, group: &str, partitions: usize) {
+    tracing::info!(group, partitions, principal = %by.principal, address = %by.address, "committed offsets reset");
+}
+
+/// A table or a view of SQL was created, replaced, dropped, paused or resumed.
+pub fn catalog_changed(principal: &Principal, address: IpAddr, change: &str, kind: &str, name: &str) {
+    tracing::info!(change, kind, name, %principal, %address, "SQL catalog changed");
 }
 
 /// A group and its offsets were deleted.

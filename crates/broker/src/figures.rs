@@ -212,14 +212,4 @@ impl Broker {
     ) -> bool {
         self.authorizer.allows(principal, from, operation, resource)
     }
-
-    /// Whether someone may configure brokers.
-    pub fn may_configure(&self, principal: &crate::Principal, from: std::net::IpAddr) -> bool {
-        self.may(principal, from, crate::Operation::AlterConfigs, crate::Resource::Cluster)
-    }
-
-    /// Whether someone may see the cluster.
-    pub fn may_watch(&self, principal: &crate::Principal, from: std::net::IpAddr) -> bool {
-        self.may(principal, from, crate::Operation::Describe, crate::Resource::Cluster)
-    }
 }

@@ -52,6 +52,10 @@ pub struct Logins {
     pub tokens: Option<Arc<dyn Tokens>>,
     /// Whether those who call by HTTP log in, too: as soon as one listener asks clients who they are.
     pub are_asked_by_http: bool,
+    /// The mechanisms that are enabled for HTTP, gRPC and PostgreSQL's protocol.
+    pub mechanisms: Vec<Sasl>,
+    /// How long a login by these holds at most (`connections.max.reauth.ms`).
+    pub valid_for: Option<Duration>,
 }
 
 /// A listener.

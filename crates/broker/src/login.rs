@@ -1,14 +1,13 @@
 //! How the client of a connection logs in (SASL, KIP-43, KIP-152), and for how long that holds (KIP-368).
 
-use std::{net::SocketAddr, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use base64::{Engine as _, prelude::BASE64_STANDARD};
 use klamm_bearer::Bearer;
 use klamm_env::busy;
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
 
-use crate::{Broker, Listener, Logins, Principal, audit, listener::Sasl};
+use crate::{Broker, Listener, Logins, Principal, listener::Sasl};
 
 /// Whoever guesses passwords waits so long after each.
 pub(crate) const FAILURE_DELAY: Duration = Duration::from_millis(100);
@@ -162,10 +161,8 @@ impl Login {
                     state.exchange = Exchange::Failed;
                     return Err(Refused::Failed("another user can't go on with this connection".to_owned()));
                 }
-                let left_ms =
-                    known.until_ms.map(|until_ms| until_ms.saturating_sub(broker.env.clock.wall_ms()));
-                let left = left_ms.map(|left_ms| Duration::from_millis(left_ms.max(0).unsigned_abs()));
-                let valid_for = listener.login_valid_for.into_iter().chain(left).min();
+                let valid_for =
+                    lifetime(listener.login_valid_for, known.until_ms, broker.env.clock.wall_ms());
                 state.until = valid_for.map(|valid_for| broker.env.clock.monotonic() + valid_for);
                 (state.principal, state.is_raw) = (Some(principal), false);
                 let lifetime_ms = valid_for.map_or(0, |valid_for| valid_for.as_millis() as i64);
@@ -192,7 +189,7 @@ impl State {
             Exchange::None | Exchange::Failed => Err(Refused::State("SaslAuthenticate is not expected now")),
             Exchange::Chosen(Sasl::Plain) => {
                 let login = plain::read(token).map_err(|why| Refused::Failed(why.to_owned()))?;
-                match broker.knows(login.user, login.password) {
+                match broker.verify_password(login.user, login.password, &Mechanism::ALL).is_some() {
                     true => Ok((Vec::new(), Some(Known::for_good(login.user)))),
                     false => {
                         Err(Refused::Failed("Authentication failed: Invalid username or password".to_owned()))
@@ -241,79 +238,36 @@ impl State {
     }
 }
 
-/// The user and the password of HTTP's `Basic …`.
-fn basic(text: &str) -> Option<(String, String)> {
-    let text = String::from_utf8(BASE64_STANDARD.decode(text.strip_prefix("Basic ")?).ok()?).ok()?;
-    text.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()))
+/// How long a login holds, on any interface: until its credential expires, and for `limit` at most.
+pub(crate) fn lifetime(limit: Option<Duration>, expires_ms: Option<i64>, now_ms: i64) -> Option<Duration> {
+    let left_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(now_ms).max(0).unsigned_abs());
+    limit.into_iter().chain(left_ms.map(Duration::from_millis)).min()
 }
 
 impl Logins {
-    fn check(&self, token: &str) -> Result<Bearer, String> {
+    pub(crate) fn check(&self, token: &str) -> Result<Bearer, String> {
         let tokens = self.tokens.as_ref().ok_or("tokens are not believed here")?;
         tokens.check(token)
     }
 }
 
-/// What a caller shows that does not speak Kafka's protocol.
-#[derive(Clone, Copy)]
-pub enum Proof<'a> {
-    /// Nothing.
-    None,
-    /// A password.
-    Password {
-        /// Whose it is.
-        user: &'a str,
-        /// The password.
-        password: &'a str,
-    },
-    /// A token of an identity provider.
-    Token(&'a str),
-}
-
 impl Broker {
-    /// Who calls by HTTP or gRPC, by what the header `Authorization` shows. See [`Self::identify`].
-    pub async fn caller(&self, authorization: Option<&str>, from: SocketAddr) -> Option<Principal> {
-        let login = authorization.and_then(basic);
-        let proof = match &login {
-            Some((user, password)) => Proof::Password { user, password },
-            None => {
-                authorization.and_then(|text| text.strip_prefix("Bearer ")).map_or(Proof::None, Proof::Token)
-            }
-        };
-        self.identify(proof, from).await
-    }
-
-    /// Who a caller is. None if the proof is wrong, or if there is none where clients are asked who they are. Whoever guesses waits.
-    pub async fn identify(&self, proof: Proof<'_>, from: SocketAddr) -> Option<Principal> {
-        let why = match proof {
-            Proof::Password { user, password } if self.knows(user, password) => {
-                return Some(Principal::user(user));
-            }
-            Proof::Password { .. } => "a wrong user or password by HTTP, gRPC or SQL".to_owned(),
-            Proof::Token(token) => match self.config.logins.check(token) {
-                Ok(bearer) => return Some(Principal::user(&bearer.user)),
-                Err(why) => why,
-            },
-            Proof::None => {
-                return Some(Principal::anonymous()).filter(|_| !self.config.logins.are_asked_by_http);
-            }
-        };
-        audit::login_failed(self, &why, from);
-        tokio::time::sleep(FAILURE_DELAY).await;
-        None
-    }
-
-    /// Whether this is a user's password. Takes about a millisecond.
-    pub(crate) fn knows(&self, user: &str, password: &str) -> bool {
+    /// The user's credential for one of the mechanisms, if this is its password. Takes about a millisecond.
+    pub(crate) fn verify_password(
+        &self,
+        user: &str,
+        password: &str,
+        mechanisms: &[Mechanism],
+    ) -> Option<(Mechanism, Arc<Credential>)> {
         let image = self.parts.image.load();
         let known = |mechanism| Some((mechanism, image.credential(user, mechanism)?));
-        let Some((mechanism, credential)) = Mechanism::ALL.into_iter().find_map(known) else {
+        let Some((mechanism, credential)) = mechanisms.iter().copied().find_map(known) else {
             // Whoever measures the time does not learn which users there are.
-            let mechanism = Mechanism::ALL[0];
+            let mechanism = *mechanisms.first()?;
             let decoy = Credential::decoy(mechanism, &image.secret().unwrap_or_default(), user);
             busy(|| std::hint::black_box(decoy.accepts(mechanism, password)));
-            return false;
+            return None;
         };
-        busy(|| credential.accepts(mechanism, password))
+        busy(|| credential.accepts(mechanism, password)).then(|| (mechanism, Arc::clone(credential)))
     }
 }

@@ -49,6 +49,13 @@ pub struct TrafficFigures {
     pub records_out: u64,
 }
 
+impl TrafficFigures {
+    /// Whether this is the sum of the topics that have no counters of their own.
+    pub fn is_overflow(&self) -> bool {
+        self.topic == OTHERS
+    }
+}
+
 impl Traffic {
     pub(crate) fn count(&self, topic: TopicId, direction: Direction, bytes: usize, records: i64) {
         let mut topics = self.topics.load();

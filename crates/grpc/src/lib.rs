@@ -1,12 +1,13 @@
 //! A broker by gRPC, for programs without a Kafka client. It has no semantics of its own: calls become requests of Kafka's protocol, which the broker's
 //! handlers answer, also where another broker of the cluster has to.
 //!
-//! `proto/klamm/v1/broker.proto` has the calls and what they promise. Code map: `caller` knows who calls, and `deadline` how long they wait; `topics`, `publish`, `subscribe` and `consume` have the
+//! `proto/klamm/v1/broker.proto` has the calls and what they promise. Code map: `caller` knows who calls, `expiry` ends their streams, and `deadline` how long they wait; `topics`, `publish`, `subscribe` and `consume` have the
 //! calls; `unacknowledged` knows how far a member of a group has got; `metrics` counts, `health` says whether the broker does its work, and `status` what went wrong.
 
 mod caller;
 mod consume;
 mod deadline;
+mod expiry;
 mod health;
 mod metrics;
 mod publish;
@@ -33,7 +34,7 @@ use std::{
 use futures_util::Stream;
 use hyper::{header::AUTHORIZATION, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use klamm_broker::Broker;
+use klamm_broker::{Broker, audit};
 use klamm_env::{Clock, Connection, Listener};
 use klamm_net::serve_each;
 use tokio::{task::JoinHandle, time::timeout};
@@ -43,8 +44,9 @@ use tower::{ServiceExt as _, util::BoxCloneSyncService};
 use v1::broker_service_server::{BrokerService, BrokerServiceServer};
 
 use self::{
-    caller::{Peer, client},
+    caller::{Peer, client, identity, unauthenticated},
     consume::Consumers,
+    expiry::until_expiry,
     health::Health,
 };
 
@@ -146,16 +148,20 @@ async fn answer(connection: Box<dyn Connection>, address: SocketAddr, service: S
             }
             let shown = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
             match service.act_for(&caller, shown).await {
-                Ok(client) => {
+                Ok((identity, client)) => {
                     if is_reflection {
                         return reflection.oneshot(request).await;
                     }
                     request.extensions_mut().insert(client);
+                    request.extensions_mut().insert(identity.clone());
                     let left = request
                         .headers()
                         .get("grpc-timeout")
                         .and_then(|value| deadline::time_left(value.to_str().ok()?));
-                    let answered = timeout(left.unwrap_or(Duration::MAX), calls.oneshot(request)).await;
+                    let answered = tokio::select! { biased;
+                        expired = identity.expired() => return Ok(unauthenticated(expired).into_http()),
+                        answered = timeout(left.unwrap_or(Duration::MAX), calls.oneshot(request)) => answered,
+                    };
                     answered.unwrap_or_else(|_| {
                         Ok(Status::deadline_exceeded("the call's deadline has passed").into_http())
                     })
@@ -213,8 +219,8 @@ impl BrokerService for Service {
         request: Request<Streaming<v1::PublishRequest>>,
     ) -> Answered<Self::PublishStreamStream> {
         // Its requests wait for each other, and for no other call.
-        let client = client(&request).apart();
-        Ok(Response::new(Box::pin(publish::stream(client, request.into_inner()))))
+        let (client, identity) = (client(&request).apart(), identity(&request));
+        Ok(Response::new(until_expiry(identity, Box::pin(publish::stream(client, request.into_inner())))))
     }
 
     async fn register(&self, request: Request<v1::RegisterRequest>) -> Answered<v1::RegisterResponse> {
@@ -226,22 +232,32 @@ impl BrokerService for Service {
     }
 
     async fn consume(&self, request: Request<v1::ConsumeRequest>) -> Answered<Self::ConsumeStream> {
-        let client = client(&request).apart();
-        consume::consume(client, request.into_inner(), self.consumers.clone()).await.map(Response::new)
+        let (client, identity) = (client(&request).apart(), identity(&request));
+        let owner = identity.principal.clone();
+        let responses = consume::consume(client, owner, request.into_inner(), self.consumers.clone()).await?;
+        Ok(Response::new(until_expiry(identity, responses)))
     }
 
     async fn acknowledge(
         &self,
         request: Request<v1::AcknowledgeRequest>,
     ) -> Answered<v1::AcknowledgeResponse> {
-        self.consumers.acknowledge(request.into_inner()).await.map(Response::new)
+        self.consumers
+            .acknowledge(&identity(&request).principal, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn update_offset(
         &self,
         request: Request<v1::UpdateOffsetRequest>,
     ) -> Answered<v1::UpdateOffsetResponse> {
-        topics::update_offset(&client(&request), request.into_inner()).await.map(Response::new)
+        let asked = request.get_ref();
+        let response = topics::update_offset(&client(&request), asked.clone()).await?;
+        if !asked.positions.is_empty() {
+            audit::offsets_reset(&identity(&request), &asked.group, asked.positions.len());
+        }
+        Ok(Response::new(response))
     }
 
     async fn get_metrics(&self, request: Request<v1::GetMetricsRequest>) -> Answered<v1::GetMetricsResponse> {

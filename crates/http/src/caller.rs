@@ -1,30 +1,78 @@
-//! Who calls, by HTTP's basic authentication, and a Kafka client that acts for them.
+//! Admits requests, and gives handlers the caller and a Kafka client that acts for it.
+//!
+//! Invariant: every route passes [`admit`], so a new one needs a login unless it is listed in [`PUBLIC`].
 
-use std::{net::IpAddr, time::Duration};
+use std::time::Duration;
 
 use axum::{
-    extract::{ConnectInfo, FromRequestParts},
+    extract::{ConnectInfo, FromRequestParts, Request, State},
     http::{StatusCode, header, request::Parts},
+    middleware::Next,
+    response::Response,
 };
-use klamm_broker::{INSIDE, Principal};
+use klamm_broker::{INSIDE, Identity, Operation, Resource};
 use klamm_client::{Client, Options};
+use klamm_env::LogLimit;
 
-use crate::{Peer, Watched, problem::Problem};
+use crate::{Peer, Watched, cross_site::is_cross_origin, problem::Problem};
 
 /// After this time a call gives up.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Routes that reveal no data and change nothing. Health probes can't log in, and some can't choose their `Host`.
+const PUBLIC: [&str; 5] = ["/livez", "/startupz", "/readyz", "/api/v1/openapi.json", "/sql"];
+
+static REFUSAL_LINES: LogLimit = LogLimit::of_clients();
+
+/// Logs the caller in, and runs the handler for as long as the login holds.
+pub(crate) async fn admit(
+    State(watched): State<Watched>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    if PUBLIC.contains(&request.uri().path()) {
+        return Ok(next.run(request).await);
+    }
+    let ConnectInfo(Peer(address)) = request.extensions().get().copied().expect("each connection has it");
+    let refuse = |why: String| {
+        // Health probes still pass, so without this line nothing would show that a proxy is locked out.
+        if REFUSAL_LINES.allows(watched.env.clock.monotonic()) {
+            tracing::warn!(why, %address, "HTTP request refused");
+        }
+        Problem::new(StatusCode::FORBIDDEN, why)
+    };
+    let headers = request.headers();
+    if !request.method().is_safe() && is_cross_origin(headers) {
+        let why =
+            "a web page of another origin may change nothing here; a proxy must pass the header Host on";
+        return Err(refuse(why.to_owned()));
+    }
+    let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let identity = watched.broker.authenticate_header(authorization, address).await?;
+    if !identity.is_authenticated()
+        && let Some(host) = headers.get(header::HOST).map(|host| String::from_utf8_lossy(host.as_bytes()))
+        && !watched.allowed_hosts.allows(&host)
+    {
+        return Err(refuse(format!(
+            "the host {host:.255} is not served without a login; add it to http.allowed.hosts, or use localhost or an IP address"
+        )));
+    }
+    request.extensions_mut().insert(identity.clone());
+    tokio::select! { biased;
+        expired = identity.expired() => Err(expired.into()),
+        response = next.run(request) => Ok(response),
+    }
+}
 
 /// Someone who may see the cluster. What else they may do, the handlers of Kafka's protocol decide.
 pub(crate) struct Caller {
-    principal: Principal,
-    from: IpAddr,
-    watched: Watched,
+    pub(crate) identity: Identity,
+    pub(crate) watched: Watched,
 }
 
 impl Caller {
-    /// Whether they may change how brokers are configured.
-    pub(crate) fn may_configure(&self) -> bool {
-        self.watched.broker.may_configure(&self.principal, self.from)
+    /// Whether the access control lists allow it.
+    pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.watched.broker.may(&self.identity.principal, self.identity.address.ip(), operation, resource)
     }
 
     /// Acts for the caller at this broker, and through it at all others.
@@ -35,7 +83,8 @@ impl Caller {
             timeout: TIMEOUT,
             ..Options::default()
         };
-        Client::new(self.watched.broker.inside(self.principal.clone(), self.from), options)
+        let Identity { principal, address, .. } = &self.identity;
+        Client::new(self.watched.broker.inside(principal.clone(), address.ip()), options)
     }
 }
 
@@ -43,67 +92,14 @@ impl FromRequestParts<Watched> for Caller {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, watched: &Watched) -> Result<Self, Problem> {
-        let Visitor { principal, from } = Visitor::from_request_parts(parts, watched).await?;
-        if !watched.broker.may_watch(&principal, from) {
+        let identity = parts.extensions.get::<Identity>().expect("the request was admitted").clone();
+        let caller = Self { identity, watched: watched.clone() };
+        if !caller.may(Operation::Describe, Resource::Cluster) {
             return Err(Problem::new(
                 StatusCode::UNAUTHORIZED,
                 "log in as a user who may describe the cluster",
             ));
         }
-        Ok(Self { principal, from, watched: watched.clone() })
-    }
-}
-
-/// Someone who has logged in, where clients must.
-pub(crate) struct Visitor {
-    pub(crate) principal: Principal,
-    pub(crate) from: IpAddr,
-}
-
-impl FromRequestParts<Watched> for Visitor {
-    type Rejection = Problem;
-
-    async fn from_request_parts(parts: &mut Parts, watched: &Watched) -> Result<Self, Problem> {
-        let ConnectInfo(Peer(peer)) = parts.extensions.get().copied().expect("each connection has it");
-        let header = |name| parts.headers.get(name).and_then(|value| value.to_str().ok());
-        if peer.ip().to_canonical().is_loopback() && !header(header::HOST).is_none_or(is_of_this_machine) {
-            let why = "a browser page of another site may not call this broker; use localhost in the address";
-            return Err(Problem::new(StatusCode::FORBIDDEN, why));
-        }
-        let shown = header(header::AUTHORIZATION);
-        let principal = watched.broker.caller(shown, peer).await;
-        let why = "log in with a user and its password, or with a token";
-        Ok(Self {
-            principal: principal.ok_or_else(|| Problem::new(StatusCode::UNAUTHORIZED, why))?,
-            from: peer.ip(),
-        })
-    }
-}
-
-/// Whether a `Host` names this machine, and no site whose name was made to lead here.
-fn is_of_this_machine(host: &str) -> bool {
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    };
-    name.eq_ignore_ascii_case("localhost") || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn hosts() {
-        for (host, is) in [
-            ("localhost:8080", true),
-            ("127.0.0.1", true),
-            ("[::1]:8080", true),
-            ("example.com:8080", false),
-            ("localhost.example.com", false),
-            ("", false),
-        ] {
-            assert_eq!(is_of_this_machine(host), is, "{host}");
-        }
+        Ok(caller)
     }
 }

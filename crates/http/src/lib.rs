@@ -14,6 +14,7 @@
 
 mod api;
 mod caller;
+mod cross_site;
 mod machine;
 mod metrics;
 mod problem;
@@ -25,6 +26,7 @@ use axum::{
     body::Body,
     extract::{ConnectInfo, State},
     http::{Request, StatusCode, header},
+    middleware::from_fn_with_state,
     response::{IntoResponse, Response},
     routing::get,
 };
@@ -42,7 +44,7 @@ use tower::ServiceExt as _;
 #[cfg(feature = "sql")]
 pub use self::api::sql::Sql;
 use self::caller::Caller;
-pub use self::machine::Below;
+pub use self::{cross_site::AllowedHosts, machine::Below};
 
 /// Connections beyond this number wait.
 const CONNECTIONS_MAX: usize = 1000;
@@ -68,6 +70,8 @@ pub struct Watched {
     pub below: Arc<dyn Below>,
     /// The outside.
     pub env: Env,
+    /// The names by which it may be called without a login.
+    pub allowed_hosts: AllowedHosts,
     /// Its database, unless that is switched off.
     #[cfg(feature = "sql")]
     pub sql: Option<Sql>,
@@ -86,6 +90,7 @@ impl Http {
             .route("/readyz", get(ready))
             .route("/metrics", get(figures))
             .merge(api::router())
+            .route_layer(from_fn_with_state(watched.clone(), caller::admit))
             .with_state(watched);
         Ok(Self { task: tokio::spawn(serve(listener, router)), address })
     }
@@ -109,8 +114,8 @@ async fn ready(State(Watched { broker, .. }): State<Watched>) -> Response {
     }
 }
 
-async fn figures(State(watched): State<Watched>, _: Caller) -> Response {
-    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(watched)).into_response()
+async fn figures(caller: Caller) -> Response {
+    ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(caller)).into_response()
 }
 
 /// Where a caller is.

@@ -1,9 +1,11 @@
 //! The figures as Prometheus reads them. Names that begin with `kafka_` are those of kafka_exporter, so that its dashboards work.
+//!
+//! Contract: a series about a topic, a group or a transactional id is served only to callers who may describe that.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use klamm_broker::{Broker, ClientFigure, GroupFigures, TopicFigures, TrafficFigures};
+use klamm_broker::{ClientFigure, GroupFigures, Operation, Resource, TopicFigures, TrafficFigures};
 use klamm_env::{Counted, STEPS_S};
 use prometheus_client::{
     collector::Collector,
@@ -14,22 +16,22 @@ use prometheus_client::{
 
 use klamm_model::ShardId;
 
-use crate::{Watched, machine};
+use crate::{Watched, caller::Caller, machine};
 
 /// OpenMetrics, which Prometheus reads.
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// All figures.
-pub(crate) fn text(watched: Watched) -> String {
+/// All metrics that the caller may see.
+pub(crate) fn text(caller: Caller) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(watched));
+    registry.register_collector(Box::new(caller));
     encode(&mut text, &registry).expect("a text takes everything");
     text
 }
 
-impl fmt::Debug for Watched {
+impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Watched")
+        f.write_str("Caller")
     }
 }
 
@@ -98,11 +100,12 @@ pub(crate) fn wide(value: usize) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-impl Collector for Watched {
+impl Collector for Caller {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
-        self.requests(&mut out)?;
-        self.shards(&mut out)?;
-        if let Some(syncs) = self.env.disk.syncs() {
+        let watched @ Watched { broker, .. } = &self.watched;
+        watched.requests(&mut out)?;
+        watched.shards(&mut out)?;
+        if let Some(syncs) = watched.env.disk.syncs() {
             histograms(
                 &mut out,
                 "klamm_disk_sync_seconds",
@@ -110,15 +113,25 @@ impl Collector for Watched {
                 one(syncs),
             )?;
         }
-        machine::encode(&*self.below, &mut out)?;
-        self.connections(&mut out)?;
-        let (brokers, controller) = self.broker.broker_figures();
+        machine::encode(&*watched.below, &mut out)?;
+        watched.connections(&mut out)?;
+        let (brokers, controller) = broker.broker_figures();
         gauges(&mut out, "kafka_brokers", "Live brokers", one(wide(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
-        topics(&mut out, &self.broker.topic_figures())?;
-        traffic(&mut out, &self.broker.traffic_figures())?;
-        groups(&mut out, &self.broker.group_figures())?;
-        clients(&mut out, &self.broker)
+        let sees = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
+        let mut visible = broker.topic_figures();
+        visible.retain(|topic| sees(&topic.name));
+        topics(&mut out, &visible)?;
+        let mut visible = broker.traffic_figures();
+        visible.retain(|traffic| traffic.is_overflow() || sees(&traffic.topic));
+        traffic(&mut out, &visible)?;
+        let mut visible = broker.group_figures();
+        visible.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
+        for group in &mut visible {
+            group.offsets.retain(|(topic, ..)| sees(topic));
+        }
+        groups(&mut out, &visible)?;
+        clients(&mut out, self)
     }
 }
 
@@ -226,12 +239,25 @@ fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficFigures]) -> fmt::R
     counters(out, "klamm_topic_fetched_records", "The offsets that they cover", of(|one| one.records_out))
 }
 
+/// What a label of a client's metric names (KIP-714).
+fn labelled((label, value): &(String, String)) -> Option<Resource<'_>> {
+    match label.replace(['-', '.'], "_").as_str() {
+        "topic" => Some(Resource::Topic(value)),
+        "group_id" => Some(Resource::Group(value)),
+        "transactional_id" => Some(Resource::TransactionalId(value)),
+        _ => None,
+    }
+}
+
 /// What clients tell of themselves.
-fn clients(out: &mut DescriptorEncoder<'_>, broker: &Broker) -> fmt::Result {
+fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let help = "What clients tell of themselves, by the names that their libraries give it";
     let mut family = out.encode_descriptor("klamm_client_metric", help, None, MetricType::Gauge)?;
-    for (client, instance, figures) in broker.client_figures() {
+    for (client, instance, figures) in caller.watched.broker.client_figures() {
         for ClientFigure { name, labels, value } in figures {
+            if !labels.iter().filter_map(labelled).all(|resource| caller.may(Operation::Describe, resource)) {
+                continue;
+            }
             let own =
                 [("metric", name), ("client", client.to_string()), ("client_instance", instance.clone())];
             let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));

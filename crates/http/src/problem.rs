@@ -8,6 +8,7 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
+use klamm_broker::LoginError;
 use klamm_client::{Error, ErrorCode};
 use serde::Serialize;
 use utoipa::{
@@ -101,6 +102,12 @@ impl From<Error> for Problem {
         };
         let code = error.code().map(ErrorCode::name);
         Self { status: status(&error), told: Told { error: words, code } }
+    }
+}
+
+impl From<LoginError> for Problem {
+    fn from(error: LoginError) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, error.to_string())
     }
 }
 

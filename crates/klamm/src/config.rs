@@ -9,6 +9,7 @@ mod changing;
 mod environment;
 mod error;
 mod file;
+mod interfaces;
 pub mod kafka;
 mod keys;
 mod listeners;

@@ -32,6 +32,9 @@ pub trait PeerHandler: Send + Sync + 'static {
         kind: u16,
         body: Bytes,
     ) -> impl Future<Output = Result<Bytes, String>> + Send;
+
+    /// Sees each call before it is handled, with the caller's address.
+    fn audit(&self, _address: &str, _kind: u16, _body: &Bytes) {}
 }
 
 /// Answers calls of other brokers. Dropping it closes its listener and all connections.
@@ -135,6 +138,6 @@ async fn serve<H: PeerHandler>(
     };
     drop(stranger);
     debug!(from, %address, "a broker connected");
-    let why = Box::pin(serving::serve(connection, from, shared)).await;
+    let why = Box::pin(serving::serve(connection, from, &address, shared)).await;
     info!(from, %address, %why, "a broker's connection ended");
 }

@@ -26,6 +26,7 @@ const IDLE_TIMES: u32 = 3;
 pub(crate) async fn serve<H: PeerHandler>(
     connection: Box<dyn Connection>,
     from: BrokerId,
+    address: &str,
     shared: Arc<Shared<H>>,
 ) -> String {
     let limits = &shared.me.limits;
@@ -35,7 +36,7 @@ pub(crate) async fn serve<H: PeerHandler>(
     let (sender, answers) = mpsc::channel(ANSWERS_MAX);
     tokio::select! { biased;
         why = write_answers(writer, answers) => why,
-        why = take_calls(reader, from, &shared, sender) => why,
+        why = take_calls(reader, from, address, &shared, sender) => why,
     }
 }
 
@@ -58,6 +59,7 @@ async fn write_answers(mut writer: FrameWriter, mut answers: mpsc::Receiver<Answ
 async fn take_calls<H: PeerHandler>(
     mut reader: FrameReader,
     from: BrokerId,
+    address: &str,
     shared: &Arc<Shared<H>>,
     answers: mpsc::Sender<Answer>,
 ) -> String {
@@ -88,6 +90,7 @@ async fn take_calls<H: PeerHandler>(
             Ok(Err(error)) => return error.to_string(),
             Err(why) => return why,
         };
+        shared.handler.audit(address, request.kind, &request.body);
         let (shared, answers, size) = (Arc::clone(shared), answers.clone(), request.body.len());
         bytes += size;
         calls.spawn(async move {

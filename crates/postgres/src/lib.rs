@@ -1,7 +1,7 @@
 //! SQL by PostgreSQL's wire protocol, for psql, JDBC, pandas and the like. `pgwire` has the messages, and `arrow-pg` the types.
 //!
 //! Contract: users log in with the passwords and tokens of the Kafka listeners, and the same access control lists hold. Rows are sent as they
-//! come. A connection holds a bounded amount of memory, and its statement ends when the client goes or cancels it.
+//! come. A connection holds a bounded amount of memory, and its statement ends when the client goes or cancels it. It ends with its login.
 //!
 //! Code map: `wire` reads and writes messages, `framing` checks them, and `login` lets a client in. `conversation` answers its messages. `local` has the statements that
 //! concern only the connection, `types` the columns and parameters, and `catalog` PostgreSQL's system tables.
@@ -25,12 +25,12 @@ use std::{
 use klamm_broker::Broker;
 use klamm_env::{Connection, Env, Listener};
 use klamm_net::serve_each;
-use klamm_sql::Database;
+use klamm_sql::{Caller, Database};
 use klamm_tls::Acceptor;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 
-use self::{catalog::Catalog, conversation::Conversation};
+use self::{catalog::Catalog, conversation::Conversation, wire::refusal};
 
 /// Connections beyond this number wait.
 const CONNECTIONS_MAX: usize = 500;
@@ -97,9 +97,14 @@ impl Server {
         let served = async {
             let admitted =
                 timeout(LOGIN_MAX, self.admit(connection, peer, &cancel)).await.map_err(io::Error::from)?;
-            let Some((mut wire, caller)) = admitted? else { return Ok(()) };
+            let Some((mut wire, identity)) = admitted? else { return Ok(()) };
+            let caller = Caller { principal: Some(identity.principal.to_string()), from: peer.ip() };
             let session = self.database.session(caller, Some(self.catalog.clone()));
-            Conversation::new(session).run(&mut wire, &cancel).await
+            let expired = tokio::select! { biased;
+                expired = identity.expired() => expired,
+                ended = Conversation::new(session).run(&mut wire, &cancel) => return ended,
+            };
+            wire.output.fail("FATAL", refusal("28000", expired.to_string())).await
         };
         if let Err(error) = served.await {
             tracing::debug!(%error, %peer, "a PostgreSQL connection broke off");

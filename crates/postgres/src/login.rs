@@ -2,9 +2,8 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use klamm_broker::Proof;
+use klamm_broker::{Identity, Proof};
 use klamm_env::Connection;
-use klamm_sql::Caller;
 use pgwire::{
     error::PgWireResult,
     messages::{
@@ -34,7 +33,7 @@ impl Server {
         connection: Box<dyn Connection>,
         peer: SocketAddr,
         cancel: &Arc<Notify>,
-    ) -> PgWireResult<Option<(Wire, Caller)>> {
+    ) -> PgWireResult<Option<(Wire, Identity)>> {
         let (mut wire, mut tls) = (Wire::new(connection), self.tls.as_ref());
         let startup = loop {
             match wire.input.next().await? {
@@ -72,7 +71,7 @@ impl Server {
         }
     }
 
-    async fn identify(&self, wire: &mut Wire, startup: &Startup, peer: SocketAddr) -> PgWireResult<Caller> {
+    async fn identify(&self, wire: &mut Wire, startup: &Startup, peer: SocketAddr) -> PgWireResult<Identity> {
         let unknown: Vec<_> =
             startup.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
         if startup.protocol_number_minor != 0 || !unknown.is_empty() {
@@ -80,8 +79,8 @@ impl Server {
                 .add(Told::NegotiateProtocolVersion(NegotiateProtocolVersion::new(3 << 16, unknown)))
                 .await?;
         }
-        let mut principal = self.broker.identify(Proof::None, peer).await;
-        if principal.is_none() {
+        let mut identity = self.broker.authenticate(Proof::None, peer).await;
+        if identity.is_err() {
             wire.output.send(Told::Authentication(Authentication::CleartextPassword)).await?;
             if let (Asked::PasswordMessageFamily(message), Some(user)) =
                 (wire.input.next().await?, startup.parameters.get("user"))
@@ -92,11 +91,10 @@ impl Server {
                 } else {
                     Proof::Password { user, password }
                 };
-                principal = self.broker.identify(proof, peer).await;
+                identity = self.broker.authenticate(proof, peer).await;
             }
         }
-        let principal = principal.ok_or_else(|| refusal("28P01", "the user or the password is wrong"))?;
-        Ok(Caller { principal: Some(principal.to_string()), from: peer.ip() })
+        identity.map_err(|error| refusal("28P01", error.to_string()))
     }
 
     async fn welcome(&self, wire: &mut Wire, cancel: &Arc<Notify>) -> PgWireResult<()> {

@@ -17,7 +17,7 @@ use datafusion::{
 };
 use futures_util::stream;
 
-use crate::{Caller, plan::Action, scope::Scope, table::Stored, topic::TopicTable};
+use crate::{Access, Caller, plan::Action, scope::Scope, table::Stored, topic::TopicTable};
 
 impl Scope {
     pub(crate) async fn execute(&self, action: Action) -> Result<SendableRecordBatchStream> {
@@ -51,7 +51,9 @@ impl Scope {
     /// Refuses what DataFusion would do past the catalog and the limits.
     fn admit(&self, node: &LogicalPlan) -> Result<()> {
         match node {
-            LogicalPlan::Copy(copy) => self.shared.files.admit(&copy.output_url).map(drop),
+            LogicalPlan::Copy(copy) => {
+                self.shared.admit_file(&self.caller, Access::Write, &copy.output_url).map(drop)
+            }
             LogicalPlan::Dml(statement) => match (source_as_provider(&statement.target)?, &statement.op) {
                 (table, _) if table.is::<Stored>() => Ok(()),
                 (table, WriteOp::Insert(_)) if table.is::<TopicTable>() => Ok(()),

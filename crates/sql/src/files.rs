@@ -1,6 +1,6 @@
 //! Parquet, CSV and JSON files, in folders and in object stores.
 //!
-//! Invariant: every location that a statement names passes [`Files::admit`].
+//! Invariant: every location that a statement names passes [`Shared::admit_file`].
 
 use std::sync::Arc;
 
@@ -16,12 +16,15 @@ use datafusion::{
         listing_table_factory::ListingTableFactory,
     },
     error::Result,
-    execution::{SessionState, runtime_env::RuntimeEnv},
+    execution::runtime_env::RuntimeEnv,
     logical_expr::{DdlStatement, LogicalPlan},
 };
 use futures_util::StreamExt as _;
 
-use crate::{ErrorKind, OpenStore, store::Bridge};
+use crate::{Access, Caller, ErrorKind, OpenStore, database::Shared, scope::Scope, store::Bridge};
+
+/// The access control lists of this topic hold for files, since Kafka has no resource type for them. The topic need not exist.
+const FILES_TOPIC: &str = "__sql-files";
 
 /// The files that statements may read and write.
 #[derive(Debug, Clone)]
@@ -50,7 +53,7 @@ impl Files {
     }
 
     /// Checks a path or a URL, and makes its store known to DataFusion.
-    pub(crate) fn admit(&self, location: &str) -> Result<ListingTableUrl> {
+    fn admit(&self, location: &str) -> Result<ListingTableUrl> {
         // This resolves `..`, or refuses it.
         let url = ListingTableUrl::parse(location)?;
         if self
@@ -70,18 +73,34 @@ impl Files {
         }
         Ok(url)
     }
+}
 
-    /// The table in `FROM 'trips/*.parquet'`. None if the name does not end like a file's.
-    pub(crate) async fn table(
+impl Shared {
+    /// Checks that the caller may read or write files, and that the location is one for statements.
+    pub(crate) fn admit_file(
         &self,
-        state: &SessionState,
-        name: &str,
-    ) -> Result<Option<Arc<dyn TableProvider>>> {
+        caller: &Caller,
+        access: Access,
+        location: &str,
+    ) -> Result<ListingTableUrl> {
+        if !self.host.allows(caller, access, FILES_TOPIC) {
+            let who = caller.principal.as_deref().unwrap_or_default();
+            let why = format!("{who} lacks the right {access:?} for files: allow it on topic:{FILES_TOPIC}");
+            return Err(ErrorKind::Denied.because(why));
+        }
+        self.files.admit(location)
+    }
+}
+
+impl Scope {
+    /// The table in `FROM 'trips/*.parquet'`. None if the name does not end like a file's.
+    pub(crate) async fn file_table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
         let (plain, compression) = match name.rsplit_once('.') {
             Some((plain, "gz")) => (plain, FileCompressionType::GZIP),
             Some((plain, "zst")) => (plain, FileCompressionType::ZSTD),
             _ => (name, FileCompressionType::UNCOMPRESSED),
         };
+        let state = &self.context.state();
         let format: Arc<dyn FileFormat> = match plain.rsplit_once('.') {
             Some((_, "parquet")) => {
                 Arc::new(ParquetFormat::default().with_options(state.default_table_options().parquet))
@@ -92,8 +111,8 @@ impl Files {
             }
             _ => return Ok(None),
         };
-        let url = self.admit(name)?;
-        let store = self.runtime.object_store(&url)?;
+        let url = self.shared.admit_file(&self.caller, Access::Read, name)?;
+        let store = self.shared.files.runtime.object_store(&url)?;
         if url.list_all_files(state, &*store, "").await?.next().await.is_none() {
             return Err(ErrorKind::NotFound.because(format!("there is no file {name}")));
         }
@@ -103,28 +122,26 @@ impl Files {
     }
 
     /// The table of a `CREATE EXTERNAL TABLE`.
-    pub(crate) async fn external(
-        &self,
-        state: &SessionState,
-        plan: &LogicalPlan,
-    ) -> Result<Arc<dyn TableProvider>> {
+    pub(crate) async fn external_table(&self, plan: &LogicalPlan) -> Result<Arc<dyn TableProvider>> {
         let LogicalPlan::Ddl(DdlStatement::CreateExternalTable(table)) = plan else {
             return internal_err!("no external table");
         };
         if table.unbounded {
             return plan_err!("an external table can't be UNBOUNDED: use a topic");
         }
-        table.locations.iter().try_for_each(|location| self.admit(location).map(drop))?;
-        ListingTableFactory::new().create(state, table).await
+        for location in &table.locations {
+            self.shared.admit_file(&self.caller, Access::Read, location)?;
+        }
+        ListingTableFactory::new().create(&self.context.state(), table).await
     }
 }
 
 /// The function `onnx_predict`, which reads its models as statements read files.
 #[cfg(feature = "onnx")]
-pub(crate) fn onnx_predictor(shared: Arc<crate::database::Shared>) -> datafusion::logical_expr::ScalarUDF {
+pub(crate) fn onnx_predictor(shared: Arc<Shared>, caller: Caller) -> datafusion::logical_expr::ScalarUDF {
     use datafusion::object_store::ObjectStoreExt as _;
     klamm_sql_core::functions::onnx::predictor(move |file| {
-        let url = shared.files.admit(file)?;
+        let url = shared.admit_file(&caller, Access::Read, file)?;
         let store = shared.files.runtime.object_store(&url)?;
         let read = async { store.get(url.prefix()).await?.bytes().await };
         Ok(klamm_env::busy(|| shared.threads.block_on(read))?.into())

@@ -44,6 +44,9 @@ pub trait Host: Send + Sync + 'static {
     /// Whether the caller may do this with the table or topic.
     fn allows(&self, caller: &Caller, access: Access, name: &str) -> bool;
 
+    /// Records that the caller changed the catalog, such as `dropped`, `table`, `orders`.
+    fn audit(&self, _caller: &Caller, _change: &str, _kind: &str, _name: &str) {}
+
     /// Whether this process runs the views whose state that broker leads.
     fn runs_views_of(&self, broker: i32) -> bool;
 }

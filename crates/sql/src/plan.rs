@@ -107,7 +107,7 @@ impl Scope {
         match &parsed {
             Parsed::CreateExternalTable(table) => {
                 let plan = self.plan_text(&statement.to_string()).await?;
-                self.shared.files.external(&self.context.state(), &plan).await?;
+                self.external_table(&plan).await?;
                 let entry = Entry::External { statement: statement.to_string() };
                 return creation(&table.name, table.or_replace, table.if_not_exists, New::Entry(entry));
             }

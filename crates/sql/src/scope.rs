@@ -77,7 +77,7 @@ impl Scope {
             ["arrow_cast", "arrow_try_cast"].into_iter().for_each(|name| context.deregister_udf(name));
         }
         #[cfg(feature = "onnx")]
-        context.register_udf(crate::files::onnx_predictor(Arc::clone(shared)));
+        context.register_udf(crate::files::onnx_predictor(Arc::clone(shared), caller.clone()));
         let found = Arc::default();
         let catalog = context.catalog(CATALOG).expect("it was just made");
         catalog.register_schema(SCHEMA, Arc::new(FoundSchema(Arc::downgrade(&found))))?;
@@ -115,6 +115,10 @@ impl Scope {
             false => Err(ErrorKind::Denied
                 .because(format!("{who} lacks the right {access:?} for the topic or table {name}"))),
         }
+    }
+
+    pub(crate) fn audit(&self, change: &str, kind: &str, name: &str) {
+        self.shared.host.audit(&self.caller, change, kind, name);
     }
 
     /// The catalog's entry. What the caller may not describe does not exist.
@@ -212,13 +216,13 @@ impl Scope {
                 Arc::new(ViewTable::new(self.plan_text(&query).await?, Some(query)))
             }
             Some(Entry::External { statement }) => {
-                self.shared.files.external(&self.context.state(), &self.plan_text(&statement).await?).await?
+                self.external_table(&self.plan_text(&statement).await?).await?
             }
             Some(Entry::Materialized(view)) => view.table(self).await?,
             None if self.has_topic(name).await? => {
                 Arc::new(TopicTable::new(self, name, Layout::of_topic(self, name).await?)?)
             }
-            None => return self.shared.files.table(&self.context.state(), name).await,
+            None => return self.file_table(name).await,
         }))
     }
 

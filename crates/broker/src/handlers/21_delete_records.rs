@@ -11,6 +11,7 @@ use klamm_protocol::{
 };
 
 use crate::{
+    audit,
     authorizer::{Operation, Resource},
     errors,
     incoming::{Incoming, Stop},
@@ -62,7 +63,10 @@ async fn delete(incoming: &Incoming, name: &str, index: i32, offset: i64) -> Res
     let to = (offset != ALL).then_some(offset);
     let command = Command::MoveLogStart { partition: located.id, to };
     match located.shard.shard.ask(command).await.map_err(|error| errors::of_shard(&error))? {
-        Reply::Moved(Ok(start)) => Ok(start),
+        Reply::Moved(Ok(start)) => {
+            audit::records_deleted(incoming, name, index, start);
+            Ok(start)
+        }
         Reply::Moved(Err(MoveError::OutOfRange)) => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         Reply::Moved(Err(MoveError::UnknownPartition | MoveError::Moving)) => {
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)

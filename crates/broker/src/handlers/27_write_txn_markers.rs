@@ -10,6 +10,7 @@ use klamm_protocol::{
 };
 
 use crate::{
+    audit,
     authorizer::{Operation, Resource},
     errors,
     incoming::{Incoming, Stop},
@@ -39,6 +40,9 @@ pub(crate) async fn handle<'a>(
                     true => end(incoming, &topic.name, partition_index, ending).await,
                     false => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
                 };
+                if error_code == ErrorCode::NONE {
+                    audit::marker_written(incoming, &topic.name, partition_index, ending);
+                }
                 if error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
                     unknown.one()?;
                 }

@@ -1,6 +1,6 @@
 //! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features Klamm has `transaction.version`.
 
-use klamm_cluster::{Command, ConfigChange, ConfigOwner, ConfigsChange};
+use klamm_cluster::{Command, ConfigChange, ConfigOwner, ConfigsChange, Reply};
 use klamm_protocol::{
     ErrorCode, UpdateFeaturesRequest, UpdateFeaturesResponse,
     update_features::{FeatureUpdateKey, UpdatableFeatureResult},
@@ -9,6 +9,7 @@ use klamm_protocol::{
 use super::api_versions::{FEATURE, LEVEL_MAX};
 use crate::{
     acls::{Refusal, coded},
+    audit,
     authorizer::{Operation, Resource},
     errors,
     incoming::{Incoming, Stop},
@@ -95,5 +96,9 @@ async fn set(incoming: &Incoming, level: i16) -> Result<(), Refusal> {
     let asked = async {
         broker.parts.cluster()?.ask(Command::Configure { owner: ConfigOwner::Features, change }).await
     };
-    asked.await.map(drop).map_err(|error| coded(errors::of_shard(&error)))
+    let Reply::Configured(Ok(())) = asked.await.map_err(|error| coded(errors::of_shard(&error)))? else {
+        return Err(coded(ErrorCode::KAFKA_STORAGE_ERROR));
+    };
+    audit::feature_changed(incoming, FEATURE, level);
+    Ok(())
 }

@@ -4,6 +4,7 @@ use klamm_cluster::{Command, Reply, UnregisterError};
 use klamm_protocol::{ErrorCode, UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use crate::{
+    audit,
     authorizer::{Operation, Resource},
     errors,
     incoming::{Incoming, Stop},
@@ -27,7 +28,10 @@ async fn unregister(incoming: &Incoming, id: i32) -> Result<(), (ErrorCode, Stri
     }
     let asked = async { incoming.broker.parts.cluster()?.ask(Command::Unregister(id)).await };
     match asked.await.map_err(|error| coded(errors::of_shard(&error)))? {
-        Reply::Unregistered(Ok(())) => Ok(()),
+        Reply::Unregistered(Ok(())) => {
+            audit::broker_unregistered(incoming, id);
+            Ok(())
+        }
         Reply::Unregistered(Err(UnregisterError::Unknown)) => {
             let why = format!("Broker ID {id} is not currently registered");
             Err((ErrorCode::BROKER_ID_NOT_REGISTERED, why))

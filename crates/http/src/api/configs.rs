@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::{Json, extract::State, http::StatusCode};
+use klamm_broker::{Operation, Resource, audit};
 use klamm_client::{Client, ConfigChange, ConfigOwner};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -58,9 +59,10 @@ pub(super) async fn alter(
 #[utoipa::path(post, path = "/api/v1/reload", tag = "cluster",
     responses((status = 202, description = "It does so; its log says what came of it"), Problem))]
 pub(super) async fn reload(State(watched): State<Watched>, caller: Caller) -> Result<StatusCode, Problem> {
-    if !caller.may_configure() {
+    if !caller.may(Operation::AlterConfigs, Resource::Cluster) {
         return Err(Problem::new(StatusCode::FORBIDDEN, "the user may not configure the cluster"));
     }
+    audit::reload_requested(&caller.identity);
     watched.broker.reload_asked.notify_one();
     Ok(StatusCode::ACCEPTED)
 }

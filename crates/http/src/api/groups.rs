@@ -1,6 +1,7 @@
 //! `/api/v1/groups`.
 
 use axum::{Json, http::StatusCode};
+use klamm_broker::audit;
 use klamm_client::{At, Lag, TopicPartition};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -191,6 +192,7 @@ pub(super) async fn reset(
     };
     if reset.execute {
         client.set_offsets(&name, &new).await?;
+        audit::offsets_reset(&caller.identity, &name, new.len());
     }
     let moved = |(of, new): (TopicPartition, i64)| Moved {
         current: current.get(&of).copied(),

@@ -1,23 +1,25 @@
 //! SQL by HTTP, and the files of the engine for browsers.
 //!
 //! Contract: rows are sent as they come. An error before the first rows is the answer's status. After them, the body ends with the reason and the
-//! connection breaks off, so that no client takes a part for the whole. A client that closes the connection cancels its statement.
+//! connection breaks off, so that no client takes a part for the whole. A client that closes the connection cancels its statement,
+//! and so does the end of its login.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use axum::{
-    extract::State,
+    extract::{Extension, State},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
 use futures_util::{StreamExt as _, stream};
+use klamm_broker::Identity;
 use klamm_sql::{Answer, Caller, Database, Error, ErrorKind, Form, Renderer, Statement};
 use serde::Deserialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::{Body, Path};
-use crate::{Watched, caller::Visitor, problem::Problem};
+use crate::{Watched, problem::Problem};
 
 /// Time for the reason to leave before the connection breaks off.
 const LINGER: Duration = Duration::from_millis(100);
@@ -55,7 +57,7 @@ pub(super) struct Asked {
     Problem))]
 pub(super) async fn run(
     State(watched): State<Watched>,
-    visitor: Visitor,
+    Extension(identity): Extension<Identity>,
     Body(asked): Body<Asked>,
 ) -> Result<Response, Problem> {
     let sql =
@@ -65,17 +67,18 @@ pub(super) async fn run(
         .map_or(Ok(Form::Json), |name| name.parse())
         .map_err(|why| Problem::bad(format!("format: {why}")))?;
     let statement = Statement::one(&asked.sql).map_err(Error::from)?;
-    let mut session = sql
-        .database
-        .session(Caller { principal: Some(visitor.principal.to_string()), from: visitor.from }, None);
+    let mut session = sql.database.session(
+        Caller { principal: Some(identity.principal.to_string()), from: identity.address.ip() },
+        None,
+    );
     session.limit_time(asked.timeout_ms.map(Duration::from_millis));
     let mut answer =
         session.run(statement, asked.parameters.iter().map(klamm_sql::parameter).collect()).await?;
     let renderer = Renderer::new(form, answer.schema()).map_err(Error::from)?;
-    let (renderer, first) = next(&mut answer, renderer).await?;
-    let rest = stream::unfold(Some(Ok((answer, renderer))), async |state| match state? {
-        Ok((mut answer, renderer)) => Some(match next(&mut answer, renderer).await {
-            Ok((renderer, Ok(Some(bytes)))) => (Ok(bytes), Some(Ok((answer, renderer)))),
+    let (renderer, first) = next(&mut answer, renderer, &identity).await?;
+    let rest = stream::unfold(Some(Ok((answer, renderer, identity))), async |state| match state? {
+        Ok((mut answer, renderer, identity)) => Some(match next(&mut answer, renderer, &identity).await {
+            Ok((renderer, Ok(Some(bytes)))) => (Ok(bytes), Some(Ok((answer, renderer, identity)))),
             Ok((renderer, Ok(None))) => (Ok(renderer.finish()), None),
             Ok((renderer, Err(error))) => (Ok(renderer.fail(&error.message)), Some(Err(error))),
             Err(error) => (Err(error), None),
@@ -92,8 +95,15 @@ pub(super) async fn run(
 /// The next piece of the body; None after the last rows.
 type Piece = Result<Option<Vec<u8>>, Error>;
 
-async fn next(answer: &mut Answer, mut renderer: Renderer) -> Result<(Renderer, Piece), Error> {
-    let rows = answer.next().await;
+async fn next(
+    answer: &mut Answer,
+    mut renderer: Renderer,
+    identity: &Identity,
+) -> Result<(Renderer, Piece), Error> {
+    let rows = tokio::select! { biased;
+        expired = identity.expired() => Err(Error { kind: ErrorKind::Denied, message: expired.to_string() }),
+        rows = answer.next() => rows,
+    };
     answer
         .aside(move || {
             let piece = rows.and_then(|rows| Ok(rows.map(|rows| renderer.push(&rows)).transpose()?));
@@ -117,14 +127,13 @@ impl From<Error> for Problem {
     }
 }
 
-pub(super) async fn page(watched: State<Watched>, visitor: Visitor) -> Result<Response, Problem> {
-    file(watched, visitor, Path("index.html".to_owned())).await
+pub(super) async fn page(watched: State<Watched>) -> Result<Response, Problem> {
+    file(watched, Path("index.html".to_owned())).await
 }
 
 /// A file of the engine for browsers. They are kept compressed, and every browser that runs them takes gzip.
 pub(super) async fn file(
     State(watched): State<Watched>,
-    _: Visitor,
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
     let how =

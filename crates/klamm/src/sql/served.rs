@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use klamm_broker::{Broker, INSIDE, Operation, Principal, Resource};
+use klamm_broker::{Broker, INSIDE, Operation, Principal, Resource, audit};
 use klamm_client::{Client, Options};
 use klamm_env::{Connection, Env, Listener, Net};
 use klamm_model::StorageClass;
@@ -112,6 +112,10 @@ impl Host for InBroker {
         };
         let may = |resource| self.broker.may(&principal(caller), caller.from, operation, resource);
         may(Resource::Topic(name)) || access == Access::Create && may(Resource::Cluster)
+    }
+
+    fn audit(&self, caller: &Caller, change: &str, kind: &str, name: &str) {
+        audit::catalog_changed(&principal(caller), caller.from, change, kind, name);
     }
 
     fn runs_views_of(&self, broker: i32) -> bool {

@@ -1,0 +1,43 @@
+//! What the configuration means for callers by HTTP, gRPC and PostgreSQL's protocol.
+
+use std::{sync::Arc, time::Duration};
+
+use klamm_broker::{Logins, Sasl, Tokens};
+use klamm_http::AllowedHosts;
+
+use super::{Config, Door, is_loopback};
+
+impl Config {
+    /// How they log in.
+    pub(crate) fn logins(&self, listeners: &[&Door], tokens: Option<Arc<dyn Tokens>>) -> Logins {
+        let mut mechanisms = self.enabled_mechanisms();
+        let with_sasl = listeners.iter().filter(|listener| listener.protocol.has_sasl());
+        let offered: Vec<_> =
+            with_sasl.flat_map(|listener| self.of_listener(&listener.name).enabled_mechanisms()).collect();
+        // A default must not enable what every listener has turned off.
+        if !self.sources.of("sasl.enabled.mechanisms").is_set() && !offered.is_empty() {
+            mechanisms.retain(|mechanism| offered.contains(mechanism));
+        }
+        Logins {
+            tokens,
+            are_asked_by_http: listeners.iter().any(|listener| self.knows_clients(listener)),
+            mechanisms,
+            valid_for: Some(Duration::from_millis(self.connections_max_reauth_ms))
+                .filter(|time| !time.is_zero()),
+        }
+    }
+
+    fn enabled_mechanisms(&self) -> Vec<Sasl> {
+        self.sasl_enabled_mechanisms.split(',').filter_map(|name| Sasl::named(name.trim())).collect()
+    }
+
+    /// The names by which HTTP may be called without a login: the listed ones, and the broker's own.
+    pub(crate) fn allowed_hosts(&self) -> AllowedHosts {
+        let advertised = self.advertised_address.as_deref().unwrap_or_default();
+        let lists: [&str; 5] =
+            [&self.http_allowed_hosts, &self.http, &self.listen, advertised, &self.peer_host];
+        let addresses = lists.into_iter().flat_map(|list| list.split(','));
+        let hosts = addresses.map(|address| address.split_once("://").map_or(address, |(_, host)| host));
+        AllowedHosts::new(hosts, !is_loopback(&self.http))
+    }
+}
