@@ -5,6 +5,7 @@ use klamm_records::Compression;
 use crate::{
     Acks, Client, Error, ErrorCode, Fetched, Fetcher, Isolation, Origin, Record, Result, TopicPartition,
     accumulator::Batch,
+    decode::BATCH_BYTES_MAX,
     sender::{How, try_send},
 };
 
@@ -48,7 +49,19 @@ impl Client {
 
     /// Reads what a partition has from an offset on; a few megabytes at most. Does not wait for records that are not there yet.
     pub async fn read(&self, of: &TopicPartition, offset: i64, isolation: Isolation) -> Result<Fetched> {
+        self.read_limited(of, offset, isolation, BATCH_BYTES_MAX).await
+    }
+
+    /// As [`Self::read`], within a [`Fetcher::limit`].
+    pub(crate) async fn read_limited(
+        &self,
+        of: &TopicPartition,
+        offset: i64,
+        isolation: Isolation,
+        bytes_max: usize,
+    ) -> Result<Fetched> {
         let mut fetcher = Fetcher::new(self.clone(), isolation, [(of.clone(), offset)].into()).at_once();
+        fetcher.limit(bytes_max);
         let mut backoff = self.backoff();
         loop {
             if self.known().leader(of).is_none() {

@@ -379,7 +379,8 @@ impl Client {
         }
     }
 
-    /// Begin and end of each partition, and the last `back` records' first offset.
+    /// The offset that is `back` before the end of each partition, or its start. Not every offset has a record:
+    /// [`Self::offsets_of_last`] counts records.
     pub async fn tail(
         &self,
         partitions: &[TopicPartition],

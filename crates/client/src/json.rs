@@ -2,29 +2,58 @@
 //!
 //! The fields are `{"topic","partition","offset","timestamp","key","value","headers"}`. Key and value are text or
 //! null. Bytes that are not UTF-8 are written as `key_base64` and `value_base64`. Headers are a list of pairs,
-//! because a name may occur twice; when reading, an object is accepted, too. When a key or value is read that is a
-//! number, list or object, the record gets its JSON text.
+//! because a name may occur twice; when reading, an object is accepted, too. If a header's value is not UTF-8, `headers` shows it with
+//! replacement characters, and `headers_base64` has all pairs exactly. When a key or value is read that is a number, list or object, the
+//! record gets its JSON text, token for token.
+
+mod raw;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, value::RawValue};
 
+use self::raw::{Members, compact};
 use crate::{Header, Record, TopicPartition};
 
-const FIELDS: &[&str] =
-    &["topic", "partition", "offset", "timestamp", "key", "key_base64", "value", "value_base64", "headers"];
+const FIELDS: &[&str] = &[
+    "topic",
+    "partition",
+    "offset",
+    "timestamp",
+    "key",
+    "key_base64",
+    "value",
+    "value_base64",
+    "headers",
+    "headers_base64",
+];
+
+/// As [`parse`], for JSON that a program has built. Text that was parsed into a [`Value`] has lost digits and the order of its fields.
+pub fn read(value: &Value) -> Result<(Record, Option<i32>), String> {
+    parse(value.to_string().as_bytes())
+}
 
 /// Reads a record and the partition it names. Topic and offset are passed over: what `consume --json` writes is read.
-pub fn read(value: &Value) -> Result<(Record, Option<i32>), String> {
-    let object =
-        value.as_object().ok_or("expected a JSON object, such as {\"key\":\"k\",\"value\":\"v\"}")?;
-    if let Some(unknown) = object.keys().find(|key| !FIELDS.contains(&key.as_str())) {
-        return Err(format!("unknown field {unknown:?}; known are {}", FIELDS.join(", ")));
+pub fn parse(json: &[u8]) -> Result<(Record, Option<i32>), String> {
+    let object: Members<'_> = serde_json::from_slice(json).map_err(|error| {
+        if error.is_data() {
+            "expected a JSON object, such as {\"key\":\"k\",\"value\":\"v\"}".to_owned()
+        } else {
+            format!("not JSON: {error}").replace(" at line 1 column ", " at column ")
+        }
+    })?;
+    for (index, (name, _)) in object.0.iter().enumerate() {
+        if !FIELDS.contains(&name.as_str()) {
+            return Err(format!("unknown field {name:?}; known are {}", FIELDS.join(", ")));
+        }
+        if object.0[..index].iter().any(|(earlier, _)| earlier == name) {
+            return Err(format!("the field {name:?} is given twice; keep one"));
+        }
     }
     let number = |name: &str| match object.get(name) {
-        None | Some(Value::Null) => Ok(None),
-        Some(value) => {
-            value.as_i64().map(Some).ok_or_else(|| format!("{name} is {value}; expected a whole number"))
+        None | Some("null") => Ok(None),
+        Some(json) => {
+            json.parse::<i64>().map(Some).map_err(|_| format!("{name} is {json}; expected a whole number"))
         }
     };
     let partition = number("partition")?
@@ -35,52 +64,75 @@ pub fn read(value: &Value) -> Result<(Record, Option<i32>), String> {
     let record = Record {
         offset: -1,
         timestamp_ms: number("timestamp")?.unwrap_or(-1),
-        key: field(object, "key", "key_base64")?,
-        value: field(object, "value", "value_base64")?,
-        headers: headers(object.get("headers"))?,
+        key: field(&object, "key", "key_base64")?,
+        value: field(&object, "value", "value_base64")?,
+        headers: headers(&object)?,
     };
     Ok((record, partition))
 }
 
-fn field(object: &Map<String, Value>, text: &str, base64: &str) -> Result<Option<Bytes>, String> {
+/// Turns the JSON text of a named field into bytes.
+type Decode = fn(name: &str, json: &str) -> Result<Option<Bytes>, String>;
+
+fn from_text(name: &str, json: &str) -> Result<Option<Bytes>, String> {
+    match json {
+        "null" => Ok(None),
+        _ if json.starts_with('"') => serde_json::from_str::<String>(json)
+            .map(|text| Some(text.into()))
+            .map_err(|_| format!("{name} has half of a surrogate pair; give such bytes as {name}_base64")),
+        _ => Ok(Some(compact(json).into())),
+    }
+}
+
+fn from_base64(name: &str, json: &str) -> Result<Option<Bytes>, String> {
+    let encoded: Option<String> = serde_json::from_str(json).map_err(|_| format!("{name} is no text"))?;
+    let decoded = encoded.map(|encoded| BASE64_STANDARD.decode(encoded).map(Bytes::from));
+    decoded.transpose().map_err(|error| format!("{name} is not base64: {error}"))
+}
+
+fn field(object: &Members<'_>, text: &str, base64: &str) -> Result<Option<Bytes>, String> {
     match (object.get(text), object.get(base64)) {
-        (Some(value), None) => Ok(bytes(value)),
         (None, None) => Ok(None),
-        (None, Some(Value::String(encoded))) => {
-            let decoded = BASE64_STANDARD.decode(encoded);
-            decoded
-                .map(|bytes| Some(bytes.into()))
-                .map_err(|error| format!("{base64} is not base64: {error}"))
+        (Some(json), None) => from_text(text, json),
+        (None, Some(json)) => {
+            from_base64(base64, json)?.map(Some).ok_or_else(|| format!("{base64} is no text"))
         }
-        (None, Some(_)) => Err(format!("{base64} is no text")),
         (Some(_), Some(_)) => Err(format!("{text} and {base64} exclude each other")),
     }
 }
 
-fn bytes(value: &Value) -> Option<Bytes> {
-    match value {
-        Value::Null => None,
-        Value::String(text) => Some(text.clone().into()),
-        other => Some(other.to_string().into()),
+fn headers(object: &Members<'_>) -> Result<Vec<Header>, String> {
+    match (read_pairs(object, "headers", from_text)?, read_pairs(object, "headers_base64", from_base64)?) {
+        // An edit of one of them must not get lost.
+        (Some(text), Some(exact)) if write_pairs(&text, to_text) != write_pairs(&exact, to_text) => {
+            Err("headers and headers_base64 differ; leave out the one that is not meant".to_owned())
+        }
+        (text, exact) => Ok(exact.or(text).unwrap_or_default()),
     }
 }
 
-fn headers(value: Option<&Value>) -> Result<Vec<Header>, String> {
-    let bad = || "headers are pairs, such as [[\"name\",\"value\"]], or an object".to_owned();
-    match value {
-        None | Some(Value::Null) => Ok(vec![]),
-        Some(Value::Object(object)) => {
-            Ok(object.iter().map(|(key, value)| (key.clone(), bytes(value))).collect())
+fn read_pairs(object: &Members<'_>, name: &str, decode: Decode) -> Result<Option<Vec<Header>>, String> {
+    let pairs = match object.get(name) {
+        None | Some("null") => return Ok(None),
+        Some(json) if json.starts_with('{') => {
+            serde_json::from_str::<Members<'_>>(json).map(|members| members.0)
         }
-        Some(Value::Array(pairs)) => pairs
-            .iter()
-            .map(|pair| match pair.as_array().map(Vec::as_slice) {
-                Some([Value::String(key), value]) => Ok((key.clone(), bytes(value))),
-                _ => Err(bad()),
-            })
-            .collect(),
-        Some(_) => Err(bad()),
-    }
+        Some(json) => serde_json::from_str::<Vec<(String, &RawValue)>>(json),
+    };
+    let pairs =
+        pairs.map_err(|_| format!("{name} are pairs, such as [[\"name\",\"value\"]], or an object"))?;
+    let headers = pairs.into_iter().map(|(key, value)| decode(name, value.get()).map(|value| (key, value)));
+    headers.collect::<Result<Vec<_>, _>>().map(Some)
+}
+
+fn to_text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn write_pairs(headers: &[Header], encode: fn(&[u8]) -> String) -> Value {
+    let pair =
+        |(key, value): &Header| Value::Array(vec![key.as_str().into(), value.as_deref().map(encode).into()]);
+    headers.iter().map(pair).collect()
 }
 
 /// Writes a record.
@@ -100,11 +152,16 @@ pub fn write(of: &TopicPartition, record: &Record) -> Value {
             ),
         };
     }
-    let header = |(key, value): &Header| {
-        let value = value.as_ref().map(|value| String::from_utf8_lossy(value).into_owned());
-        Value::from(vec![Value::from(key.as_str()), value.into()])
-    };
-    object.insert("headers".to_owned(), record.headers.iter().map(header).collect());
+    object.insert("headers".to_owned(), write_pairs(&record.headers, to_text));
+    if record
+        .headers
+        .iter()
+        .filter_map(|(_, value)| value.as_deref())
+        .any(|value| std::str::from_utf8(value).is_err())
+    {
+        let exact = write_pairs(&record.headers, |bytes| BASE64_STANDARD.encode(bytes));
+        object.insert("headers_base64".to_owned(), exact);
+    }
     Value::Object(object)
 }
 
@@ -134,6 +191,12 @@ mod tests {
     }
 
     #[test]
+    fn ambiguous_text_is_refused() {
+        assert!(parse(br#"{"value":1,"value":2}"#).unwrap_err().contains("twice"));
+        assert!(parse(br#"{"value":"\ud800"}"#).unwrap_err().contains("value_base64"));
+    }
+
+    #[test]
     fn other_forms() {
         let (record, partition) =
             read(&json!({"value": {"a": [1]}, "key": 7, "headers": {"h": "x"}})).unwrap();
@@ -148,6 +211,7 @@ mod tests {
             (json!({"partition": "x"}), "whole number"),
             (json!({"partition": 1_i64 << 40}), "out of range"),
             (json!({"headers": ["a"]}), "headers are pairs"),
+            (json!({"headers": {"a": "x"}, "headers_base64": {"a": "/w=="}}), "differ"),
             (json!({"value_base64": "%"}), "not base64"),
             (json!({"value_base64": 1}), "no text"),
             (json!({"key": "a", "key_base64": "YQ=="}), "exclude each other"),

@@ -56,6 +56,7 @@ mod producer;
 mod record;
 mod refused;
 mod sender;
+mod tail;
 mod transaction;
 mod versions;
 

@@ -73,7 +73,7 @@ impl Record {
     /// The same, at this time if it has none.
     pub(crate) fn with_time(&self, now_ms: i64) -> Cow<'_, Self> {
         match self.timestamp_ms {
-            ..0 => Cow::Owned(Self { timestamp_ms: now_ms, ..self.clone() }),
+            -1 => Cow::Owned(Self { timestamp_ms: now_ms, ..self.clone() }),
             _ => Cow::Borrowed(self),
         }
     }

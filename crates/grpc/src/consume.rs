@@ -176,6 +176,11 @@ async fn positions(
         }
     }
     if let Some(v1::consume_request::Start::Offset(offset)) = asked.start {
+        if offset < 0 {
+            let last =
+                client.offsets_of_last(&all, offset.unsigned_abs(), Isolation::ReadCommitted, FETCH_BYTES);
+            return last.await.map_err(status);
+        }
         return Ok(all.into_iter().map(|of| (of, offset)).collect());
     }
     client.offsets(&all, at, true).await.map_err(status)
@@ -234,8 +239,11 @@ fn responses(fetched: Fetched, bytes_max: usize) -> Vec<v1::ConsumeResponse> {
 }
 
 fn consumed(of: &TopicPartition, record: Record) -> v1::Consumed {
-    let header =
-        |(name, value): klamm_client::Header| v1::Header { name, value: value.unwrap_or_default().into() };
+    let header = |(name, value): klamm_client::Header| v1::Header {
+        name,
+        value_is_null: value.is_none(),
+        value: value.unwrap_or_default().into(),
+    };
     v1::Consumed {
         topic: of.topic.clone(),
         partition: of.partition,

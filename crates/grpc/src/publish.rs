@@ -23,6 +23,11 @@ pub(crate) async fn publish(
     let mut batches = BTreeMap::<i32, (Vec<usize>, Vec<Record>)>::new();
     let total = request.messages.len();
     for (index, message) in request.messages.into_iter().enumerate() {
+        if message.headers.iter().any(|header| header.value_is_null && !header.value.is_empty()) {
+            return Err(Status::invalid_argument(format!(
+                "message {index}: a header has a value and value_is_null; keep one"
+            )));
+        }
         let by_key = || message.key.as_ref().map_or(keyless, |key| partitioner::of_key(key, count)) as i32;
         let (indexes, records) = batches.entry(message.partition.unwrap_or_else(by_key)).or_default();
         indexes.push(index);
@@ -67,7 +72,7 @@ pub(crate) fn stream(
 }
 
 fn record(message: v1::Message) -> Record {
-    let header = |header: v1::Header| (header.name, Some(header.value.into()));
+    let header = |header: v1::Header| (header.name, (!header.value_is_null).then(|| header.value.into()));
     Record {
         offset: -1,
         timestamp_ms: message.timestamp_ms.unwrap_or(-1),

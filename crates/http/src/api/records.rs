@@ -10,7 +10,7 @@ use klamm_client::{
     At, Fetcher, Filter, Isolation, Origin, Producer, ProducerOptions, Record, TopicPartition, json,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 use utoipa::{IntoParams, ToSchema};
 
 use super::{Body, Path, Query, page::limited};
@@ -27,7 +27,7 @@ const IDLE_MAX: u32 = 10;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct From {
-    /// The first offset; `-10` for the last ten. The partition's beginning if neither this nor `time` is given.
+    /// The first offset; `-10` for the last ten records. The partition's beginning if neither this nor `time` is given.
     offset: Option<i64>,
     /// The first records of this time or later, in milliseconds since 1970.
     #[param(minimum = 0)]
@@ -70,8 +70,11 @@ struct Read {
     value: Option<String>,
     #[schema(nullable = false)]
     value_base64: Option<String>,
-    /// Pairs of a name and a value.
+    /// Pairs of a name and a value. Bytes that are no text are shown as U+FFFD.
     headers: Vec<Vec<Option<String>>>,
+    /// The same pairs with their exact values, if one of them is no text.
+    #[schema(nullable = false)]
+    headers_base64: Option<Vec<Vec<Option<String>>>>,
 }
 
 /// Records to write.
@@ -81,7 +84,7 @@ struct Read {
 pub(super) struct New {
     /// The records.
     #[schema(value_type = Vec<Write>)]
-    records: Vec<Value>,
+    records: Vec<Box<RawValue>>,
 }
 
 /// A record to write. Bytes that are no text are given as `key_base64` and `value_base64`.
@@ -102,8 +105,10 @@ struct Write {
     value: Option<Value>,
     #[schema(nullable = false)]
     value_base64: Option<String>,
-    /// Names and values.
+    /// Names and values. A list of pairs is accepted, too.
     headers: Option<BTreeMap<String, Option<String>>>,
+    /// Pairs of a name and a value in base64, instead of `headers`.
+    headers_base64: Option<Vec<Vec<Option<String>>>>,
 }
 
 /// What became of records.
@@ -149,13 +154,15 @@ pub(super) async fn read(
     let of = TopicPartition::new(topic, partition);
     let isolation = if from.uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
     let offset = async |at| Ok::<_, Problem>(client.offsets(&all, at, !from.uncommitted).await?[&of]);
-    let (begin, end) = (offset(At::Earliest).await?, offset(At::Latest).await?);
     let mut next = match (from.offset, from.time) {
-        (Some(back), _) if back < 0 => end.saturating_add(back).max(begin),
-        (Some(offset), _) => offset.max(begin),
+        (Some(back), _) if back < 0 => {
+            client.offsets_of_last(&all, back.unsigned_abs(), isolation, BYTES_MAX).await?[&of]
+        }
+        (Some(first), _) => first.max(offset(At::Earliest).await?),
         (None, Some(ms)) => offset(At::Time(ms)).await?,
-        (None, None) => begin,
+        (None, None) => offset(At::Earliest).await?,
     };
+    let end = offset(At::Latest).await?;
     let (mut records, mut bytes, mut idle) = (Vec::new(), 0, 0);
     let mut fetcher = Fetcher::new(client, isolation, BTreeMap::from([(of.clone(), next)])).only(filter);
     fetcher.limit(BYTES_MAX);
@@ -193,14 +200,14 @@ pub(super) async fn produce(
 ) -> Result<(StatusCode, Json<Written>), Problem> {
     let client = caller.client();
     let now_ms = client.env().clock.wall_ms();
-    let read = |(index, value)| {
-        let (record, partition) =
-            json::read(value).map_err(|why| Problem::bad(format!("record {index}: {why}")))?;
-        let timestamp_ms = if record.timestamp_ms < 0 { now_ms } else { record.timestamp_ms };
+    let read = |(index, value): (usize, Box<RawValue>)| {
+        let (record, partition) = json::parse(value.get().as_bytes())
+            .map_err(|why| Problem::bad(format!("record {index}: {why}")))?;
+        let timestamp_ms = if record.timestamp_ms == -1 { now_ms } else { record.timestamp_ms };
         Ok((Record { timestamp_ms, ..record }, partition))
     };
     // All are read before the first is written.
-    let records = new.records.iter().enumerate().map(read).collect::<Result<Vec<_>, Problem>>()?;
+    let records = new.records.into_iter().enumerate().map(read).collect::<Result<Vec<_>, Problem>>()?;
     let failures = Arc::<Mutex<Vec<Failed>>>::default();
     let told = Arc::clone(&failures);
     // Partitions would remember the producer of each call for a day.

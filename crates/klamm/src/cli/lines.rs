@@ -2,7 +2,6 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use klamm_client::{Record, json};
-use serde_json::Value;
 
 /// Cuts a stream at a delimiter. Never holds more than a piece may have, and what was pushed last.
 #[derive(Debug)]
@@ -85,11 +84,15 @@ pub(super) type Line = (Record, Option<i32>);
 impl LineFormat {
     /// Reads a line; `None` for one that is empty, which kcat passes over. A record without a time gets `now_ms`.
     pub(super) fn read(&self, line: &Bytes, now_ms: i64) -> Result<Option<Line>, String> {
-        if line.is_empty() && (self.json || !self.empty_is_null) {
+        // Windows marks a file as UTF-8 by its first three bytes.
+        let text = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
+        let is_blank =
+            if self.json { text.trim_ascii().is_empty() } else { line.is_empty() && !self.empty_is_null };
+        if is_blank {
             return Ok(None);
         }
         let (mut record, partition) =
-            if self.json { self.read_json(line, now_ms)? } else { (self.read_plain(line, now_ms), None) };
+            if self.json { Self::read_json(text, now_ms)? } else { (self.read_plain(line, now_ms), None) };
         record.headers.splice(0..0, self.headers.iter().cloned());
         Ok(Some((record, partition)))
     }
@@ -105,15 +108,12 @@ impl LineFormat {
         Record { offset: -1, timestamp_ms: now_ms, key, value, headers: vec![] }
     }
 
-    fn read_json(&self, line: &Bytes, now_ms: i64) -> Result<Line, String> {
-        // Windows marks a file as UTF-8 by its first three bytes.
-        let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
-        // It counts lines too, and always finds one.
-        let told = |error: serde_json::Error| error.to_string().replace(" at line 1 column ", " at column ");
-        let value: Value =
-            serde_json::from_slice(line).map_err(|error| format!("not JSON: {}", told(error)))?;
-        let (record, partition) = json::read(&value)?;
-        let timestamp_ms = if record.timestamp_ms < 0 { now_ms } else { record.timestamp_ms };
+    fn read_json(line: &[u8], now_ms: i64) -> Result<Line, String> {
+        if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
+            return Err("the input is UTF-16; convert it, such as with iconv -f UTF-16 -t UTF-8".to_owned());
+        }
+        let (record, partition) = json::parse(line)?;
+        let timestamp_ms = if record.timestamp_ms == -1 { now_ms } else { record.timestamp_ms };
         Ok((Record { timestamp_ms, ..record }, partition))
     }
 }
@@ -178,6 +178,7 @@ mod tests {
         check(format(":", true), ":v", "null 'v'");
         check(format("", true), "", "null null");
         let json = LineFormat { json: true, ..LineFormat::default() };
+        assert_eq!(json.read(&Bytes::from_static(b" \r"), 7), Ok(None));
         let why = json.read(&Bytes::from_static(b"{\"value\":x}"), 7).unwrap_err();
         assert_eq!(why, "not JSON: expected value at column 10");
         check(format("", false), "", "none");

@@ -62,7 +62,11 @@ impl Start {
             Self::End => At::Latest,
             Self::Time(ms) => At::Time(ms),
             Self::Stored => return Err(Stop::failed("-o stored needs a group: --group NAME")),
-            Self::Back(count) => return Ok(client.tail(partitions, count).await?),
+            Self::Back(count) => {
+                return Ok(client
+                    .offsets_of_last(partitions, count.unsigned_abs(), isolation, usize::MAX)
+                    .await?);
+            }
             Self::Offset(offset) => return at_offset(client, partitions, offset).await,
         };
         Ok(client.offsets(partitions, at, committed).await?)
