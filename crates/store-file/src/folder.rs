@@ -61,7 +61,12 @@ impl DataFolder {
 
     /// The folder of a shard, for [`crate::FileStore::open`].
     pub fn shard(&self, shard: ShardId) -> PathBuf {
-        self.path.join(format!("shard-{:04}", shard.0))
+        Self::shard_in(&self.path, shard)
+    }
+
+    /// The folder of a shard in a data folder that need not be open.
+    pub fn shard_in(data: &Path, shard: ShardId) -> PathBuf {
+        data.join(format!("shard-{:04}", shard.0))
     }
 }
 

@@ -1,0 +1,219 @@
+//! Refuses data folders that belong to another program, or that have lost a part. It only reads.
+//!
+//! A part counts as lost only if something that is written after it exists, so an interrupted first start can be repeated. The order is:
+//! `format`, shard 0, the other shards, their epochs in the metadata, `sql/`. In a cluster: `format`, then in `replicas/` the log's
+//! folder, `identity`, the log's first file, `values/`.
+
+use std::{
+    collections::BTreeSet,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
+
+use klamm_cluster::{Cluster, ShardRole};
+use klamm_env::Disk;
+use klamm_model::{Epoch, ShardId};
+use klamm_store_file::{DataFolder, FolderError};
+
+use super::{Place, Plan, REPLICAS, StoreError};
+
+/// Names by which the data folders of other programs are recognised.
+const SIGNATURES: &[(&str, &[&str])] = &[
+    (
+        "Apache Kafka",
+        &[
+            "meta.properties",
+            "bootstrap.checkpoint",
+            "__cluster_metadata-0",
+            "__consumer_offsets-0",
+            ".kafka_cleanshutdown",
+            "cleaner-offset-checkpoint",
+            "log-start-offset-checkpoint",
+            "recovery-point-offset-checkpoint",
+            "replication-offset-checkpoint",
+        ],
+    ),
+    ("Redpanda", &[".redpanda_data_dir", "config_cache.yaml", "startup_log"]),
+    ("ZooKeeper", &["myid", "version-2"]),
+    ("PostgreSQL", &["PG_VERSION"]),
+    ("MySQL", &["ibdata1"]),
+    ("MongoDB", &["WiredTiger"]),
+    ("Redis", &["dump.rdb", "appendonlydir", "appendonly.aof"]),
+    ("RocksDB or LevelDB", &["CURRENT"]),
+    ("MinIO", &[".minio.sys"]),
+];
+
+const RESTORE: &str = "put it back, or restore all stores from a backup; to begin anew, use empty folders";
+const REPLACE: &str = "put it back, or start with an empty data folder and run `klamm cluster replace-disk`";
+
+#[derive(Debug, thiserror::Error)]
+enum LayoutError {
+    #[error(
+        "{} is a data folder of {program} (it has {name}), which Klamm can't read or share; choose an empty folder with --data",
+        folder.display()
+    )]
+    Foreign { folder: PathBuf, program: &'static str, name: String },
+    #[error(
+        "{} is a shard that Apache Kafka renamed; stop Kafka, move the file `format` and all such shards to a folder of their own, \
+         and name them shard-0000, shard-0001 and so on, each by its number",
+        .0.display()
+    )]
+    Stray(PathBuf),
+    #[error("{} is missing or empty, although {evidence}; {remedy}", part.display())]
+    Missing { part: PathBuf, evidence: String, remedy: &'static str },
+    #[error(
+        "{} is a shard that the metadata in {meta} does not know; name the store of its metadata with --meta, or choose an empty folder",
+        shard.display()
+    )]
+    Orphan { shard: PathBuf, meta: String },
+}
+
+impl From<LayoutError> for StoreError {
+    fn from(error: LayoutError) -> Self {
+        Self::Refused(error.to_string())
+    }
+}
+
+/// Checks what can be known without the metadata. Call it before anything is created.
+pub(super) async fn check_folders(disk: &dyn Disk, plan: &Plan) -> Result<(), StoreError> {
+    let replicated = plan.cluster.as_ref().map(|cluster| cluster.folder.as_path());
+    let places = plan.logs.iter().chain([&plan.meta, &plan.index]);
+    let folders: BTreeSet<&Path> = places.filter_map(folder_of).chain(replicated).collect();
+    for folder in folders {
+        // Opening the folder creates it, or reports why it can't be listed.
+        let Ok(names) = disk.list(folder).await else { continue };
+        check_owner(folder, &names)?;
+        let has = |wanted: &str| names.iter().any(|name| name == wanted);
+        if has(REPLICAS) {
+            check_replicas(disk, &folder.join(REPLICAS)).await?;
+        }
+        let later = names
+            .iter()
+            .find(|name| *name == "sql" || shard_of(name).is_some_and(|id| id != ShardId::CLUSTER));
+        if let (true, Some(later), Some(meta)) = (has("format"), later, folder_of(&plan.meta)) {
+            let evidence = format!("{} exists", folder.join(later).display());
+            require_journal(disk, &DataFolder::shard_in(meta, ShardId::CLUSTER), evidence, RESTORE).await?;
+        }
+        if has("format") && !has_data(&names) {
+            tracing::warn!(
+                folder = %folder.display(),
+                "the data folder was used before and has no shards: its first start was interrupted, or they were deleted"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the folders have every shard that was served from them, and no shards of lost metadata.
+pub(super) async fn check_shards(disk: &dyn Disk, plan: &Plan, cluster: &Cluster) -> Result<(), StoreError> {
+    let shards: Vec<_> = cluster.shards().collect();
+    // An interrupted start resets the epochs. Partitions prove that an earlier start was complete.
+    let has_partitions = shards.iter().any(|(_, shard)| shard.partitions > 0);
+    for (id, shard) in &shards {
+        let was_served = shard.epoch > Epoch(0);
+        let (place, is_needed, holds) = match shard.role {
+            ShardRole::Groups => (Some(&plan.meta), was_served || has_partitions, "consumer groups"),
+            ShardRole::Partitions(class) => {
+                // A separate folder of records may be exchanged once it has no partitions.
+                let place = plan.log(class);
+                (place, shard.partitions > 0 || was_served && place == Some(&plan.meta), "partitions")
+            }
+        };
+        if let (true, Some(folder)) = (is_needed, place.and_then(folder_of)) {
+            let evidence = format!("the metadata says that it holds {holds}");
+            require_journal(disk, &DataFolder::shard_in(folder, *id), evidence, RESTORE).await?;
+        }
+    }
+    if shards.is_empty()
+        && let Some(folder) = plan.logs.iter().find_map(folder_of)
+    {
+        let names = list(disk, folder).await?;
+        if let Some(name) = names.iter().find(|name| shard_of(name).is_some_and(|id| id != ShardId::CLUSTER))
+        {
+            return Err(LayoutError::Orphan { shard: folder.join(name), meta: plan.meta.to_string() }.into());
+        }
+    }
+    Ok(())
+}
+
+/// Refuses another program's folder, unless Klamm has data in it already.
+fn check_owner(folder: &Path, names: &[String]) -> Result<(), LayoutError> {
+    for name in names {
+        let Some(id) = stray_of(name) else { continue };
+        if names.iter().any(|name| name == "format") && !names.iter().any(|name| shard_of(name) == Some(id)) {
+            return Err(LayoutError::Stray(folder.join(name)));
+        }
+    }
+    let foreign = SIGNATURES.iter().find_map(|(program, signatures)| {
+        names.iter().find(|name| signatures.contains(&name.as_str())).map(|name| (*program, name.clone()))
+    });
+    let Some((program, name)) = foreign else { return Ok(()) };
+    if !has_data(names) {
+        return Err(LayoutError::Foreign { folder: folder.to_owned(), program, name });
+    }
+    tracing::warn!(
+        folder = %folder.display(),
+        program,
+        "the data folder is also another program's, which may rename or delete shards; move Klamm's files to a folder of their own"
+    );
+    Ok(())
+}
+
+/// A replica that kept its identity and lost its log would vote without its promises.
+async fn check_replicas(disk: &dyn Disk, replicas: &Path) -> Result<(), StoreError> {
+    let names = list(disk, replicas).await?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    let exists = |name: &str| format!("{} exists", replicas.join(name).display());
+    for (earlier, later) in [("log", "identity"), ("identity", "values")] {
+        if has(later) && !has(earlier) {
+            let part = replicas.join(earlier);
+            return Err(LayoutError::Missing { part, evidence: exists(later), remedy: REPLACE }.into());
+        }
+    }
+    if has("values") {
+        require_journal(disk, &replicas.join("log"), exists("values"), REPLACE).await?;
+    }
+    Ok(())
+}
+
+async fn require_journal(
+    disk: &dyn Disk,
+    shard: &Path,
+    evidence: String,
+    remedy: &'static str,
+) -> Result<(), StoreError> {
+    let part = shard.join("journal");
+    if list(disk, &part).await?.iter().any(|name| name.ends_with(".log")) {
+        return Ok(());
+    }
+    Err(LayoutError::Missing { part, evidence, remedy }.into())
+}
+
+/// The names in a folder; none if it does not exist.
+async fn list(disk: &dyn Disk, folder: &Path) -> Result<Vec<String>, FolderError> {
+    match disk.list(folder).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(|error| FolderError::Io { what: "list", path: folder.to_owned(), error }),
+    }
+}
+
+fn folder_of(place: &Place) -> Option<&Path> {
+    match place {
+        Place::Folder(folder) => Some(folder),
+        Place::Memory | Place::Remote(..) => None,
+    }
+}
+
+fn has_data(names: &[String]) -> bool {
+    names.iter().any(|name| name == REPLICAS || shard_of(name).is_some())
+}
+
+/// The shard of `shard-0007`. `shard-7` is a partition of a Kafka topic.
+fn shard_of(name: &str) -> Option<ShardId> {
+    name.strip_prefix("shard-").filter(|number| number.len() >= 4)?.parse().ok().map(ShardId)
+}
+
+/// The shard of `shard-7.ID-stray`, which is how Kafka renames what it takes for an unknown partition.
+fn stray_of(name: &str) -> Option<ShardId> {
+    name.strip_prefix("shard-")?.strip_suffix("-stray")?.split('.').next()?.parse().ok().map(ShardId)
+}
