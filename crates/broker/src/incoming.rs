@@ -1,5 +1,7 @@
 //! A request on its way to its handler, and what can come back.
 
+mod produce_order;
+
 use std::{
     net::SocketAddr,
     sync::{
@@ -13,6 +15,7 @@ use bytes::Bytes;
 use klamm_cluster::Topic;
 use klamm_protocol::{ApiKey, DecodeError, Decoder, ErrorCode, Uuid, decode_request_header};
 
+pub(crate) use self::produce_order::{ProduceOrder, Sequenced};
 use crate::{
     Broker, Principal,
     authorizer::{Operation, Resource},
@@ -69,8 +72,8 @@ pub(crate) struct Incoming {
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
     pub(crate) extra_memory: ExtraMemory,
-    /// Has the transactional batches of a connection keep their order.
-    pub(crate) turns: Arc<tokio::sync::Mutex<()>>,
+    /// Has the batches of a connection keep their order.
+    pub(crate) turns: Arc<ProduceOrder>,
     pub(crate) waited_us: AtomicU64,
     /// Whether the client did more than it may.
     pub(crate) muted: Arc<Muted>,

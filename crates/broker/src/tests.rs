@@ -2,6 +2,7 @@
 
 mod authorization;
 mod concurrent;
+mod failover;
 mod groups;
 mod idle;
 mod moving;
@@ -137,8 +138,13 @@ async fn call(broker: &Arc<Broker>, frame: Bytes) -> Answer {
     Session::open(Arc::clone(broker), Arc::default(), end(9092), end(50_000)).call(frame).1.await
 }
 
-/// Appends two records of the year 1970 to the topic's first partition, as a producer (id, epoch, sequence) if there is one.
+/// Appends [`two_records`].
 async fn append(broker: &Arc<Broker>, acks: i16, producer: Option<(i64, i16, i32)>) -> ErrorCode {
+    ask(broker, 9, &two_records(acks, producer)).await.unwrap().responses[0].partition_responses[0].error_code
+}
+
+/// Two records of the year 1970 for the topic's first partition, of a producer (id, epoch, sequence) if there is one.
+fn two_records(acks: i16, producer: Option<(i64, i16, i32)>) -> ProduceRequest<'static> {
     let mut batch = BatchBuilder::new(Compression::of(Codec::None));
     if let Some((id, epoch, sequence)) = producer {
         batch = batch.producer(id, epoch, sequence);
@@ -147,6 +153,5 @@ async fn append(broker: &Arc<Broker>, acks: i16, producer: Option<(i64, i16, i32
     let partition = PartitionProduceData { index: 0, records: Some(batch.build().unwrap().into()) };
     let topic =
         TopicProduceData { name: "secret".into(), partition_data: vec![partition], ..Default::default() };
-    let produce = ProduceRequest { acks, timeout_ms: 1000, topic_data: vec![topic], ..Default::default() };
-    ask(broker, 9, &produce).await.unwrap().responses[0].partition_responses[0].error_code
+    ProduceRequest { acks, timeout_ms: 1000, topic_data: vec![topic], ..Default::default() }
 }

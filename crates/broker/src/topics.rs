@@ -73,26 +73,24 @@ impl Broker {
     /// Whether there are brokers enough for that many replicas; -1 asks for the default.
     pub(crate) fn check_replication(&self, factor: i16) -> Result<(), TopicError> {
         let refuse = |why: String| Err((ErrorCode::INVALID_REPLICATION_FACTOR, why));
-        let live = self.live_brokers();
+        let registered = self.registered_brokers();
         match if factor == -1 { self.tunables().replication_factor_default } else { factor } {
-            factor if factor >= 1 && factor as usize <= live.len() => Ok(()),
+            factor if factor >= 1 && factor as usize <= registered.len() => Ok(()),
             factor if factor < 1 => {
                 refuse("Replication factor must be larger than 0, or -1 to use the default value.".to_owned())
             }
             factor => refuse(format!(
                 "Unable to replicate the partition {factor} time(s): The target replication factor of {factor} \
                  cannot be reached because only {} broker(s) are registered.",
-                live.len()
+                registered.len()
             )),
         }
     }
 
-    /// The ids of all live brokers.
-    fn live_brokers(&self) -> Vec<BrokerId> {
-        let image = self.parts.image.load();
-        let live = image.brokers().filter(|broker| broker.is_live());
-        let live: Vec<_> = live.map(|broker| broker.registration.id).collect();
-        if live.is_empty() { vec![self.config.id] } else { live }
+    /// The ids of all brokers. As in Kafka, fenced ones count: topics are created during a rolling restart, too.
+    fn registered_brokers(&self) -> Vec<BrokerId> {
+        let ids: Vec<_> = self.parts.image.load().brokers().map(|broker| broker.registration.id).collect();
+        if ids.is_empty() { vec![self.config.id] } else { ids }
     }
 
     /// Whether a partition's replicas can be those brokers. The stores replicate; any live broker can lead.
@@ -101,8 +99,8 @@ impl Broker {
             let why = format!("The manual partition assignment includes {why}");
             Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, why))
         };
-        let live = self.live_brokers();
-        if let Some(other) = brokers.iter().find(|broker| !live.contains(broker)) {
+        let registered = self.registered_brokers();
+        if let Some(other) = brokers.iter().find(|broker| !registered.contains(broker)) {
             return refuse(format!("broker {other}, but no such broker is registered."));
         }
         match brokers.len() {

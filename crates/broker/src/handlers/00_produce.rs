@@ -4,11 +4,11 @@
 //!
 //! Batches of transactions are appended once the transaction is known (KIP-890, [`transactions::join`]).
 //!
-//! The first poll does everything up to the shards' queues, so the batches of a connection keep their order. Those of transactions keep
-//! it by turns: each waits until the one before it is in its queue.
+//! The requests of a connection keep their order by turns: each waits until the one before it is in its shards' queues. Most get there in
+//! their first poll. A request for a shard that this broker is still loading is held for a moment.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     future::poll_fn,
     pin::pin,
     sync::Arc,
@@ -38,7 +38,7 @@ use crate::{
     admission::{Admission, Refused},
     authorizer::{Operation, Resource},
     errors,
-    incoming::{Incoming, Stop},
+    incoming::{Incoming, Sequenced, Stop},
     inflate_budget::InflateBudget,
     nodes::{Hints, Node},
     traffic::Direction,
@@ -47,8 +47,12 @@ use crate::{
 
 /// The first version that tells who leads a partition instead (KIP-951).
 const HINTS_SINCE: i16 = 10;
+/// How long a request waits for a shard that is loading. It holds up the connection's other partitions.
+const LOADING_MAX: Duration = Duration::from_secs(2);
 /// Memory: reserve the next block when fewer offsets than this are left.
 const RESERVE_BEFORE: i64 = klamm_cluster::OFFSETS_RESERVED / 2;
+
+const BEHIND_REFUSED: &str = "an earlier batch of this producer has to be sent again first";
 
 /// The batches of a request that go to one shard, and where their answers belong.
 struct Group {
@@ -65,10 +69,9 @@ pub(crate) async fn handle<'a>(
 ) -> Result<ProduceResponse<'a>, Stop> {
     let acks = request.acks;
     let transactional_id = request.transactional_id.as_deref();
-    let turn = match transactional_id {
-        Some(_) => Some(incoming.turns.lock().await),
-        None => None,
-    };
+    let arrived = incoming.broker.env.clock.monotonic();
+    let mut turn = incoming.turns.turn().await;
+    wait_for_shards(incoming, &request, arrived).await;
     let may_transact =
         transactional_id.is_some_and(|id| incoming.may(Operation::Write, Resource::TransactionalId(id)));
     let refused = if !(-1..=1).contains(&acks) {
@@ -83,13 +86,22 @@ pub(crate) async fn handle<'a>(
     let mut budget = incoming.budget();
     let topics = distinct(request.topic_data);
     let mut responses = Vec::with_capacity(topics.len());
+    let mut idempotent = Vec::new();
     for data in topics {
         let topic = incoming.topic(Operation::Write, &data.name, data.topic_id);
         let mut partition_responses = Vec::with_capacity(data.partition_data.len());
         for partition in data.partition_data {
             let place = (responses.len(), partition_responses.len());
+            let sequenced = partition.records.as_ref().and_then(|records| {
+                let batch = single(&records.in_frame(&incoming.frame)).ok()?;
+                Sequenced::of(&data.name, data.topic_id, partition.index, batch.header())
+            });
+            idempotent.extend(sequenced.map(|batch| (place, batch)));
+            let barred =
+                sequenced.and_then(|batch| incoming.turns.refusals.lock().arrive(batch, arrived).err());
             let admitted = match (&refused, &topic) {
                 (Some(error), _) | (None, Err(error)) => Err(refuse(*error, "")),
+                _ if let Some(error) = barred => Err(refuse(error, BEHIND_REFUSED)),
                 (None, Ok(topic)) => {
                     let replicas = replicas(incoming, topic, partition.index, acks);
                     let admitted = replicas.and_then(|replicas| {
@@ -127,6 +139,11 @@ pub(crate) async fn handle<'a>(
     if let Some(id) = transactional_id.filter(|_| may_transact) {
         refuse_strangers(incoming, id, &mut groups, &mut responses).await;
     }
+    for &((topic, partition), batch) in &idempotent {
+        let code = responses[topic].partition_responses[partition].error_code;
+        incoming.turns.refusals.lock().refuse(batch, code, arrived);
+    }
+    let ticket = (!idempotent.is_empty()).then(|| turn.ticket());
     let ack = if acks == -1 { Ack::Durable } else { Ack::Written };
     // What is kept of the frame keeps the whole of it.
     let pinned_bytes = incoming.frame.len() / groups.len().max(1);
@@ -157,6 +174,10 @@ pub(crate) async fn handle<'a>(
                 response.error_code = ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND;
             }
         }
+    }
+    if let Some(mut ticket) = ticket {
+        ticket.due().await;
+        conclude(incoming, &idempotent, &mut responses);
     }
     incoming.broker.request_log.produced(incoming, &responses);
     incoming.charge(Quota::Produce, incoming.frame.len() as f64);
@@ -189,6 +210,47 @@ pub(crate) async fn handle<'a>(
         node_endpoints: hints.nodes().map(endpoint).collect(),
         ..Default::default()
     })
+}
+
+/// Waits a moment for those shards of a request that were given to this broker, and are not served yet.
+async fn wait_for_shards(incoming: &Incoming, request: &ProduceRequest<'_>, arrived: Duration) {
+    let broker = &incoming.broker;
+    let loading = || -> BTreeSet<ShardId> {
+        let image = broker.parts.image.load();
+        let own =
+            image.shards().filter(|(_, shard)| shard.partitions > 0 && shard.owner == Some(broker.id()));
+        own.map(|(id, _)| id).filter(|id| !broker.parts.serves(*id)).collect()
+    };
+    if loading().is_empty() {
+        return;
+    }
+    let mut wanted = BTreeSet::new();
+    for data in &request.topic_data {
+        let Ok(topic) = broker.topic(&data.name, data.topic_id) else { continue };
+        let indexes =
+            data.partition_data.iter().filter_map(|partition| usize::try_from(partition.index).ok());
+        wanted.extend(indexes.filter_map(|index| Some(topic.partitions.get(index)?.shard)));
+    }
+    let mut changes = broker.parts.image.changes();
+    let loaded = async { while !loading().is_disjoint(&wanted) && changes.changed().await.is_ok() {} };
+    let deadline = arrived + LOADING_MAX.min(Duration::from_millis(request.timeout_ms.max(0) as u64) / 2);
+    let _ = incoming.wait_for(timeout(deadline.saturating_sub(broker.env.clock.monotonic()), loaded)).await;
+}
+
+/// Makes the errors of idempotent batches retriable that only follow from a retriable one.
+fn conclude(
+    incoming: &Incoming,
+    batches: &[((usize, usize), Sequenced)],
+    responses: &mut [TopicProduceResponse<'_>],
+) {
+    let (mut refusals, now) = (incoming.turns.refusals.lock(), incoming.broker.env.clock.monotonic());
+    for &((topic, partition), batch) in batches {
+        let response = &mut responses[topic].partition_responses[partition];
+        let code = refusals.conclude(batch, response.error_code, now);
+        if code != response.error_code {
+            (response.error_code, response.error_message) = (code, Some(BEHIND_REFUSED.into()));
+        }
+    }
 }
 
 /// Takes those batches out that are part of no open transaction, and answers them.
@@ -322,6 +384,11 @@ fn admit(
 ) -> Result<Admitted, Refused> {
     let broker = &incoming.broker;
     let located = broker.locate(Arc::clone(topic), index).map_err(|error| refuse(error, ""))?;
+    // If the shard said so, the next batch might be in its queue already, behind the partition's creation.
+    if located.shard.view.get(located.id).is_none() {
+        let (code, why) = errors::of_produce(ProduceError::UnknownPartition);
+        return Err(refuse(code, &why));
+    }
     let Some(records) = records else { return Err(refuse(ErrorCode::INVALID_RECORD, "no records")) };
     let tunables = broker.tunables();
     let log = tunables.log.with(&topic.configs);

@@ -1,0 +1,78 @@
+//! Pipelined batches of an idempotent producer, while their shard comes to this broker.
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+
+use super::*;
+use crate::AllowClients;
+
+const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+
+struct Connection {
+    session: Session,
+    parts: Parts,
+    id: ShardId,
+    shard: PartitionShard,
+}
+
+impl Connection {
+    async fn open() -> Self {
+        let parts = Stores::default().start().await;
+        let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+        broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+        let id = parts.image.load().topic(TOPIC).unwrap().partitions[0].shard;
+        let address = SocketAddr::from(([127, 0, 0, 1], 9092));
+        let session = Session::open(broker, Arc::default(), address, address);
+        Self { session, id, shard: parts.shard(id).unwrap(), parts }
+    }
+
+    fn serve(&self, is_served: bool) {
+        self.parts.set_shard(self.id, is_served.then_some(&self.shard));
+    }
+
+    /// The offset that a batch gets.
+    fn send(&mut self, sequence: i32) -> BoxFuture<'static, Result<i64, ErrorCode>> {
+        let (_, answer) = self.session.call(frame(9, &two_records(-1, Some((77, 0, sequence)))));
+        let outcome = answer.map(|answer| {
+            let Answer::Frame(segments) = answer else { panic!("{answer:?}") };
+            let bytes = segments.concat();
+            let response = read::<ProduceRequest>(9, &bytes);
+            let partition = &response.responses[0].partition_responses[0];
+            if partition.error_code.is_ok() { Ok(partition.base_offset) } else { Err(partition.error_code) }
+        });
+        outcome.boxed()
+    }
+}
+
+#[tokio::test]
+async fn batches_behind_a_refused_one_are_retriable() {
+    // With a batch stored before, the partition would report a gap. Without, it would append out of order.
+    for is_stored in [true, false] {
+        let mut connection = Connection::open().await;
+        if is_stored {
+            assert_eq!(connection.send(0).await, Ok(0));
+        }
+        for sequence in [0, 2, 4, 6] {
+            connection.serve(sequence >= 4);
+            assert_eq!(connection.send(sequence).await, Err(NOT_LEADER), "{sequence}");
+        }
+        for sequence in [0, 2, 4, 6, 8] {
+            assert_eq!(connection.send(sequence).await, Ok(sequence.into()));
+        }
+        assert_eq!(connection.send(12).await, Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_are_held_in_order_while_their_shard_loads() {
+    let mut connection = Connection::open().await;
+    let cluster = connection.parts.cluster().unwrap();
+    cluster.ask(Command::Assign(vec![(connection.id, 1)])).await.unwrap();
+    connection.serve(false);
+    let mut first = connection.send(0);
+    assert_eq!((&mut first).now_or_never(), None);
+    connection.serve(true);
+    let second = connection.send(2);
+    assert_eq!(tokio::join!(second, first), (Ok(2), Ok(0)));
+    connection.serve(false);
+    assert_eq!(connection.send(4).await, Err(NOT_LEADER), "a load that does not end");
+}
