@@ -77,6 +77,23 @@ impl<M: Machine> Follower<M> {
         Ok(())
     }
 
+    /// Takes in the entries below `end`, which the owner has reported as durable. It spares the reads that find the journal's end.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub async fn advance_to(&mut self, end: Slot) -> Result<(), FollowError> {
+        while self.next < end {
+            match self.read_some(1).await {
+                Ok(true) => {}
+                Ok(false) | Err(RecoverError::Read(ReadError::Trimmed { .. })) => {
+                    return self.advance().await;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
     async fn reload(&mut self) -> Result<(), RecoverError> {
         loop {
             let head = self.store.journal.tail().await?.head;
@@ -107,19 +124,24 @@ impl<M: Machine> Follower<M> {
     }
 
     async fn read(&mut self) -> Result<(), RecoverError> {
-        loop {
-            let entries = self.store.journal.read(self.next, READ_BYTES).await?;
-            if entries.is_empty() {
-                return Ok(());
-            }
-            for entry in entries {
-                replay(&mut self.machine, entry)?;
-                self.next = self.next.next();
-            }
-            // Nobody reads these entries again: a store need not keep them in memory.
-            let read = self.store.segments.begin(Epoch(0), self.next, Vec::new()).await;
-            read.map_err(|error| ReadError::Io(error.to_string()))?;
+        while self.read_some(READ_BYTES).await? {}
+        Ok(())
+    }
+
+    /// Takes in the next entries; false if there are none.
+    async fn read_some(&mut self, bytes_max: usize) -> Result<bool, RecoverError> {
+        let entries = self.store.journal.read(self.next, bytes_max).await?;
+        if entries.is_empty() {
+            return Ok(false);
         }
+        for entry in entries {
+            replay(&mut self.machine, entry)?;
+            self.next = self.next.next();
+        }
+        // Nobody reads these entries again: a store need not keep them in memory.
+        let read = self.store.segments.begin(Epoch(0), self.next, Vec::new()).await;
+        read.map_err(|error| ReadError::Io(error.to_string()))?;
+        Ok(true)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use klamm_model::{Epoch, Slot};
+use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written};
 use klamm_store_remote::{Failure, append_max, rest};
 
@@ -24,9 +24,15 @@ impl RaftDriver {
     async fn try_get(&self, name: Name) -> Result<Option<Value>, Failure> {
         let Self(node, shard) = self;
         let group = node.reach(shard.id).await?;
+        let is_followed = shard.id == ShardId::CLUSTER.0 && matches!(name, Name::Entry(_));
         let name = ValueName::Journal(name);
-        // Another broker may have removed what this replica has yet.
-        group.catch_up().await?;
+        match &group {
+            // All brokers follow the metadata, and can't afford two round trips for each entry. An entry that was trimmed meanwhile
+            // misleads no scan: each begins and ends with a listing, which asks the leader.
+            Reach::Here(group) if is_followed => group.catch_up_to(&name).await?,
+            // Another broker may have removed what this replica has yet.
+            _ => group.catch_up().await?,
+        }
         let Some(value) = group.read(&name, 0..u64::MAX).await? else { return Ok(None) };
         shard.origins.lock().add(&name, &value);
         Ok(Some(value))

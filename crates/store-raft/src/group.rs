@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use klamm_machine::{Corrupt, PayloadReader};
 use klamm_model::{Bug, ShardId, Slot, planted};
 use klamm_store::{Value, flatten};
@@ -19,7 +20,7 @@ use klamm_store_remote::{DEADLINE, Failure};
 use openraft::{
     Config, ReadPolicy, SnapshotPolicy,
     async_runtime::WatchReceiver as _,
-    errors::{ClientWriteError, RaftError},
+    errors::{ClientWriteError, Fatal, RaftError},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -41,13 +42,11 @@ use crate::{
     reach::{Away, PART_BYTES, Tried, elsewhere, read_tried, write_names, write_tried},
     roster::{Seat, Seats, decode_seats, encode_seats, place},
     state::{Piece, Place, Stored},
+    timing::{ELECTION_MS, HEARTBEAT_MS},
     types::{Membership, Raft},
     wire::{self, bytes},
 };
 
-const HEARTBEAT_MS: u64 = 150;
-/// A leader that is silent for a time between these two is replaced.
-const ELECTION_MS: Range<u64> = 500..800;
 /// The pause while a group has no leader.
 const PAUSE: Duration = Duration::from_millis(20);
 /// How long a broker waits for the one before it to begin the cluster's metadata.
@@ -228,6 +227,18 @@ impl Group {
         self.raft.is_leader()
     }
 
+    /// Why Raft has ended by itself, after a storage error or a panic. The replica does nothing from then on.
+    pub(crate) fn fatal_error(&self) -> Option<String> {
+        let mut metrics = self.raft.metrics();
+        let state = metrics.borrow_and_update().running_state.clone();
+        match state {
+            Err(Fatal::Stopped) => None,
+            Err(error) => Some(error.to_string()),
+            // A panic publishes no state: it only closes the channel.
+            Ok(()) => metrics.changed().now_or_never()?.err().map(|_| "Raft panicked".to_owned()),
+        }
+    }
+
     /// Counts how often in a row the group seemed to be elsewhere.
     pub(crate) fn seems_elsewhere(&self, is_elsewhere: bool) -> u32 {
         if !is_elsewhere {
@@ -270,6 +281,15 @@ impl Group {
             *caught_up = readers;
         }
         Ok(())
+    }
+
+    /// As [`Self::catch_up`], but it returns as soon as this replica has the value.
+    pub(crate) async fn catch_up_to(&self, name: &ValueName) -> Result<(), Failure> {
+        let wait = self.raft.wait(None);
+        tokio::select! { biased;
+            Ok(_) = wait.metrics(|_| self.find(name).is_some(), "a value") => Ok(()),
+            caught_up = self.catch_up() => caught_up,
+        }
     }
 
     async fn read_all(&self) -> Result<(), Failure> {
@@ -348,8 +368,9 @@ impl Group {
         }
         let group = Arc::clone(self);
         tokio::spawn(async move {
-            if let Some(leader) = group.raft.current_leader().await {
-                let own = *group.raft.node_id();
+            // A leader that transfers to itself takes no writes until the next election.
+            let own = *group.raft.node_id();
+            if let Some(leader) = group.raft.current_leader().await.filter(|leader| *leader != own) {
                 let body = about(group.id, leader, |out| out.u64(own));
                 let _ = node.call(leader, None, LEAD, body, ASK_MAX).await;
             }

@@ -34,7 +34,7 @@ impl Node {
         let [found, _] = self.settled();
         for id in found {
             if let Err(failure) = self.replica(id).await {
-                tracing::error!(group = id, error = %failure.text, "a group of replicas does not start");
+                self.replica_failed(&failure.text);
             }
         }
         loop {
@@ -45,6 +45,14 @@ impl Node {
             join_all(groups.iter().map(|group| self.keep_group(group, &cluster))).await;
             sleep(LOOK).await;
         }
+    }
+
+    /// Ends the broker: it would look healthy while its shard has a copy less.
+    fn replica_failed(&self, error: &str) {
+        (self.settings.ended)(format!(
+            "{error}; check this broker's disk and start it again. If the disk is damaged, start it with an empty data \
+             folder and run `klamm cluster replace-disk`"
+        ));
     }
 
     /// The cluster as the metadata's group says it.
@@ -97,6 +105,9 @@ impl Node {
     }
 
     async fn keep_group(self: &Arc<Self>, group: &Arc<Group>, cluster: &Cluster) {
+        if let Some(error) = group.fatal_error() {
+            return self.replica_failed(&format!("replica of shard {}: {error}", group.id));
+        }
         if group.leads() {
             let kept = timeout(CHANGE_MAX, group.keep(self, cluster)).await;
             if let Ok(Err(why)) = kept {

@@ -19,6 +19,7 @@
 //! Contract: a command is durable on a majority of a group's disks when it is answered. Votes are durable before they are given.
 //! Any broker can change and read any group. The one that writes to a journal becomes its group's leader soon.
 
+mod audit;
 mod blobs;
 mod cluster;
 mod command;
@@ -44,6 +45,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 mod tidying;
+mod timing;
 mod types;
 mod watching;
 mod wire;
@@ -133,6 +135,15 @@ pub async fn open(
         found.entry(group).or_default().replay(slot, record).map_err(|corrupt| corrupt.to_string())
     });
     let log = log.await.map_err(|why| ConnectError::Refused(format!("{}: {why}", what())))?;
+    // The folder is created before the first record of a group.
+    if !found.is_empty()
+        && !env.disk.list(folder).await.map_err(refused(what()))?.iter().any(|name| name == "values")
+    {
+        return Err(ConnectError::Refused(format!(
+            "{} is missing; put it back, or start with an empty data folder and run `klamm cluster replace-disk`",
+            folder.join("values").display()
+        )));
+    }
     let files = Files::open(&env, &folder.join("values")).await.map_err(refused(what()))?;
     let storage = Disk { log: Arc::new(log), files, leaving: Arc::default(), deleting: Arc::default() };
     let me = node::member(&settings.secret);
@@ -152,6 +163,13 @@ impl Replicas {
     pub fn number(&self) -> Option<BrokerId> {
         let cluster = self.node.known_cluster()?;
         cluster.seats.get(&self.node.disk).map(|seat| seat.broker)
+    }
+
+    /// Whether the cluster is known, and has no disk of this broker.
+    pub fn lacks(&self, broker: BrokerId) -> bool {
+        self.node
+            .known_cluster()
+            .is_some_and(|cluster| cluster.seats.values().all(|seat| seat.broker != broker))
     }
 }
 

@@ -19,13 +19,14 @@ use crate::{
     node::{APPEND, Node, PRE_VOTE, SNAPSHOT, TRANSFER, VOTE, about},
     roster::Seat,
     state::State,
+    timing::LEASE,
     types::{Snapshot, Types, Vote},
     wire,
 };
 
 /// How long a replica may take to write what it is sent.
 const APPEND_MAX: Duration = Duration::from_secs(5);
-const VOTE_MAX: Duration = Duration::from_millis(500);
+const VOTE_MAX: Duration = LEASE;
 /// How long a replica may take to copy all values.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(3600);
 

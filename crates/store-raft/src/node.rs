@@ -67,6 +67,8 @@ pub(crate) const MEMBERS: u16 = 38;
 
 /// An entry with one large record is sent as a whole.
 const MESSAGE_BYTES_MAX: usize = 300 << 20;
+/// An append without entries is no larger.
+const HEARTBEAT_BYTES_MAX: usize = 128;
 /// How long a stop waits for other brokers to lead.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 
@@ -229,7 +231,10 @@ impl Node {
         body: Bytes,
         within: Duration,
     ) -> Result<Bytes, PeerError> {
-        let is_large = matches!(kind, APPEND | SNAPSHOT | PROPOSE | VALUE | VALUES | GET);
+        let is_large = match kind {
+            APPEND => body.len() > HEARTBEAT_BYTES_MAX,
+            _ => matches!(kind, SNAPSHOT | PROPOSE | VALUE | VALUES | GET),
+        };
         let peers = if is_large { &self.bulk } else { &self.control };
         peers.call(&at(address), kind, body, within).await
     }
@@ -289,6 +294,10 @@ impl Node {
 pub(crate) struct Answers(pub(crate) Weak<Node>);
 
 impl PeerHandler for Answers {
+    fn audit(&self, address: &str, kind: u16, body: &Bytes) {
+        crate::audit::operator_call(&self.0, address, kind, body);
+    }
+
     async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, String> {
         let node = self.0.upgrade().ok_or("this broker has ended")?;
         let input = &mut PayloadReader::new(body);

@@ -1,5 +1,5 @@
 //! Tokio as `openraft` uses it, but for what a simulated broker could not do again: its randomness comes from [`klamm_env::Entropy`],
-//! and its tasks wake in a fixed order.
+//! and its tasks wake in a fixed order. Heartbeats and votes get the timeout of [`rpc_timeout`].
 
 use std::{cell::Cell, future::Future, time::Duration};
 
@@ -7,7 +7,7 @@ use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
 
-use crate::watching::Watching;
+use crate::{timing::rpc_timeout, watching::Watching};
 
 thread_local! {
     /// Where the randomness of this thread begins next; None for one that nobody can repeat.
@@ -56,7 +56,7 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        TokioRuntime::timeout(rpc_timeout(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

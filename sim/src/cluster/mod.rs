@@ -10,6 +10,8 @@
 mod admin;
 mod auditor;
 mod committer;
+#[cfg(test)]
+mod distance;
 mod faults;
 mod fleeting;
 mod forker;

@@ -2,13 +2,14 @@
 
 mod carrier;
 
-use std::{path::Path, sync::Arc};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use klamm_env::{Disk, Env, Listener, OsDisk};
 use klamm_store::Backend;
 use klamm_store_file::{FileStore, Opened, Options};
 use klamm_store_raft::{LOG_SHARD, Settings, open};
 use klamm_testing::TempDir;
+use parking_lot::Mutex;
 
 /// A file is small, so that the log is tidied.
 const FILE_BYTES: u64 = 1 << 20;
@@ -31,6 +32,8 @@ struct Three {
     folders: [TempDir; 3],
     addresses: Vec<String>,
     brokers: [Option<Broker>; 3],
+    /// Why brokers said that they can't go on.
+    ended: Arc<Mutex<Vec<String>>>,
 }
 
 impl Three {
@@ -42,7 +45,7 @@ impl Three {
             addresses.push(listener.local_address().expect("it has an address").to_string());
             listeners.push(listener);
         }
-        let mut three = Self { folders, addresses, brokers: [None, None, None] };
+        let mut three = Self { folders, addresses, brokers: [None, None, None], ended: Arc::default() };
         for (number, listener) in listeners.into_iter().enumerate() {
             three.start(number, listener).await;
         }
@@ -52,6 +55,7 @@ impl Three {
     async fn start(&mut self, number: usize, listener: Box<dyn Listener>) {
         let folder = self.folders[number].path();
         let opened = log(folder).await;
+        let ended = Arc::clone(&self.ended);
         let settings = Settings {
             address: self.addresses[number].clone(),
             seeds: self.addresses.clone(),
@@ -61,7 +65,7 @@ impl Three {
             secret: "a secret".to_owned(),
             file_bytes: FILE_BYTES,
             copy_rate: u64::MAX,
-            ended: Box::new(|why| panic!("{why}")),
+            ended: Box::new(move |why| ended.lock().push(why)),
         };
         let backend = open(Env::os(), folder, opened.store, listener, settings).await;
         let (backend, files) = (backend.expect("it opens"), opened.files);
@@ -112,4 +116,21 @@ async fn brokers_that_all_move_find_each_other() {
     let blobs = three.backend(1).blobs();
     blobs.put("shard-0000/b", vec!["after".into()]).await.expect("they have a leader");
     assert_eq!(blobs.get("shard-0000/a").await.expect("it is read").as_deref(), Some(&b"before"[..]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_raft_has_failed_ends_its_broker() {
+    let three = Three::new().await;
+    let blobs = three.backend(0).blobs();
+    blobs.put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
+    three.backend(2).blobs().get("shard-0000/a").await.expect("it is read");
+    assert!(three.ended.lock().is_empty());
+    three.brokers[2].as_ref().expect("it runs").files.close().await;
+    blobs.put("shard-0000/b", vec!["after".into()]).await.expect("two replicas are enough");
+    let reported = async {
+        while !three.ended.lock().iter().any(|why| why.starts_with("replica of shard 0")) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), reported).await.expect("it says so");
 }

@@ -1,0 +1,19 @@
+//! Raft's timers. They allow a round trip of 300 ms between brokers, and replace a dead leader in about 1.5 s.
+
+use std::{ops::Range, time::Duration};
+
+pub(crate) const HEARTBEAT_MS: u64 = 150;
+/// A follower stands for election this long after the leader's lease has expired.
+pub(crate) const ELECTION_MS: Range<u64> = 500..800;
+/// The leader's lease, which `openraft` sets to the longest election timeout. A later response confirms nothing.
+pub(crate) const LEASE: Duration = Duration::from_millis(ELECTION_MS.end);
+
+/// The timeout to use where `openraft` asks for `requested`.
+///
+/// It gives a heartbeat one heartbeat interval and a vote the shortest election timeout, and has no setting for either. With a slower
+/// network or disk no heartbeat would count, and a leader without a lease refuses all reads and writes. Longer intervals would delay
+/// every failover, so these two calls get the length of the lease instead.
+pub(crate) fn rpc_timeout(requested: Duration) -> Duration {
+    let is_rpc = [HEARTBEAT_MS, ELECTION_MS.start].map(Duration::from_millis).contains(&requested);
+    if is_rpc { LEASE } else { requested }
+}

@@ -1,0 +1,97 @@
+//! Three brokers on their own disks, far from each other: they start, stay a cluster, and outlive their controller.
+
+use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
+
+use klamm::Env;
+use klamm_client::{Client, Codec, Compression, NewTopic, Options, Record};
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use crate::{
+    Dice, Log, Time,
+    disk::SimDisk,
+    env::{SimClock, SimEntropy, SimNet},
+    guide,
+    host::{Control, Host},
+    run::{Counts, network, watched},
+};
+
+/// Waits until so many brokers are live, and returns the controller.
+async fn controller_of(client: &Client, brokers: usize) -> i32 {
+    loop {
+        match client.refresh(None, false).await {
+            Ok(known) if known.brokers.len() == brokers => return known.controller,
+            _ => sleep(Duration::from_millis(500)).await,
+        }
+    }
+}
+
+/// Writes a record to each partition, and returns the leaders' epochs.
+async fn write(client: &Client, log: &Log) -> turmoil::Result<Vec<i32>> {
+    for partition in client.partitions("far", None).await? {
+        client.append(&partition, &[Record::new("value")], Compression::of(Codec::None)).await?;
+    }
+    log.note("client", format_args!("wrote"));
+    Ok(client.topic("far", false).await?.partitions.iter().map(|partition| partition.leader_epoch).collect())
+}
+
+async fn story(client: Client, log: Log, kill: Rc<Cell<Option<i32>>>) -> turmoil::Result {
+    controller_of(&client, 3).await;
+    // Until the shards are spread.
+    sleep(Duration::from_secs(25)).await;
+    let topic = NewTopic { name: "far".into(), partitions: Some(3), replicas: Some(3), configs: Vec::new() };
+    client.create_topic(&topic).await?;
+    let epochs = write(&client, &log).await?;
+    for _ in 0..4 {
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(write(&client, &log).await?, epochs, "a partition has another leader without a fault");
+    }
+    kill.set(Some(controller_of(&client, 3).await));
+    controller_of(&client, 2).await;
+    write(&client, &log).await.map(drop)
+}
+
+fn simulate(seed: u64, round_trip: Duration, time: &Time, log: &Log) -> turmoil::Result {
+    let mut sim = network(seed, &mut Dice::new(seed, "network"), Duration::from_secs(150));
+    let disk = |name: &str| SimDisk::new(name, Dice::new(seed, name), log.clone()).of(name);
+    let names = [0, 1, 2].map(|number| format!("broker{number}"));
+    for (number, name) in names.iter().enumerate() {
+        let mut host = Host::new(seed, number, time.clone(), log.clone(), disk(name), Control::default());
+        host.config.cluster_brokers = names.each_ref().map(|name| format!("{name}:9093")).join(",");
+        host.config.advertised_address = Some(guide::address(number));
+        host.config.peer_listen = "0.0.0.0:9093".to_owned();
+        host.config.klamm_journal_file_bytes = 1 << 20;
+        sim.host(name.as_str(), move || host.live());
+        names[..number].iter().for_each(|other| sim.set_link_latency(&**other, &**name, round_trip / 2));
+    }
+    let env = Env {
+        clock: Arc::new(SimClock(time.clone())),
+        entropy: Arc::new(SimEntropy(Mutex::new(Dice::new(seed, "client")))),
+        disk: disk("client").mount(),
+        net: Arc::new(SimNet::new(Dice::new(seed, "client's net"), log.clone())),
+    };
+    let options = Options { bootstrap: (0..3).map(guide::address).collect(), ..Options::default() };
+    let kill = Rc::default();
+    sim.client("client", story(Client::new(env, options), log.clone(), Rc::clone(&kill)));
+    while !sim.step()? {
+        time.set(sim.elapsed());
+        if let Some(id) = kill.take() {
+            log.note("world", format_args!("broker {id} is killed"));
+            sim.crash(&*names[id as usize - 1]);
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_cluster_works_at_a_round_trip_of_300_ms() {
+    let time = Time::default();
+    let log = Log::new(time.clone());
+    log.tolerate_all();
+    let outcome = watched(log.clone(), || {
+        let error = simulate(1, Duration::from_millis(300), &time, &log).err();
+        (error.iter().map(ToString::to_string).collect(), Counts::default())
+    });
+    println!("{}", log.lines().join("\n"));
+    assert!(outcome.problems.is_empty(), "{:?}", outcome.problems);
+}
