@@ -119,10 +119,14 @@ struct Setting {
 impl Config {
     /// Lays the inputs over the defaults.
     pub fn load(inputs: &Inputs) -> Result<Self, ConfigError> {
-        let mut settings = match &inputs.file {
-            Some((path, text)) => file::read(path, text)?,
-            None => Vec::new(),
-        };
+        Self::load_over(Vec::new(), inputs)
+    }
+
+    /// As [`Self::load`], with a layer of `settings` between the defaults and the file.
+    fn load_over(mut settings: Vec<Setting>, inputs: &Inputs) -> Result<Self, ConfigError> {
+        if let Some((path, text)) = &inputs.file {
+            settings.extend(file::read(path, text)?);
+        }
         settings.extend(environment::read(&inputs.environment)?);
         settings.extend(inputs.flags.iter().map(|Flag { flag, key, value }| Setting {
             key: key.clone(),
