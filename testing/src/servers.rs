@@ -7,6 +7,7 @@
 mod azure;
 mod http;
 mod moto;
+mod pgbouncer;
 mod postgres;
 mod redis;
 mod s3;

@@ -3,23 +3,24 @@
 use std::{fmt::Write as _, time::Duration};
 
 use klamm_store::ConnectError;
-use percent_encoding::percent_decode_str;
-use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
+use tokio_postgres::{
+    Config,
+    config::{Host, LoadBalanceHosts, SslNegotiation, TargetSessionAttrs},
+};
 
-use crate::tls;
+use crate::parameters::Parameters;
 
-const SCHEMA: &str = "klamm";
-/// Half of them are for appends: as many commits share a sync. PostgreSQL allows 100 in all, small databases fewer.
-const CONNECTIONS: usize = 16;
-const CONNECTIONS_MIN: usize = 2;
-/// How long one host may take to answer, if the URL does not say it (`connect_timeout`).
-const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// PostgreSQL cuts longer names.
-const NAME_BYTES_MAX: usize = 63;
+/// How long one host may take before the next one is tried, and the default of `connect_timeout`.
+pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// Where the store is, and how to get there.
 pub(crate) struct Address {
-    pub(crate) config: tokio_postgres::Config,
+    /// One for each host; never empty.
+    pub(crate) hosts: Vec<Config>,
+    /// Whether connections take the hosts in turn.
+    pub(crate) balances_load: bool,
+    /// Whether transactions of one connection may run in different sessions; None: find out.
+    pub(crate) is_pooled: Option<bool>,
     pub(crate) tls: rustls::ClientConfig,
     pub(crate) schema: String,
     pub(crate) connections: usize,
@@ -33,83 +34,91 @@ fn refused(what: &str) -> ConnectError {
 
 impl Address {
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
-        let (credentials, rest) = url.split_at(url.find('@').map_or(0, |at| at + 1));
+        let (scheme, rest) = url.split_once("://").ok_or_else(|| malformed("it has no scheme"))?;
+        let (credentials, rest) = rest.split_at(rest.find('@').map_or(0, |at| at + 1));
         if rest.contains('@') {
             // What follows the first one may be a part of the password.
             return Err(refused("it has more than one @; write those of the password as %40"));
         }
-        let (server, options) = rest.split_once('?').unwrap_or((rest, ""));
-        let (mut schema, mut connections) = (SCHEMA.to_owned(), CONNECTIONS);
-        let (mut mode, mut root, mut others) = (String::new(), None, Vec::new());
-        for option in options.split('&').filter(|option| !option.is_empty()) {
-            let (name, value) = option.split_once('=').unwrap_or((option, ""));
-            let text = percent_decode_str(value).decode_utf8_lossy();
-            match name {
-                "schema" => schema = text.into_owned(),
-                "connections" => {
-                    let number = text.parse().ok().filter(|number| *number >= CONNECTIONS_MIN);
-                    connections = number.ok_or_else(|| refused("connections must be 2 or more"))?;
-                }
-                "sslmode" => mode = text.into_owned(),
-                "sslrootcert" => root = Some(text.into_owned()),
-                _ => others.push(option),
-            }
+        if !["postgres", "postgresql"].contains(&scheme) {
+            return Err(malformed("its scheme is unknown"));
         }
-        if !is_name(&schema) {
-            return Err(refused("schema must be a word of a-z, 0-9 and _ that begins with a letter"));
-        }
-        let ssl_mode = match &*mode {
-            "disable" => SslMode::Disable,
-            "" | "prefer" if root.is_none() => SslMode::Prefer,
-            "" | "require" | "verify-full" => SslMode::Require,
-            _ => return Err(refused("sslmode must be disable, prefer, require or verify-full")),
-        };
-        // As PostgreSQL's own clients do it: the server is checked if that was asked for, or if there is something to check it by.
-        let checked = mode == "verify-full" || root.is_some();
-        let tls = match checked {
-            true => tls::checked(root.as_deref()).map_err(|what| refused(&what))?,
-            false => tls::unchecked(),
-        };
+        let (server, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, database) = server.split_once('/').unwrap_or((server, ""));
+        let Parameters { schema, connections, is_pooled, tls, hosts, others } =
+            Parameters::parse(query).map_err(|what| refused(&what))?;
+        let (ssl_mode, mut tls) = tls.build().map_err(|what| refused(&what))?;
 
-        let url = format!("{credentials}{server}?{}", others.join("&"));
-        let mut config: tokio_postgres::Config = url.parse().map_err(|error: tokio_postgres::Error| {
-            // It names an option, if anything.
-            let why = std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
-            refused(&format!("{why}; it looks like postgres://user:password@host:5432/database?schema=klamm"))
-        })?;
-        config.ssl_mode(ssl_mode).target_session_attrs(TargetSessionAttrs::ReadWrite);
-        if config.get_application_name().is_none() {
-            config.application_name("klamm");
+        let mut common = config(&format!("postgres://{credentials}/{database}?{}", others.join("&")))?;
+        common.ssl_mode(ssl_mode).target_session_attrs(TargetSessionAttrs::ReadWrite);
+        if common.get_application_name().is_none_or(str::is_empty) {
+            common.application_name("klamm");
         }
-        if config.get_connect_timeout().is_none() {
-            // One host that is silent must not keep the others from being tried.
-            config.connect_timeout(CONNECT_MAX);
+        if common.get_connect_timeout().is_none() {
+            common.connect_timeout(CONNECT_MAX);
         }
-        if config.get_hosts().is_empty() {
-            return Err(refused("it names no host"));
+        if common.get_ssl_negotiation() == SslNegotiation::Direct {
+            tls.alpn_protocols = vec![b"postgresql".to_vec()];
         }
-        let place = place(&config);
-        Ok(Self { config, tls, schema, connections, place })
+        let hosts = split(&common, config(&format!("postgres://{authority}/?{}", hosts.join("&")))?)?;
+        let balances_load = common.get_load_balance_hosts() == LoadBalanceHosts::Random;
+        let place = place(&hosts) + "/" + common.get_dbname().or(common.get_user()).unwrap_or_default();
+        Ok(Self { hosts, balances_load, is_pooled, tls, schema, connections, place })
     }
 }
 
-fn is_name(name: &str) -> bool {
-    name.len() <= NAME_BYTES_MAX
-        && name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
+fn malformed(why: &str) -> ConnectError {
+    refused(&format!("{why}; it looks like postgres://user:password@host:5432/database?schema=klamm"))
 }
 
-fn place(config: &tokio_postgres::Config) -> String {
+fn config(url: &str) -> Result<Config, ConnectError> {
+    url.parse().map_err(|error: tokio_postgres::Error| {
+        // It names an option, if anything.
+        malformed(&std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default())
+    })
+}
+
+/// The common settings with each of the listed hosts.
+fn split(common: &Config, mut listed: Config) -> Result<Vec<Config>, ConnectError> {
+    let addresses = listed.get_hostaddrs().to_vec();
+    if listed.get_hosts().is_empty() {
+        for address in &addresses {
+            listed.host(address.to_string());
+        }
+    }
+    let (hosts, ports) = (listed.get_hosts(), listed.get_ports());
+    if hosts.is_empty() {
+        return Err(refused("it names no host"));
+    }
+    if ![0, 1, hosts.len()].contains(&ports.len()) || ![0, hosts.len()].contains(&addresses.len()) {
+        return Err(refused("its hosts, ports and hostaddr differ in number; write each host as host:port"));
+    }
+    let configs = hosts.iter().enumerate().map(|(at, host)| {
+        let mut config = common.clone();
+        match host {
+            Host::Tcp(name) => config.host(name),
+            Host::Unix(folder) => config.host_path(folder),
+        };
+        config.port(*ports.get(at).or(ports.first()).unwrap_or(&5432));
+        if let Some(address) = addresses.get(at) {
+            config.hostaddr(*address);
+        }
+        config
+    });
+    Ok(configs.collect())
+}
+
+fn place(hosts: &[Config]) -> String {
     let mut place = "postgres://".to_owned();
-    for (at, host) in config.get_hosts().iter().enumerate() {
-        let port = config.get_ports().get(at).or(config.get_ports().first()).unwrap_or(&5432);
+    for (at, config) in hosts.iter().enumerate() {
+        let port = config.get_ports()[0];
         let comma = if at == 0 { "" } else { "," };
-        let _ = match host {
+        let _ = match &config.get_hosts()[0] {
             Host::Tcp(name) => write!(place, "{comma}{name}:{port}"),
             Host::Unix(folder) => write!(place, "{comma}{}:{port}", folder.display()),
         };
     }
-    place + "/" + config.get_dbname().or(config.get_user()).unwrap_or_default()
+    place
 }
 
 #[cfg(test)]
@@ -118,7 +127,7 @@ mod tests {
 
     fn parsed(url: &str) -> String {
         match Address::parse(url) {
-            Ok(a) => format!("{} {} {} {:?}", a.place, a.schema, a.connections, a.config.get_ssl_mode()),
+            Ok(a) => format!("{} {} {} {:?}", a.place, a.schema, a.connections, a.hosts[0].get_ssl_mode()),
             Err(error) => error.to_string(),
         }
     }
@@ -130,9 +139,27 @@ mod tests {
             ("postgresql://u:geheim@a:1,b:2/k?schema=x_1&connections=3", "postgres://a:1,b:2/k x_1 3 Prefer"),
             ("postgres://u:a/b%40?c@db?sslmode=require", "postgres://db:5432/u klamm 16 Require"),
             ("postgres://db/k?user=u&password=geheim", "postgres://db:5432/k klamm 16 Prefer"),
+            ("postgres://u@/k?host=a,b&port=1,2", "postgres://a:1,b:2/k klamm 16 Prefer"),
+            ("postgres://u@/k?hostaddr=127.0.0.1&ssl=true", "postgres://127.0.0.1:5432/k klamm 16 Require"),
         ] {
             assert_eq!(parsed(url), expected);
         }
+    }
+
+    #[test]
+    fn libpq_parameters_are_accepted() {
+        for query in [
+            "gssencmode=disable&target_session_attrs=primary",
+            "sslmode=allow&sslsni=0&sslcompression=0&ssl_min_protocol_version=TLSv1.3",
+            "channel_binding=require&options=endpoint%3Dep-1&client_encoding=UTF8",
+            "pgbouncer=true&pool_mode=transaction",
+        ] {
+            assert_eq!(parsed(&format!("postgres://u@db/k?{query}")), "postgres://db:5432/k klamm 16 Prefer");
+        }
+        let url = "postgres://u@db/k?keepalives_idle=7&keepalives_count=3&fallback_application_name=a";
+        let config = Address::parse(url).unwrap().hosts.remove(0);
+        assert_eq!(config.get_keepalives_idle(), Duration::from_secs(7));
+        assert_eq!((config.get_keepalives_retries(), config.get_application_name()), (Some(3), Some("a")));
     }
 
     #[test]
@@ -144,7 +171,14 @@ mod tests {
             ("postgres://u:geheim@/k", "no host"),
             ("postgres://u:geheim@db/k?schema=K-1", "schema"),
             ("postgres://u:geheim@db/k?connections=1", "connections"),
-            ("postgres://u:geheim@db/k?sslmode=verify-ca", "sslmode"),
+            ("postgres://u:geheim@db/k?sslmode=verify-ca", "sslrootcert"),
+            ("postgres://u:geheim@db/k?sslmode=maybe", "sslmode"),
+            ("postgres://u:geheim@db/k?sslcert=a.pem", "sslkey"),
+            ("postgres://u:geheim@db/k?sslcrl=a.pem", "sslrootcert"),
+            ("postgres://u@db/k?sslpassword=geheim", "openssl pkey"),
+            ("postgres://u:geheim@db/k?gssencmode=require", "GSSAPI"),
+            ("postgres://u:geheim@db/k?target_session_attrs=standby", "primary"),
+            ("postgres://u:geheim@db/k?ssl_max_protocol_version=TLSv1.1", "TLSv1.2"),
             ("postgres://u:geheim@db/k?sslrootcert=%2Fnot%2Fthere", "/not/there"),
             ("mysql://u:geheim@db/k", "looks like"),
         ] {

@@ -6,11 +6,15 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
-use klamm_store_remote::{Failure, GETS_AHEAD, again, append_max, rest, within};
+use klamm_store_remote::{Failure, GETS_AHEAD, again, append_max, rest};
+use tokio_postgres::types::Type;
 
-use crate::server::Server;
+use crate::{server::Server, session::Arguments};
 
-const PUT: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING";
+const PUT: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING true";
+/// A row lock is written to the WAL, so the commit waits until the synchronous standbys have it and all before it.
+const CONFIRM: &str = "SELECT true FROM journal WHERE shard = $1 AND key_epoch = $2 AND slot = $3 \
+    AND substring(value, 1, octet_length($4)) = $4 FOR KEY SHARE";
 const GET: &str = "SELECT octet_length(value)::bigint, CASE WHEN octet_length(value) <= $4::bigint THEN value END \
     FROM journal WHERE shard = $1 AND key_epoch = $2 AND slot = $3";
 const LIST: &str = "SELECT key_epoch, slot FROM journal WHERE shard = $1 AND (key_epoch, slot) >= ($2, $3) \
@@ -42,25 +46,24 @@ impl PostgresDriver {
         Self { server, shard: i64::from(shard.0) }
     }
 
-    async fn put_once(&self, name: Name, value: &[u8]) -> Result<bool, Failure> {
+    /// Runs `PUT` or `CONFIRM`; whether it wrote a row.
+    async fn write_once(&self, sql: &str, name: Name, value: &[u8]) -> Result<bool, Failure> {
         let (key_epoch, slot) = columns(name);
-        let line = self.server.line().await?;
-        let put = within(value.len() as u64, async {
-            let put = line.connection.prepare_cached(PUT).await?;
-            line.connection.execute(&put, &[&self.shard, &key_epoch, &slot, &value]).await
-        });
-        Ok(self.server.appended(&line, put.await)? == 1)
+        let arguments: &Arguments<'_> = &[
+            (&self.shard, Type::INT8),
+            (&key_epoch, Type::INT8),
+            (&slot, Type::INT8),
+            (&value, Type::BYTEA),
+        ];
+        Ok(!self.server.append(value.len() as u64, sql, arguments).await?.is_empty())
     }
 
     async fn get_once(&self, name: Name, bytes_max: u64) -> Result<Found, Failure> {
-        let (key_epoch, slot) = columns(name);
-        let client = self.server.client().await?;
-        let row = within(bytes_max, async {
-            let get = client.prepare_cached(GET).await?;
-            client.query_opt(&get, &[&self.shard, &key_epoch, &slot, &(bytes_max as i64)]).await
-        });
-        let row = row.await;
-        let Some(row) = self.server.done(client, row)? else { return Ok(Found::Value(None)) };
+        let ((key_epoch, slot), limit) = (columns(name), bytes_max as i64);
+        let arguments: &Arguments<'_> =
+            &[(&self.shard, Type::INT8), (&key_epoch, Type::INT8), (&slot, Type::INT8), (&limit, Type::INT8)];
+        let rows = self.server.query(bytes_max, GET, arguments).await?;
+        let Some(row) = rows.first() else { return Ok(Found::Value(None)) };
         Ok(match row.get::<_, Option<&[u8]>>(1) {
             Some(value) => Found::Value(Some(vec![Bytes::copy_from_slice(value)])),
             None => Found::Larger(row.get::<_, i64>(0) as u64),
@@ -73,25 +76,22 @@ impl PostgresDriver {
             Listing::EntriesBelow(slot) => ((0, 0), i64::MAX, column(slot)),
             Listing::EntriesFrom(key) => (columns(Name::Entry(key)), i64::MAX, i64::MAX),
         };
-        let client = self.server.client().await?;
-        let rows = within(0, async {
-            let list = client.prepare_cached(LIST).await?;
-            client.query(&list, &[&self.shard, &from.0, &from.1, &last_epoch, &below]).await
-        });
-        let rows = rows.await;
-        let rows = self.server.done(client, rows)?;
+        let arguments: &Arguments<'_> = &[
+            (&self.shard, Type::INT8),
+            (&from.0, Type::INT8),
+            (&from.1, Type::INT8),
+            (&last_epoch, Type::INT8),
+            (&below, Type::INT8),
+        ];
+        let rows = self.server.query(0, LIST, arguments).await?;
         Ok(rows.iter().map(|row| name(row.get(0), row.get(1))).collect())
     }
 
     async fn delete_once(&self, names: &[Name]) -> Result<(), Failure> {
         let (epochs, slots): (Vec<i64>, Vec<i64>) = names.iter().map(|name| columns(*name)).unzip();
-        let client = self.server.client().await?;
-        let deleted = within(0, async {
-            let delete = client.prepare_cached(DELETE).await?;
-            client.execute(&delete, &[&self.shard, &epochs, &slots]).await
-        });
-        let deleted = deleted.await;
-        self.server.done(client, deleted).map(drop)
+        let arguments: &Arguments<'_> =
+            &[(&self.shard, Type::INT8), (&epochs, Type::INT8_ARRAY), (&slots, Type::INT8_ARRAY)];
+        self.server.query(0, DELETE, arguments).await.map(drop)
     }
 }
 
@@ -118,7 +118,11 @@ fn name(key_epoch: i64, slot: i64) -> Name {
 #[async_trait]
 impl Driver for PostgresDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
-        if self.put_once(name, &flatten(value)).await? { Ok(()) } else { Err(PutError::Exists) }
+        if self.write_once(PUT, name, &flatten(value)).await? { Ok(()) } else { Err(PutError::Exists) }
+    }
+
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+        Ok(again(|| self.write_once(CONFIRM, name, prefix)).await?)
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {

@@ -1,16 +1,18 @@
 //! The PostgreSQL carrier: journal entries and named values as rows of two tables.
 //!
 //! Contract: PostgreSQL 15 or later. `INSERT … ON CONFLICT DO NOTHING` puts an entry if its key is free, in a transaction of its own.
-//! A row is seen by others only when it is synced, so an entry that was read back is durable. Any number of brokers may use
+//! A row can be visible before a synchronous standby has it, so only a commit that wrote proves durability. Any number of brokers may use
 //! one schema; what they do to each other is settled by the rules of `docs/adr/0002` alone.
 //!
-//! Code map: `address` reads the URL; `server` keeps the connections and makes the calls; `session` is what each connection is
-//! told and asked before its first use; `tables` creates the tables.
+//! Code map: `address`, `parameters` and `tls` read the URL; `connector` opens connections; `server` pools them; `session` runs
+//! statements, directly or through a pooler; `tables` creates the tables.
 
 mod address;
 mod blobs;
+mod connector;
 mod driver;
 mod failure;
+mod parameters;
 mod server;
 mod session;
 mod tables;

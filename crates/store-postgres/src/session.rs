@@ -1,46 +1,118 @@
-//! What a connection is told and asked before its first use. Invariant: a session commits to the disk before it answers; a server
-//! that does not sync, or no longer does after a restart, gets no entries.
+//! A connection, and how statements run on it. Invariant: every transaction runs with our settings, so it is durable when its
+//! commit returns; a server that does not sync, or no longer does after a restart, gets no entries.
+//!
+//! A direct connection has the settings and prepared statements in its session. Behind a pooler, each transaction may get
+//! another session, which other programs share: it brings its settings along and leaves nothing behind.
 
-use deadpool_postgres::{Hook, HookError};
-use tokio_postgres::{Client, Error, SimpleQueryMessage};
+use deadpool_postgres::{ClientWrapper, Transaction};
+use futures_util::future::join3;
+use klamm_store_remote::Failure;
+use tokio::sync::Mutex;
+use tokio_postgres::{
+    Error, IsolationLevel, Row, SimpleQueryMessage,
+    types::{ToSql, Type},
+};
+
+use crate::{address::Address, failure::failure};
 
 const VERSION_MIN: u32 = 15;
 
-/// Told to each session. Our tables are read by their keys only, and may have grown since they were analyzed. A value is put in
-/// a transaction, whose locks must not outlive a client that is gone.
-const SETTINGS: &str = "SET synchronous_commit = on; SET enable_seqscan = off; SET jit = off; \
-    SET default_transaction_isolation = 'read committed'; SET idle_in_transaction_session_timeout = '60s'";
+const SETTINGS: [&str; 6] = [
+    "synchronous_commit = on",
+    // Only a warning reports that the wait for the standby was cancelled.
+    "client_min_messages = warning",
+    // Our tables are read by their keys only, and may have grown since they were analyzed.
+    "enable_seqscan = off",
+    "jit = off",
+    "default_transaction_isolation = 'read committed'",
+    // The locks of a transaction must not outlive a client that is gone.
+    "idle_in_transaction_session_timeout = '60s'",
+];
 
-/// What the session would have without our settings: a pooler between us may mix sessions up.
+/// `reset_val` is the value with which the session started. A pooler starts sessions without its clients' application names.
 const QUESTION: &str = "SELECT current_setting('server_version_num')::int / 10000, current_setting('fsync'), \
-    reset_val FROM pg_settings WHERE name = 'synchronous_commit'";
+    (SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit'), \
+    (SELECT reset_val FROM pg_settings WHERE name = 'application_name')";
 
-/// Prepares each new connection for a schema.
-pub(crate) fn hook(schema: &str) -> Hook {
-    let told = format!("SET search_path = \"{schema}\"; {SETTINGS}; {QUESTION}");
-    Hook::async_fn(move |client, _| {
-        let told = told.clone();
-        Box::pin(async move {
-            match refusal(client, &told).await {
-                Ok(None) => Ok(()),
-                Ok(Some(why)) => Err(HookError::message(why)),
-                Err(error) => Err(HookError::Backend(error)),
-            }
-        })
-    })
+/// The parameters of a statement, with their types.
+pub(crate) type Arguments<'a> = [(&'a (dyn ToSql + Sync), Type)];
+
+/// A connection to a server that may be used.
+pub(crate) struct Session {
+    client: ClientWrapper,
+    pooled: Option<Pooled>,
+}
+
+struct Pooled {
+    /// The settings, for one transaction.
+    settings: String,
+    /// Keeps the transactions of concurrent calls apart.
+    lock: Mutex<()>,
+}
+
+impl Session {
+    /// Checks the server behind a new connection, and applies the settings.
+    pub(crate) async fn start(client: ClientWrapper, address: &Address) -> Result<Self, Failure> {
+        let failed = |error: Error| failure(&address.place, &error);
+        let answers = client.simple_query(QUESTION).await.map_err(failed)?;
+        let row = answers.iter().find_map(|answer| match answer {
+            SimpleQueryMessage::Row(row) => Some(row),
+            _ => None,
+        });
+        let value = |column: usize| row.and_then(|row| row.get(column)).unwrap_or_default();
+        if let Some(why) = judge(value(0), value(1), value(2)) {
+            return Err(Failure { text: format!("{}: {why}", address.place), refused: true });
+        }
+        let is_direct = address.hosts[0].get_application_name() == Some(value(3));
+        if address.is_pooled.unwrap_or(!is_direct) {
+            let pooled = Pooled { settings: settings("LOCAL", &address.schema), lock: Mutex::new(()) };
+            return Ok(Self { client, pooled: Some(pooled) });
+        }
+        client.batch_execute(&settings("SESSION", &address.schema)).await.map_err(failed)?;
+        Ok(Self { client, pooled: None })
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.client.is_closed()
+    }
+
+    /// Runs a statement as a transaction of its own, and returns its rows after the commit.
+    pub(crate) async fn query(&self, sql: &str, arguments: &Arguments<'_>) -> Result<Vec<Row>, Error> {
+        let Some(pooled) = &self.pooled else {
+            let (values, types): (Vec<&(dyn ToSql + Sync)>, Vec<Type>) = arguments.iter().cloned().unzip();
+            let statement = self.client.prepare_typed_cached(sql, &types).await?;
+            return self.client.query(&statement, &values).await;
+        };
+        let _exclusive = pooled.lock.lock().await;
+        let begin = format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}", pooled.settings);
+        // The first poll queues all three in this order: they take one round trip, and a dropped call leaves no transaction open.
+        let (begun, rows, committed) = join3(
+            self.client.batch_execute(&begin),
+            self.client.query_typed(sql, arguments),
+            self.client.batch_execute("COMMIT"),
+        )
+        .await;
+        let rows = begun.and(rows)?;
+        committed.map(|()| rows)
+    }
+
+    /// Begins a transaction of several statements. They must not be prepared by name.
+    pub(crate) async fn transaction(&mut self) -> Result<Transaction<'_>, Error> {
+        let transaction =
+            self.client.build_transaction().isolation_level(IsolationLevel::ReadCommitted).start().await?;
+        if let Some(pooled) = &self.pooled {
+            transaction.batch_execute(&pooled.settings).await?;
+        }
+        Ok(transaction)
+    }
+}
+
+fn settings(scope: &str, schema: &str) -> String {
+    let others = SETTINGS.map(|setting| format!("SET {scope} {setting}")).join("; ");
+    format!("SET {scope} search_path = \"{schema}\"; {others}")
 }
 
 /// Why the server is not used, if it is not.
-async fn refusal(client: &Client, told: &str) -> Result<Option<String>, Error> {
-    let answers = client.simple_query(told).await?;
-    let row = answers.iter().find_map(|answer| match answer {
-        SimpleQueryMessage::Row(row) => Some(row),
-        _ => None,
-    });
-    let value = |column| row.and_then(|row| row.get(column)).unwrap_or_default();
-    Ok(judge(value(0), value(1), value(2)))
-}
-
 fn judge(version: &str, fsync: &str, synchronous_commit: &str) -> Option<String> {
     if version.parse().is_ok_and(|version: u32| version < VERSION_MIN) {
         return Some(format!("it is PostgreSQL {version}; Klamm needs {VERSION_MIN} or later"));

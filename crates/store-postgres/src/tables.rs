@@ -4,16 +4,16 @@ use klamm_store_remote::{Failure, within};
 
 use crate::server::Server;
 
-const EXIST: &str = "SELECT to_regclass('journal') IS NOT NULL AND to_regclass('blobs') IS NOT NULL";
+/// Whether the tables exist, and whether the schema does and may be used.
+const EXIST: &str = "SELECT to_regclass('journal') IS NOT NULL AND to_regclass('blobs') IS NOT NULL, \
+    current_schema() IS NOT NULL";
 
-/// Brokers that start at once create them one after the other: the lock is held to the end of the transaction, which all
-/// statements of one message are. The number is ours alone.
-///
+/// Brokers that start at once create them one after the other. The number is ours alone.
+const LOCK: &str = "SELECT pg_advisory_xact_lock(5430275893)";
+
 /// Values are compressed already where that pays. Deleted rows give their space back when they are vacuumed: that must keep up with
 /// the journal, which is written and deleted all the time, so it takes no pauses.
 const CREATE: &str = "
-SELECT pg_advisory_xact_lock(5430275893);
-CREATE SCHEMA IF NOT EXISTS \"$SCHEMA\";
 CREATE TABLE IF NOT EXISTS journal (
     shard bigint, key_epoch bigint, slot bigint, value bytea NOT NULL, PRIMARY KEY (shard, key_epoch, slot)
 ) WITH (autovacuum_vacuum_cost_delay = 0, toast.autovacuum_vacuum_cost_delay = 0);
@@ -27,12 +27,21 @@ ALTER TABLE blobs ALTER value SET STORAGE EXTERNAL;
 
 /// Makes sure that the tables are there. A user who may not create them can use those that somebody else created.
 pub(crate) async fn create(server: &Server) -> Result<(), Failure> {
-    let client = server.connect().await?;
+    let mut client = server.connect().await?;
     let created = within(0, async {
-        if !client.query_one(EXIST, &[]).await?.get::<_, bool>(0) {
-            client.batch_execute(&CREATE.replace("$SCHEMA", &server.schema)).await?;
+        let transaction = client.transaction().await?;
+        let exist = transaction.query_typed_one(EXIST, &[]).await?;
+        if !exist.get::<_, bool>(0) {
+            transaction.batch_execute(LOCK).await?;
+            // Even with IF NOT EXISTS, this needs a right on the database that the owner of a schema may lack.
+            if !exist.get::<_, bool>(1) {
+                transaction
+                    .batch_execute(&format!("CREATE SCHEMA IF NOT EXISTS \"{}\"", server.schema))
+                    .await?;
+            }
+            transaction.batch_execute(CREATE).await?;
         }
-        Ok(())
+        transaction.commit().await
     });
     let created = created.await;
     server.done(client, created)

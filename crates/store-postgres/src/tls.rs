@@ -1,59 +1,170 @@
-//! TLS as PostgreSQL's own clients do it: `require` is encrypted, `verify-full` knows the server, too.
+//! TLS as in libpq: `require` encrypts, `verify-ca` also checks who signed the server's certificate, and `verify-full` also its name.
 
 use std::sync::Arc;
 
 use rustls::{
-    ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore, SignatureScheme, WantsVerifier,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore,
+    SignatureScheme, SupportedProtocolVersion,
+    client::{
+        WebPkiServerVerifier,
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    },
     crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _},
+    pki_types::{
+        CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject,
+    },
+    sign::{CertifiedKey, SingleCertAndKey},
+    version::{TLS12, TLS13},
 };
+use tokio_postgres::config::SslMode;
 
-/// The server must have a certificate for its name, by an authority in this file, or else by one that the system trusts.
-pub(crate) fn checked(root: Option<&str>) -> Result<ClientConfig, String> {
-    let certificates = match root {
-        None | Some("system") => rustls_native_certs::load_native_certs().certs,
-        Some(path) => {
-            let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-            read.map_err(|error| format!("sslrootcert {path} can't be read: {error}"))?
-        }
-    };
-    let mut roots = RootCertStore::empty();
-    let (added, _) = roots.add_parsable_certificates(certificates);
-    if added == 0 {
-        return Err("no certificate to check the server by; name a file as sslrootcert".to_owned());
+/// The TLS parameters of a URL.
+#[derive(Default)]
+pub(crate) struct TlsOptions {
+    pub(crate) mode: Option<String>,
+    /// `ssl=true`, the older form of `sslmode=require`.
+    pub(crate) is_required: bool,
+    pub(crate) omits_sni: bool,
+    pub(crate) root: Option<String>,
+    pub(crate) crl: Option<String>,
+    pub(crate) certificate: Option<String>,
+    pub(crate) key: Option<String>,
+    pub(crate) version_min: Option<String>,
+    pub(crate) version_max: Option<String>,
+}
+
+impl TlsOptions {
+    /// Reads the files. The cryptography is named, since a binary with SQL has two.
+    #[allow(
+        deprecated,
+        reason = "ring knows no post-quantum algorithms; the other choice is a large C library"
+    )]
+    pub(crate) fn build(&self) -> Result<(SslMode, ClientConfig), String> {
+        let mode = self.mode.as_deref().unwrap_or("prefer");
+        let ssl_mode = match mode {
+            "disable" if self.is_required => {
+                return Err("ssl and sslmode=disable contradict each other".to_owned());
+            }
+            "disable" => SslMode::Disable,
+            "allow" | "prefer" if self.root.is_none() && !self.is_required => SslMode::Prefer,
+            // Anybody can get a certificate from a public authority.
+            "verify-ca" if self.root_file().is_none() => {
+                return Err("sslmode=verify-ca needs the authority's file as sslrootcert".to_owned());
+            }
+            "allow" | "prefer" | "require" | "verify-ca" | "verify-full" => SslMode::Require,
+            _ => {
+                return Err(
+                    "sslmode must be disable, allow, prefer, require, verify-ca or verify-full".to_owned()
+                );
+            }
+        };
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let chain = match mode == "verify-full" || self.root.is_some() {
+            true => Some(self.chain_verifier(&provider)?),
+            false if self.crl.is_some() => return Err("sslcrl needs sslrootcert".to_owned()),
+            false => None,
+        };
+        let verifier = Verifier { provider: Arc::clone(&provider), chain, checks_name: mode != "verify-ca" };
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&self.versions()?)
+            .map_err(|_| "the protocol versions must include TLSv1.2 or TLSv1.3")?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match (&self.certificate, &self.key) {
+            (Some(certificate), Some(key)) => {
+                builder.with_client_cert_resolver(Arc::new(identity(&provider, certificate, key)?))
+            }
+            (None, None) => builder.with_no_client_auth(),
+            _ => return Err("name both sslcert and sslkey, or neither".to_owned()),
+        };
+        config.enable_sni = !self.omits_sni;
+        Ok((ssl_mode, config))
     }
-    Ok(builder().with_root_certificates(roots).with_no_client_auth())
+
+    fn root_file(&self) -> Option<&str> {
+        self.root.as_deref().filter(|root| *root != "system")
+    }
+
+    fn chain_verifier(&self, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiServerVerifier>, String> {
+        let certificates: Vec<CertificateDer<'static>> = match self.root_file() {
+            Some(path) => read("sslrootcert", path)?,
+            None => rustls_native_certs::load_native_certs().certs,
+        };
+        let mut roots = RootCertStore::empty();
+        let (added, _) = roots.add_parsable_certificates(certificates);
+        if added == 0 {
+            return Err("no certificate to check the server by; name a file as sslrootcert".to_owned());
+        }
+        let crls: Vec<CertificateRevocationListDer<'static>> = match &self.crl {
+            Some(path) => read("sslcrl", path)?,
+            None => Vec::new(),
+        };
+        let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
+        builder.with_crls(crls).build().map_err(|error| format!("sslcrl can't be used: {error}"))
+    }
+
+    fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+        let minor = |name: &str| {
+            let known = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
+            let found = known.iter().position(|known| known.eq_ignore_ascii_case(name));
+            found.ok_or("a protocol version is written as TLSv1.2 or TLSv1.3")
+        };
+        let min = minor(self.version_min.as_deref().unwrap_or("TLSv1.2"))?;
+        let max = minor(self.version_max.as_deref().unwrap_or("TLSv1.3"))?;
+        let allowed = [(3, &TLS13), (2, &TLS12)].into_iter().filter(|(minor, _)| (min..=max).contains(minor));
+        Ok(allowed.map(|(_, version)| version).collect())
+    }
 }
 
-/// Whoever answers is taken for the server.
-pub(crate) fn unchecked() -> ClientConfig {
-    let builder = builder();
-    let anyone = Arc::new(Anyone(Arc::clone(builder.crypto_provider())));
-    builder.dangerous().with_custom_certificate_verifier(anyone).with_no_client_auth()
+/// The items of a PEM file; at least one.
+fn read<T: PemObject>(parameter: &str, path: &str) -> Result<Vec<T>, String> {
+    match T::pem_file_iter(path).and_then(|items| items.collect::<Result<Vec<T>, _>>()) {
+        Ok(items) if items.is_empty() => {
+            Err(format!("{parameter} {path} has nothing of its kind; it must be unencrypted PEM"))
+        }
+        Ok(items) => Ok(items),
+        Err(error) => Err(format!("{parameter} {path} can't be read: {error}")),
+    }
 }
 
-/// The cryptography is named, since a binary with SQL has two.
-#[allow(deprecated, reason = "ring knows no post-quantum algorithms; the other choice is a large C library")]
-fn builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    builder.with_safe_default_protocol_versions().expect("ring has them")
+/// The client's certificate with its key.
+fn identity(provider: &CryptoProvider, certificate: &str, key: &str) -> Result<SingleCertAndKey, String> {
+    let signer =
+        provider.key_provider.load_private_key(read::<PrivateKeyDer<'static>>("sslkey", key)?.remove(0));
+    let signer = signer.map_err(|error| format!("sslkey {key} can't be used: {error}"))?;
+    let certified = CertifiedKey::new(read("sslcert", certificate)?, signer);
+    // Anything else is for the server to judge: it accepts certificates of version 1, which rustls can't parse.
+    if matches!(certified.keys_match(), Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch))) {
+        return Err(format!("sslkey {key} is not the key of sslcert {certificate}"));
+    }
+    Ok(certified.into())
 }
 
-/// Takes any certificate; whoever shows it must have its key.
+/// Checks as much of the server's certificate as `sslmode` asks for. The server must always have its key.
 #[derive(Debug)]
-struct Anyone(Arc<CryptoProvider>);
+struct Verifier {
+    provider: Arc<CryptoProvider>,
+    chain: Option<Arc<WebPkiServerVerifier>>,
+    checks_name: bool,
+}
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
+        let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
+        match chain.verify_server_cert(certificate, intermediates, name, ocsp, now) {
+            // The name is checked last, when the chain is known to be good.
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if !self.checks_name => Ok(ServerCertVerified::assertion()),
+            verified => verified,
+        }
     }
 
     fn verify_tls12_signature(
@@ -62,7 +173,12 @@ impl ServerCertVerifier for Anyone {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
+        verify_tls12_signature(
+            message,
+            certificate,
+            signature,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn verify_tls13_signature(
@@ -71,10 +187,15 @@ impl ServerCertVerifier for Anyone {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0.signature_verification_algorithms)
+        verify_tls13_signature(
+            message,
+            certificate,
+            signature,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }

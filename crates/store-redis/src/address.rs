@@ -15,6 +15,8 @@ pub(crate) struct Address {
     pub(crate) prefix: String,
     /// Whether acknowledged records may be lost.
     pub(crate) relaxed: bool,
+    /// How many replicas must have a write before it counts.
+    pub(crate) replicas: u16,
     /// `redis://host:port/db`, for people.
     pub(crate) place: String,
 }
@@ -37,14 +39,17 @@ impl Address {
             // A part of the password would be taken for something else.
             return Err(malformed());
         }
-        let (mut prefix, mut relaxed) = (PREFIX.to_owned(), false);
+        let (mut prefix, mut relaxed, mut replicas) = (PREFIX.to_owned(), false, 0);
         for (name, value) in parsed.query_pairs() {
             match &*name {
                 "prefix" => prefix = value.into_owned(),
                 "relaxed" => relaxed = value.parse().map_err(|_| refused("relaxed must be true or false"))?,
+                "replicas" => replicas = value.parse().map_err(|_| refused("replicas must be a number"))?,
                 "protocol" => {}
                 _ => {
-                    return Err(refused(&format!("there is no option {name}; there are prefix and relaxed")));
+                    return Err(refused(&format!(
+                        "there is no option {name}; there are prefix, relaxed and replicas"
+                    )));
                 }
             }
         }
@@ -66,7 +71,7 @@ impl Address {
         )]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = Client::open(info.set_tcp_settings(tcp)).map_err(|_| malformed())?;
-        Ok(Self { client, prefix, relaxed, place })
+        Ok(Self { client, prefix, relaxed, replicas, place })
     }
 }
 
@@ -102,6 +107,7 @@ mod tests {
             ("http://u:geheim@db/0", "looks like"),
             ("redis://u:geheim@db?colour=red", "colour"),
             ("redis://u:geheim@db?relaxed=maybe", "relaxed"),
+            ("redis://u:geheim@db?replicas=all", "replicas"),
             ("redis://u:geheim@db?prefix={a}", "prefix"),
             ("unix:///run/redis.sock", "host"),
         ] {

@@ -8,8 +8,8 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
-use klamm_store_remote::{Failure, again, within};
-use redis::{Cmd, FromRedisValue, Pipeline, cmd, pipe};
+use klamm_store_remote::{Failure, Line, again, within};
+use redis::{Cmd, FromRedisValue, Pipeline, aio::MultiplexedConnection, cmd, pipe};
 
 use crate::server::{Server, Use};
 
@@ -18,9 +18,10 @@ const PIECE_BYTES: usize = 1 << 20;
 const UNFINISHED_SECONDS: u32 = 3600;
 const DELETED_AT_ONCE: usize = 100;
 
-/// Gives the last piece and the name to a value. An error, as when the pieces are gone, ends the script before it lists the value.
-const FINISH: &str = "redis.call('RENAME', KEYS[1], KEYS[2]) redis.call('PERSIST', KEYS[2]) \
-    return redis.call('ZADD', KEYS[3], 0, ARGV[1])";
+/// Gives a value its name, and lists it. Returns 0 if its pieces are gone.
+const FINISH: &str = "if redis.call('EXISTS', KEYS[1]) == 0 then return 0 end \
+    redis.call('RENAME', KEYS[1], KEYS[2]) redis.call('PERSIST', KEYS[2]) \
+    redis.call('ZADD', KEYS[3], 0, ARGV[1]) return 1";
 
 /// The named values of a prefix.
 pub(crate) struct RedisBlobs(pub(crate) Arc<Server>);
@@ -35,8 +36,16 @@ impl RedisBlobs {
     /// Several commands, of which none or all take effect, with nothing between them.
     async fn ask_all<T: FromRedisValue>(&self, questions: &mut Pipeline) -> Result<T, Failure> {
         let mut line = self.0.line(Use::Others).await?;
-        let answer = within(PIECE_BYTES as u64, questions.atomic().query_async(&mut line.connection)).await;
-        self.0.done(&line, answer)
+        self.ask_on(&mut line, questions.atomic()).await
+    }
+
+    async fn ask_on<T: FromRedisValue>(
+        &self,
+        line: &mut Line<MultiplexedConnection>,
+        questions: &Pipeline,
+    ) -> Result<T, Failure> {
+        let answer = within(PIECE_BYTES as u64, questions.query_async(&mut line.connection)).await;
+        self.0.done(line, answer)
     }
 
     /// The sorted set of the values whose names begin with the same word.
@@ -48,31 +57,51 @@ impl RedisBlobs {
         format!("{}:{name}", self.index(name))
     }
 
+    /// One connection carries the whole put. Another one might lead to a promoted replica that lacks some of the pieces.
     async fn put_once(&self, name: &str, value: &[u8]) -> Result<(), Failure> {
+        let mut line = self.0.line(Use::Others).await?;
+        self.write(&mut line, name, value).await?;
+        self.0.replicated(&mut line).await
+    }
+
+    async fn write(
+        &self,
+        line: &mut Line<MultiplexedConnection>,
+        name: &str,
+        value: &[u8],
+    ) -> Result<(), Failure> {
         let (index, key, listed) = (self.index(name), self.key(name), format!("{name} {}", value.len()));
         if value.len() <= PIECE_BYTES {
-            return self.ask_all(pipe().set(key, value).ignore().zadd(index, listed, 0).ignore()).await;
+            return self
+                .ask_on(line, pipe().atomic().set(key, value).ignore().zadd(index, listed, 0).ignore())
+                .await;
         }
-        let number: u64 = self.ask(cmd("INCR").arg(format!("{index}#"))).await?;
+        let text = format!("{index}: an unfinished value was dropped; the server needs more memory");
+        let dropped = Failure { text, refused: false };
+        let (number,): (u64,) = self.ask_on(line, pipe().cmd("INCR").arg(format!("{index}#"))).await?;
         let unfinished = format!("{index}#{number}");
         // The last piece first: the server makes room for the whole value once, and a string that was dropped meanwhile is
         // noticed, because it is shorter when it begins anew.
         for at in (0..value.len()).step_by(PIECE_BYTES).rev() {
             let piece = &value[at..value.len().min(at + PIECE_BYTES)];
             let (bytes,): (usize,) = self
-                .ask_all(
+                .ask_on(
+                    line,
                     pipe()
+                        .atomic()
                         .setrange(&unfinished, at as isize, piece)
                         .expire(&unfinished, UNFINISHED_SECONDS.into())
                         .ignore(),
                 )
                 .await?;
             if bytes != value.len() {
-                let text = format!("{index}: an unfinished value was dropped; the server needs more memory");
-                return Err(Failure { text, refused: false });
+                return Err(dropped);
             }
         }
-        self.ask(cmd("EVAL").arg(FINISH).arg(3).arg(unfinished).arg(key).arg(index).arg(listed)).await
+        let mut finish = pipe();
+        finish.cmd("EVAL").arg(FINISH).arg(3).arg(unfinished).arg(key).arg(index).arg(listed);
+        let (is_finished,): (bool,) = self.ask_on(line, &finish).await?;
+        if is_finished { Ok(()) } else { Err(dropped) }
     }
 
     async fn get_once(&self, name: &str, range: &Range<u64>) -> Result<Option<Bytes>, Failure> {

@@ -13,6 +13,13 @@ use crate::server::{Server, Use};
 /// The server does nothing else while it frees their memory.
 const DELETED_AT_ONCE: usize = 100;
 
+/// Compares the beginning of a field's value, and then makes a write that leaves nothing behind. The server syncs and replicates
+/// that write with all before it. Deleting first lets the script run when `maxmemory` is reached.
+const CONFIRM: &str = "local value = redis.call('HGET', KEYS[1], ARGV[1]) \
+    if not value or string.sub(value, 1, #ARGV[2]) ~= ARGV[2] then return 0 end \
+    redis.call('HDEL', KEYS[1], 'confirm') redis.call('HSET', KEYS[1], 'confirm', '') \
+    return redis.call('HDEL', KEYS[1], 'confirm')";
+
 /// A shard's two hashes.
 pub(crate) struct RedisDriver {
     server: Arc<Server>,
@@ -26,10 +33,21 @@ impl RedisDriver {
         Self { server, entries: format!("{shard}:entries"), heads: format!("{shard}:heads") }
     }
 
-    async fn ask<T: FromRedisValue>(&self, of: Use, bytes: u64, question: &Cmd) -> Result<T, Failure> {
-        let mut line = self.server.line(of).await?;
+    async fn ask<T: FromRedisValue>(&self, bytes: u64, question: &Cmd) -> Result<T, Failure> {
+        let mut line = self.server.line(Use::Others).await?;
         let answer = within(bytes, question.query_async(&mut line.connection)).await;
         self.server.done(&line, answer)
+    }
+
+    /// Runs a command that returns whether it wrote, and waits until the write is durable.
+    async fn write(&self, bytes: u64, command: &Cmd) -> Result<bool, Failure> {
+        let mut line = self.server.line(Use::Appends).await?;
+        let answer = within(bytes, command.query_async(&mut line.connection)).await;
+        let wrote: bool = self.server.done(&line, answer)?;
+        if wrote {
+            self.server.replicated(&mut line).await?;
+        }
+        Ok(wrote)
     }
 
     fn hash(&self, name: Name) -> &str {
@@ -46,17 +64,17 @@ impl RedisDriver {
             question
         };
         // Its size is also needed to know how long to wait for it.
-        let bytes: u64 = self.ask(Use::Others, 0, &about("HSTRLEN")).await?;
+        let bytes: u64 = self.ask(0, &about("HSTRLEN")).await?;
         if bytes > bytes_max {
             return Ok(Small::Larger);
         }
-        let value: Option<Vec<u8>> = self.ask(Use::Others, bytes, &about("HGET")).await?;
+        let value: Option<Vec<u8>> = self.ask(bytes, &about("HGET")).await?;
         Ok(Small::Value(value.map(|value| vec![value.into()])))
     }
 
     async fn list_once(&self, listing: Listing) -> Result<Vec<Name>, Failure> {
         let hash = if listing == Listing::Heads { &self.heads } else { &self.entries };
-        let fields: Vec<String> = self.ask(Use::Others, 0, cmd("HKEYS").arg(hash)).await?;
+        let fields: Vec<String> = self.ask(0, cmd("HKEYS").arg(hash)).await?;
         let mut names: Vec<Name> = fields.iter().filter_map(|field| name(field)).collect();
         names.retain(|name| match (listing, name) {
             (Listing::EntriesBelow(slot), Name::Entry(key)) => key.slot < slot,
@@ -69,7 +87,7 @@ impl RedisDriver {
 
     async fn delete_once(&self, names: &[Name]) -> Result<(), Failure> {
         let fields: Vec<String> = names.iter().map(|name| field(*name)).collect();
-        self.ask(Use::Others, 0, cmd("HDEL").arg(self.hash(names[0])).arg(&fields)).await
+        self.ask(0, cmd("HDEL").arg(self.hash(names[0])).arg(&fields)).await
     }
 }
 
@@ -95,8 +113,14 @@ impl Driver for RedisDriver {
         let value = flatten(value);
         let mut put = cmd("HSETNX");
         put.arg(self.hash(name)).arg(field(name)).arg(&value[..]);
-        let is_new: bool = self.ask(Use::Appends, value.len() as u64, &put).await?;
+        let is_new = self.write(value.len() as u64, &put).await?;
         if is_new { Ok(()) } else { Err(PutError::Exists) }
+    }
+
+    async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
+        let mut confirm = cmd("EVAL");
+        confirm.arg(CONFIRM).arg(1).arg(self.hash(name)).arg(field(name)).arg(prefix);
+        Ok(again(|| self.write(prefix.len() as u64, &confirm)).await?)
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {

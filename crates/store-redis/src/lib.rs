@@ -1,8 +1,9 @@
 //! The Redis carrier: a shard's journal entries are the fields of one hash, named values are strings.
 //!
 //! Contract: Redis 7 or later, or Valkey. `HSETNX` puts an entry if its key is free. The server runs one command after the other
-//! and answers all of them after one sync, so an entry that was read back is durable. Any number of brokers may use one prefix;
-//! what they do to each other is settled by the rules of `docs/adr/0002` alone.
+//! and answers all of them after one sync. A restarted server also shows what it wrote but did not sync, and replicas lag, so only
+//! a write proves durability. Any number of brokers may use one prefix; what they do to each other is settled by the rules of
+//! `docs/adr/0002` alone.
 //!
 //! ```text
 //! <prefix>:{<shard>}:entries      hash: "<key-epoch>/<slot>" -> journal entry
@@ -30,7 +31,8 @@ use klamm_store::{Backend, Blobs, ConnectError, Driver};
 use crate::{address::Address, blobs::RedisBlobs, driver::RedisDriver, server::Server};
 
 /// The store that a URL names: `redis://user:password@host:port/db?prefix=klamm`, or `rediss://` for TLS. With `relaxed=true` a
-/// server is taken, too, that may lose acknowledged records. Connects when it is first used.
+/// server is taken, too, that may lose acknowledged records in a crash. With `replicas=N`, a write counts when so many replicas
+/// have it. Connects when it is first used.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
     Ok(Arc::new(Redis(Arc::new(Server::new(Address::parse(url)?)))))
 }

@@ -40,6 +40,16 @@ pub(crate) fn refusal(info: &str, config: Option<&HashMap<String, String>>, rela
              proxy that finds them"
         ));
     }
+    let configured = config.and_then(|config| config.get("maxmemory-policy")).map(String::as_str);
+    // `volatile-` policies evict only keys that expire. Those are unfinished values, whose loss a put notices.
+    if let Some(policy) =
+        told("maxmemory_policy").or(configured).filter(|policy| policy.starts_with("allkeys"))
+    {
+        return Some(format!(
+            "its policy {policy} evicts whole journals when memory is short; run CONFIG SET maxmemory-policy noeviction and \
+             CONFIG REWRITE, or set that at your provider"
+        ));
+    }
     if relaxed {
         return None;
     }
@@ -82,7 +92,7 @@ mod tests {
             ("appendonly", "no", "SET appendonly yes and"),
             ("appendfsync", "everysec", "SET appendfsync always and"),
             ("no-appendfsync-on-rewrite", "yes", "SET no-appendfsync-on-rewrite no and"),
-            ("maxmemory-policy", "allkeys-lru", "SET maxmemory-policy noeviction and"),
+            ("maxmemory-policy", "volatile-lru", "SET maxmemory-policy noeviction and"),
         ] {
             let config = config(&[(name, value)]);
             let why = refusal(INFO, Some(&config), false).expect(name);
@@ -93,6 +103,14 @@ mod tests {
         assert!(
             both.is_some_and(|why| why.contains("SET appendonly yes, CONFIG SET appendfsync always and"))
         );
+    }
+
+    #[test]
+    fn eviction_is_refused_even_when_relaxed() {
+        let info = format!("{INFO}maxmemory_policy:allkeys-lfu\r\n");
+        assert!(refusal(&info, None, true).is_some_and(|why| why.contains("allkeys-lfu")));
+        assert!(refusal(INFO, Some(&config(&[("maxmemory-policy", "allkeys-lru")])), true).is_some());
+        assert_eq!(refusal(&info.replace("allkeys", "volatile"), None, true), None);
     }
 
     #[test]

@@ -14,11 +14,14 @@ use crate::{address::Address, safety};
 /// The server reads 16 KB of a connection at a time and syncs after a round over all: small appends need several.
 const APPEND_LINES: usize = 4;
 const OTHER_LINES: usize = 2;
+/// How long WAIT may block a connection.
+const WAIT_MS_MAX: u32 = 1000;
 
 /// One server. Answers come in the order of the questions, and appends must not wait behind large reads: they have their own lines.
 pub(crate) struct Server {
     client: Client,
     relaxed: bool,
+    replicas: u16,
     place: String,
     pub(crate) prefix: String,
     appends: Lines<MultiplexedConnection>,
@@ -34,9 +37,9 @@ pub(crate) enum Use {
 
 impl Server {
     pub(crate) fn new(address: Address) -> Self {
-        let Address { client, prefix, relaxed, place } = address;
+        let Address { client, prefix, relaxed, replicas, place } = address;
         let [appends, others] = [APPEND_LINES, OTHER_LINES].map(Lines::new);
-        Self { client, relaxed, place, prefix, appends, others }
+        Self { client, relaxed, replicas, place, prefix, appends, others }
     }
 
     /// Whether the server can be used now.
@@ -80,6 +83,27 @@ impl Server {
         lines.next(|| self.late(), || self.connect()).await
     }
 
+    /// Waits until the replicas have the writes that were made on this connection: WAIT knows no others.
+    pub(crate) async fn replicated(&self, line: &mut Line<MultiplexedConnection>) -> Result<(), Failure> {
+        if self.replicas == 0 {
+            return Ok(());
+        }
+        let mut wait = cmd("WAIT");
+        wait.arg(self.replicas).arg(WAIT_MS_MAX);
+        let answer = within(0, wait.query_async(&mut line.connection)).await;
+        let reached: u16 = self.done(line, answer)?;
+        if reached >= self.replicas {
+            return Ok(());
+        }
+        // The replicas may follow a new master, to which the name in the URL leads.
+        line.give_up();
+        let (place, wanted) = (&self.place, self.replicas);
+        let text = format!(
+            "{place}: {reached} of {wanted} replicas have the write; start them, or lower replicas in the URL"
+        );
+        Err(Failure { text, refused: false })
+    }
+
     /// What came of a call.
     pub(crate) fn done<T>(
         &self,
@@ -115,6 +139,7 @@ impl Server {
 /// Whether the server will say the same again, and what to do.
 fn explain(error: &RedisError) -> (bool, &'static str) {
     match (error.kind(), error.code()) {
+        _ if error.to_string().contains("max number of clients") => (false, "raise maxclients"),
         (ErrorKind::AuthenticationFailed, _) | (_, Some("NOAUTH" | "WRONGPASS")) => {
             (true, "set the right user and password in the URL")
         }

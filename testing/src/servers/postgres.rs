@@ -9,8 +9,8 @@ use std::{
 
 use rustix::process::getuid;
 
-use super::{PASSWORD, Program, run};
-use crate::{TempDir, command};
+use super::{PASSWORD, Program, START_MAX, Server, folder, run};
+use crate::{TempDir, command, process::poll};
 
 /// Where Debian keeps a folder for each version.
 const VERSIONS: &str = "/usr/lib/postgresql";
@@ -22,11 +22,62 @@ pub(super) struct Postgres {
     runs_as: Option<(u32, u32)>,
 }
 
+/// What only a PostgreSQL server can do.
+impl Server {
+    /// Runs SQL; the rows, with `|` between their columns.
+    pub fn sql(&self, sql: &str) -> Result<String, String> {
+        run(Command::new(programs()?.join("psql")).arg(self.url()).args(["-XAtqc", sql]))
+    }
+
+    /// Starts a standby of this server, for which all commits wait from now on.
+    pub fn synchronous_standby(&self) -> Result<Self, String> {
+        let folder = folder();
+        let postgres = Postgres::find(&folder)?;
+        let mut backup = postgres.command("pg_basebackup");
+        backup.args(["--write-recovery-conf", "--checkpoint=fast", "--no-sync", "--no-manifest", "-d"]);
+        run(backup.arg(self.url()).arg("-D").arg(folder.file("data")))?;
+        let standby =
+            Self::start(Box::new(postgres), folder, vec!["-cwal_retrieve_retry_interval=200".to_owned()])?;
+        self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")?;
+        self.sql("SELECT pg_reload_conf()")?;
+        self.await_row("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'")?;
+        // It is the checkpointer that makes commits wait, once it has read the setting.
+        self.sql("CHECKPOINT")?;
+        Ok(standby)
+    }
+
+    /// Returns when a commit waits for the standby.
+    pub fn await_waiting_commit(&self) -> Result<(), String> {
+        self.await_row("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'")
+    }
+
+    /// Makes this standby a primary.
+    pub fn promote(&self) -> Result<(), String> {
+        self.sql("SELECT pg_promote()").map(drop)
+    }
+
+    /// A URL with two hosts: this server, then the other one.
+    pub fn url_with(&self, other: &Self) -> String {
+        self.url().replace("/postgres", &format!(",127.0.0.1:{}/postgres", other.port))
+    }
+
+    fn await_row(&self, sql: &str) -> Result<(), String> {
+        let found = poll(START_MAX, || self.sql(sql).ok().filter(|rows| !rows.is_empty()));
+        found.map(drop).ok_or_else(|| format!("no row in time: {sql}"))
+    }
+}
+
 impl Postgres {
-    /// Creates a server's data in a folder.
-    pub(super) fn create(folder: &TempDir) -> Result<Self, String> {
+    /// Finds the programs, and hands a folder to their user.
+    pub(super) fn find(folder: &TempDir) -> Result<Self, String> {
         let postgres = Self { programs: programs()?, runs_as: other_user()? };
         postgres.give(folder.path())?;
+        Ok(postgres)
+    }
+
+    /// Creates a server's data in a folder.
+    pub(super) fn create(folder: &TempDir) -> Result<Self, String> {
+        let postgres = Self::find(folder)?;
         let password = folder.file("password");
         fs::write(&password, PASSWORD).map_err(|error| error.to_string())?;
         let mut initdb = postgres.command("initdb");
@@ -42,8 +93,8 @@ impl Postgres {
         chown(path, Some(user), Some(group)).map_err(|error| format!("chown {}: {error}", path.display()))
     }
 
-    /// One of its programs. The process that is started becomes the program.
-    fn command(&self, name: &str) -> Command {
+    /// One of its programs, or any by its absolute path. The process that is started becomes the program.
+    pub(super) fn command(&self, name: &str) -> Command {
         let program = self.programs.join(name);
         let Some((user, group)) = self.runs_as else { return command(program) };
         let mut setpriv = command("setpriv");

@@ -1,14 +1,19 @@
 //! The PostgreSQL carrier over real servers.
 
+mod certificates;
+#[path = "../../../store-remote/tests/shared/confirmation.rs"]
+mod confirmation;
 #[path = "../../../store-remote/tests/shared/faults.rs"]
 mod faults;
 #[path = "../../../store-remote/tests/shared/measure.rs"]
 mod measure;
+mod pooler;
 mod refusals;
 #[path = "../../../store-remote/tests/shared/mod.rs"]
 mod shared;
 mod space;
 mod speed;
+mod standby;
 
 use klamm_store_postgres::open;
 use klamm_testing::{not_run, servers::Server};

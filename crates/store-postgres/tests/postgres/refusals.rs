@@ -10,7 +10,7 @@ use klamm_testing::{not_run, servers::PASSWORD};
 use crate::server;
 
 /// What `check` says of a URL.
-async fn told(url: &str) -> Result<(), ConnectError> {
+pub(crate) async fn told(url: &str) -> Result<(), ConnectError> {
     let checked = match open(url) {
         Ok(store) => store.check().await,
         Err(error) => Err(error),
@@ -24,7 +24,7 @@ async fn told(url: &str) -> Result<(), ConnectError> {
     checked
 }
 
-async fn refused(url: &str, told_too: &str) {
+pub(crate) async fn refused(url: &str, told_too: &str) {
     let checked = told(url).await;
     assert!(matches!(&checked, Err(ConnectError::Refused(text)) if text.contains(told_too)), "{checked:?}");
 }
@@ -62,6 +62,17 @@ async fn tables_may_be_created_by_somebody_else() {
     told(&guest).await.unwrap();
     let blobs = open(&guest).unwrap().blobs();
     blobs.put("a/b", vec!["c".into()]).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_owner_of_a_schema_needs_no_right_on_the_database() {
+    let Some(server) = server(&[]) else { return };
+    server
+        .sql(&format!(
+            "CREATE ROLE guest LOGIN PASSWORD '{PASSWORD}'; CREATE SCHEMA klamm AUTHORIZATION guest"
+        ))
+        .unwrap();
+    told(&server.url().replace("klamm:", "guest:")).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,6 +1,9 @@
 //! The Redis carrier over real servers.
 
 mod cluster;
+#[path = "../../../store-remote/tests/shared/confirmation.rs"]
+mod confirmation;
+mod durability;
 #[path = "../../../store-remote/tests/shared/faults.rs"]
 mod faults;
 #[path = "../../../store-remote/tests/shared/measure.rs"]

@@ -28,11 +28,12 @@ async fn refused(url: &str, told_too: &str) {
     assert!(matches!(&checked, Err(ConnectError::Refused(text)) if text.contains(told_too)), "{checked:?}");
 }
 
-fn run(server: &Server, words: &[&str]) {
+pub(crate) fn run(server: &Server, words: &[&str]) -> String {
     let run =
         Command::new("redis-cli").args(["-e", "--no-auth-warning", "-u", &server.url()]).args(words).output();
     let output = run.unwrap();
     assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 #[tokio::test]
@@ -62,6 +63,8 @@ async fn a_server_that_may_lose_records_is_refused() {
     run(&server, &["ACL", "SETUSER", "guest", "on", &format!(">{PASSWORD}"), "~*", "+@all", "-config"]);
     refused(&server.url().replace("default:", "guest:"), "does not tell its settings").await;
     told(&relaxed.replace("default:", "guest:")).await.unwrap();
+    run(&server, &["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    refused(&relaxed.replace("default:", "guest:"), "allkeys-lru evicts").await;
     run(&server, &["REPLICAOF", "127.0.0.1", "1"]);
     refused(&relaxed, "replica").await;
 }
@@ -75,6 +78,16 @@ async fn each_connection_looks_at_the_settings() {
     run(&server, &["CLIENT", "KILL", "TYPE", "normal"]);
     let refused = store.blobs().list("a").await.unwrap_err();
     assert!(refused.0.contains("appendfsync"), "{refused}");
+}
+
+#[tokio::test]
+async fn too_many_clients_is_no_refusal() {
+    let Some(server) = server(&[]) else { return };
+    let store = open_ready(&server.url()).await;
+    store.blobs().list("a").await.unwrap();
+    run(&server, &["CONFIG", "SET", "maxclients", "1"]);
+    let checked = told(&server.url()).await;
+    assert!(matches!(checked, Err(ConnectError::Unreachable(_))), "{checked:?}");
 }
 
 const URL: &str = "KLAMM_TEST_URL";

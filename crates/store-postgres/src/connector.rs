@@ -1,0 +1,89 @@
+//! Opens connections to the host that takes writes. Invariant: a commit whose wait for the standby was cancelled is never
+//! reported as a success.
+
+use std::{
+    future::poll_fn,
+    sync::atomic::{AtomicUsize, Ordering},
+};
+
+use deadpool::managed::{Manager, Metrics, RecycleError, RecycleResult};
+use deadpool_postgres::ClientWrapper;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use klamm_store_remote::Failure;
+use tokio::time::timeout;
+use tokio_postgres::{AsyncMessage, Config, error::DbError};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::{
+    address::{Address, CONNECT_MAX},
+    failure::failure,
+    session::Session,
+};
+
+/// Makes the sessions of a pool.
+pub(crate) struct Connector {
+    address: Address,
+    /// The host to try first.
+    first: AtomicUsize,
+}
+
+impl Connector {
+    pub(crate) fn new(address: Address) -> Self {
+        Self { address, first: AtomicUsize::new(0) }
+    }
+
+    async fn connect(&self, host: usize) -> Result<Session, Failure> {
+        let config: &Config = &self.address.hosts[host];
+        let tls = MakeRustlsConnect::new(self.address.tls.clone());
+        let connected = Box::pin(config.connect(tls)).await;
+        let (client, mut connection) = connected.map_err(|error| failure(&self.address.place, &error))?;
+        let task = tokio::spawn(async move {
+            while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
+                if matches!(&message, AsyncMessage::Notice(notice) if is_unreplicated(notice)) {
+                    // The server reports success next. Closing the connection makes the outcome unknown instead.
+                    break;
+                }
+            }
+        });
+        let session = Session::start(ClientWrapper::new(client, task), &self.address).await?;
+        self.first.store(host + usize::from(self.address.balances_load), Ordering::Relaxed);
+        Ok(session)
+    }
+}
+
+/// Whether this is the warning that a commit stopped waiting for the standby. It has no SQLSTATE of its own, and its text is
+/// translated.
+fn is_unreplicated(notice: &DbError) -> bool {
+    notice.routine() == Some("SyncRepWaitForLSN")
+        || notice.message().contains("wait for synchronous replication")
+}
+
+impl Manager for Connector {
+    type Type = Session;
+    type Error = Failure;
+
+    /// A host that hangs may still accept TCP connections, so the next one is tried beside it after a while.
+    async fn create(&self) -> Result<Session, Failure> {
+        let (count, first) = (self.address.hosts.len(), self.first.load(Ordering::Relaxed));
+        let (mut attempts, mut failures) = (FuturesUnordered::new(), Vec::new());
+        let mut hosts = first..first + count;
+        while failures.len() < count {
+            if let Some(host) = hosts.next() {
+                attempts.push(self.connect(host % count));
+            }
+            match timeout(CONNECT_MAX, attempts.next()).await {
+                Ok(Some(Ok(session))) => return Ok(session),
+                Ok(Some(Err(failure))) => failures.push(failure),
+                Ok(None) | Err(_) => {}
+            }
+        }
+        // A refusal says more than a host that is down, but that host may be the next primary.
+        let refused = failures.iter().all(|failure| failure.refused);
+        let reported = failures.into_iter().max_by_key(|failure| failure.refused).expect("there is a host");
+        Err(Failure { refused, ..reported })
+    }
+
+    async fn recycle(&self, session: &mut Session, _: &Metrics) -> RecycleResult<Failure> {
+        if session.is_closed() { Err(RecycleError::message("the connection is closed")) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,46 @@
+//! A server whose certificate has another name than its address, and that lets users in by their certificates.
+#![allow(clippy::disallowed_methods, reason = "it writes the server's files")]
+
+use std::{fs, path::Path, process::Command};
+
+use klamm_testing::{not_run, servers::PASSWORD};
+
+use crate::{
+    refusals::{refused, told},
+    server,
+};
+
+const NEW_KEY: &str = "-nodes -newkey ec -pkeyopt ec_paramgen_curve:prime256v1";
+
+fn openssl(folder: &Path, arguments: &str) {
+    let output = Command::new("openssl").current_dir(folder).args(arguments.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[tokio::test]
+async fn verify_ca_and_client_certificates() {
+    let Some(mut server) = server(&[]) else { return };
+    let root = match server.secure() {
+        Ok(certificate) => certificate,
+        Err(why) => return not_run(&why),
+    };
+    let folder = root.parent().unwrap();
+    openssl(folder, &format!("req -x509 {NEW_KEY} -subj /CN=clients -keyout ca.key -out ca.pem"));
+    openssl(folder, &format!("req {NEW_KEY} -subj /CN=klamm -keyout client.key -out client.csr"));
+    openssl(folder, "x509 -req -in client.csr -CA ca.pem -CAkey ca.key -set_serial 1 -out client.pem");
+    let (at, root) = (folder.display(), root.display());
+    server.sql(&format!("ALTER SYSTEM SET ssl_ca_file = '{at}/ca.pem'")).unwrap();
+    server.kill();
+    fs::write(folder.join("data/pg_hba.conf"), "hostssl all all 127.0.0.1/32 cert\n").unwrap();
+    server.start_again().unwrap();
+
+    // With hostaddr, the host is only the name that the certificate must have.
+    let url =
+        server.url().replace(&format!(":{PASSWORD}@127.0.0.1"), "@127.0.0.1.invalid") + "?hostaddr=127.0.0.1";
+    let client = format!("{url}&sslcert={at}/client.pem&sslkey={at}/client.key");
+    told(&format!("{client}&sslmode=verify-ca&sslrootcert={root}&gssencmode=disable")).await.unwrap();
+    told(&format!("{client}&sslmode=require&ssl_max_protocol_version=TLSv1.2")).await.unwrap();
+    refused(&format!("{client}&sslmode=verify-full&sslrootcert={root}"), "not valid for name").await;
+    refused(&format!("{client}&sslmode=verify-ca&sslrootcert={at}/ca.pem"), "sslrootcert").await;
+    refused(&format!("{url}&sslmode=verify-ca&sslrootcert={root}"), "sslcert").await;
+}

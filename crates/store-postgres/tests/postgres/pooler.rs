@@ -1,0 +1,62 @@
+//! The carrier behind a real PgBouncer.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use klamm_model::{Epoch, ShardId, Slot};
+use klamm_store::{Key, Name, Written, flatten, suite};
+use klamm_testing::{
+    not_run,
+    servers::{PASSWORD, Server},
+};
+
+use crate::{refusals::refused, server, shared::open_ready, standby::writes_need_the_standby};
+
+/// A server, and PgBouncer in front of it.
+fn pooled(pool_mode: &str) -> Option<(Server, Server)> {
+    let server = server(&[])?;
+    let pooler = server.pgbouncer(pool_mode).inspect_err(|why| not_run(why)).ok()?;
+    Some((server, pooler))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_share_sessions_in_transaction_mode() {
+    let Some((_server, pooler)) = pooled("transaction") else { return };
+    let url = &pooler.url();
+    let clusters = ["one", "two"].map(|schema| async move {
+        let store = open_ready(&format!("{url}?schema={schema}")).await;
+        suite::appends_during(&Arc::new(store.driver(suite::SHARD)), async {}).await;
+        let driver = &store.driver(ShardId(0));
+        // More calls than connections, each larger than the pooler's buffer.
+        let calls = (0..40).map(|slot| async move {
+            let name = Name::Entry(Key { epoch: Epoch(1), slot: Slot(slot) });
+            let value = format!("{schema} {slot} ").repeat(10_000);
+            driver.put(name, vec![value.clone().into()], Written::ignore()).await.unwrap();
+            assert!(flatten(driver.get(name).await.unwrap().unwrap()) == value);
+            driver.delete(&[name]).await.unwrap();
+        });
+        join_all(calls).await;
+        store
+    });
+    let stores = join_all(clusters).await;
+    suite::blobs(|| async { stores[0].blobs() }).await;
+    let left =
+        "SELECT current_setting('enable_seqscan'), current_schema(), count(*) FROM pg_prepared_statements";
+    assert_eq!(pooler.sql(left).unwrap(), "on|public|0", "other programs get clean sessions");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pooled_writes_need_the_standby() {
+    let Some((server, pooler)) = pooled("transaction") else { return };
+    writes_need_the_standby(server, &pooler.url()).await;
+}
+
+#[tokio::test]
+async fn session_mode_works_and_statement_mode_is_refused() {
+    let Some((server, pooler)) = pooled("statement") else { return };
+    refused(&pooler.url(), "pool_mode").await;
+    refused(&pooler.url().replace(PASSWORD, "Wrong-4711"), "user and password").await;
+    let pooler = server.pgbouncer("session").unwrap();
+    let store = open_ready(&pooler.url()).await;
+    suite::appends_during(&Arc::new(store.driver(suite::SHARD)), async {}).await;
+}
