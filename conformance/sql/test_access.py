@@ -1,6 +1,6 @@
 """The access control lists of topics hold on each way in, and for tables and views."""
 
-import subprocess
+import base64, http.client, json, subprocess, time, urllib.error, urllib.request
 
 import psycopg, pytest
 from harness import CLEAN, KLAMM, Refused, eventually
@@ -10,7 +10,7 @@ SECURED = ["listen=SASL_PLAINTEXT://127.0.0.1:0", "sasl.first.user=admin:secret"
 
 @pytest.fixture
 def broker(start):
-    broker = start(*SECURED)
+    broker = start(*SECURED, "sql.files=files")
     broker.login = "admin:secret"
     broker.klamm("user", "set", "alice", input="wonderland\n")
     for rights, names in [("read", "open"), ("write", "box"), ("read,write,create,delete", "own")]:
@@ -48,6 +48,113 @@ def test_rights(broker, way):
             "DROP TABLE open_table", "CREATE TABLE other (n INT)", "CREATE MATERIALIZED VIEW own WITH (topic = 'secret') AS SELECT * FROM open",
             "CREATE MATERIALIZED VIEW own AS SELECT n FROM open JOIN box_table USING (n)", "CREATE MATERIALIZED VIEW own AS SELECT * FROM own_alias")
     refused("(?i)authoriz", "INSERT INTO open VALUES (2)", "SELECT * FROM own_alias")
+
+
+FILES = "__sql-files"
+# Each statement, and the rights that it needs, as OPERATION:TOPIC.
+STATEMENTS = [
+    ("CREATE TABLE t (n INT)", "create:t describe:t"),
+    ("CREATE OR REPLACE TABLE t (n INT)", "create:t delete:t"),
+    ("DESCRIBE t", "describe:t"),
+    ("INSERT INTO t VALUES (1)", "write:t"),
+    ("SELECT * FROM t", "read:t"),
+    ("UPDATE t SET n = 2", "read:t write:t"),
+    ("SELECT * FROM open", "read:open"),
+    ("INSERT INTO open VALUES (2)", "read:open write:open"),
+    ("COPY t TO 'files/a.csv'", f"read:t write:{FILES}"),
+    ("EXPLAIN ANALYZE COPY (SELECT 1) TO 'files/b.csv'", f"write:{FILES}"),
+    ("SELECT * FROM 'files/a.csv'", f"read:{FILES}"),
+    ("CREATE EXTERNAL TABLE e STORED AS CSV LOCATION 'files/a.csv'", f"create:e describe:e read:{FILES}"),
+    ("SELECT * FROM e", f"read:e read:{FILES}"),
+    ("CREATE VIEW v AS SELECT * FROM t", "create:v describe:v describe:t"),
+    ("SELECT * FROM v", "read:v read:t"),
+    ("PAUSE m", "alter:m"),
+    ("RESUME m", "alter:m"),
+    ("DELETE FROM t", "read:t write:t"),
+    ("DROP TABLE t", "delete:t"),
+]
+
+
+@pytest.mark.parametrize("way", ["http", "postgres"])
+def test_each_statement_needs_its_rights(broker, way):
+    """It fails with every right but one of its own, and succeeds with only those."""
+    def acl(verb, *rights):
+        for operation, topic in (right.split(":") for right in rights):
+            broker.klamm("acl", verb, "bob", operation, f"topic:{topic}")
+
+    broker.klamm("user", "set", "bob", input="builder\n")
+    broker.sql("CREATE MATERIALIZED VIEW m AS SELECT * FROM open")
+    ask = broker.connect("bob:builder").execute if way == "postgres" else lambda sql: broker.sql(sql, login="bob:builder")
+    for sql, rights in STATEMENTS:
+        acl("allow", "all:*")
+        for right in rights.split():
+            acl("deny", right)
+            with pytest.raises((Refused, psycopg.Error), match="(?i)lacks the right|no table or topic|authoriz"):
+                ask(sql)
+                pytest.fail(f"{sql} does not need {right}")
+            acl("remove", right)
+        acl("remove", "all:*")
+        acl("allow", *rights.split())
+        ask(sql)
+        acl("remove", *rights.split())
+    with pytest.raises((Refused, psycopg.Error), match="lacks the right Read for files"):
+        ask("SELECT onnx_predict('files/a.csv', 1.0)")
+    audited = [line.split("change=")[1].split()[0] for line in broker.log().splitlines() if "SQL catalog changed" in line and "User:bob" in line]
+    assert audited == ["created", "replaced", "created", "created", "paused", "resumed", "dropped"]
+
+
+@pytest.fixture
+def by_token(folder, start):
+    """A broker that takes only tokens. `token(seconds)` issues one."""
+    def openssl(*arguments, input=None):
+        return subprocess.run(["openssl", *arguments], cwd=folder, input=input, capture_output=True, check=True).stdout
+
+    def encoded(data):
+        return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+    def token(seconds):
+        parts = [{"alg": "RS256", "kid": "one"}, {"sub": "admin", "aud": "klamm", "exp": int(time.time()) + seconds}]
+        signed = ".".join(encoded(json.dumps(part).encode()) for part in parts)
+        return signed + "." + encoded(openssl("dgst", "-sha256", "-sign", "key.pem", input=signed.encode()))
+
+    def has_keys():
+        try:
+            return broker.connect(f"$token:{token(600)}").execute("SELECT 1").fetchall() == [(1,)]
+        except psycopg.OperationalError:
+            return False
+
+    openssl("genrsa", "-out", "key.pem", "2048")
+    modulus = bytes.fromhex(openssl("rsa", "-in", "key.pem", "-noout", "-modulus").decode().split("=")[1])
+    (folder / "keys").write_text(json.dumps({"keys": [{"kty": "RSA", "kid": "one", "n": encoded(modulus), "e": "AQAB"}]}))
+    broker = start(*SECURED, "sasl.enabled.mechanisms=OAUTHBEARER", f"sasl.oauthbearer.jwks.endpoint.url=file://{folder}/keys",
+                   "sasl.oauthbearer.expected.audience=klamm")
+    broker.token = token
+    eventually(has_keys)
+    return broker
+
+
+def test_only_enabled_mechanisms(by_token):
+    with pytest.raises(psycopg.OperationalError, match="passwords are not enabled"):
+        by_token.connect("admin:secret")
+    with pytest.raises(Refused, match="401 passwords are not enabled"):
+        by_token.sql("SELECT 1", login="admin:secret")
+
+
+def test_a_connection_ends_with_its_token(by_token):
+    with pytest.raises(psycopg.OperationalError, match="login has expired"):
+        by_token.connect(f"$token:{by_token.token(3)}").execute("SET statement_timeout = 30000; SELECT max(value % 7) FROM range(9000000000000000)")
+
+
+def test_a_response_ends_with_its_token(by_token):
+    statement = {"sql": "SELECT value FROM range(9000000000000000)", "timeout_ms": 30000}
+    headers = {"Content-Type": "application/json", "Authorization": f"Bearer {by_token.token(3)}"}
+    tail = b""
+    with pytest.raises((http.client.IncompleteRead, urllib.error.HTTPError)) as ended:
+        response = urllib.request.urlopen(urllib.request.Request(f"http://{by_token.http}/api/v1/sql", json.dumps(statement).encode(), headers))
+        while piece := response.read1():
+            tail = (tail + piece)[-200:]
+    # On a busy machine, the token may expire before the first rows.
+    assert b"login has expired" in (tail or ended.value.read())
 
 
 def test_a_view_has_the_rights_of_its_owner(broker):

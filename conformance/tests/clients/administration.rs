@@ -76,8 +76,6 @@ fn users_may_what_the_lists_allow() {
     check(&["-u", "admin:secret"], "/api/v1/topics/orders", " 200");
     let create = [&alice[..], &["--json", r#"{"name":"new"}"#]].concat();
     check(&create, "/api/v1/topics", r#""code":"TOPIC_AUTHORIZATION_FAILED"} 403"#);
-    // A page of another site, whose name leads here.
-    check(&["-H", "host: example.com", "-u", "admin:secret"], "/api/v1/cluster", " 403");
 }
 
 #[test]

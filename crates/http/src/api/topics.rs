@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::{Json, http::StatusCode};
+use klamm_broker::{Operation, Resource};
 use klamm_client::{At, Client, ConfigChange, ConfigOwner, Error, ErrorCode, NewTopic, TopicPartition};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -126,7 +127,7 @@ pub(super) async fn create(
     let client = caller.client();
     let new = NewTopic { name, partitions, replicas, configs: configs.into_iter().collect() };
     client.create_topic(&new).await?;
-    Ok((StatusCode::CREATED, Json(described(&client, &new.name, false).await?)))
+    Ok((StatusCode::CREATED, Json(changed(&caller, &client, new.name).await?)))
 }
 
 /// Show a topic, its partitions and its configuration
@@ -138,6 +139,14 @@ pub(super) async fn show(
     Query(detail): Query<Detail>,
 ) -> Result<Json<Topic>, Problem> {
     Ok(Json(described(&caller.client(), &topic, detail.defaults).await?))
+}
+
+/// The response to a change. Create and AlterConfigs do not imply Describe, and a change that was made must not look refused.
+async fn changed(caller: &Caller, client: &Client, name: String) -> Result<Topic, Problem> {
+    match caller.may(Operation::Describe, Resource::Topic(&name)) {
+        true => described(client, &name, false).await,
+        false => Ok(Topic { name, partitions: Vec::new(), configs: BTreeMap::new() }),
+    }
 }
 
 async fn described(client: &Client, name: &str, defaults: bool) -> Result<Topic, Problem> {
@@ -196,7 +205,7 @@ pub(super) async fn alter(
     if let Some(count) = change.partitions {
         client.grow_topic(&topic, count).await?;
     }
-    Ok(Json(described(&client, &topic, false).await?))
+    Ok(Json(changed(&caller, &client, topic).await?))
 }
 
 /// Delete a topic and all that is in it

@@ -35,10 +35,17 @@ impl Cluster {
 
     fn launch(&self, number: usize, more: &[&str]) -> Process {
         let mut serve = command(KLAMM);
-        serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--seeds", &self.places[0]]);
+        serve.args(["serve", "--listen", "127.0.0.1:0", "--seeds", &self.places[0]]);
+        let log = fs::File::options().create(true).append(true).open(self.folder.file("log")).expect("a log");
+        serve.args(["-c", "klamm.log=warn,klamm_broker::audit=info"]).stderr(log);
         serve.args(["-c", &format!("peer.listen={}", self.places[number])]);
         serve.args(["-c", &format!("node.id={}", number + 1), "--data"]).arg(self.data(number)).args(more);
         Process::spawn(&mut serve).expect("it starts")
+    }
+
+    /// The warnings and audit lines of all brokers.
+    fn log(&self) -> String {
+        fs::read_to_string(self.folder.file("log")).unwrap_or_default()
     }
 
     fn serve(&self, number: usize, more: &[&str]) -> Broker {
@@ -53,6 +60,14 @@ impl Cluster {
         let told = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
         told
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.log());
+        }
     }
 }
 
@@ -98,6 +113,10 @@ fn disks_are_lost_and_brokers_come_and_go() {
     let mut gone = brokers[0].take().expect("it runs").process;
     assert!(!gone.wait(LIMIT).expect("it ends by itself").success());
     assert_eq!(read(&fourth), 500);
+    for change in ["init", "replace-disk broker=2", "remove broker=1"] {
+        let line = format!("cluster change requested change={change} address=127.0.0.1:");
+        assert!(cluster.log().contains(&line), "{line}");
+    }
 }
 
 #[test]
@@ -205,6 +224,7 @@ fn damaged_records_come_from_other_disks() {
     }
     let first = cluster.serve(0, &more);
     first.run("klamm cluster drain 2 && klamm cluster drain 3");
+    assert!(cluster.log().contains("broker drain changed broker=2 drains=true principal=User:ANONYMOUS"));
     assert_eq!(
         first
             .run("klamm consume numbers --from-beginning -e 2> /dev/null | cut -c 1-12 | uniq | wc -l")
