@@ -55,6 +55,7 @@ spec:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: KLAMM_ADVERTISED_ADDRESS, value: "$(POD_NAME).klamm-brokers.$(POD_NAMESPACE).svc:9092" }
+            - { name: KLAMM_HTTP_ALLOWED_HOSTS, value: "$(POD_NAME).klamm-brokers,$(POD_NAME).klamm-brokers.$(POD_NAMESPACE),klamm-brokers.$(POD_NAMESPACE)" }
             - { name: KLAMM_PEER_LISTEN, value: "0.0.0.0:9093" }
           ports: [{ name: kafka, containerPort: 9092 }, { name: peers, containerPort: 9093 }, { name: http, containerPort: 8080 }]
           startupProbe: { httpGet: { path: /startupz, port: http }, periodSeconds: 2, failureThreshold: 150 }

@@ -58,6 +58,9 @@ spec:
             - { name: KLAMM_ADVERTISED_ADDRESS, value: "$(POD_NAME).{{ $name }}-brokers.{{ .Release.Namespace }}.svc:9092" }
             - { name: KLAMM_PEER_HOST, value: "$(POD_NAME).{{ $name }}-brokers" }
             - { name: KLAMM_PEER_LISTEN, value: "0.0.0.0:9093" }
+            {{- if not (hasKey (.Values.config | default dict) "http.allowed.hosts") }}
+            - { name: KLAMM_HTTP_ALLOWED_HOSTS, value: "{{ $name }}.{{ .Release.Namespace }},{{ $name }}-brokers.{{ .Release.Namespace }},$(POD_NAME).{{ $name }}-brokers.{{ .Release.Namespace }}" }
+            {{- end }}
             {{- if .Values.store }}
             - { name: KLAMM_STORE, value: {{ .Values.store | quote }} }
             {{- else }}
