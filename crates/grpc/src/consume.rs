@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures_util::stream;
+use klamm_broker::Principal;
 use klamm_client::{
     At, Client, Fetched, Fetcher, Filter, GroupConsumer, GroupEvent, GroupOptions, Isolation, Record,
     TopicPartition,
@@ -44,12 +45,15 @@ const ACKNOWLEDGEMENTS_MAX: usize = 100;
 
 type Answers = Sender<Result<v1::ConsumeResponse, Status>>;
 
+/// A member's user, and where its acknowledgements go.
+type Acknowledger = (Principal, Sender<v1::AcknowledgeRequest>);
+
 /// Who consumes here.
 #[derive(Clone)]
 pub(crate) struct Consumers {
     broker: i32,
     /// The members of groups, by the names that they were told: the broker's id, and a secret.
-    members: Arc<Mutex<BTreeMap<String, Sender<v1::AcknowledgeRequest>>>>,
+    members: Arc<Mutex<BTreeMap<String, Acknowledger>>>,
     /// A permit for each stream more.
     streams: Arc<Semaphore>,
 }
@@ -61,6 +65,7 @@ impl Consumers {
 
     pub(crate) async fn acknowledge(
         &self,
+        caller: &Principal,
         told: v1::AcknowledgeRequest,
     ) -> Result<v1::AcknowledgeResponse, Status> {
         if let Some(Ok(broker)) = told.consumer.split_once('-').map(|(id, _)| id.parse::<i32>())
@@ -74,7 +79,13 @@ impl Consumers {
         }
         let of = self.members.lock().get(&told.consumer).cloned();
         let gone = || Status::not_found("no such consumer: its stream has ended");
-        of.ok_or_else(gone)?.send(told).await.map_err(|_| gone())?;
+        let (owner, member) = of.ok_or_else(gone)?;
+        if owner != *caller {
+            return Err(Status::permission_denied(
+                "the stream belongs to another user: acknowledge as that one",
+            ));
+        }
+        member.send(told).await.map_err(|_| gone())?;
         Ok(v1::AcknowledgeResponse {})
     }
 
@@ -88,6 +99,7 @@ impl Consumers {
 /// Begins a stream.
 pub(crate) async fn consume(
     client: Client,
+    owner: Principal,
     mut asked: v1::ConsumeRequest,
     consumers: Consumers,
 ) -> Result<Streamed<v1::ConsumeResponse>, Status> {
@@ -139,7 +151,7 @@ pub(crate) async fn consume(
         let name =
             format!("{}-{:032x}", consumers.broker, u128::from_be_bytes(client.env().entropy.bytes16()));
         let (acknowledge, acknowledged) = mpsc::channel(ACKNOWLEDGEMENTS_MAX);
-        consumers.members.lock().insert(name.clone(), acknowledge);
+        consumers.members.lock().insert(name.clone(), (owner, acknowledge));
         let member = Member {
             group: GroupConsumer::new(client, options),
             unacknowledged: Unacknowledged::default(),
