@@ -5,10 +5,13 @@ use std::{io, net::SocketAddr, sync::Arc};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use klamm_env::{Connection, Listener};
-use rustls::{ServerConfig, server::WebPkiClientVerifier};
+use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;
 
-use crate::{BadPem, connection::Secured, pem};
+use crate::{
+    BadPem, connection::Secured, pem, provider::provider, refusal::RefusalLog, trust_store::TrustStore,
+    verifier::ClientVerifier,
+};
 
 /// A certificate with those that vouch for it, and its key; both PEM.
 #[derive(Clone, Copy)]
@@ -33,6 +36,7 @@ pub enum Clients<'a> {
 /// Makes TLS connections of those that come in.
 pub struct Acceptor {
     config: ArcSwap<ServerConfig>,
+    refusals: Arc<RefusalLog>,
 }
 
 impl Acceptor {
@@ -41,7 +45,7 @@ impl Acceptor {
     /// # Errors
     /// If the text has no certificate or key, or they don't belong together.
     pub fn new(identity: Identity<'_>, clients: Clients<'_>) -> Result<Self, BadPem> {
-        Ok(Self { config: ArcSwap::new(config(identity, clients)?) })
+        Ok(Self { config: ArcSwap::new(config(identity, clients)?), refusals: Arc::new(RefusalLog::new()) })
     }
 
     /// Has new connections get another certificate. Open ones go on as they are.
@@ -68,7 +72,7 @@ impl Acceptor {
             Arc::make_mut(&mut config).alpn_protocols = vec![protocol.into()];
         }
         let accept = TlsAcceptor::from(config).accept(inner);
-        Ok(Box::new(Secured::accepting(accept, local, peer)))
+        Ok(Box::new(Secured::accepting(accept, Arc::clone(&self.refusals), local, peer)))
     }
 
     /// A listener whose connections are inside TLS.
@@ -83,24 +87,17 @@ impl Acceptor {
 }
 
 fn config(identity: Identity<'_>, clients: Clients<'_>) -> Result<Arc<ServerConfig>, BadPem> {
-    let builder = ServerConfig::builder_with_provider(pem::provider());
+    let builder = ServerConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(BadPem::unfit)?;
-    let verifier = |roots| {
-        let roots = Arc::new(pem::roots(roots)?);
-        Ok(WebPkiClientVerifier::builder_with_provider(roots, pem::provider()))
-    };
     let builder = match clients {
         Clients::Anyone => builder.with_no_client_auth(),
-        Clients::MayHave(roots) => {
-            let verifier = verifier(roots)?.allow_unauthenticated().build().map_err(BadPem::unfit)?;
-            builder.with_client_cert_verifier(verifier)
-        }
-        Clients::MustHave(roots) => {
-            builder.with_client_cert_verifier(verifier(roots)?.build().map_err(BadPem::unfit)?)
+        Clients::MayHave(trusted) | Clients::MustHave(trusted) => {
+            let is_mandatory = matches!(clients, Clients::MustHave(_));
+            let verifier = ClientVerifier { trusted: TrustStore::read(trusted)?, is_mandatory };
+            builder.with_client_cert_verifier(Arc::new(verifier))
         }
     };
-    let (certificates, key) = (pem::certificates(identity.certificates)?, pem::key(identity.key)?);
-    builder.with_single_cert(certificates, key).map(Arc::new).map_err(BadPem::unfit)
+    Ok(Arc::new(builder.with_cert_resolver(pem::certified_key(identity)?)))
 }
 
 struct SecureListener {

@@ -4,6 +4,7 @@ use std::{
     io::{self, IoSlice},
     net::SocketAddr,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
@@ -11,7 +12,7 @@ use klamm_env::Connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{Accept, TlsStream};
 
-use crate::names;
+use crate::{names, refusal::RefusalLog};
 
 type Inner = Box<dyn Connection>;
 
@@ -23,14 +24,19 @@ pub(crate) struct Secured {
 }
 
 enum State {
-    Accepting(Box<Accept<Inner>>),
+    Accepting(Box<Accept<Inner>>, Arc<RefusalLog>),
     Open(Box<TlsStream<Inner>>),
     Failed,
 }
 
 impl Secured {
-    pub(crate) fn accepting(accept: Accept<Inner>, local: SocketAddr, peer: SocketAddr) -> Self {
-        Self { state: State::Accepting(Box::new(accept)), local, peer }
+    pub(crate) fn accepting(
+        accept: Accept<Inner>,
+        refusals: Arc<RefusalLog>,
+        local: SocketAddr,
+        peer: SocketAddr,
+    ) -> Self {
+        Self { state: State::Accepting(Box::new(accept), refusals), local, peer }
     }
 
     pub(crate) fn open(stream: TlsStream<Inner>) -> io::Result<Self> {
@@ -41,12 +47,12 @@ impl Secured {
 
     /// The stream, once the handshake is done.
     fn stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Inner>>>> {
-        if let State::Accepting(accept) = &mut self.state {
+        if let State::Accepting(accept, refusals) = &mut self.state {
             match ready!(Pin::new(&mut **accept).poll(cx)) {
                 Ok(stream) => self.state = State::Open(Box::new(stream.into())),
                 Err(error) => {
+                    let error = refusals.report(error, self.peer);
                     self.state = State::Failed;
-                    tracing::debug!(%error, address = %self.peer, "no TLS connection");
                     return Poll::Ready(Err(error));
                 }
             }
@@ -113,7 +119,7 @@ impl Connection for Secured {
 
     fn reset_at_end(&self, on: bool) {
         match &self.state {
-            State::Accepting(accept) => {
+            State::Accepting(accept, _) => {
                 if let Some(inner) = accept.get_ref() {
                     inner.reset_at_end(on);
                 }

@@ -6,7 +6,10 @@ use klamm_env::Connection;
 use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
 use tokio_rustls::TlsConnector;
 
-use crate::{BadPem, Identity, connection::Secured, pem};
+use crate::{
+    BadPem, Identity, connection::Secured, pem, provider::provider, refusal::explain,
+    trust_store::TrustStore, verifier::ServerVerifier,
+};
 
 /// Whom a client believes.
 #[derive(Clone, Copy)]
@@ -27,24 +30,22 @@ impl Connector {
     /// # Errors
     /// If the text has no certificate or key, or they don't belong together.
     pub fn new(trust: Trust<'_>, identity: Option<Identity<'_>>) -> Result<Self, BadPem> {
-        let roots = match trust {
-            Trust::Only(text) => pem::roots(text)?,
+        let builder = ClientConfig::builder_with_provider(provider());
+        let builder = builder.with_safe_default_protocol_versions().map_err(BadPem::unfit)?;
+        let builder = match trust {
+            Trust::Only(text) => {
+                let verifier = ServerVerifier(TrustStore::read(text)?);
+                builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+            }
             Trust::System => {
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-                roots
+                builder.with_root_certificates(roots)
             }
         };
-        let builder = ClientConfig::builder_with_provider(pem::provider());
-        let builder = builder.with_safe_default_protocol_versions().map_err(BadPem::unfit)?;
-        let builder = builder.with_root_certificates(roots);
         let config = match identity {
             None => builder.with_no_client_auth(),
-            Some(identity) => {
-                let (certificates, key) =
-                    (pem::certificates(identity.certificates)?, pem::key(identity.key)?);
-                builder.with_client_auth_cert(certificates, key).map_err(BadPem::unfit)?
-            }
+            Some(identity) => builder.with_client_cert_resolver(pem::certified_key(identity)?),
         };
         Ok(Self(TlsConnector::from(Arc::new(config))))
     }
@@ -55,7 +56,7 @@ impl Connector {
     /// If the other end is not believed, or speaks no TLS.
     pub async fn secure(&self, stream: Box<dyn Connection>, host: &str) -> io::Result<Box<dyn Connection>> {
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let stream = self.0.connect(host, stream).await?;
+        let stream = self.0.connect(host, stream).await.map_err(explain)?;
         Ok(Box::new(Secured::open(stream.into())?))
     }
 }

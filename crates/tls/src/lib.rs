@@ -6,9 +6,16 @@
 mod acceptor;
 mod connection;
 mod connector;
+mod leaf;
 mod names;
 mod net;
 mod pem;
+mod provider;
+mod refusal;
+#[cfg(test)]
+mod tests;
+mod trust_store;
+mod verifier;
 
 pub use acceptor::{Acceptor, Clients, Identity};
 pub use connector::{Connector, Trust};

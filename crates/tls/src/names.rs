@@ -1,7 +1,10 @@
 //! What a certificate says: whose it is, and until when.
 
 use x509_parser::{
-    certificate::X509Certificate, der_parser::oid::Oid, prelude::FromDer as _, x509::AttributeTypeAndValue,
+    asn1_rs::{Any, Class, Tag, ToDer as _},
+    certificate::X509Certificate,
+    prelude::FromDer as _,
+    x509::AttributeTypeAndValue,
 };
 
 use crate::{BadPem, pem};
@@ -19,53 +22,56 @@ const NAMES: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
+/// The types whose bytes Java reads as UTF-8, whatever their own encoding is.
+const STRINGS: [Tag; 6] = [
+    Tag::Utf8String,
+    Tag::PrintableString,
+    Tag::Ia5String,
+    Tag::T61String,
+    Tag::GeneralString,
+    Tag::BmpString,
+];
+
 /// The subject of a certificate as Java writes it (`X500Principal.getName()`): `CN=alice,OU=sales`. So Kafka's rules fit it.
 pub(crate) fn subject(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
-    let part = |attribute: &AttributeTypeAndValue<'_>| {
-        let name = name(attribute.attr_type());
-        match attribute.as_str() {
-            Ok(value) if !name.starts_with(|c: char| c.is_ascii_digit()) => {
-                format!("{name}={}", escaped(value))
-            }
-            // The whole value, with its type and length.
-            _ => {
-                let (value, mut bytes) = (attribute.attr_value(), Vec::new());
-                bytes.push(value.tag().0 as u8);
-                match value.data.len() {
-                    short @ ..128 => bytes.push(short as u8),
-                    long => bytes.extend([0x82, (long >> 8) as u8, long as u8]),
-                }
-                bytes.extend(value.data);
-                format!("{name}=#{}", bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
-            }
-        }
-    };
-    let mut parts: Vec<String> = certificate
-        .subject()
-        .iter_rdn()
-        .map(|set| set.iter().map(part).collect::<Vec<_>>().join("+"))
-        .collect();
+    let mut parts = Vec::new();
+    for set in certificate.subject().iter_rdn() {
+        parts.push(set.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+    }
     parts.reverse();
     Some(parts.join(","))
 }
 
-fn name(of: &Oid<'_>) -> String {
-    let id = of.to_id_string();
-    NAMES.iter().find(|(known, _)| *known == id).map_or(id.clone(), |(_, name)| (*name).to_owned())
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let (id, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
+    Some(match NAMES.iter().find(|(known, _)| *known == id) {
+        Some((_, name)) => format!("{name}={}", text(value).or_else(|| hex(value))?),
+        None => format!("{id}={}", hex(value)?),
+    })
 }
 
-fn escaped(value: &str) -> String {
+/// The escaped text of a string. None if it is not UTF-8: Java substitutes U+FFFD there, and so gives different subjects one name.
+fn text(value: &Any<'_>) -> Option<String> {
+    let is_string = value.class() == Class::Universal && STRINGS.contains(&value.tag());
+    let value = std::str::from_utf8(value.data).ok().filter(|_| is_string)?;
+    let blank = [' ', '\r'];
+    let inner = value.len() - value.trim_start_matches(blank).len()..value.trim_end_matches(blank).len();
     let mut out = String::new();
     for (at, c) in value.char_indices() {
-        let is_end = at == 0 || at + c.len_utf8() == value.len();
-        if matches!(c, ',' | '+' | '"' | '\\' | '<' | '>' | ';') || at == 0 && c == '#' || is_end && c == ' '
-        {
-            out.push('\\');
+        match c {
+            '\0' => out.push_str("\\00"),
+            _ if ",=+<>#;\"\\".contains(c) || !inner.contains(&at) => out.extend(['\\', c]),
+            _ => out.push(c),
         }
-        out.push(c);
     }
-    out
+    Some(out)
+}
+
+/// The whole value, with its type and length.
+fn hex(value: &Any<'_>) -> Option<String> {
+    let digits: String = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    Some(format!("#{digits}"))
 }
 
 /// When the first certificate of a PEM text expires, in seconds since 1970.
@@ -80,8 +86,18 @@ pub fn expires(pem: &[u8]) -> Result<i64, BadPem> {
 
 #[cfg(test)]
 #[test]
-fn values_are_escaped() {
-    assert_eq!(escaped("a b"), "a b");
-    assert_eq!(escaped(" a,b+ "), "\\ a\\,b\\+\\ ");
-    assert_eq!(escaped("#1#"), "\\#1#");
+fn values_are_written_as_by_java() {
+    let check = |tag, bytes: &[u8], expected: &str| {
+        let value = Any::from_tag_and_data(tag, bytes);
+        assert_eq!(text(&value).or_else(|| hex(&value)).unwrap(), expected);
+    };
+    check(Tag::Utf8String, b"  a b  ", r"\ \ a b\ \ ");
+    check(Tag::Utf8String, b"  ", r"\ \ ");
+    check(Tag::Utf8String, b"#a=b,c+#", r"\#a\=b\,c\+\#");
+    check(Tag::T61String, b"a_b", "a_b");
+    check(Tag::BmpString, b"\0a\0b", r"\00a\00b");
+    check(Tag::NumericString, b"1", "#120131");
+    check(Tag::OctetString, &[0; 128], &format!("#048180{}", "00".repeat(128)));
+    // The exception: Java drops the difference between Latin-1 letters.
+    check(Tag::T61String, b"M\xfcl", "#14034dfc6c");
 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use rustls::{
-    RootCertStore,
-    crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
+use x509_parser::parse_x509_certificate;
+
+use crate::{Identity, provider};
 
 /// Text that does not have what it should, or has what does not fit.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,18 +40,17 @@ pub(crate) fn key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, BadPem> {
     PrivateKeyDer::from_pem_slice(pem).map_err(|_| BadPem::NoKey)
 }
 
-pub(crate) fn roots(pem: &[u8]) -> Result<RootCertStore, BadPem> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(pem)? {
-        roots.add(certificate).map_err(BadPem::unfit)?;
+/// A certificate chain with its key. rustls's own check that they match can't read version 1.
+pub(crate) fn certified_key(identity: Identity<'_>) -> Result<Arc<SingleCertAndKey>, BadPem> {
+    let chain = certificates(identity.certificates)?;
+    let key = provider::signing_key(&key(identity.key)?).ok_or_else(|| {
+        BadPem::unfit(
+            "the private key is not supported; use RSA of 2048 to 4096 bits, P-256, P-384, P-521 or Ed25519",
+        )
+    })?;
+    let certified = parse_x509_certificate(&chain[0]).map_err(BadPem::unfit)?.1.public_key().raw.to_vec();
+    if key.public_key().is_none_or(|public| *public != *certified) {
+        return Err(BadPem::unfit("the private key does not belong to the first certificate"));
     }
-    Ok(roots)
-}
-
-#[expect(
-    deprecated,
-    reason = "ring knows no post-quantum algorithms; the other provider is C that takes minutes to build"
-)]
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }

@@ -1,0 +1,145 @@
+//! Why a handshake failed and what to do about it, and the rate-limited log of that.
+
+use std::{io, net::SocketAddr, sync::Arc};
+
+use klamm_env::{Clock as _, LogLimit, OsClock};
+use rustls::{CertificateError, Error, OtherError};
+
+use crate::names;
+
+/// Peers choose their subjects, so messages cut them to this length.
+const SUBJECT_CHARS_MAX: usize = 256;
+
+/// What is wrong with a certificate. Each message continues "the certificate of …" and ends with the remedy.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Cause {
+    #[error("has expired, or an intermediate has; renew it")]
+    Expired,
+    #[error("is not valid yet; check the clocks of this machine and of the issuer")]
+    NotValidYet,
+    #[error(
+        "has no trusted issuer; add it or its authority (with CA:TRUE) to the trusted certificates \
+         (on a broker: ssl.ca.location), and have the peer send its intermediates"
+    )]
+    UnknownIssuer,
+    #[error(
+        "has an invalid signature; have the trusted authority sign it, with at least 2048 bits if by RSA"
+    )]
+    Signature,
+    #[error("is an authority's; issue one with CA:FALSE, or add this one to the trusted certificates")]
+    AuthorityAsLeaf,
+    #[error(
+        "was signed by a certificate that may not sign it; intermediates need version 3, CA:TRUE and a sufficient pathlen"
+    )]
+    LeafAsAuthority,
+    #[error(
+        "is for another use; its extendedKeyUsage needs clientAuth for a client, and serverAuth for a broker"
+    )]
+    Usage,
+    #[error(
+        "has an unsupported signature algorithm; sign it by RSA or ECDSA with SHA-256 or stronger, or by Ed25519"
+    )]
+    Algorithm,
+    #[error("is for another host; connect by one of its names {0:?}, or add the host to its subjectAltName")]
+    Host(Vec<String>),
+    #[error(
+        "came without a valid proof of its key ({0}); use the matching private key, of at least 2048 bits if RSA"
+    )]
+    Possession(Error),
+    #[error("is invalid ({0}); inspect it with `openssl x509 -text`, and issue it again")]
+    Invalid(webpki::Error),
+}
+
+impl From<webpki::Error> for Cause {
+    fn from(error: webpki::Error) -> Self {
+        use webpki::Error as Pki;
+        match error {
+            Pki::CertExpired { .. } | Pki::InvalidCertValidity => Self::Expired,
+            Pki::CertNotValidYet { .. } => Self::NotValidYet,
+            Pki::UnknownIssuer => Self::UnknownIssuer,
+            Pki::InvalidSignatureForPublicKey => Self::Signature,
+            Pki::CaUsedAsEndEntity => Self::AuthorityAsLeaf,
+            Pki::EndEntityUsedAsCa | Pki::PathLenConstraintViolated => Self::LeafAsAuthority,
+            Pki::RequiredEkuNotFoundContext(_) => Self::Usage,
+            Pki::UnsupportedSignatureAlgorithmContext(_)
+            | Pki::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => Self::Algorithm,
+            Pki::CertNotValidForName(names) => Self::Host(names.presented),
+            other => Self::Invalid(other),
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the certificate of '{subject}' {cause}")]
+struct Refusal {
+    subject: String,
+    cause: Cause,
+}
+
+/// The error that ends a handshake because of this certificate.
+pub(crate) fn refuse(der: &[u8], cause: Cause) -> Error {
+    let subject = names::subject(der).unwrap_or_default();
+    let subject = subject.chars().filter(|c| !c.is_control()).take(SUBJECT_CHARS_MAX).collect();
+    CertificateError::Other(OtherError(Arc::new(Refusal { subject, cause }))).into()
+}
+
+fn tls_error(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+/// Adds the remedy to the error of a handshake. Errors of the network stay as they are.
+pub(crate) fn explain(error: io::Error) -> io::Error {
+    let remedy = match tls_error(&error) {
+        None => return error,
+        Some(Error::InvalidCertificate(CertificateError::Other(other))) if other.0.is::<Refusal>() => {
+            return io::Error::new(error.kind(), other.0.to_string());
+        }
+        Some(Error::InvalidCertificate(_)) => "check the peer's certificate, and trust its authority",
+        Some(Error::NoCertificatesPresented) => {
+            "give the client a certificate whose issuer is in ssl.ca.location, or relax ssl.client.auth"
+        }
+        Some(Error::AlertReceived(_)) => {
+            "the peer refused: check that it trusts this end's certificate, and that the certificate names the host"
+        }
+        Some(Error::InvalidMessage(_)) => {
+            "the peer seems not to speak TLS: use security.protocol SSL or SASL_SSL, or https, at both ends"
+        }
+        Some(Error::NoApplicationProtocol) => "the client wants another protocol: check its port",
+        Some(_) => {
+            "the peer needs TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20, and must support the key's type"
+        }
+    };
+    io::Error::new(error.kind(), format!("{error}; {remedy}"))
+}
+
+/// Logs the failed handshakes of an acceptor. Certificates have their own limit, so that port scans can't hide them.
+pub(crate) struct RefusalLog {
+    clock: OsClock,
+    certificates: LogLimit,
+    others: LogLimit,
+}
+
+impl RefusalLog {
+    pub(crate) fn new() -> Self {
+        Self { clock: OsClock::new(), certificates: LogLimit::of_clients(), others: LogLimit::of_clients() }
+    }
+
+    /// Logs the error, and returns it with its remedy.
+    pub(crate) fn report(&self, error: io::Error, address: SocketAddr) -> io::Error {
+        let limit = match tls_error(&error) {
+            Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented) => &self.certificates,
+            Some(_) => &self.others,
+            // Health checks connect and leave.
+            None => {
+                tracing::debug!(%error, %address, "connection closed during the TLS handshake");
+                return error;
+            }
+        };
+        let error = explain(error);
+        match limit.count(self.clock.monotonic()) {
+            Some(count) => tracing::warn!(%error, %address, count, "TLS handshake refused"),
+            None => tracing::debug!(%error, %address, "TLS handshake refused"),
+        }
+        error
+    }
+}

@@ -1,0 +1,98 @@
+//! Connects a [`TrustStore`] to rustls, for both ends of a handshake.
+
+use rustls::{
+    DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto,
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    server::danger::{ClientCertVerified, ClientCertVerifier},
+};
+use webpki::KeyUsage;
+
+use crate::{
+    leaf::Leaf,
+    provider::algorithms,
+    refusal::{Cause, refuse},
+    trust_store::TrustStore,
+};
+
+/// Verifies the certificates of clients.
+#[derive(Debug)]
+pub(crate) struct ClientVerifier {
+    pub(crate) trusted: TrustStore,
+    pub(crate) is_mandatory: bool,
+}
+
+/// Verifies the certificates of servers.
+#[derive(Debug)]
+pub(crate) struct ServerVerifier(pub(crate) TrustStore);
+
+/// Runs a check of a certificate. Its failure names the certificate.
+fn check<T>(der: &[u8], verify: impl FnOnce(&Leaf<'_>) -> Result<T, Cause>) -> Result<T, Error> {
+    Leaf::parse(der).map_err(Cause::from).and_then(|leaf| verify(&leaf)).map_err(|cause| refuse(der, cause))
+}
+
+/// The methods that both traits share: the peer proves that it holds its certificate's key.
+macro_rules! proof_of_possession {
+    () => {
+        proof_of_possession!(verify_tls12_signature);
+        proof_of_possession!(verify_tls13_signature);
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            algorithms().supported_schemes()
+        }
+    };
+    ($method:ident) => {
+        fn $method(
+            &self,
+            message: &[u8],
+            der: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            check(der, |leaf| {
+                crypto::$method(message, &leaf.der, signature, &algorithms()).map_err(Cause::Possession)
+            })
+        }
+    };
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    proof_of_possession!();
+
+    fn client_auth_mandatory(&self) -> bool {
+        self.is_mandatory
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &self.trusted.hints
+    }
+
+    fn verify_client_cert(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        check(der, |leaf| self.trusted.verify(leaf, intermediates, now, KeyUsage::client_auth()))?;
+        Ok(ClientCertVerified::assertion())
+    }
+}
+
+impl ServerCertVerifier for ServerVerifier {
+    proof_of_possession!();
+
+    fn verify_server_cert(
+        &self,
+        der: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        check(der, |leaf| {
+            self.0.verify(leaf, intermediates, now, KeyUsage::server_auth())?;
+            self.0.verify_host(leaf, intermediates, host)
+        })?;
+        Ok(ServerCertVerified::assertion())
+    }
+}
