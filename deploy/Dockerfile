@@ -8,7 +8,8 @@ RUN cargo build --release --locked --features "$FEATURES" && cp target/release/k
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/* \
-  && useradd --system --uid 10001 --create-home --home-dir /var/lib/klamm klamm
+  && useradd --system --uid 10001 --create-home --home-dir /var/lib/klamm klamm \
+  && install -d -o klamm /var/lib/kafka /var/lib/kafka/data
 COPY --from=build /usr/local/bin/klamm /usr/local/bin/
 COPY deploy/entry /usr/local/bin/klamm-entry
 # Where images of Apache Kafka and of Confluent have their start: Testcontainers' modules call it.
@@ -17,6 +18,6 @@ COPY deploy/kafka-run /etc/confluent/docker/run
 USER 10001
 WORKDIR /var/lib/klamm
 # Whoever publishes the ports decides who reaches them: docs/security.md has logins.
-ENV KLAMM_LISTEN=0.0.0.0:9092 KLAMM_HTTP=0.0.0.0:8080 KLAMM_INSECURE=true KLAMM_DATA=/var/lib/klamm/data
+ENV KLAMM_LISTEN=0.0.0.0:9092 KLAMM_HTTP=0.0.0.0:8080 KLAMM_INSECURE=true KLAMM_DATA=/var/lib/klamm/data KLAMM_KAFKA_ENV=true
 EXPOSE 9092 9093 8080
 ENTRYPOINT ["klamm-entry"]

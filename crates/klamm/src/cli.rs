@@ -10,6 +10,7 @@ mod cert;
 mod cluster;
 mod config;
 mod consume;
+mod container;
 mod context;
 mod datetime;
 mod dev;

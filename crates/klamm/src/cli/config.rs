@@ -162,5 +162,7 @@ async fn translate(file: &Path) -> Result<(), Stop> {
     let lines: String = all.iter().map(|one| format!("{one}\n")).collect();
     print(&lines)?;
     say(format!("{applied} of {} settings apply to Klamm", all.len()));
-    Ok(())
+    let refused: Vec<_> =
+        all.iter().filter_map(|one| Some(format!("{}: {}", one.key, one.refusal()?))).collect();
+    if refused.is_empty() { Ok(()) } else { Err(Stop::failed(refused.join("\nklamm: "))) }
 }

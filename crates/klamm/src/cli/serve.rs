@@ -10,7 +10,7 @@ use klamm::{
 use klamm_env::Disk;
 
 use super::{
-    Stop, assignment, log,
+    Stop, assignment, container, log,
     signals::{HANG_UP, Signals},
 };
 
@@ -112,7 +112,7 @@ impl ServeArgs {
             }
             None => None,
         };
-        Config::load(&Inputs { file, environment, flags: self.flags() })
+        container::load(disk, Inputs { file, environment, flags: self.flags() }).await
     }
 
     fn flags(&self) -> Vec<Flag> {
@@ -187,6 +187,7 @@ async fn live(
     if let Fit::Short(told) = &fit {
         tracing::warn!("{told}");
     }
+    container::log_unused(&*env.disk, &config).await;
     let klamm = Klamm::start(config, env.clone()).await.map_err(Stop::failed)?;
     if let Fit::GaveWay(told) = &fit {
         tracing::info!("{told}"); // of no use to whoever's broker does not start

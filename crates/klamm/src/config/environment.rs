@@ -10,8 +10,15 @@ const PREFIX: &str = "KLAMM_";
 /// The variable that names the configuration file.
 const CONFIG: &str = "KLAMM_CONFIG";
 /// The variables of the commands, and of this project's scripts and tests; of whole families, how they begin.
-const OF_TOOLS: [&str; 6] =
-    ["KLAMM_BOOTSTRAP", "KLAMM_CONTEXT", "KLAMM_USER", "KLAMM_TLS_CA", "KLAMM_BIN", "KLAMM_CACHE"];
+const OF_TOOLS: [&str; 7] = [
+    "KLAMM_BOOTSTRAP",
+    "KLAMM_CONTEXT",
+    "KLAMM_USER",
+    "KLAMM_TLS_CA",
+    "KLAMM_BIN",
+    "KLAMM_CACHE",
+    "KLAMM_KAFKA_ENV",
+];
 const OF_TOOLS_BEGIN: [&str; 2] = ["KLAMM_CONFORMANCE_", "KLAMM_ORACLE_"];
 
 /// The environment variable that sets a key.
@@ -50,7 +57,7 @@ fn is_of_tools(name: &str) -> bool {
     OF_TOOLS.contains(&name) || OF_TOOLS_BEGIN.iter().any(|begin| name.starts_with(begin))
 }
 
-fn is_of_kubernetes(name: &str, value: &str) -> bool {
+pub(super) fn is_of_kubernetes(name: &str, value: &str) -> bool {
     let protocol_port = |rest: &str| {
         let rest = rest.trim_start_matches(|c: char| c.is_ascii_digit());
         rest.starts_with("_TCP") || rest.starts_with("_UDP") || rest.starts_with("_SCTP")

@@ -1,8 +1,14 @@
 //! Reads the `server.properties` of an Apache Kafka broker, and says what of it applies to Klamm.
+//! A security setting that does not apply is refused; others are reported.
 
-use std::fmt;
+mod container;
+mod security;
 
-use super::{Key, listeners::entries, overrides};
+use std::{fmt, path::Path};
+
+pub use container::Container;
+
+use super::{Key, Setting, Source, listeners::entries, overrides};
 
 /// What becomes of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,7 +20,7 @@ pub enum Fate {
         /// Its value.
         value: String,
     },
-    /// Klamm has the key, but not this value.
+    /// Klamm has the key, but not this value; or it can't honour this security setting.
     Unfit {
         /// What Klamm expects.
         expected: String,
@@ -35,20 +41,22 @@ pub struct Translated {
 }
 
 /// Keys that have another name in Klamm.
-const RENAMED: [(&str, &str); 6] = [
+const RENAMED: [(&str, &str); 5] = [
     ("listeners", "listen"),
     ("advertised.listeners", "advertised.address"),
     ("log.dirs", "data"),
     ("log.dir", "data"),
     ("broker.id", "node.id"),
-    ("authorizer.class.name", "authorization"),
 ];
 
 /// What keys begin with that have no effect, and why. Everything else is unknown.
-const IGNORED: [(&str, &str); 27] = [
+const IGNORED: [(&str, &str); 24] = [
     ("process.roles", "each broker can be the controller"),
+    (
+        "controller.quorum.",
+        "brokers form a cluster by cluster.brokers or by a shared store: docs/clusters.md",
+    ),
     ("controller.", "each broker can be the controller"),
-    ("listener.name.controller.", "each broker can be the controller"),
     ("metadata.log.", "metadata needs no care"),
     ("zookeeper.", "there is no ZooKeeper"),
     ("num.network.threads", "Klamm uses all processors"),
@@ -69,39 +77,74 @@ const IGNORED: [(&str, &str); 27] = [
     ("delete.topic.enable", "topics can always be deleted"),
     ("unclean.leader.election", "only a broker that has all records can lead"),
     ("inter.broker.", "brokers have a port of their own: peer.listen"),
-    ("security.inter.broker", "brokers have a port of their own: peer.listen"),
-    ("ssl.keystore.", "give PEM files: ssl.certificate.location and ssl.key.location"),
-    ("ssl.truststore.", "give a PEM file: ssl.ca.location"),
     ("confluent.", "it is Confluent's own"),
 ];
 
 /// What becomes of each setting of a file.
 pub fn translate(text: &str) -> Vec<Translated> {
-    let of = |(key, value): (String, String)| {
-        let fate = fate(&key, &value);
-        Translated { key, value, fate }
-    };
-    settings(text).into_iter().map(of).collect()
+    let settings = properties(Path::new("server.properties"), text);
+    translate_settings(&settings).into_iter().map(|(one, _)| one).collect()
+}
+
+fn translate_settings(all: &[Setting]) -> Vec<(Translated, Source)> {
+    let get = |key: &str| all.iter().rfind(|one| one.key == key).map(|one| one.value.as_str());
+    let controllers = get("controller.listener.names").unwrap_or("CONTROLLER");
+    let controllers: Vec<_> = controllers.split(',').map(|name| name.trim().to_ascii_lowercase()).collect();
+    let mut translated = Vec::new();
+    for (index, Setting { key, value, source }) in all.iter().enumerate() {
+        let is_overridden = all[index + 1..].iter().any(|later| later.key == *key)
+            || key == "broker.id" && get("node.id").is_some()
+            || key == "log.dir" && get("log.dirs").is_some();
+        // What stands before the location of a key store or trust store that is PEM.
+        let pem = |store: &str| {
+            let prefix = key.strip_suffix(&format!("{store}.location"))?;
+            let kind = get(&format!("{prefix}{store}.type")).or_else(|| get(&format!("ssl.{store}.type")))?;
+            kind.eq_ignore_ascii_case("PEM").then_some(prefix)
+        };
+        let fates = if is_overridden {
+            vec![Fate::Ignored("another setting overrides it")]
+        } else if controllers.iter().any(|name| key.starts_with(&format!("listener.name.{name}."))) {
+            vec![Fate::Ignored("each broker can be the controller")]
+        } else if let Some(prefix) = pem("keystore") {
+            ["certificate", "key"].map(|part| fate(&format!("{prefix}{part}.location"), value)).to_vec()
+        } else if let Some(prefix) = pem("truststore") {
+            vec![fate(&format!("{prefix}ca.location"), value)]
+        } else if matches!(key.as_str(), "listeners" | "advertised.listeners") {
+            vec![fate(key, &addresses(value, &controllers, key != "listeners"))]
+        } else {
+            vec![fate(key, value)]
+        };
+        let of = |fate| (Translated { key: key.clone(), value: value.clone(), fate }, source.clone());
+        translated.extend(fates.into_iter().map(of));
+    }
+    translated
 }
 
 fn fate(name: &str, value: &str) -> Fate {
     let renamed = RENAMED.iter().find(|(theirs, _)| *theirs == name);
     let ours = renamed.map_or(name, |(_, ours)| ours);
     let value = match name {
-        "listeners" | "advertised.listeners" => addresses(value),
+        "listeners" if value.is_empty() => {
+            return Fate::Unfit {
+                expected: "a listener for clients, because there are no separate controllers".to_owned(),
+            };
+        }
+        "authorizer.class.name" if security::is_acl_authorizer(value) => {
+            return fate("authorization", "acls");
+        }
         "log.dirs" => value.split(',').next().unwrap_or_default().trim().to_owned(),
-        "authorizer.class.name" if !value.is_empty() => "acls".to_owned(),
+        "listener.security.protocol.map" => value.to_ascii_uppercase().replace(char::is_whitespace, ""),
+        _ if name.ends_with("ssl.client.auth") => value.to_ascii_lowercase(),
         _ => value.to_owned(),
     };
     // Kafka also has `listener.name.NAME.MECHANISM.KEY`.
-    let is_of_listener = |listener: &str| {
-        listener != "controller"
-            && ours.split('.').nth(2).is_some_and(|name| overrides::normal(name) == listener)
-    };
+    let is_of_listener =
+        |listener: &str| ours.split('.').nth(2).is_some_and(|name| overrides::normal(name) == listener);
     let overridden = overrides::split(ours).filter(|(listener, _)| is_of_listener(listener));
     match Key::named(overridden.map_or(ours, |(_, key)| key)) {
         Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: ours.to_owned(), value },
         Some(key) => Fate::Unfit { expected: key.kind.to_string() },
+        None if security::is_security(name) => security::fate(name, &value),
         None => {
             let known = IGNORED.iter().find(|(begin, _)| name.starts_with(begin));
             Fate::Ignored(known.map_or("Klamm has no such setting", |(_, why)| why))
@@ -109,38 +152,68 @@ fn fate(name: &str, value: &str) -> Fate {
     }
 }
 
-/// Listeners without those of controllers. In Kafka, no host means all addresses.
-fn addresses(value: &str) -> String {
-    let address = |(name, address): (&str, &str)| match address.strip_prefix(':') {
-        Some(port) => format!("{name}://0.0.0.0:{port}"),
-        None => format!("{name}://{address}"),
+/// Listeners without those of controllers, with Kafka's upper-case names. Without a host, a listener binds all addresses, and advertises
+/// the one that a client reached.
+fn addresses(value: &str, controllers: &[String], are_advertised: bool) -> String {
+    let address = |(name, address): (&str, &str)| {
+        let name = name.to_ascii_uppercase();
+        match address.strip_prefix(':') {
+            Some(_) if are_advertised => None,
+            Some(port) => Some(format!("{name}://0.0.0.0:{port}")),
+            None => Some(format!("{name}://{address}")),
+        }
     };
-    let all = entries(value).filter(|(name, _)| *name != "CONTROLLER").map(address);
-    all.collect::<Vec<_>>().join(",")
+    let all = entries(value).filter(|(name, _)| !controllers.contains(&name.to_ascii_lowercase()));
+    all.filter_map(address).collect::<Vec<_>>().join(",")
 }
 
 /// The keys and values of Java's properties.
-fn settings(text: &str) -> Vec<(String, String)> {
+fn properties(path: &Path, text: &str) -> Vec<Setting> {
+    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let (mut all, mut open) = (Vec::new(), String::new());
-    for line in text.lines() {
+    // The empty line ends a continuation at the end of the file.
+    for (number, line) in (1..).zip(text.split(['\n', '\r']).chain([""])) {
         let line = line.trim_start();
         if open.is_empty() && (line.is_empty() || line.starts_with(['#', '!'])) {
             continue;
         }
-        open.push_str(line.strip_suffix('\\').unwrap_or(line));
-        if !line.ends_with('\\') {
-            let (key, value) = open.split_once(['=', ':']).unwrap_or((&open, ""));
-            all.push((key.trim().to_owned(), value.trim().to_owned()));
+        let continues = (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
+        open.push_str(&line[..line.len() - usize::from(continues)]);
+        if !continues {
+            let (key, rest) = open.split_at(open.find(['=', ':', ' ', '\t']).unwrap_or(open.len()));
+            let value = rest.trim_start().strip_prefix(['=', ':']).unwrap_or(rest).trim().to_owned();
+            all.push(Setting {
+                key: key.to_owned(),
+                value,
+                source: Source::File { path: path.to_owned(), line: number },
+            });
             open.clear();
         }
     }
     all
 }
 
+impl Translated {
+    /// Why no broker may start with this setting: it is about security, and can't be honoured. The text never has the value.
+    pub fn refusal(&self) -> Option<String> {
+        match &self.fate {
+            Fate::Unfit { expected } if security::is_security(&self.key) => {
+                Some(format!("Klamm can't honour this security setting; expected {expected}"))
+            }
+            _ => None,
+        }
+    }
+}
+
 /// A line for a configuration file of Klamm's.
 impl fmt::Display for Translated {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key: theirs, value: given, fate } = self;
+        if let Some(why) = self.refusal() {
+            // No broker starts with an unknown key, so the line can't be overlooked.
+            return write!(f, "{:?} = {why:?}", format!("unsupported.{theirs}"));
+        }
+        let given = if security::is_security(theirs) { "…" } else { given.as_str() };
         match fate {
             Fate::Applies { key, value } => {
                 let is_bare = value.parse::<i64>().is_ok_and(|number| number.to_string() == *value)
@@ -158,55 +231,4 @@ impl fmt::Display for Translated {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Config, config::Inputs};
-
-    const KAFKA: &str = "\
-# The file that comes with Kafka
-process.roles=broker,controller
-node.id=1
-listeners=PLAINTEXT://:9092,CONTROLLER://:9093
-advertised.listeners=PLAINTEXT://kafka.example.com:9092,CONTROLLER://kafka.example.com:9093
-log.dirs=/tmp/kraft-combined-logs,\\
-    /second
-num.partitions = 3
-compression.type=best
-offsets.topic.replication.factor=1
-my.own=x
-";
-
-    #[test]
-    fn keys_of_listeners_apply() {
-        let applies = |whose| {
-            matches!(
-                fate(&format!("listener.name.{whose}.connections.max.reauth.ms"), "1000"),
-                Fate::Applies { .. }
-            )
-        };
-        assert_eq!(["sasl_ssl", "sasl_ssl.oauthbearer", "controller"].map(applies), [true, false, false]);
-    }
-
-    #[test]
-    fn the_result_is_a_configuration() {
-        let lines: Vec<_> = translate(KAFKA).iter().map(ToString::to_string).collect();
-        assert_eq!(
-            lines,
-            [
-                "# process.roles=broker,controller has no effect: each broker can be the controller",
-                "\"node.id\" = 1",
-                "\"listen\" = \"PLAINTEXT://0.0.0.0:9092\" # listeners",
-                "\"advertised.address\" = \"PLAINTEXT://kafka.example.com:9092\" # advertised.listeners",
-                "\"data\" = \"/tmp/kraft-combined-logs\" # log.dirs",
-                "\"num.partitions\" = 3",
-                "# compression.type=best does not fit: expected one of producer, uncompressed, gzip, snappy, lz4, zstd",
-                "# offsets.topic.replication.factor=1 has no effect: offsets are kept with the metadata of groups",
-                "# my.own=x has no effect: Klamm has no such setting",
-            ]
-        );
-        let file = lines.join("\n") + "\ninsecure = true\n";
-        let inputs = Inputs { file: Some(("klamm.toml".into(), file)), ..Inputs::default() };
-        let config = Config::load(&inputs).unwrap();
-        assert_eq!((config.num_partitions, config.listen.as_str()), (3, "PLAINTEXT://0.0.0.0:9092"));
-    }
-}
+mod tests;

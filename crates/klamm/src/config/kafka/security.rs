@@ -1,0 +1,115 @@
+//! Kafka's security settings. Invariant: one that Klamm does not know is refused, unless it is known to ask nothing of clients.
+
+use super::Fate;
+
+/// A key with one of these words is about security.
+const WORDS: &[&str] = &[
+    "acl",
+    "acls",
+    "authentication",
+    "authorization",
+    "authorizer",
+    "certificate",
+    "delegation",
+    "jaas",
+    "kerberos",
+    "oauth",
+    "password",
+    "passwords",
+    "principal",
+    "reauth",
+    "sasl",
+    "security",
+    "ssl",
+    "tls",
+    "users",
+];
+
+/// Authorizers that go by access control lists, as Klamm's does.
+const AUTHORIZERS: &[&str] = &[
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+    "kafka.security.auth.SimpleAclAuthorizer",
+];
+
+/// Classes of Kafka whose behaviour is built in.
+const BUILT_IN: &[&str] = &[
+    "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+    "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+];
+
+/// Prefixes of keys for connections that Kafka's broker opens itself.
+const OUTGOING: &[&str] = &[
+    "confluent.license.",
+    "confluent.metrics.",
+    "controller.",
+    "inter.broker.",
+    "rest.",
+    "sasl.login.",
+    "sasl.mechanism.controller.",
+    "sasl.mechanism.inter.broker.",
+    "security.inter.broker.",
+    "ssl.endpoint.identification.",
+    "zookeeper.",
+];
+
+/// Whether a key decides who may connect, or what they may do.
+pub(super) fn is_security(key: &str) -> bool {
+    matches!(key, "listeners" | "max.connections.per.ip")
+        || key.ends_with(".policy.class.name")
+        || key.split('.').any(|word| WORDS.contains(&word))
+}
+
+pub(super) fn is_acl_authorizer(class: &str) -> bool {
+    AUTHORIZERS.contains(&class)
+}
+
+/// What becomes of a security setting for which Klamm has no key.
+pub(super) fn fate(key: &str, value: &str) -> Fate {
+    // A listener's key has the listener's name, and perhaps a mechanism, in front.
+    let is_outgoing = |prefix: &&str| {
+        key.starts_with(prefix)
+            || key.starts_with("listener.name.")
+                && key.contains(prefix)
+                && (prefix.starts_with("ssl.") || prefix.starts_with("sasl."))
+    };
+    if OUTGOING.iter().any(is_outgoing) {
+        return Fate::Ignored(
+            "it is not about clients; cluster.secret and peer.ssl protect connections between brokers",
+        );
+    }
+    if value.is_empty() || is_built_in(key, value) {
+        return Fate::Ignored("Klamm needs no setting for this");
+    }
+    let instead = match key {
+        _ if key.contains("ssl.key") => {
+            "PEM files without a password, in ssl.certificate.location and ssl.key.location"
+        }
+        _ if key.contains("ssl.truststore") => "a PEM file in ssl.ca.location",
+        _ if key.ends_with("jaas.config") || key.ends_with("login.config") || key.starts_with("client.") => {
+            "users from sasl.first.user and `klamm user`, because JAAS is not read"
+        }
+        _ if key.contains(".class") => "no Java class, which Klamm can't load",
+        _ => "one of the settings of docs/security.md instead",
+    };
+    Fate::Unfit { expected: instead.to_owned() }
+}
+
+/// Whether Klamm does what the setting asks for anyway.
+fn is_built_in(key: &str, value: &str) -> bool {
+    if key.ends_with("sasl.jaas.config") {
+        let (module, options) = value.split_once(char::is_whitespace).unwrap_or((value, ""));
+        // SCRAM's options are the broker's own login. Those of the other modules name users or rules.
+        return match module.strip_prefix("org.apache.kafka.common.security.") {
+            Some("scram.ScramLoginModule") => true,
+            Some("plain.PlainLoginModule" | "oauthbearer.OAuthBearerLoginModule") => !options.contains('='),
+            _ => false,
+        };
+    }
+    BUILT_IN.contains(&value)
+        || key == "security.protocol" && value == "PLAINTEXT"
+        || key.ends_with("store.type") && value.eq_ignore_ascii_case("PEM")
+        || key.ends_with("ssl.protocol") && value.starts_with("TLS")
+        || key.ends_with("ssl.enabled.protocols") && value.contains("TLSv1.2")
+}

@@ -1,0 +1,124 @@
+//! Kafka's settings, from files and from the environment.
+
+use super::*;
+use crate::{Config, config::Inputs};
+
+const KAFKA: &str = "\
+# The file that comes with Kafka
+process.roles=broker,controller
+node.id=1
+listeners=PLAINTEXT://:9092,CONTROLLER://:9093
+advertised.listeners=PLAINTEXT://kafka.example.com:9092,CONTROLLER://kafka.example.com:9093
+log.dirs=/tmp/kraft-combined-logs,\\
+    /second
+num.partitions = 3
+compression.type=best
+offsets.topic.replication.factor=1
+my.own=x
+";
+
+#[test]
+fn keys_of_listeners_apply() {
+    let applies = |whose| {
+        matches!(
+            translate(&format!("listener.name.{whose}.connections.max.reauth.ms=1000"))[0].fate,
+            Fate::Applies { .. }
+        )
+    };
+    assert_eq!(["sasl_ssl", "sasl_ssl.oauthbearer", "controller"].map(applies), [true, false, false]);
+}
+
+#[test]
+fn the_result_is_a_configuration() {
+    let lines: Vec<_> = translate(KAFKA).iter().map(ToString::to_string).collect();
+    assert_eq!(
+        lines,
+        [
+            "# process.roles=broker,controller has no effect: each broker can be the controller",
+            "\"node.id\" = 1",
+            "\"listen\" = \"PLAINTEXT://0.0.0.0:9092\" # listeners",
+            "\"advertised.address\" = \"PLAINTEXT://kafka.example.com:9092\" # advertised.listeners",
+            "\"data\" = \"/tmp/kraft-combined-logs\" # log.dirs",
+            "\"num.partitions\" = 3",
+            "# compression.type=best does not fit: expected one of producer, uncompressed, gzip, snappy, lz4, zstd",
+            "# offsets.topic.replication.factor=1 has no effect: offsets are kept with the metadata of groups",
+            "# my.own=x has no effect: Klamm has no such setting",
+        ]
+    );
+    let file = lines.join("\n") + "\ninsecure = true\n";
+    let inputs = Inputs { file: Some(("klamm.toml".into(), file)), ..Inputs::default() };
+    let config = Config::load(&inputs).unwrap();
+    assert_eq!((config.num_partitions, config.listen.as_str()), (3, "PLAINTEXT://0.0.0.0:9092"));
+}
+
+/// Loads variables that have spaces between them.
+fn load(variables: &str) -> Result<Config, String> {
+    let pairs = variables.split(' ').chain(["KLAMM_INSECURE=true"]).filter_map(|pair| pair.split_once('='));
+    let environment: Vec<_> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let container = Container::new(None, &environment);
+    container.load(&Inputs { environment, ..Inputs::default() }).map_err(|error| error.to_string())
+}
+
+#[test]
+fn usual_environments_apply() {
+    let check = |variables: &str, key: &str, value: &str| {
+        assert_eq!(load(variables).unwrap().get(key).unwrap(), value, "{variables}");
+    };
+    let confluent = "KAFKA_BROKER_ID=1 KAFKA_NODE_ID=1 KAFKA_ZOOKEEPER_CONNECT=z:2181 KAFKA_JMX_PORT=9101 \
+        KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://broker:29092,host://localhost:9092 KAFKA_AUTHORIZER_CLASS_NAME= \
+        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,HOST:PLAINTEXT KAFKA_SECURITY_INTER_BROKER_PROTOCOL=PLAINTEXT";
+    check(confluent, "listen", "PLAINTEXT://0.0.0.0:29092,HOST://0.0.0.0:9092");
+    let bitnami = "KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:9092,RAFT://:9093 KAFKA_CFG_CONTROLLER_LISTENER_NAMES=RAFT \
+        KAFKA_CFG_ADVERTISED_LISTENERS=SASL_PLAINTEXT://:9092 KAFKA_ENABLE_KRAFT=yes";
+    check(bitnami, "listen", "SASL_PLAINTEXT://0.0.0.0:9092");
+    let pem = "KAFKA_LISTENERS=SSL://:1 KAFKA_SSL_KEYSTORE_TYPE=PEM KAFKA_SSL_KEYSTORE_LOCATION=own.pem \
+        KAFKA_SSL_TRUSTSTORE_TYPE=PEM KAFKA_SSL_TRUSTSTORE_LOCATION=ca.pem KAFKA_SSL_CLIENT_AUTH=REQUIRED";
+    check(pem, "ssl.key.location", "own.pem");
+    check(pem, "ssl.client.auth", "required");
+    check("KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer", "authorization", "acls");
+    check(
+        "KAFKA_NUM_PARTITIONS=2 KLAMM_NUM_PARTITIONS=3 KAFKA_TLS_SERVICE_HOST=10.0.0.1",
+        "num.partitions",
+        "3",
+    );
+}
+
+#[test]
+fn security_variables_are_never_dropped() {
+    for variables in [
+        "KAFKA_OPTS=-Djava.security.auth.login.config=/hunter2",
+        "KAFKA_LISTENER_NAME_A_PLAIN_SASL_JAAS_CONFIG=org.apache.kafka.common.security.plain.PlainLoginModule\nrequired\nuser_a=hunter2;",
+        "KAFKA_CLIENT_PASSWORDS=hunter2",
+        "KAFKA_SSL_KEYSTORE_FILENAME=broker.jks",
+        "KAFKA_SSL_ENABLED_PROTOCOLS=TLSv1.3",
+        "KAFKA_SSL_CLIENT_AUTH=true",
+        "KAFKA_SASL_ENABLED_MECHANISMS=GSSAPI",
+        "KAFKA_LISTENER_NAME_A_OAUTHBEARER_SASL_OAUTHBEARER_EXPECTED_AUDIENCE=us",
+        "KAFKA_AUTHORIZER_CLASS_NAME=com.example.Authorizer",
+        "KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME=com.example.Policy",
+        "KAFKA_LISTENERS=SASL_SSL://no-port",
+        "KAFKA_LISTENERS=A://:1 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A:SASL_PLAINTEXT KLAMM_LISTEN=PLAINTEXT://a:1",
+    ] {
+        let error = load(variables).expect_err(variables);
+        assert!(
+            error.contains(variables.split('=').next().unwrap()) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn no_broker_starts_from_a_file_with_refused_settings() {
+    for text in [
+        "ssl.key.password=hunter2",
+        "\u{feff}ssl.key.password hunter2",
+        "# comment\rssl.key.password : hunter2\\",
+        "my.folder=C:\\\\\nssl.key.password=hunter2",
+    ] {
+        let lines: Vec<_> = translate(text).iter().map(ToString::to_string).collect();
+        assert!(!lines.concat().contains("hunter2"), "{lines:?}");
+        let inputs = Inputs { file: Some(("klamm.toml".into(), lines.join("\n"))), ..Inputs::default() };
+        let error = Config::load(&inputs).expect_err(text).to_string();
+        assert!(error.contains("unsupported.ssl.key.password"), "{error}");
+    }
+}
