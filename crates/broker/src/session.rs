@@ -18,7 +18,7 @@ use crate::{
     Broker, Listener, Others, Principal, Served, api, audit,
     client_id::ClientId,
     handlers,
-    incoming::{Answer, Answered, Incoming},
+    incoming::{Answer, Answered, Incoming, ProduceOrder},
     inflate_budget::ExtraMemory,
     listener::Door,
     login::{FAILURE_DELAY, Login, Refused, Step},
@@ -138,7 +138,7 @@ pub struct Session {
     client: Arc<ClientId>,
     extra_memory: ExtraMemory,
     muted: Arc<Muted>,
-    turns: Arc<tokio::sync::Mutex<()>>,
+    turns: Arc<ProduceOrder>,
     /// Whether requests come by HTTP or through another broker.
     is_passed_on: bool,
 }
@@ -166,10 +166,22 @@ impl Session {
 
     /// The client showed a certificate for this name. To be called before its first request.
     pub fn has_certificate(&mut self, subject: &str) {
-        match self.door.listener.names.name(subject) {
-            Some(name) => self.login.identify(Principal::user(&name)),
-            None => self.login.refuse(),
+        if self.door.listener.has_sasl {
+            return;
         }
+        let Some(name) = self.door.listener.names.name(subject) else {
+            let why =
+                format!("no rule of ssl.principal.mapping.rules applies to '{subject}'; add one, or DEFAULT");
+            audit::login_failed(&self.broker, &why, self.peer);
+            return self.login.refuse();
+        };
+        if name.is_empty() && self.broker.login_lines.allows(self.broker.env.clock.monotonic()) {
+            tracing::warn!(
+                subject,
+                "all certificates that map to an empty name are one user; check the subject and ssl.principal.mapping.rules"
+            );
+        }
+        self.login.identify(Principal::user(&name));
     }
 
     /// How large a request may be. Nobody gets much memory before it is known who that is.

@@ -1,6 +1,12 @@
 //! Makes a principal's name of the name in a client's certificate, by Kafka's `ssl.principal.mapping.rules` (KIP-371).
 
-use regex::Regex;
+mod java_regex;
+mod rewrite;
+#[cfg(test)]
+mod tests;
+
+use java_regex::Untranslatable;
+use rewrite::Rewrite;
 
 /// The rules, in order. The first that matches counts.
 #[derive(Debug, Clone, Default)]
@@ -11,7 +17,7 @@ enum Rule {
     /// The name as it is.
     Default,
     /// Parts of it.
-    Rewrite { pattern: Regex, replacement: String, case: Case },
+    Rewrite(Box<Rewrite>, Case),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -21,83 +27,83 @@ enum Case {
     Upper,
 }
 
-/// A rule that is none.
+/// A rule that can't be honoured.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{rule:?} is no rule: {why}; expected DEFAULT or RULE:PATTERN/REPLACEMENT/ with L or U behind it")]
+#[error("{rule:?} is no rule: {problem}")]
 pub struct BadRule {
     rule: String,
-    why: String,
+    problem: Problem,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+enum Problem {
+    #[error(
+        "expected DEFAULT or RULE:PATTERN/REPLACEMENT/ with an optional L or U, and commas between rules"
+    )]
+    Syntax,
+    #[error(transparent)]
+    Untranslatable(#[from] Untranslatable),
+    #[error("the pattern is invalid: {0}")]
+    Pattern(String),
+    #[error("`${0}` refers to no group of the pattern; add the group, or write \\$ for a dollar sign")]
+    NoGroup(String),
 }
 
 impl Names {
     /// Reads rules with commas between.
     pub fn read(text: &str) -> Result<Self, BadRule> {
         let (mut rules, mut rest) = (Vec::new(), text.trim());
+        let is_separator = |c: char| c == ',' || c.is_whitespace();
         while !rest.is_empty() {
-            let (rule, after) = read_rule(rest).map_err(|why| BadRule { rule: rest.to_owned(), why })?;
+            let read = read_rule(rest.trim_start_matches(is_separator));
+            let (rule, after) = read.map_err(|problem| BadRule { rule: rest.to_owned(), problem })?;
+            if !after.is_empty() && !after.trim_start().starts_with(',') {
+                return Err(BadRule { rule: rest.to_owned(), problem: Problem::Syntax });
+            }
             rules.push(rule);
-            rest = match after.trim_start() {
-                "" => "",
-                after => after.strip_prefix(',').map(str::trim_start).ok_or_else(|| BadRule {
-                    rule: rest.to_owned(),
-                    why: "a comma must follow it".to_owned(),
-                })?,
-            };
+            rest = after.trim_start_matches(is_separator);
         }
         Ok(Self(rules))
     }
 
-    /// The name of whoever has a certificate for this name. None if no rule matches.
+    /// The user's name for a certificate's subject. None if no rule matches, or if one exceeds the backtracking limit: a later
+    /// rule might give another name.
     pub fn name(&self, subject: &str) -> Option<String> {
-        if self.0.is_empty() {
-            return Some(subject.to_owned());
-        }
-        self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_owned()),
-            Rule::Rewrite { pattern, replacement, case } => {
-                let found = pattern
-                    .captures(subject)
-                    .filter(|found| found.get(0).is_some_and(|all| all.len() == subject.len()))?;
-                let mut name = String::new();
-                found.expand(replacement, &mut name);
-                Some(match case {
+        for rule in &self.0 {
+            let Rule::Rewrite(rewrite, case) = rule else { return Some(subject.to_owned()) };
+            if let Some(name) = rewrite.apply(subject).ok()? {
+                return Some(match case {
                     Case::Keep => name,
                     Case::Lower => name.to_lowercase(),
                     Case::Upper => name.to_uppercase(),
-                })
+                });
             }
-        })
+        }
+        self.0.is_empty().then(|| subject.to_owned())
     }
 }
 
 /// The first rule, and what comes after it.
-fn read_rule(text: &str) -> Result<(Rule, &str), String> {
+fn read_rule(text: &str) -> Result<(Rule, &str), Problem> {
     if let Some(after) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Default, after));
     }
-    let rule = text.strip_prefix("RULE:").ok_or("it begins otherwise")?;
-    let mut parts = rule.splitn(3, '/');
-    let (Some(pattern), Some(replacement), Some(after)) = (parts.next(), parts.next(), parts.next()) else {
-        return Err("it has fewer than two slashes".to_owned());
-    };
+    let (pattern, rest) = text.strip_prefix("RULE:").and_then(split_at_slash).ok_or(Problem::Syntax)?;
+    let (replacement, after) = split_at_slash(rest).ok_or(Problem::Syntax)?;
     let (case, after) = match after.chars().next() {
         Some('L') => (Case::Lower, &after[1..]),
         Some('U') => (Case::Upper, &after[1..]),
         _ => (Case::Keep, after),
     };
-    let pattern = Regex::new(pattern).map_err(|error| error.to_string())?;
-    // Java's $1a is the group 1 and an a; here it would be a group of this name.
-    let mut named = String::new();
-    let mut rest = replacement;
-    while let Some(at) = rest.find('$') {
-        let digits = rest[at + 1..].bytes().take_while(u8::is_ascii_digit).count();
-        named.push_str(&rest[..at]);
-        match digits {
-            0 => named.push_str("$$"),
-            _ => named.push_str(&format!("${{{}}}", &rest[at + 1..at + 1 + digits])),
-        }
-        rest = &rest[at + 1 + digits..];
-    }
-    named.push_str(rest);
-    Ok((Rule::Rewrite { pattern, replacement: named, case }, after))
+    Ok((Rule::Rewrite(Box::new(Rewrite::new(pattern, replacement)?), case), after))
+}
+
+/// Splits at the first slash that no backslash escapes.
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
+    let mut is_escaped = false;
+    text.split_once(|c: char| {
+        let is_end = c == '/' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        is_end
+    })
 }
