@@ -81,6 +81,11 @@ pub struct Broker {
 }
 
 impl Registration {
+    /// Whether clients reach both at the same address.
+    pub fn has_address_of(&self, other: &Self) -> bool {
+        (&self.host, self.port) == (&other.host, other.port)
+    }
+
     /// Where the clients of a listener reach it.
     pub fn address(&self, listener: &str) -> (&str, u16) {
         let endpoint = self.listeners.iter().find(|endpoint| endpoint.listener == listener);
@@ -164,7 +169,7 @@ pub(crate) fn standing_of(tag: u8) -> Result<Standing, Corrupt> {
 }
 
 impl Cluster {
-    /// All brokers, by id; those that are gone stay until their id is used again.
+    /// All brokers, by id; fenced ones stay until they are unregistered.
     pub fn brokers(&self) -> impl Iterator<Item = &Arc<Broker>> {
         self.brokers.values()
     }
@@ -201,12 +206,15 @@ impl Cluster {
         free.expect("there are more ids than brokers")
     }
 
+    /// The id of the broker that clients knew last at this one's address. It may not have been fenced yet.
+    pub fn id_at(&self, new: &Registration) -> Option<BrokerId> {
+        let here = self.brokers().filter(|known| known.registration.has_address_of(new));
+        here.max_by_key(|known| known.is_live()).map(|known| known.registration.id)
+    }
+
     /// The id that a broker without one had when it ran last, or a new one.
     fn id_for(&self, new: &Registration, is_next: impl Fn(&&Arc<Broker>) -> bool) -> BrokerId {
-        let was_here = |known: &&Arc<Broker>| {
-            let last = &known.registration;
-            !known.is_live() && (&last.host, last.port) == (&new.host, new.port)
-        };
+        let was_here = |known: &&Arc<Broker>| !known.is_live() && known.registration.has_address_of(new);
         let last = self.brokers().filter(|known| known.is_live()).find(is_next);
         let last = last.or_else(|| self.brokers().find(was_here));
         last.map_or_else(|| self.free_id(new), |last| last.registration.id)

@@ -9,8 +9,8 @@ use std::{
 };
 
 use klamm_broker::{
-    AllowClients, Authorizer, Broker, BrokerConfig, ByAcls, Compaction, INSIDE, Logins, Parts, Principal,
-    Retention, Sasl, Tiering, Tokens,
+    AllowClients, Authorizer, Broker, BrokerConfig, ByAcls, Compaction, INSIDE, Parts, Principal, Retention,
+    Sasl, Tiering, Tokens,
 };
 use klamm_client::{Client, Options};
 use klamm_cluster::Endpoint;
@@ -245,6 +245,7 @@ impl Klamm {
             broker: Arc::clone(&broker),
             server: Arc::clone(&server),
             below,
+            allowed_hosts: config.allowed_hosts(),
             env: env.clone(),
             #[cfg(feature = "sql")]
             sql: sql.as_ref().map(|sql| sql.http.clone()),
@@ -480,14 +481,15 @@ impl Starting<'_> {
             (None, "") => vec![any_port(config.first_address())],
             (None, given) => vec![given.to_owned()],
         };
+        let peer_host = match &self.stores.plan.cluster {
+            Some(cluster) if config.peer_host.is_empty() => cluster.host(),
+            _ => config.own_peer_host(),
+        };
         let id = self.stores.id(config);
         Settings {
             turn: if self.stores.plan.cluster.is_some() { id.unwrap_or(1).unsigned_abs() - 1 } else { 0 },
             id,
-            peer_host: match config.peer_host.as_str() {
-                "" => host.clone(),
-                given => given.to_owned(),
-            },
+            peer_host: peer_host.unwrap_or_else(|| host.clone()),
             host,
             port,
             listeners: endpoints,
@@ -531,8 +533,7 @@ impl Starting<'_> {
     ) -> Result<BrokerConfig, ConfigError> {
         let listeners = doors.iter().map(|door| listener(self.config, door, tokens.is_some()));
         let listeners = listeners.collect::<Result<_, _>>()?;
-        let logins =
-            Logins { tokens, are_asked_by_http: doors.iter().any(|door| self.config.knows_clients(door)) };
+        let logins = self.config.logins(doors, tokens);
         let config = self.config;
         Ok(BrokerConfig {
             id,

@@ -1,13 +1,6 @@
 //! The controller's part: it hears of the other brokers, fences those that are silent, and gives shards to brokers.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -25,11 +18,12 @@ use crate::{
     calls::{
         Heard, Heartbeat, PREPARE, RELEASE, STORES, Served, decode_answer, encode_registered, encode_shards,
     },
+    fenced::{ABSENT, Fenced},
     member::Common,
 };
 
-/// A heartbeat is answered after this time even if there is no news.
-pub(crate) const NEWS_MAX: Duration = Duration::from_millis(500);
+/// The interval of heartbeats without news, their round trip included. A healthy broker seems silent for up to two of them.
+const NEWS_MAX: Duration = Duration::from_millis(480);
 /// A broker that is silent for this time is fenced.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// One that is silent for this time is fenced, too, if nobody listens any more where it did.
@@ -44,8 +38,8 @@ const RELEASE_MAX: Duration = Duration::from_secs(3);
 const LEAVE_MAX: Duration = Duration::from_secs(10);
 /// While a broker that was fenced may come back, something is written this often: one that sees only the store learns from it that
 /// there is a controller.
-const BEAT: Duration = Duration::from_secs(1);
-/// The same once such a broker is forgotten: it may still see the store.
+pub(crate) const BEAT: Duration = Duration::from_secs(1);
+/// The same once such a broker is [`ABSENT`]: it may still see the store.
 const SLOW_BEAT: Duration = Duration::from_secs(10);
 /// When another broker is silent for this time, and nothing could be written for as long, what this broker serves may be another's:
 /// less than the others' patience.
@@ -54,8 +48,6 @@ const CUT_OFF: Duration = Duration::from_millis(1500);
 const STORE_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How long brokers may take to say whether their stores answer.
 const STORES_MAX: Duration = Duration::from_secs(4);
-/// A broker that was fenced for this time is gone, and forgotten.
-const GONE: Duration = Duration::from_secs(60);
 
 fn is_alone(common: &Common) -> bool {
     common.parts.image.load().brokers().all(|broker| broker.registration.id == common.id)
@@ -75,16 +67,15 @@ pub(crate) struct Controller {
     heard: Mutex<BTreeMap<BrokerId, Duration>>,
     /// How long each broker has waited for its stores, as it says.
     waited: Mutex<BTreeMap<BrokerId, Duration>>,
-    /// Since when it knows that a broker is fenced.
-    fenced: Mutex<BTreeMap<BrokerId, Duration>>,
-    /// Whether it forgot a broker that was silent for long.
-    has_forgotten: AtomicBool,
+    /// How long each broker's last heartbeat was held for news.
+    held: Mutex<BTreeMap<BrokerId, Duration>>,
+    fenced: Mutex<Fenced>,
 }
 
 impl Controller {
     pub(crate) fn new(cluster: Shard<Cluster>) -> Self {
-        let (heard, waited, fenced, has_forgotten) = Default::default();
-        Self { cluster, heard, waited, fenced, has_forgotten }
+        let (heard, waited, held, fenced) = Default::default();
+        Self { cluster, heard, waited, held, fenced }
     }
 
     /// Until another broker has shard 0, or should have it: gives that one.
@@ -164,9 +155,10 @@ impl Controller {
     /// Another broker whose stores answer. One that was fenced counts, too: it can't come back while nothing can be written.
     async fn with_stores(&self, common: &Common) -> Option<BrokerId> {
         let image = common.parts.image.load();
-        let others = image.brokers().filter(|broker| broker.registration.id != common.id);
-        let asked = others.map(|broker| async {
-            let id = broker.registration.id;
+        let now = common.env.clock.monotonic();
+        let ids = image.brokers().map(|broker| broker.registration.id);
+        let others = ids.filter(|id| *id != common.id && !self.fenced.lock().is_absent(*id, now));
+        let asked = others.map(|id| async move {
             let told = common.call(id, STORES, Bytes::new(), STORES_MAX).await.ok()?;
             decode_answer(told).ok()?.then_some(id)
         });
@@ -181,10 +173,14 @@ impl Controller {
         loop {
             let now = clock.monotonic();
             let silence = self.silence(common, now);
-            let every = match self.fenced.lock().is_empty() && silence <= BEAT {
-                false => Some(BEAT),
-                true => self.has_forgotten.load(Ordering::Relaxed).then_some(SLOW_BEAT),
+            let lost = self.fenced.lock().last_lost();
+            let every = match silence > BEAT || lost.is_some_and(|since| now <= since + ABSENT) {
+                true => Some(BEAT),
+                false => lost.map(|_| SLOW_BEAT),
             };
+            if silence <= BEAT {
+                common.confirm_membership(now);
+            }
             if every.is_some_and(|every| now >= beat + every) {
                 beat = now;
                 if let Ok(Ok(_)) = timeout(BEAT, self.cluster.ask(Command::Beat)).await {
@@ -193,10 +189,7 @@ impl Controller {
             }
             let now = clock.monotonic();
             common.parts.set_cut_off(silence > CUT_OFF && now > written + CUT_OFF);
-            match self.has_forgotten.load(Ordering::Relaxed) && is_alone(common) {
-                true => sleep(BEAT).await,
-                false => pause(common, &mut changes).await,
-            }
+            pause(common, &mut changes).await;
         }
     }
 
@@ -222,7 +215,7 @@ impl Controller {
                 self.fence(common, known).await?;
             }
         }
-        self.forget(&common.parts.image.load(), now).await?;
+        self.forget(common, now).await?;
         let image = common.parts.image.load();
         let live: Vec<_> = image.brokers().filter(|broker| broker.is_live()).collect();
         for class in &common.settings.classes {
@@ -267,17 +260,15 @@ impl Controller {
         Ok(())
     }
 
-    /// Forgets brokers that are gone. Their ids are free again.
-    async fn forget(&self, image: &Cluster, now: Duration) -> Result<(), klamm_shard::ShardError> {
-        let fenced: Vec<_> = image.brokers().filter(|broker| !broker.is_live()).collect();
-        let gone: Vec<_> = {
-            let mut since = self.fenced.lock();
-            since.retain(|id, _| fenced.iter().any(|broker| broker.registration.id == *id));
-            let ids = fenced.iter().map(|broker| broker.registration.id);
-            ids.filter(|id| now > *since.entry(*id).or_insert(now) + GONE).collect()
-        };
-        for id in gone {
-            self.has_forgotten.store(true, Ordering::Relaxed);
+    /// Unregisters brokers that have been gone for long.
+    async fn forget(&self, common: &Common, now: Duration) -> Result<(), klamm_shard::ShardError> {
+        let image = common.parts.image.load();
+        let fenced = image.brokers().filter(|broker| !broker.is_live());
+        let fenced: Vec<_> = fenced.map(|broker| broker.registration.id).collect();
+        let expired = self.fenced.lock().update(&fenced, now);
+        // The disks of a cluster have their own list, from which `klamm cluster remove` takes a broker.
+        let removed = fenced.iter().filter(|id| common.stores.was_removed(**id));
+        for id in removed.copied().chain(expired).collect::<Vec<_>>() {
             self.cluster.ask(Command::Unregister(id)).await?;
         }
         Ok(())
@@ -326,6 +317,7 @@ impl Controller {
         // Until then, it may have been heard again.
         self.heard.lock().remove(&id);
         self.waited.lock().remove(&id);
+        self.held.lock().remove(&id);
         common.broker.followers.has(id, None);
         Ok(())
     }
@@ -345,13 +337,31 @@ impl Controller {
         common.broker.followers.has(from, Some(heartbeat.next));
         let news =
             async { while self.cluster.durable() <= heartbeat.next && changes.changed().await.is_ok() {} };
-        let _ = timeout(NEWS_MAX, news).await;
+        let held = self.held.lock().get(&from).copied().unwrap_or_default();
+        let round_trip = heartbeat.silence.saturating_sub(held);
+        let _ = timeout(NEWS_MAX.saturating_sub(round_trip), news).await;
+        self.held.lock().insert(from, common.env.clock.monotonic().saturating_sub(now));
         Heard::State(self.cluster.durable())
     }
 
     pub(crate) async fn register(&self, common: &Common, new: Registration) -> Result<Bytes, String> {
-        let told = self.cluster.ask(Command::Register(new)).await.map_err(|error| error.to_string())?;
-        let Reply::Registered(result) = told else { return Err("its disk is full".to_owned()) };
+        let mut commands = Vec::new();
+        // A broker that restarts before it was fenced has another port for its peers.
+        if let Some(last) = common.parts.image.load().broker(new.id).filter(|last| last.is_live())
+            && last.registration.incarnation != new.incarnation
+            && last.registration.has_address_of(&new)
+            && new.id != common.id
+            && common.is_closed(&last.registration).await
+        {
+            let incarnation = last.registration.incarnation;
+            commands.push(Command::SetStanding { id: new.id, incarnation, standing: Standing::Fenced });
+        }
+        commands.push(Command::Register(new));
+        let mut replies =
+            self.cluster.submit(commands, Ack::Durable).await.map_err(|error| error.to_string())?;
+        let Some(Reply::Registered(result)) = replies.pop() else {
+            return Err("its disk is full".to_owned());
+        };
         if let Ok(id) = result {
             self.heard.lock().insert(id, common.env.clock.monotonic());
             tracing::info!(broker = id, "a broker joined");
@@ -396,7 +406,7 @@ impl Controller {
         if id != common.id {
             tracing::info!(broker = id, "a broker left");
             self.fence(common, &broker.registration).await.map_err(|error| error.to_string())?;
-            self.cluster.ask(Command::Unregister(id)).await.map_err(|error| error.to_string())?;
+            self.fenced.lock().left(id, common.env.clock.monotonic());
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use klamm_cluster::{Cluster, Command, Standing};
+use klamm_env::LogLimit;
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
 use klamm_peer::PeerError;
 use klamm_shard::{Ack, Follower, Shard, ShardConfig, ShardState};
@@ -10,7 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     calls::{HEARTBEAT, Heard, Heartbeat, REGISTER, decode_registered},
-    joining::lead,
+    fenced::ABSENT,
+    joining::{backoff, lead},
     member::Common,
 };
 
@@ -21,7 +23,7 @@ const CUT_OFF: Duration = Duration::from_secs(2);
 /// After this time without an answer, the first of the others tries to be the controller. Each further one waits longer.
 const PATIENCE: Duration = Duration::from_millis(2500);
 const TURN: Duration = Duration::from_millis(700);
-/// A broker that the cluster has forgotten waits longer than the controller's pauses between two beats.
+/// A broker that may have been fenced for long waits longer than the controller's pauses between two beats.
 const PATIENCE_FORGOTTEN: Duration = Duration::from_secs(25);
 /// The same, if nobody listens any more where the controller did. One that lives and hears nobody writes within this time.
 const PATIENCE_CLOSED: Duration = Duration::from_millis(1500);
@@ -34,6 +36,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Result<Shard<Cluster>, String> {
     let mut heard = common.env.clock.monotonic();
     let mut seen = follower.next();
+    let (mut next_election, lines) = (heard, LogLimit::each_minute());
     loop {
         let controller = follower.machine().controller().filter(|id| *id != common.id);
         let sent = common.env.clock.monotonic();
@@ -55,9 +58,10 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
             Ok(Ok(Heard::State(slot))) => {
                 // The answer may have taken a while, and the controller counts from its question.
                 heard = sent;
+                common.confirm_membership(sent);
                 common.parts.set_lost(None);
                 if slot > follower.next() {
-                    advance(common, &mut follower, heard).await;
+                    advance(common, &mut follower, Some(slot), heard).await;
                 }
                 seen = follower.next();
                 let is_recent = common.env.clock.monotonic() < heard + CUT_OFF;
@@ -76,7 +80,7 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
                     register_again(common, controller).await?;
                 }
                 heard = common.env.clock.monotonic();
-                advance(common, &mut follower, heard).await;
+                advance(common, &mut follower, None, heard).await;
                 continue;
             }
             Ok(Err(_)) | Err(_) => {}
@@ -90,12 +94,13 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
         };
         common.parts.set_lost(controller.filter(|_| is_closed));
         // Another broker may be the controller by now.
-        let is_read = advance(common, &mut follower, heard).await;
+        let is_read = advance(common, &mut follower, None, heard).await;
         if follower.machine().controller().filter(|id| *id != common.id) != controller {
             heard = now;
         }
         let patience = match follower.machine().broker(common.id) {
             None => PATIENCE_FORGOTTEN,
+            Some(own) if !own.is_live() && common.unconfirmed() + PATIENCE > ABSENT => PATIENCE_FORGOTTEN,
             Some(_) if is_closed => PATIENCE_CLOSED,
             Some(_) => PATIENCE,
         };
@@ -107,12 +112,22 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
             if follower.next() != seen {
                 // Shard 0 moves: there is a controller, and this broker is cut off from it.
                 (seen, heard) = (follower.next(), now);
-            } else if is_read {
+                if common.unconfirmed() > READ_MAX && lines.allows(now) {
+                    let known = controller.and_then(|id| follower.machine().broker(id));
+                    tracing::warn!(
+                        controller,
+                        address = known.map(|known| known.registration.peer.as_str()),
+                        "the controller is alive but unreachable, so this broker serves nothing; check the network, and \
+                         the controller's peer.host and peer.listen"
+                    );
+                }
+            } else if is_read && now >= next_election {
                 // The controller may have written something since, or another broker is faster.
                 let cluster = take_over(common, controller, Some(seen)).await?;
                 if matches!(cluster.state(), ShardState::Serving(_)) {
                     return Ok(cluster);
                 }
+                next_election = backoff(&common.env, now);
             }
         }
         sleep(PAUSE).await;
@@ -128,12 +143,22 @@ fn turn(common: &Common, cluster: &Cluster, controller: Option<BrokerId>) -> u32
     others.count() as u32
 }
 
-/// Reads what is new. Meanwhile nobody is heard. Whether it could be read.
-async fn advance(common: &Common, follower: &mut Follower<Cluster>, heard: Duration) -> bool {
+/// Reads what is new, up to `end` if that is known. Meanwhile nobody is heard. Whether it could be read.
+async fn advance(
+    common: &Common,
+    follower: &mut Follower<Cluster>,
+    end: Option<Slot>,
+    heard: Duration,
+) -> bool {
     let before = follower.next();
     let patience = (heard + CUT_OFF).saturating_sub(common.env.clock.monotonic());
     let read = {
-        let mut read = pin!(follower.advance());
+        let mut read = pin!(async {
+            match end {
+                Some(end) => follower.advance_to(end).await,
+                None => follower.advance().await,
+            }
+        });
         match timeout(patience, &mut read).await {
             Ok(read) => Some(read),
             Err(_) => {

@@ -24,6 +24,8 @@ const TURN: Duration = Duration::from_millis(1500);
 const TURN_LOOK: Duration = Duration::from_millis(50);
 /// How long a broker waits for another one with its id to be fenced.
 const TAKEN_MAX: Duration = Duration::from_secs(8);
+/// The longest wait after a lost race for shard 0.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 const FULL: &str = "its disk is full";
 /// The pause after the store did not answer.
 const RETRY: Duration = Duration::from_secs(1);
@@ -104,7 +106,7 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
         listeners: settings.listeners.clone(),
     };
     let (image, _) = Image::new();
-    let turn = env.clock.monotonic() + TURN * settings.turn;
+    let mut turn = env.clock.monotonic() + TURN * settings.turn;
     let role = loop {
         registration.id = settings.id.unwrap_or(-1);
         let last = match find(&env, &*stores, &registration).await? {
@@ -119,11 +121,12 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
             }
             Found::Nobody { last } => last,
         };
+        let began = env.clock.monotonic();
         match begin(&env, &*stores, &settings, &image, &mut registration, last).await {
             Ok(cluster) => break Role::Controller(cluster),
             Err(JoinError::Unserved(_)) if listener.is_some() => {
                 tracing::info!("another broker may be the controller by now; looking for it");
-                sleep(Duration::from_millis(env.entropy.u64() % 500)).await;
+                turn = backoff(&env, began);
             }
             Err(error) => return Err(error),
         }
@@ -132,6 +135,14 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
     let me = Peer { id: registration.id, secret: Secret::new(secret), limits: Limits::default() };
     let (id, parts) = (registration.id, Parts::new(image));
     Ok(Joined { id, parts, env, stores, settings, registration, listener, me, role })
+}
+
+/// When a broker that lost a race for shard 0 may try again. The winner is known as the controller only after it has loaded the shard,
+/// which takes about as long as the attempt that `began` then. Brokers that try sooner depose each other without end.
+pub(crate) fn backoff(env: &Env, began: Duration) -> Duration {
+    let now = env.clock.monotonic();
+    let jitter = Duration::from_millis(env.entropy.u64() % 500);
+    now + BACKOFF_MAX.min(RETRY + 3 * now.saturating_sub(began)) + jitter
 }
 
 /// Listens at the first address that is free.
@@ -172,13 +183,17 @@ async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Re
         return Ok(Found::Nobody { last: Last::default() });
     }
     let store = stores.meta(ShardId::CLUSTER).await?;
-    let began = env.clock.monotonic();
     let mut follower = loop {
         match Follower::<Cluster>::load(store.clone()).await {
             Ok(follower) => break follower,
             Err(error) => wait(error).await?,
         }
     };
+    let began = env.clock.monotonic();
+    let (configured, mut registration) = (registration.id, registration.clone());
+    if configured < 0 {
+        registration.id = follower.machine().id_at(&registration).unwrap_or(configured);
+    }
     loop {
         let (seen, cluster) = (follower.next(), follower.machine());
         let controller = cluster.controller().and_then(|id| cluster.broker(id));
@@ -202,6 +217,8 @@ async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Re
                     }
                     // It may have ended a moment ago.
                     Err(_) if env.clock.monotonic() < began + TAKEN_MAX => sleep(RETRY).await,
+                    // Two live brokers advertise one address.
+                    Err(_) if registration.id != configured => registration.id = configured,
                     Err(peer) => return Err(JoinError::IdTaken { id: registration.id, peer }),
                 }
             }
@@ -210,7 +227,11 @@ async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Re
                 return nobody(gone);
             }
             Err(error) => {
-                tracing::info!(controller = known.id, %error, "the controller does not answer; watching the metadata");
+                tracing::warn!(
+                    controller = known.id,
+                    %error,
+                    "the controller does not answer; if it runs, check the network, and its peer.host and peer.listen"
+                );
                 sleep(WATCH).await;
                 advance(&mut follower).await?;
                 if follower.next() == seen || planted(Bug::SeizeMetadata) {
@@ -270,6 +291,10 @@ async fn begin(
         _ => ShardError::NotServing.into(),
     })?;
     let known = image.load();
+    if let Err(error) = stores.verify(&known).await {
+        cluster.stop().await;
+        return Err(error.into());
+    }
     let groups = if stores.are_shared() { GROUP_SHARDS } else { 1 };
     let mut commands =
         vec![Command::Begin { id: env.entropy.bytes16(), classes: settings.classes.clone(), groups }];
@@ -286,6 +311,10 @@ async fn begin(
         }
     }
     cluster.submit(commands, Ack::Durable).await?;
+    let configured = registration.id;
+    if configured < 0 {
+        registration.id = image.load().id_at(registration).unwrap_or(configured);
+    }
     registration.id = loop {
         match cluster.ask(Command::Register(registration.clone())).await? {
             Reply::Registered(Ok(id)) => break id,
@@ -293,7 +322,11 @@ async fn begin(
                 let last = image.load().broker(registration.id).cloned();
                 let last = last.ok_or(ShardError::NotServing)?;
                 if answers(env, registration, &last.registration, &image.load()).await {
-                    return Err(JoinError::IdTaken { id: registration.id, peer });
+                    if registration.id == configured {
+                        return Err(JoinError::IdTaken { id: configured, peer });
+                    }
+                    registration.id = configured;
+                    continue;
                 }
                 let (id, incarnation) = (registration.id, last.registration.incarnation);
                 cluster.ask(Command::SetStanding { id, incarnation, standing: Standing::Fenced }).await?;

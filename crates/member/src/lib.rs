@@ -9,6 +9,7 @@
 
 mod calls;
 mod controller;
+mod fenced;
 mod follower;
 mod host;
 mod joining;

@@ -32,7 +32,7 @@ use crate::{
         STORES, SUCCEED, Served, decode_registration, decode_replicas, decode_served, decode_shards,
         encode_answer, encode_replicas, encode_served,
     },
-    controller::Controller,
+    controller::{BEAT, Controller},
     follower,
     host::{Host, HostError},
     joining::Role,
@@ -67,6 +67,8 @@ pub(crate) struct Common {
     pub(crate) succeed: Notify,
     /// This broker gave its shards to others, and is about to end.
     has_left: AtomicBool,
+    /// When this broker last knew that it is not fenced (monotonic).
+    confirmed: Mutex<Duration>,
     /// There, while this broker is the controller.
     leading: Mutex<Option<Arc<Controller>>>,
     /// Why this broker can't go on.
@@ -108,6 +110,16 @@ impl Common {
         since.map_or(Duration::ZERO, |since| self.env.clock.monotonic().saturating_sub(since))
     }
 
+    /// This broker was not fenced at that time.
+    pub(crate) fn confirm_membership(&self, at: Duration) {
+        *self.confirmed.lock() = at;
+    }
+
+    /// For how long this broker may have been fenced.
+    pub(crate) fn unconfirmed(&self) -> Duration {
+        self.env.clock.monotonic().saturating_sub(*self.confirmed.lock())
+    }
+
     pub(crate) fn has_left(&self) -> bool {
         self.has_left.load(Ordering::Relaxed)
     }
@@ -125,7 +137,8 @@ impl Common {
 
     /// Takes up the controller's part.
     async fn lead(&self, cluster: Shard<Cluster>) -> Arc<Controller> {
-        let controller = Arc::new(Controller::new(cluster.clone()));
+        // One that started as the controller has heard of others while its shards loaded.
+        let controller = self.controller().unwrap_or_else(|| Arc::new(Controller::new(cluster.clone())));
         *self.leading.lock() = Some(Arc::clone(&controller));
         // Another one may have asked for what has happened already.
         let _ = self.succeed.notified().now_or_never();
@@ -243,29 +256,22 @@ impl Member {
             metadata,
             succeed: Notify::new(),
             has_left: AtomicBool::new(false),
+            confirmed: Mutex::new(env.clock.monotonic()),
             leading: Mutex::default(),
             failure: watch::Sender::new(None),
         });
-        let role = match role {
-            Role::Follower(follower) => Role::Follower(follower),
-            Role::Controller(cluster) => {
-                common.parts.set_cluster(Some(cluster.clone()));
-                *common.leading.lock() = Some(Arc::new(Controller::new(cluster.clone())));
-                loop {
-                    match common.look_after_shards().await {
-                        Ok(false) => break,
-                        Ok(true) => sleep(LOADING_LOOK).await,
-                        Err((shard, HostError::Halted(why))) => return Err(StartError::Shard { shard, why }),
-                        Err((_, error)) => return Err(StartError::Store(error.to_string())),
-                    }
-                }
-                Role::Controller(cluster)
-            }
-        };
+        if let Role::Controller(cluster) = &role {
+            common.parts.set_cluster(Some(cluster.clone()));
+            *common.leading.lock() = Some(Arc::new(Controller::new(cluster.clone())));
+        }
+        // Before the shards load: brokers that can't register would depose this controller.
         let server = listener
             .and_then(|listener| PeerServer::start(&env, listener, me, Answers(Arc::clone(&common))).ok());
         let first = match &role {
-            Role::Controller(cluster) => Some(common.lead(cluster.clone()).await),
+            Role::Controller(cluster) => {
+                load_shards(&common, cluster).await?;
+                Some(common.lead(cluster.clone()).await)
+            }
             Role::Follower(_) => None,
         };
         let mut tasks = vec![
@@ -361,6 +367,26 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
     }
+}
+
+/// Loads the shards that a controller starts with, unless it is deposed meanwhile.
+async fn load_shards(common: &Common, cluster: &Shard<Cluster>) -> Result<(), StartError> {
+    let mut beat = common.env.clock.monotonic();
+    while cluster.state() != ShardState::Replaced {
+        match common.look_after_shards().await {
+            Ok(false) => break,
+            Ok(true) => sleep(LOADING_LOOK).await,
+            Err((shard, HostError::Halted(why))) => return Err(StartError::Shard { shard, why }),
+            Err((_, error)) => return Err(StartError::Store(error.to_string())),
+        }
+        // Only a write shows whether another broker has taken shard 0.
+        let now = common.env.clock.monotonic();
+        if common.stores.are_shared() && now > beat + BEAT {
+            beat = now;
+            let _ = timeout(BEAT, cluster.ask(Command::Beat)).await;
+        }
+    }
+    Ok(())
 }
 
 /// Tells where copies are for as long as the member lives. A controller that does not answer must not hold shards up.

@@ -1,7 +1,7 @@
 //! What a member is given.
 
 use async_trait::async_trait;
-use klamm_cluster::Endpoint;
+use klamm_cluster::{Cluster, Endpoint};
 use klamm_group::GroupConfig;
 use klamm_model::{BrokerId, ShardId, StorageClass};
 use klamm_store::ShardStore;
@@ -53,4 +53,12 @@ pub trait Stores: Send + Sync + 'static {
     fn are_shared(&self) -> bool;
     /// Whether all remote stores answer this broker now. It asks them, and waits a few seconds at most.
     async fn answer(&self) -> bool;
+    /// Checks that the stores still have the shards that the metadata names. Called before shards are assigned, which resets their epochs.
+    async fn verify(&self, _cluster: &Cluster) -> Result<(), OpenError> {
+        Ok(())
+    }
+    /// Whether the stores are the brokers' own disks, and that broker's is not among them any more.
+    fn was_removed(&self, _broker: BrokerId) -> bool {
+        false
+    }
 }

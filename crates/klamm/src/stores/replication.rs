@@ -37,6 +37,11 @@ impl Replication {
         format!("{host}:{}", port.parse::<u16>().unwrap_or(0).checked_add(1000).unwrap_or(0))
     }
 
+    /// The host by which the other brokers reach this one.
+    pub(crate) fn host(&self) -> Option<String> {
+        host(&self.address)
+    }
+
     /// Whoever reaches a broker without a secret, or guesses it, can be one.
     pub(crate) fn check_secret(&self, config: &Config) -> Result<(), PlanError> {
         if is_loopback(&self.listen) || config.cluster_secret.len() >= SECRET_BYTES_MIN {
@@ -79,8 +84,7 @@ impl Replication {
         let advertised = config.first_advertised().and_then(host);
         let bound =
             host(&listen).filter(|host| host.parse::<IpAddr>().map_or(true, |ip| !ip.is_unspecified()));
-        let given = Some(config.peer_host.clone()).filter(|host| !host.is_empty());
-        let own = given.or(advertised).or(bound).unwrap_or_else(klamm_env::host_name);
+        let own = config.own_peer_host().or(advertised).or(bound).unwrap_or_else(klamm_env::host_name);
         let port = listen.rsplit_once(':').map_or("", |(_, port)| port);
         Self {
             folder: config.data.clone(),
@@ -125,6 +129,19 @@ impl Replication {
     }
 }
 
+impl Config {
+    /// The host by which other brokers reach this one, if it is not the one that clients use.
+    pub(crate) fn own_peer_host(&self) -> Option<String> {
+        if !self.peer_host.is_empty() {
+            return Some(self.peer_host.clone());
+        }
+        let (bound, _) = self.peer_listen.rsplit_once(':')?;
+        let is_any = bound.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        let is_shared = self.first_address().rsplit_once(':').is_some_and(|(clients, _)| clients == bound);
+        (!is_any && !is_shared).then(|| bound.to_owned())
+    }
+}
+
 /// The host of an address that others can reach.
 fn host(address: &str) -> Option<String> {
     let (host, port) = address.rsplit_once(':')?;
@@ -149,6 +166,26 @@ mod tests {
             Config { cluster_brokers: brokers.into(), listen: listen.into(), node_id, ..Config::default() };
         let found = Replication::of(&config).map(|found| found.and_then(|found| found.number));
         found.map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn peers_are_told_the_network_on_which_a_broker_listens_for_them() {
+        for (peer_listen, peer_host, address) in [
+            ("", "", "public:9093"),
+            ("0.0.0.0:7", "", "public:7"),
+            ("10.0.0.1:7", "", "public:7"),
+            ("10.9.0.1:7", "", "10.9.0.1:7"),
+            ("10.9.0.1:7", "gateway", "gateway:7"),
+        ] {
+            let config = Config {
+                listen: "10.0.0.1:9092".into(),
+                advertised_address: Some("public:9092".into()),
+                peer_listen: peer_listen.into(),
+                peer_host: peer_host.into(),
+                ..Config::default()
+            };
+            assert_eq!(Replication::among(&config, Vec::new()).address, address);
+        }
     }
 
     #[test]

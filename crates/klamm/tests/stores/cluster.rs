@@ -1,10 +1,10 @@
 //! Several brokers over one store are a cluster: clients go on when a broker ends, however it ends.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use klamm_testing::{Signal, TempDir, not_run};
+use klamm_testing::{Process, Signal, TempDir, command, not_run, servers::free_port};
 
-use super::{Broker, LIMIT, Servers};
+use super::{Broker, KLAMM, LIMIT, Servers};
 
 /// All records of the topic, as numbers in order.
 fn all(broker: &Broker) -> Vec<u32> {
@@ -106,6 +106,58 @@ fn each_broker_administers_all_by_http() {
         let group = ask(broker, "/api/v1/groups/readers");
         assert_eq!(group.matches(r#""lag":1"#).count(), 6, "{group}");
     }
+}
+
+impl Broker {
+    /// The ids of the live brokers, once this one lists so many.
+    pub(super) fn ids(&self, count: usize) -> Vec<i64> {
+        let began = Instant::now();
+        loop {
+            let text = self.run("klamm cluster brokers -o json || true");
+            let listed: Vec<serde_json::Value> = serde_json::from_str(&text).unwrap_or_default();
+            if listed.len() == count {
+                return listed.iter().map(|one| one["broker"].as_i64().expect("an id")).collect();
+            }
+            assert!(began.elapsed() < LIMIT, "not {count} brokers: {text}");
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    }
+}
+
+#[test]
+fn a_broker_keeps_its_id_however_it_ended() {
+    let (mut servers, folder) = (Servers::default(), TempDir::new());
+    let url = match servers.url("redis", 700, &folder) {
+        Ok(url) => url,
+        Err(why) => return not_run(&format!("a cluster over redis: {why}")),
+    };
+    let start = |port: u16| {
+        let mut serve = command(KLAMM);
+        serve.args([
+            "serve",
+            "--listen",
+            &format!("127.0.0.1:{port}"),
+            "--store",
+            &url,
+            "-c",
+            "klamm.log=warn",
+        ]);
+        let mut process = Process::spawn(&mut serve).unwrap();
+        Broker { address: process.ready(LIMIT).unwrap(), process, http: String::new() }
+    };
+    let ports = [(); 3].map(|()| free_port());
+    let [first, second, mut third] = ports.map(start);
+    drop(second);
+    let second = start(ports[1]);
+    assert_eq!(first.ids(3), [1, 2, 3], "killed, and back before it was fenced");
+    third.process.signal(Signal::TERM).unwrap();
+    third.process.wait(LIMIT).expect("it ends");
+    first.run("klamm topic create three --replicas 3 && ! klamm topic create four --replicas 4");
+    let third = start(ports[2]);
+    assert_eq!(first.ids(3), [1, 2, 3], "stopped in good order");
+    drop((first, second, third));
+    let all = [2, 1, 0].map(|number| start(ports[number]));
+    assert_eq!(all[0].ids(3), [1, 2, 3], "all killed");
 }
 
 /// Docker kills what has not ended after 10 s.

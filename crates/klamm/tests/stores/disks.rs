@@ -1,8 +1,6 @@
 //! Brokers that have nothing but each other and their own disks.
 
-use std::net::TcpListener;
-
-use klamm_testing::{Process, Signal, TempDir, command};
+use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
 
 use super::{Broker, KLAMM, LIMIT};
 
@@ -15,8 +13,12 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port is free"));
-        let list = listeners.map(|listener| listener.local_addr().expect("it has an address").to_string());
+        Self::on("127.0.0.1")
+    }
+
+    /// The brokers reach each other at this host, and clients reach them at 127.0.0.1.
+    fn on(host: &str) -> Self {
+        let list = [(); 3].map(|()| format!("{host}:{}", free_port()));
         let mut cluster = Self { folder: TempDir::new(), list: list.join(","), brokers: [None, None, None] };
         cluster.start(&[0, 1, 2]);
         cluster
@@ -99,6 +101,17 @@ fn any_broker_may_be_lost_and_come_back() {
     for broker in cluster.brokers.iter_mut().flatten() {
         assert!(broker.process.wait(LIMIT).expect("it ends").success());
     }
+}
+
+#[test]
+fn peers_may_be_on_another_network_than_clients() {
+    let mut cluster = Cluster::on("127.0.0.2");
+    cluster.brokers.iter().flatten().for_each(|broker| assert_eq!(broker.ids(3), [1, 2, 3]));
+    cluster.kill(2);
+    assert_eq!(cluster.brokers[0].as_ref().unwrap().ids(2), [1, 2]);
+    cluster.run(0, "klamm topic create numbers -p 3 --replicas 3");
+    cluster.write(1, 1..10);
+    assert_eq!(cluster.read(0), (1..10).collect::<Vec<_>>());
 }
 
 /// What a broker says that does not start with these arguments.
