@@ -4,6 +4,8 @@ use klamm_testing::Issuer;
 
 use crate::{BadToken, Keys, Rules, read};
 
+mod key_sets;
+
 const NOW_MS: i64 = 1_000_000_000;
 
 #[test]
@@ -30,6 +32,8 @@ fn tokens_are_believed_as_far_as_they_go() {
         (r#"{"sub":"alice","iss":"me","aud":"kafka","exp":999998}"#, "it has expired"),
         (r#"{"sub":"alice","iss":"me","aud":"kafka"}"#, "it never expires"),
         (r#"{"sub":"alice","iss":"me","aud":"kafka","exp":1000500,"nbf":1000100}"#, "it is not valid yet"),
+        (r#"{"sub":"alice","iss":"me","aud":"kafka","exp":1000500,"nbf":"1000100"}"#, "nbf is no number"),
+        (r#"{"sub":" ","iss":"me","aud":"kafka","exp":1000500}"#, "a blank user"),
         ("nothing", "it has no claims"),
     ] {
         assert!(matches!(check(&issuer, text), Err(BadToken::Unfit(_))), "{why}");

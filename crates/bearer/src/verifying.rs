@@ -5,6 +5,7 @@ use jsonwebtoken::{
     crypto::{CryptoProvider, JwtVerifier, KeyUtils},
     errors::ErrorKind,
 };
+use ring::hmac;
 use ring::signature::{
     self as of, EcdsaVerificationAlgorithm, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
     VerificationAlgorithm,
@@ -13,14 +14,22 @@ use signature::{Error, Verifier};
 
 static PROVIDER: CryptoProvider = CryptoProvider {
     signer_factory: |_, _| Err(ErrorKind::InvalidAlgorithm.into()),
-    verifier_factory: |algorithm, key| Ok(Box::new(Key { algorithm: *algorithm, key: key.kind().clone() })),
+    verifier_factory: |algorithm, key| {
+        // A public key must never serve as an HMAC secret.
+        if !key.family().algorithms().contains(algorithm) {
+            return Err(ErrorKind::InvalidAlgorithm.into());
+        }
+        Ok(Box::new(Key { algorithm: *algorithm, key: key.kind().clone() }))
+    },
     key_utils: KeyUtils::new_unimplemented(),
 };
 
 /// To be called before tokens are checked.
 pub(super) fn install() {
-    // It fails if it was done before.
-    let _ = PROVIDER.install_default();
+    // A program that embeds the broker keeps the provider that its own features chose.
+    if CryptoProvider::try_get_default().is_none() {
+        let _ = PROVIDER.install_default();
+    }
 }
 
 struct Key {
@@ -51,6 +60,15 @@ fn curve(algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
     }
 }
 
+fn mac(algorithm: Algorithm) -> Option<hmac::Algorithm> {
+    match algorithm {
+        Algorithm::HS256 => Some(hmac::HMAC_SHA256),
+        Algorithm::HS384 => Some(hmac::HMAC_SHA384),
+        Algorithm::HS512 => Some(hmac::HMAC_SHA512),
+        _ => None,
+    }
+}
+
 impl Verifier<Vec<u8>> for Key {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), Error> {
         let checked = match &self.key {
@@ -58,10 +76,13 @@ impl Verifier<Vec<u8>> for Key {
                 let algorithm = rsa(self.algorithm).ok_or_else(Error::new)?;
                 RsaPublicKeyComponents { n, e }.verify(algorithm, message, signature)
             }
-            DecodingKeyKind::SecretOrDer(bytes) => {
-                let algorithm = curve(self.algorithm).ok_or_else(Error::new)?;
-                UnparsedPublicKey::new(algorithm, bytes).verify(message, signature)
-            }
+            DecodingKeyKind::SecretOrDer(bytes) => match mac(self.algorithm) {
+                Some(algorithm) => hmac::verify(&hmac::Key::new(algorithm, bytes), message, signature),
+                None => {
+                    let algorithm = curve(self.algorithm).ok_or_else(Error::new)?;
+                    UnparsedPublicKey::new(algorithm, bytes).verify(message, signature)
+                }
+            },
         };
         checked.map_err(|_| Error::new())
     }

@@ -7,7 +7,7 @@ use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
 use klamm_model::BrokerId;
 
 use crate::{
-    Cluster, ClusterRecord, ConfigError, ConfigsChange, Reply,
+    Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, Reply,
     configure::changed,
     topic_config::{CONFIGS_BYTES_MAX, Configs, configs_bytes},
 };
@@ -16,6 +16,9 @@ const BROKERS: u8 = 1;
 const BROKER: u8 = 2;
 const CLIENT_METRICS: u8 = 3;
 const FEATURES: u8 = 4;
+
+/// The feature of clusters that check the audience of tokens by default. Clients can't change it, and older brokers ignore it.
+const AUDIENCE_CHECK: &str = "klamm.audience.check";
 
 /// What has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +61,19 @@ impl ConfigOwner {
 }
 
 impl Cluster {
+    /// The command that gives a new cluster its features; None if the cluster has begun. It goes before [`Command::Begin`], so that
+    /// a crash between the two leaves no cluster without them.
+    pub fn initial_features(&self) -> Option<Command> {
+        let change =
+            ConfigsChange::Each(vec![(AUDIENCE_CHECK.to_owned(), ConfigChange::Set("1".to_owned()))]);
+        self.id().is_none().then_some(Command::Configure { owner: ConfigOwner::Features, change })
+    }
+
+    /// Whether the cluster was created by a version that accepted tokens for any audience when none was configured.
+    pub fn predates_audience_check(&self) -> bool {
+        self.id().is_some() && !self.configs_of(&ConfigOwner::Features).contains_key(AUDIENCE_CHECK)
+    }
+
     /// What is configured for an owner alone.
     pub fn configs_of(&self, owner: &ConfigOwner) -> Arc<Configs> {
         self.configs.get(owner).cloned().unwrap_or_default()

@@ -5,10 +5,11 @@ use std::{fmt, io, sync::Arc, time::Duration};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::{Request, client::conn::http1, header};
+use hyper::{Request, Response, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
-use klamm_bearer::{BadToken, Bearer, Keys, Rules};
+use klamm_bearer::{ANY_AUDIENCE, BadToken, Bearer, Keys, Rules};
 use klamm_broker::Tokens;
+use klamm_cluster::Cluster;
 use klamm_env::Env;
 use klamm_tls::{Connector, Trust};
 use tokio::{
@@ -24,6 +25,8 @@ use crate::Config;
 const FETCH_MAX: Duration = Duration::from_secs(10);
 /// Keys are not larger.
 const BYTES_MAX: usize = 1 << 20;
+/// Ends a loop of redirects.
+const REDIRECTS_MAX: usize = 5;
 /// Strangers can't have the keys read more often.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -46,7 +49,7 @@ impl Issuer {
     ///
     /// # Errors
     /// If the URL is none, or tokens were asked for without one.
-    pub(crate) fn start(env: &Env, config: &Config) -> Result<Option<Self>, String> {
+    pub(crate) fn start(env: &Env, config: &Config, cluster: &Cluster) -> Result<Option<Self>, String> {
         let text = &config.sasl_oauthbearer_jwks_endpoint_url;
         if text.is_empty() {
             let default = Config::default().sasl_enabled_mechanisms;
@@ -61,11 +64,12 @@ impl Issuer {
         if !["http", "https", "file"].contains(&url.scheme()) {
             return Err(wrong("it begins with https://, http:// or file://".to_owned()));
         }
-        let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-        let audiences = config.sasl_oauthbearer_expected_audience.split(',').map(str::trim);
         let rules = Rules {
-            issuer: given(&config.sasl_oauthbearer_expected_issuer),
-            audiences: audiences.filter_map(given).collect(),
+            issuer: Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
+            audiences: audiences(
+                &config.sasl_oauthbearer_expected_audience,
+                cluster.predates_audience_check(),
+            ),
             user_claim: config.sasl_oauthbearer_sub_claim_name.clone(),
             skew_ms: config.sasl_oauthbearer_clock_skew_seconds * 1000,
         };
@@ -106,13 +110,32 @@ impl Tokens for Known {
     }
 }
 
+/// The audiences that tokens may have. An upgrade must not lock out the clients of a cluster that never named one.
+fn audiences(configured: &str, predates_check: bool) -> Vec<String> {
+    let named: Vec<_> =
+        configured.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    if named.is_empty() && predates_check {
+        tracing::warn!(
+            "INSECURE: tokens that were issued for other services can log in; \
+             set sasl.oauthbearer.expected.audience to this cluster's audience, or to * to allow that"
+        );
+        return vec![ANY_AUDIENCE.to_owned()];
+    }
+    named
+}
+
 async fn read_always(known: Arc<Known>, url: Url, refresh: Duration) {
     loop {
         let fetched = timeout(FETCH_MAX, fetch(&known.env, &url)).await;
         let fetched = fetched.unwrap_or_else(|late| Err(io::Error::other(late)));
-        let read = fetched.map_err(|error| error.to_string()).and_then(|text| Keys::read(&text));
-        let pause = match read {
+        let parse = if url.scheme() == "file" { Keys::read_private } else { Keys::read };
+        let pause = match fetched.and_then(|text| parse(&text).map_err(io::Error::other)) {
             Ok(keys) => {
+                if known.keys.load().as_ref().is_none_or(|before| before.problems() != keys.problems()) {
+                    for problem in keys.problems() {
+                        tracing::warn!(%url, %problem, "some tokens can't be verified with this key set");
+                    }
+                }
                 known.keys.store(Some(Arc::new(keys)));
                 refresh
             }
@@ -131,6 +154,25 @@ async fn fetch(env: &Env, url: &Url) -> io::Result<Bytes> {
         let path = url.to_file_path().map_err(|()| io::Error::other("it is no path"))?;
         return env.disk.read(&path).await.map(Bytes::from);
     }
+    let mut url = url.clone();
+    for _ in 0..=REDIRECTS_MAX {
+        let response = get(env, &url).await?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response.into_body());
+        }
+        let location = response.headers().get(header::LOCATION).filter(|_| status.is_redirection());
+        let next = location.and_then(|location| url.join(location.to_str().ok()?).ok());
+        url = match next {
+            Some(next) if next.scheme() == "https" || next.scheme() == url.scheme() => next,
+            Some(next) => return Err(io::Error::other(format!("the redirect to {next} is not to https"))),
+            None => return Err(io::Error::other(format!("the server answers {status}"))),
+        };
+    }
+    Err(io::Error::other("too many redirects; configure the final URL"))
+}
+
+async fn get(env: &Env, url: &Url) -> io::Result<Response<Bytes>> {
     let host = url.host_str().unwrap_or_default();
     let port = url.port_or_known_default().unwrap_or_default();
     let mut stream = env.net.connect(&format!("{host}:{port}")).await?;
@@ -142,15 +184,24 @@ async fn fetch(env: &Env, url: &Url) -> io::Result<Bytes> {
     let path = &url[url::Position::BeforePath..url::Position::AfterQuery];
     let request =
         Request::get(path).header(header::HOST, &url[url::Position::BeforeHost..url::Position::AfterPort]);
-    let request = request.header(header::ACCEPT, "application/json").body(Empty::<Bytes>::new());
+    let request = request.header(header::USER_AGENT, concat!("klamm/", env!("CARGO_PKG_VERSION")));
+    let request = request
+        .header(header::ACCEPT, "application/json, application/jwk-set+json, */*;q=0.1")
+        .body(Empty::<Bytes>::new());
     let answer = async move {
         let answer =
             sender.send_request(request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
-        if !answer.status().is_success() {
-            return Err(io::Error::other(format!("the server answers {}", answer.status())));
-        }
-        let body = Limited::new(answer.into_body(), BYTES_MAX).collect().await.map_err(io::Error::other)?;
-        Ok(body.to_bytes())
+        let (head, body) = answer.into_parts();
+        let body = Limited::new(body, BYTES_MAX).collect().await.map_err(io::Error::other)?;
+        Ok(Response::from_parts(head, body.to_bytes()))
     };
     tokio::join!(connection, answer).1
+}
+
+#[cfg(test)]
+#[test]
+fn only_older_clusters_default_to_any_audience() {
+    assert_eq!(audiences("", true), [ANY_AUDIENCE]);
+    assert_eq!(audiences("a, b", true), ["a", "b"]);
+    assert!(audiences("", false).is_empty());
 }

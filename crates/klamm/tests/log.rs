@@ -18,6 +18,9 @@ use klamm_protocol::{
 };
 use klamm_testing::{Process, Signal, TempDir, command};
 
+#[path = "log/identity.rs"]
+mod identity;
+
 const LIMIT: Duration = Duration::from_secs(30);
 const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
 /// What would colour a terminal and begin a line of its own.

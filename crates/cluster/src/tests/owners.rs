@@ -25,3 +25,19 @@ fn brokers_are_configured() {
     let told = |owner| format!("{:?}", again.configs_of(owner));
     assert_eq!([told(&all), told(&one)], [r#"{"b": "2"}"#, r#"{"a": "3"}"#]);
 }
+
+#[test]
+fn only_new_clusters_get_the_audience_check() {
+    let existing = Story::begin().0;
+    assert!(existing.predates_audience_check());
+    assert!(existing.initial_features().is_none());
+
+    let mut story = Story::default();
+    let begin = Command::Begin { id: [1; 16], classes: Vec::new(), groups: 1 };
+    for command in [story.0.initial_features().unwrap(), begin] {
+        story.tell(command);
+        let mut restored = Cluster::default();
+        story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+        assert!(!restored.predates_audience_check());
+    }
+}

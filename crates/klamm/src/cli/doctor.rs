@@ -105,6 +105,9 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
     for finding in certificates(&env, &config).await {
         tell(finding)?;
     }
+    if !config.sasl_oauthbearer_jwks_endpoint_url.is_empty() {
+        tell(token_audience(&config.sasl_oauthbearer_expected_audience))?;
+    }
     for reached in storage::reach(&config, &env).await.map_err(Stop::failed)? {
         let (state, told) = match reached.took {
             Ok(took) => (State::Good, format!("it answers in {}", shown(took))),
@@ -248,6 +251,21 @@ async fn certificates(env: &Env, config: &Config) -> Vec<Finding> {
         findings.push(Finding { what: format!("certificate {file}"), state, told });
     }
     findings
+}
+
+/// Whether tokens that were issued for other services can log in.
+fn token_audience(expected: &str) -> Finding {
+    let mut audiences = expected.split(',').map(str::trim);
+    let (state, told) = if audiences.clone().all(str::is_empty) {
+        let told = "none is expected, so a cluster from before the audience check accepts tokens for any service, \
+            and a newer one refuses all tokens with an audience; set sasl.oauthbearer.expected.audience";
+        (State::Advice, told)
+    } else if audiences.any(|audience| audience == klamm_bearer::ANY_AUDIENCE) {
+        (State::Good, "not checked, as configured")
+    } else {
+        (State::Good, expected)
+    };
+    Finding { what: "token audience".to_owned(), state, told: told.to_owned() }
 }
 
 /// Whether the system keeps its clock right: timestamps and retention go by it.

@@ -105,7 +105,7 @@ keys! {
         Kind::Millis { min: 1000, max: MILLIS_MAX };
     /// Who must have issued a token. Nothing: anyone whose keys are known.
     sasl_oauthbearer_expected_issuer: String, "sasl.oauthbearer.expected.issuer" = "", Kind::Text;
-    /// For whom a token must be: one of these. Nothing: anyone.
+    /// For whom a token must be: one of these, or * for anyone. Nothing: it must have no audience.
     sasl_oauthbearer_expected_audience: String, "sasl.oauthbearer.expected.audience" = "", Kind::Text;
     /// The claim of a token that names the user.
     sasl_oauthbearer_sub_claim_name: String, "sasl.oauthbearer.sub.claim.name" = "sub", Kind::Text;
@@ -121,6 +121,8 @@ keys! {
     allow_everyone_if_no_acl_found: bool, "allow.everyone.if.no.acl.found" = "false", Kind::Bool;
     /// Where health, metrics and administration are served by HTTP. Nothing: nowhere. The default gives way.
     http: String, "http" = "127.0.0.1:8080", Kind::Optional(&Kind::Address);
+    /// More host names by which HTTP is called without a login, with commas between. .example.com: its subdomains. *: any.
+    http_allowed_hosts: String, "http.allowed.hosts" = "", Kind::Text;
     /// Where gRPC is served, such as 127.0.0.1:50051; empty for nowhere.
     grpc: String, "grpc" = "", Kind::Optional(&Kind::Address);
     /// Where SQL is served by PostgreSQL's protocol, such as 127.0.0.1:5432; empty for nowhere.
@@ -129,7 +131,7 @@ keys! {
     sql_enable: bool, "sql.enable" = "true", Kind::Bool;
     /// The folder or object store of SQL's tables. Nothing: sql, in the data folder or the object store.
     sql_store: String, "sql.store" = "", Kind::Text;
-    /// Folders and URLs, with commas between, in which every user of SQL may read and write files.
+    /// Folders and URLs, with commas between, whose files SQL may use. Users need Read or Write on the topic __sql-files.
     sql_files: String, "sql.files" = "", Kind::Text;
     /// The memory of all statements together. All materialized views have as much again.
     sql_memory_bytes: usize, "sql.memory.bytes" = "1GiB", Kind::Bytes { min: 32 * MIB, max: 1 << 42 };

@@ -1,0 +1,161 @@
+//! A provider's key set (JWKS, RFC 7517), read as leniently as Kafka reads it. A key that can't be used does not spoil the others.
+
+use base64::{
+    Engine as _, alphabet,
+    engine::{GeneralPurpose, general_purpose::NO_PAD},
+};
+use jsonwebtoken::DecodingKey;
+use serde_json::Value;
+
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&alphabet::URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
+
+/// The keys that verify a provider's tokens.
+#[derive(Debug, Clone)]
+pub struct Keys {
+    usable: Vec<Key>,
+    problems: Vec<String>,
+}
+
+#[derive(Debug, Clone)]
+struct Key {
+    id: Option<String>,
+    /// The values of a token's `alg` that this type of key is for.
+    algorithms: &'static [&'static str],
+    material: DecodingKey,
+}
+
+/// Why a document is no key set.
+#[derive(Debug, thiserror::Error)]
+pub enum BadKeySet {
+    /// It is not JSON.
+    #[error("the key set is not JSON: {0}")]
+    Json(#[from] serde_json::Error),
+    /// It is another document.
+    #[error("the document has no array \"keys\"; use the jwks_uri of the provider's OpenID configuration")]
+    NoKeys,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum BadKey {
+    #[error("its parameter {0} is missing or malformed")]
+    Parameter(&'static str),
+    #[error("its type is not supported; use RSA, P-256, P-384, P-521 or Ed25519")]
+    Type,
+    #[error("its size is not supported; RSA needs 2048 to 8192 bits, and a secret at least 256")]
+    Size,
+    #[error("whoever can fetch a shared secret can sign with it; keep the key set in a file")]
+    PublishedSecret,
+}
+
+impl Keys {
+    /// Reads a published key set. Shared secrets in it are not used.
+    ///
+    /// # Errors
+    /// If it is no key set.
+    pub fn read(text: &[u8]) -> Result<Self, BadKeySet> {
+        Self::parse(text, false)
+    }
+
+    /// Reads a key set from a private source, which may also hold shared secrets (HMAC).
+    ///
+    /// # Errors
+    /// If it is no key set.
+    pub fn read_private(text: &[u8]) -> Result<Self, BadKeySet> {
+        Self::parse(text, true)
+    }
+
+    /// Which signing keys were skipped and why, for the log.
+    pub fn problems(&self) -> &[String] {
+        &self.problems
+    }
+
+    /// The keys that may have signed a token with this header. Without a key id, all of the right type may.
+    pub(crate) fn candidates(&self, id: Option<&str>, algorithm: &str) -> Vec<&DecodingKey> {
+        let named = self.usable.iter().filter(|key| id.is_none() || key.id.as_deref() == id);
+        named.filter(|key| key.algorithms.contains(&algorithm)).map(|key| &key.material).collect()
+    }
+
+    fn parse(text: &[u8], is_private: bool) -> Result<Self, BadKeySet> {
+        let set: Value = serde_json::from_slice(text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text))?;
+        let (mut usable, mut problems) = (Vec::new(), Vec::new());
+        for jwk in
+            set["keys"].as_array().ok_or(BadKeySet::NoKeys)?.iter().filter(|jwk| is_for_signatures(jwk))
+        {
+            match key(jwk, is_private) {
+                Ok(key) => usable.push(key),
+                Err(why) => problems.push(format!("key {} is skipped: {why}", jwk["kid"])),
+            }
+        }
+        // This is no error: the keys of an earlier set must not outlive their withdrawal.
+        if usable.is_empty() {
+            problems.push("it has no usable signing key".to_owned());
+        }
+        Ok(Self { usable, problems })
+    }
+}
+
+fn is_for_signatures(jwk: &Value) -> bool {
+    let signs = |operation: &Value| matches!(operation.as_str(), Some("verify" | "sign"));
+    jwk["use"].as_str().is_none_or(|usage| usage == "sig")
+        && jwk["key_ops"].as_array().is_none_or(|all| all.is_empty() || all.iter().any(signs))
+}
+
+fn key(jwk: &Value, is_private: bool) -> Result<Key, BadKey> {
+    let key = |algorithms: &'static [&'static str], material| Key {
+        id: jwk["kid"].as_str().map(str::to_owned),
+        algorithms,
+        material,
+    };
+    Ok(match (jwk["kty"].as_str().ok_or(BadKey::Parameter("kty"))?, jwk["crv"].as_str()) {
+        ("RSA", _) => {
+            let modulus = integer(jwk, "n")?;
+            if !(256..=1024).contains(&modulus.len()) {
+                return Err(BadKey::Size);
+            }
+            let material = DecodingKey::from_rsa_raw_components(&modulus, &integer(jwk, "e")?);
+            key(&["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"], material)
+        }
+        ("EC", Some("P-256")) => key(&["ES256"], point(jwk, 32)?),
+        ("EC", Some("P-384")) => key(&["ES384"], point(jwk, 48)?),
+        ("EC", Some("P-521")) => key(&["ES512"], point(jwk, 66)?),
+        ("OKP", Some("Ed25519")) => key(&["EdDSA"], DecodingKey::from_ed_der(&bytes(jwk, "x")?)),
+        ("oct", _) if is_private => {
+            let secret = bytes(jwk, "k")?;
+            let material = DecodingKey::from_secret(&secret).map_err(|_| BadKey::Size)?;
+            // A secret is at least as long as the hash (RFC 7518, 3.2).
+            match secret.len() {
+                0..32 => return Err(BadKey::Size),
+                32..48 => key(&["HS256"], material),
+                48..64 => key(&["HS256", "HS384"], material),
+                _ => key(&["HS256", "HS384", "HS512"], material),
+            }
+        }
+        ("oct", _) => return Err(BadKey::PublishedSecret),
+        _ => return Err(BadKey::Type),
+    })
+}
+
+/// Providers publish both alphabets of base64, with line breaks, and padded with `=` or commas.
+fn bytes(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
+    let text = jwk[name].as_str().ok_or(BadKey::Parameter(name))?;
+    let text = text.replace('+', "-").replace('/', "_").replace(char::is_whitespace, "");
+    BASE64.decode(text.trim_end_matches(['=', ','])).map_err(|_| BadKey::Parameter(name))
+}
+
+/// A big-endian number without leading zeros, which some providers add as a sign byte.
+fn integer(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
+    Ok(bytes(jwk, name)?.into_iter().skip_while(|byte| *byte == 0).collect())
+}
+
+/// An uncompressed point (SEC 1), whose coordinates have a fixed width.
+fn point(jwk: &Value, width_bytes: usize) -> Result<DecodingKey, BadKey> {
+    let mut point = vec![4_u8];
+    for name in ["x", "y"] {
+        let coordinate = integer(jwk, name)?;
+        let padding = width_bytes.checked_sub(coordinate.len()).ok_or(BadKey::Parameter(name))?;
+        point.resize(point.len() + padding, 0);
+        point.extend(coordinate);
+    }
+    Ok(DecodingKey::from_ec_der(&point))
+}
