@@ -4,13 +4,15 @@ use std::{
     ffi::OsStr,
     fs::{self, File},
     io::{Seek as _, SeekFrom},
-    net::TcpListener,
     path::{Path, PathBuf},
     process::{Child, ExitStatus, Stdio},
     time::Duration,
 };
 
-use klamm_testing::{Process, Signal, command, servers::environment};
+use klamm_testing::{
+    Process, Signal, command,
+    servers::{environment, free_port},
+};
 
 use crate::{
     bench::Bench,
@@ -37,10 +39,9 @@ pub(crate) struct Broker {
     child: Option<Process>,
 }
 
-/// An address of this machine that nobody has.
-pub(crate) fn free_address() -> Result<String, Stop> {
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    port.map(|address| address.to_string()).map_err(|error| Stop::wrong(format!("no free port: {error}")))
+/// An address of this machine that nobody has, and that the system gives to nobody while its broker is down.
+pub(crate) fn free_address() -> String {
+    format!("127.0.0.1:{}", free_port())
 }
 
 /// What came of a start.
@@ -54,7 +55,7 @@ pub(crate) enum Started {
 impl Broker {
     /// A broker that does not run yet. Its log goes to the file `log`.
     pub(crate) fn new(bench: &Bench, data: &Path, log: &Path) -> Result<Self, Stop> {
-        let address = free_address()?;
+        let address = free_address();
         let (binary, data, log) = (bench.binary.clone(), data.to_owned(), log.to_owned());
         let (stores, wrapper) = Default::default();
         Ok(Self { binary, bug: None, stores, data, log, address, wrapper, child: None })
@@ -87,6 +88,12 @@ impl Broker {
         let log = log.map_err(Stop::io("open", &self.log))?;
         let mut command = command(&self.binary);
         command.args(words).stdout(Stdio::null()).stderr(log).spawn().map_err(Stop::io("run", &self.binary))
+    }
+
+    /// What a command of the same program prints, asking this broker.
+    pub(crate) fn ask(&self, words: &[&str]) -> Result<Vec<u8>, Stop> {
+        let output = command(&self.binary).args(words).args(["-b", &self.address]).output();
+        Ok(output.map_err(Stop::io("run", &self.binary))?.stdout)
     }
 
     /// Its data folder.

@@ -37,7 +37,7 @@ use crate::{
 /// makes its syncs fail, cuts its power and damages its files. Then it reads everything back and checks that
 /// no promise was broken.
 ///
-/// Without any count, it runs a short form of all faults in about a minute and a half. With counts, it runs
+/// Without any count, it runs a short form of all faults in a few minutes. With counts, it runs
 /// only the given faults. The long form is
 /// `--kills 300 --pauses 50 --full-disks 10 --fsync-errors 20 --power-cuts 20 --damages 20`. A fault is
 /// skipped by name if the machine lacks what it needs (root, strace, loop devices, Python).
@@ -70,6 +70,9 @@ struct Cli {
     /// with three over S3.
     #[arg(long, value_name = "N")]
     pipelines: Option<u32>,
+    /// All three brokers of a cluster killed and started again on busy cores, over S3 and on their own disks.
+    #[arg(long, value_name = "N")]
+    restarts: Option<u32>,
     /// Looks for the bugs that are planted in a build of the broker with its feature `planted`, or for one of them.
     #[arg(long, value_name = "BUG", num_args = 0..=1, default_missing_value = "all")]
     planted: Option<String>,
@@ -93,6 +96,7 @@ impl Cli {
             self.damages,
             self.clusters,
             self.pipelines,
+            self.restarts,
         ];
         let short = given.iter().all(Option::is_none);
         std::array::from_fn(|row| given[row].unwrap_or(if short { ROWS[row].short } else { 0 }))

@@ -8,6 +8,7 @@ mod kills;
 mod pauses;
 mod pipelines;
 mod power_cuts;
+mod restarts;
 
 use crate::{bench::Bench, folder::Folder, stop::Stop, trial::Counts};
 
@@ -22,7 +23,7 @@ pub(crate) struct Row {
 }
 
 /// All of them, in the order of the command line.
-pub(crate) const ROWS: [Row; 8] = [
+pub(crate) const ROWS: [Row; 9] = [
     Row { name: "kills", short: 12, run: kills::run },
     Row { name: "pauses", short: 3, run: pauses::run },
     Row { name: "full disks", short: 1, run: full_disks::run },
@@ -31,6 +32,7 @@ pub(crate) const ROWS: [Row; 8] = [
     Row { name: "damages", short: 2, run: damages::run },
     Row { name: "clusters", short: 3, run: clusters::run },
     Row { name: "pipelines", short: 3, run: pipelines::run },
+    Row { name: "restarts", short: restarts::SHORT, run: restarts::run },
 ];
 
 /// Does `count` faults in rounds of at most `at_once`, each with a folder of its own.

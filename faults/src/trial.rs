@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Writes go on within this time after the broker is back (`reliability.md`).
-const RESUME_LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const RESUME_LIMIT: Duration = Duration::from_secs(10);
 /// The last acknowledgements, and the last read, each a little longer than the load's own limit.
 const FINISH_LIMIT: Duration = Duration::from_secs(150);
 const ANOMALIES_SHOWN: usize = 20;
@@ -74,7 +74,19 @@ impl<'a> Trial<'a> {
         addresses: &str,
         counts: &'a mut Counts,
     ) -> Result<Self, Stop> {
-        let load = Load::start(&bench.python, addresses, PACE, &folder.path().join("load.log"))?;
+        Self::at_pace(bench, folder, broker, addresses, PACE, counts)
+    }
+
+    /// The same with another load.
+    pub(crate) fn at_pace(
+        bench: &Bench,
+        folder: &Folder,
+        broker: Broker,
+        addresses: &str,
+        pace: Pace,
+        counts: &'a mut Counts,
+    ) -> Result<Self, Stop> {
+        let load = Load::start(&bench.python, addresses, pace, &folder.path().join("load.log"))?;
         let mut trial = Self {
             broker,
             counts,
@@ -123,6 +135,11 @@ impl<'a> Trial<'a> {
     /// The longest time for which a partition took no records, since this was asked last.
     pub(crate) fn take_silence(&mut self) -> Duration {
         std::mem::take(&mut self.silence)
+    }
+
+    /// How many partitions have taken records since then.
+    pub(crate) fn partitions_written(&self, since: Instant) -> usize {
+        self.acked.values().filter(|last| **last > since).count()
     }
 
     /// Lets the load run, and the checker see what it does.

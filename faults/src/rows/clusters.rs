@@ -261,7 +261,7 @@ fn stores(round: usize, network: Option<&Network>, folder: &Folder) -> Result<St
         }
         _ => {
             let small = Mount::tmpfs(folder, SMALL_BYTES)?;
-            let arguments = disks(network, folder.path(), small.path())?;
+            let arguments = disks(network, folder.path(), small.path());
             let (what, small) = ("their own disks", Some(small));
             Ok(Stores { what, arguments, faults: &WITH_DISKS, small, _servers: Vec::new() })
         }
@@ -269,17 +269,17 @@ fn stores(round: usize, network: Option<&Network>, folder: &Folder) -> Result<St
 }
 
 /// What brokers are told that keep their records on their own disks.
-fn disks(network: Option<&Network>, folder: &Path, small: &Path) -> Result<Vec<Vec<String>>, Stop> {
+pub(super) fn disks(network: Option<&Network>, folder: &Path, small: &Path) -> Vec<Vec<String>> {
     let place = |number| match network {
-        Some(network) => Ok(network.place(number).0.replace(":9092", ":9093")),
+        Some(network) => network.place(number).0.replace(":9092", ":9093"),
         None => free_address(),
     };
-    let places = (0..BROKERS).map(place).collect::<Result<Vec<_>, Stop>>()?;
+    let places: Vec<_> = (0..BROKERS).map(place).collect();
     let arguments = |number: u64| {
         let disk = if number == 0 { small } else { folder };
         let data = disk.join(format!("data-{number}")).display().to_string();
         let id = format!("node.id={}", number + 1);
         ["--cluster", &places.join(","), "--data", &data, "--set", &id].map(str::to_owned).to_vec()
     };
-    Ok((0..=BROKERS).map(arguments).collect())
+    (0..=BROKERS).map(arguments).collect()
 }
