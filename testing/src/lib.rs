@@ -1,9 +1,10 @@
 //! What the tests and tools of several crates share: `klamm` as a child process, databases ([`servers`]), a proxy that loses
-//! answers, tokens for logins, temporary folders, and a word for tests that can't run where they are.
+//! answers, a mock of HTTP services, tokens for logins, temporary folders, and a word for tests that can't run where they are.
 //!
 //! Invariant: a process ends with its value, a folder goes with its value.
 #![allow(clippy::disallowed_methods, reason = "it drives real processes and makes real folders")]
 
+pub mod http_mock;
 mod issuer;
 mod not_run;
 mod process;
