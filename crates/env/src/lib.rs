@@ -6,6 +6,7 @@
 mod blocks;
 mod busy;
 mod clock;
+mod config_file;
 mod disk;
 mod entropy;
 mod folders;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 pub use blocks::{BLOCK_BYTES, Blocks, Gate};
 pub use busy::busy;
 pub use clock::{Clock, OsClock};
+pub use config_file::read_config_file;
 pub use disk::{Disk, File, FolderLock, OpenMode, Space};
 pub use entropy::{Entropy, OsEntropy};
 pub use host_name::host_name;

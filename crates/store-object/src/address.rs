@@ -116,8 +116,8 @@ impl Address {
         PathBuf::from(&self.bucket)
     }
 
-    /// The endpoint of the URL, or else this one. Plain HTTP is for this machine, unless it was asked for.
-    pub(crate) fn endpoint(&self, or: Option<&str>) -> Result<Option<Url>, String> {
+    /// The endpoint of the URL, or else this one. Plain HTTP is for this machine, unless the URL or else `allow_http` allows it.
+    pub(crate) fn endpoint(&self, or: Option<&str>, allow_http: bool) -> Result<Option<Url>, String> {
         let Some(text) = self.parameter("endpoint").or(or) else { return Ok(None) };
         let wrong = "the endpoint is no URL: write https://host or http://127.0.0.1:9000";
         let url = Url::parse(text).map_err(|_| wrong)?;
@@ -126,7 +126,7 @@ impl Address {
         }
         match url.scheme() {
             "https" => Ok(Some(url)),
-            "http" if is_here(&url) || self.flag("allow_http")? == Some(true) => Ok(Some(url)),
+            "http" if is_here(&url) || self.flag("allow_http")?.unwrap_or(allow_http) => Ok(Some(url)),
             "http" => Err(
                 "the endpoint is not encrypted, and not on this machine: use https, or add allow_http=true \
                            to the store's URL"
@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn plain_http_is_for_this_machine() {
         let endpoint = |url: &str, or| {
-            let endpoint = Address::parse(url).unwrap().endpoint(or);
+            let endpoint = Address::parse(url).unwrap().endpoint(or, false);
             endpoint.map(|endpoint| endpoint.map(|endpoint| endpoint.to_string()))
         };
         let found = |text: &str| Ok(Some(text.to_owned()));

@@ -4,7 +4,7 @@
 
 use std::{future::Future, ops::Range, sync::Arc, time::Duration};
 
-use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
+use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use klamm_env::Clock;
 use klamm_store::{Small, Value, value_bytes};
 use object_store::{
@@ -14,7 +14,7 @@ use object_store::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    failure::{Failure, absent, refused},
+    failure::{Failure, absent, reclassify_conflict, refused},
     hedge::Hedge,
     parts::WHOLE_BYTES_MAX,
 };
@@ -29,6 +29,8 @@ const TRIES: u32 = 5;
 /// The pause before the second try; each further one is twice as long. A store that throttles wants fewer calls.
 const PAUSE: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// GCS and R2 take one write of a name in this time, and respond to others with 429. GCS counts deletes, too.
+pub(crate) const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A client of one object store. Clones share what is known of its times.
 #[derive(Clone)]
@@ -56,6 +58,11 @@ pub(crate) fn pause(failed: u32) -> Duration {
     PAUSE.saturating_mul(1 << (failed - 1).min(10)).min(PAUSE_MAX)
 }
 
+/// The same, but long enough for a rate limit if the last failure was one.
+pub(crate) fn backoff(failure: &Failure, failed: u32) -> Duration {
+    pause(failed) + if failure.is_rate_limited() { WRITE_INTERVAL } else { Duration::ZERO }
+}
+
 /// Makes a call again that failed, unless it was refused. It is one that may be made any number of times.
 pub(crate) async fn again<T, F>(call: impl Fn() -> F + Send) -> Result<T, Failure>
 where
@@ -65,7 +72,7 @@ where
     loop {
         tried += 1;
         match call().await {
-            Err(failure) if !failure.refused() && tried < TRIES => sleep(pause(tried)).await,
+            Err(failure) if !failure.refused() && tried < TRIES => sleep(backoff(&failure, tried)).await,
             answer => return answer,
         }
     }
@@ -96,6 +103,20 @@ impl Client {
         Arc::clone(&self.store)
     }
 
+    pub(crate) fn multipart(&self) -> Option<Arc<dyn MultipartStore>> {
+        self.in_parts.clone()
+    }
+
+    /// Makes an idempotent call that moves so many bytes, with a deadline and retries.
+    pub(crate) async fn retry<T: Send, F: Future<Output = StoreResult<T>> + Send>(
+        &self,
+        what: &'static str,
+        bytes: u64,
+        call: impl Fn() -> F + Send + Sync,
+    ) -> Result<T, Failure> {
+        again(|| async { self.within(what, bytes, call()).await?.map_err(failed(what)) }).await
+    }
+
     pub(crate) async fn within<T>(
         &self,
         what: &'static str,
@@ -112,7 +133,11 @@ impl Client {
         mode: PutMode,
     ) -> Result<StoreResult<()>, Failure> {
         let bytes = payload.content_length() as u64;
-        let put = || self.store.put_opts(path, payload.clone(), PutOptions::from(mode.clone()));
+        let put = || {
+            self.store
+                .put_opts(path, payload.clone(), PutOptions::from(mode.clone()))
+                .map_err(reclassify_conflict)
+        };
         let put = async {
             match &self.hedges {
                 Some(hedges) => hedges.puts.first(bytes, put).await,
@@ -236,23 +261,23 @@ impl Client {
 
     /// Removes objects; those that are not there are fine.
     pub(crate) async fn delete(&self, paths: &[Path]) -> Result<(), Failure> {
-        again(async || {
-            let paths: Vec<_> = paths.iter().cloned().map(Ok).collect();
-            let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
-            let mut result = Ok(());
-            // One that fails stops none of the others.
-            while let Some(one) =
-                self.within("delete", 0, async { Ok(deleted.next().await) }).await?.transpose()
-            {
-                match one.and_then(|one| one) {
-                    Ok(_) => {}
-                    Err(error) if absent(&error) => {}
-                    Err(error) => result = Err(failed("delete")(error)),
-                }
+        again(|| self.delete_once(paths)).await
+    }
+
+    pub(crate) async fn delete_once(&self, paths: &[Path]) -> Result<(), Failure> {
+        let paths: Vec<_> = paths.iter().cloned().map(Ok).collect();
+        let mut deleted = self.store.delete_stream(stream::iter(paths).boxed());
+        let mut result = Ok(());
+        // One that fails stops none of the others.
+        while let Some(one) = self.within("delete", 0, async { Ok(deleted.next().await) }).await?.transpose()
+        {
+            match one.and_then(|one| one) {
+                Ok(_) => {}
+                Err(error) if absent(&error) => {}
+                Err(error) => result = Err(failed("delete")(error)),
             }
-            result
-        })
-        .await
+        }
+        result
     }
 }
 

@@ -1,24 +1,26 @@
 //! Opens S3, GCS and Azure with the credentials that their own tools take from the environment.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use klamm_store::Usage;
 use object_store::{
     ObjectStore, RetryConfig,
-    aws::{AmazonS3Builder, AmazonS3ConfigKey as S3},
+    aws::AmazonS3Builder,
     azure::{AzureConfigKey as Azure, MicrosoftAzureBuilder},
+    client::HttpClient,
     gcp::{GoogleCloudStorageBuilder, GoogleConfigKey as Gcs},
     multipart::MultipartStore,
 };
+use url::Url;
 
 use crate::{
     address::{Address, is_here},
+    aws::{self, Providers, Source},
+    environment::{Options, flag, settings, variable},
     failure::line,
     http::Connections,
+    refresh::with_fallback,
 };
-
-/// The environment as it was handed in.
-pub(crate) type Options = BTreeMap<String, String>;
 
 /// An open store, which takes large values in parts.
 pub(crate) struct Cloud {
@@ -34,19 +36,6 @@ impl Cloud {
         Self { store: Arc::clone(&store) as _, in_parts: store, credentials }
     }
 }
-
-const S3_CREDENTIALS: [(&str, S3); 10] = [
-    ("AWS_ACCESS_KEY_ID", S3::AccessKeyId),
-    ("AWS_SECRET_ACCESS_KEY", S3::SecretAccessKey),
-    ("AWS_SESSION_TOKEN", S3::Token),
-    ("AWS_WEB_IDENTITY_TOKEN_FILE", S3::WebIdentityTokenFile),
-    ("AWS_ROLE_ARN", S3::RoleArn),
-    ("AWS_ROLE_SESSION_NAME", S3::RoleSessionName),
-    ("AWS_ENDPOINT_URL_STS", S3::StsEndpoint),
-    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", S3::ContainerCredentialsRelativeUri),
-    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", S3::ContainerCredentialsFullUri),
-    ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", S3::ContainerAuthorizationTokenFile),
-];
 
 const GCS_CREDENTIALS: [(&str, Gcs); 3] = [
     ("GOOGLE_APPLICATION_CREDENTIALS", Gcs::ApplicationCredentials),
@@ -68,73 +57,48 @@ const AZURE_CREDENTIALS: [(&str, Azure); 10] = [
     ("AZURE_STORAGE_TOKEN", Azure::Token),
 ];
 
-/// The value of the first variable that is set to something.
-fn variable<'a>(options: &'a Options, names: &[&str]) -> Option<&'a str> {
-    names.iter().find_map(|name| options.get(*name).map(String::as_str).filter(|value| !value.is_empty()))
-}
-
-/// The settings that a table's variables stand for.
-fn settings<'a, K: Copy>(options: &'a Options, table: &[(&str, K)]) -> Vec<(K, &'a str)> {
-    table.iter().filter_map(|(name, key)| Some((*key, variable(options, &[name])?))).collect()
-}
-
 /// Calls are repeated by [`Client`](crate::client::Client), which knows which ones may be.
 fn once() -> RetryConfig {
     RetryConfig { max_retries: 0, ..RetryConfig::default() }
 }
 
-fn connections(address: &Address, bundle: Option<&str>, usage: &Arc<Usage>) -> Result<Connections, String> {
-    Connections::new(bundle, &address.bucket, Arc::clone(usage))
-}
-
 /// Opens `s3://bucket/prefix`.
 pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, String> {
-    let credentials = settings(options, &S3_CREDENTIALS);
-    for (one, other) in [
-        ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
-        ("AWS_SECRET_ACCESS_KEY", "AWS_ACCESS_KEY_ID"),
-        ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
-    ] {
-        if variable(options, &[one]).is_some() && variable(options, &[other]).is_none() {
-            return Err(format!("{one} is set and {other} is not: set both"));
-        }
-    }
-    if credentials.is_empty() && variable(options, &["AWS_PROFILE"]).is_some() {
-        return Err("AWS_PROFILE is not read: give its keys in the environment, as `aws configure export-credentials \
-                    --format env` prints them"
-            .to_owned());
-    }
+    let (source, profile) = aws::resolve(options)?;
     let region = address.parameter("region").or(variable(options, &["AWS_REGION", "AWS_DEFAULT_REGION"]));
-    let endpoint = address.endpoint(variable(options, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]))?;
+    let region = region.or(profile.get("region")).unwrap_or("us-east-1");
+    let endpoint = variable(options, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
+    let endpoint = endpoint.or(profile.get("s3.endpoint_url")).or(profile.get("endpoint_url"));
+    let endpoint = address.endpoint(endpoint, flag(options, "AWS_ALLOW_HTTP")?)?;
+    let bundle = variable(options, &["AWS_CA_BUNDLE"]).or(profile.get("ca_bundle"));
+    let connections = Connections::new(bundle, &address.bucket, options, Arc::clone(usage))?;
     // AWS wants the bucket in the host's name; others seldom have a name for each bucket.
     let path_style =
         address.flag("path_style")?.unwrap_or(endpoint.is_some() || address.bucket.contains('.'));
+    let regional = || format!("https://s3.{region}.{}", aws::domain(region)).parse::<Url>();
+    let mut endpoint =
+        endpoint.map_or_else(regional, Ok).map_err(|_| "no region has this name: correct AWS_REGION")?;
+    if !path_style {
+        let host = format!("{}.{}", address.bucket, endpoint.host_str().unwrap_or_default());
+        endpoint
+            .set_host(Some(&host))
+            .map_err(|_| "the bucket can't be part of the endpoint's name: use path_style=true")?;
+    }
     // TLS guards the bytes on their way, and within this machine there is none. A signature of them takes 0.7 s a GB, as much as
     // all else that a broker does for them.
-    let is_secure = endpoint.as_ref().is_none_or(|url| url.scheme() == "https" || is_here(url));
-    let mut builder = AmazonS3Builder::new()
+    let is_secure = endpoint.scheme() == "https" || is_here(&endpoint);
+    let builder = AmazonS3Builder::new()
         .with_bucket_name(&address.bucket)
-        .with_region(region.unwrap_or("us-east-1"))
+        .with_region(region)
+        .with_endpoint(endpoint.as_str().trim_end_matches('/'))
         .with_virtual_hosted_style_request(!path_style)
         .with_unsigned_payload(is_secure)
         .with_retry(once())
-        .with_http_connector(connections(address, variable(options, &["AWS_CA_BUNDLE"]), usage)?);
-    if let Some(mut endpoint) = endpoint {
-        if !path_style {
-            let host = format!("{}.{}", address.bucket, endpoint.host_str().unwrap_or_default());
-            endpoint
-                .set_host(Some(&host))
-                .map_err(|_| "the bucket can't be part of the endpoint's name: use path_style=true")?;
-        }
-        builder = builder.with_endpoint(endpoint.as_str().trim_end_matches('/'));
-    }
-    if let Some(endpoint) = variable(options, &["AWS_EC2_METADATA_SERVICE_ENDPOINT"]) {
-        builder = builder.with_metadata_endpoint(endpoint);
-    }
-    for (key, value) in &credentials {
-        builder = builder.with_config(*key, *value);
-    }
-    Ok(Cloud::new(builder.build().map_err(|error| line(&error))?, !credentials.is_empty()))
+        .with_http_connector(connections.clone());
+    let is_given = !matches!(source, Source::Instance);
+    let providers = Providers { options, region, http: HttpClient::new(connections), builder: &builder };
+    let provider = with_fallback(&providers.of(source)?);
+    Ok(Cloud::new(builder.with_credentials(provider).build().map_err(|error| line(&error))?, is_given))
 }
 
 /// Opens `gs://bucket/prefix`.
@@ -147,8 +111,8 @@ pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> R
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&address.bucket)
         .with_retry(once())
-        .with_http_connector(connections(address, None, usage)?);
-    if let Some(endpoint) = address.endpoint(emulator.as_deref())? {
+        .with_http_connector(Connections::new(None, &address.bucket, options, Arc::clone(usage))?);
+    if let Some(endpoint) = address.endpoint(emulator.as_deref(), emulator.is_some())? {
         builder = builder.with_base_url(endpoint.as_str().trim_end_matches('/'));
     }
     if emulator.is_some() {
@@ -157,8 +121,11 @@ pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> R
     for (key, value) in &credentials {
         builder = builder.with_config(*key, *value);
     }
-    let store =
-        builder.build().map_err(|error| format!("Google's credentials can't be used: {}", line(&error)))?;
+    let store = builder
+        .clone()
+        .build()
+        .and_then(|plain| builder.with_credentials(with_fallback(plain.credentials())).build())
+        .map_err(|error| format!("Google's credentials can't be used: {}", line(&error)))?;
     Ok(Cloud::new(store, emulator.is_some() || !credentials.is_empty()))
 }
 
@@ -173,8 +140,10 @@ pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) ->
         .with_container_name(&address.bucket)
         .with_account(account)
         .with_retry(once())
-        .with_http_connector(connections(address, None, usage)?);
-    if let Some(endpoint) = address.endpoint(variable(options, &["AZURE_STORAGE_ENDPOINT"]))? {
+        .with_http_connector(Connections::new(None, &address.bucket, options, Arc::clone(usage))?);
+    if let Some(endpoint) = address
+        .endpoint(variable(options, &["AZURE_STORAGE_ENDPOINT"]), flag(options, "AZURE_ALLOW_HTTP")?)?
+    {
         builder = builder.with_endpoint(endpoint.as_str().trim_end_matches('/').to_owned());
     }
     for (key, value) in &credentials {
@@ -182,7 +151,9 @@ pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) ->
     }
     // The library's text may quote a piece of a key that is none.
     let store = builder
+        .clone()
         .build()
+        .and_then(|plain| builder.with_credentials(with_fallback(plain.credentials())).build())
         .map_err(|_| "Azure's credentials can't be used: AZURE_STORAGE_ACCOUNT_KEY is base64")?;
     Ok(Cloud::new(store, !credentials.is_empty()))
 }

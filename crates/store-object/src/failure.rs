@@ -3,6 +3,7 @@
 
 use std::{error::Error as StdError, fmt, io};
 
+use http::StatusCode;
 use klamm_store::{ConnectError, DriverError};
 use object_store::Error;
 
@@ -33,12 +34,34 @@ impl Failure {
     pub(crate) fn refused(&self) -> bool {
         self.error.as_ref().is_some_and(refused)
     }
+
+    /// What went wrong, as one line.
+    pub(crate) fn cause(&self) -> String {
+        self.error.as_ref().map_or_else(|| "no answer in time".to_owned(), line)
+    }
+
+    fn answer(&self) -> Option<Answer> {
+        self.error.as_ref().and_then(answer)
+    }
+
+    pub(crate) fn is_rate_limited(&self) -> bool {
+        self.answer().is_some_and(|answer| answer.status.starts_with("429"))
+    }
+
+    /// Whether other requests made the store reject this one, which had no effect.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.answer().is_some_and(|answer| answer.is_contended())
+    }
+
+    /// Whether a server responded, with an error that may pass.
+    pub(crate) fn is_transient_response(&self) -> bool {
+        self.answer().is_some_and(|answer| answer.is_transient())
+    }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let line = self.error.as_ref().map_or_else(|| "no answer in time".to_owned(), line);
-        write!(f, "{}: {line}", self.what)
+        write!(f, "{}: {}", self.what, self.cause())
     }
 }
 
@@ -46,6 +69,21 @@ impl From<Failure> for DriverError {
     fn from(failure: Failure) -> Self {
         Self(failure.to_string())
     }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        let source = failure.to_string().into();
+        failure.error.map_or(Self::Generic { store: "object store", source }, reclassify_conflict)
+    }
+}
+
+/// An error response that did not pass through the library, in the library's words.
+#[derive(Debug, thiserror::Error)]
+#[error("Server returned non-2xx status code: {status}: {body}")]
+pub(crate) struct StatusError {
+    pub(crate) status: StatusCode,
+    pub(crate) body: String,
 }
 
 /// An HTTP answer that is an error.
@@ -59,8 +97,42 @@ struct Answer {
     message: String,
 }
 
+impl Answer {
+    fn is_contended(&self) -> bool {
+        self.status.starts_with("429")
+            || matches!(
+                self.code.as_str(),
+                "ConditionalRequestConflict" | "OperationAborted" | "SlowDown" | "ServerBusy"
+            )
+            || (self.status.starts_with("409") && self.code.is_empty())
+    }
+
+    fn is_transient(&self) -> bool {
+        self.is_contended()
+            || !self.status.starts_with('4')
+            || self.status.starts_with("408")
+            // S3 and STS send these with the status 400.
+            || matches!(self.code.as_str(), "RequestTimeout" | "Throttling" | "IDPCommunicationError")
+    }
+}
+
+/// Makes a 409 that does not prove the object's existence an error to retry.
+///
+/// The library reports every 409 as `AlreadyExists`. That is right for Azure's `BlobAlreadyExists`. After S3's
+/// `ConditionalRequestConflict` or Azure's `ContainerBeingDeleted`, the name may still be free.
+pub(crate) fn reclassify_conflict(error: Error) -> Error {
+    let is_conflict = answer(&error)
+        .is_some_and(|answer| answer.status.starts_with("409") && !answer.code.ends_with("AlreadyExists"));
+    match error {
+        Error::AlreadyExists { source, .. } if is_conflict => {
+            Error::Generic { store: "object store", source }
+        }
+        error => error,
+    }
+}
+
 /// The text between two others.
-fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
+pub(crate) fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
     Some(text.split_once(before)?.1.split_once(after)?.0)
 }
 
@@ -177,9 +249,8 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
             "these credentials may not {} objects there: allow them to put, get, list and delete ({line})",
             failure.what
         )),
-        Some("408" | "429") => ConnectError::Unreachable(line),
-        Some(status) if status.starts_with('4') => ConnectError::Refused(line),
-        _ => ConnectError::Unreachable(line),
+        _ if failure.is_transient_response() => ConnectError::Unreachable(line),
+        _ => ConnectError::Refused(line),
     }
 }
 
@@ -221,6 +292,10 @@ mod tests {
             ("500 Internal Server Error: ", true),
             ("503 Slow Down: <Code>SlowDown</Code>", true),
             ("429 Too Many Requests: ", true),
+            ("409 Conflict: <Code>ConditionalRequestConflict</Code>", true),
+            ("400 Bad Request: <Code>RequestTimeout</Code>", true),
+            ("400 Bad Request: <Code>Throttling</Code>", true),
+            ("409 Conflict: <Code>ContainerDisabled</Code>", false),
             ("400 Bad Request: ", false),
             ("404 Not Found: <Code>NoSuchBucket</Code>", false),
             ("501 Not Implemented: <Code>NotImplemented</Code>", false),

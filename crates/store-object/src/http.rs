@@ -22,6 +22,8 @@ use object_store::{
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 
+use crate::{environment::Options, proxy::ProxyConnector};
+
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Stores close connections that are idle; a request on one of them fails.
 const IDLE_MAX: Duration = Duration::from_secs(15);
@@ -32,7 +34,7 @@ const BUCKET_REGION: &str = "x-amz-bucket-region";
 /// Connections to one store.
 #[derive(Debug, Clone)]
 pub(crate) struct Connections {
-    client: Client<HttpsConnector<Tcp>, HttpRequestBody>,
+    client: Client<HttpsConnector<ProxyConnector>, HttpRequestBody>,
     usage: Arc<Usage>,
     bucket: Arc<str>,
 }
@@ -46,7 +48,12 @@ pub(crate) struct Moved {
 
 impl Connections {
     /// Connections to the store that has this bucket. They trust the machine's certificates, or those of a file.
-    pub(crate) fn new(trusted: Option<&str>, bucket: &str, usage: Arc<Usage>) -> Result<Self, String> {
+    pub(crate) fn new(
+        trusted: Option<&str>,
+        bucket: &str,
+        options: &Options,
+        usage: Arc<Usage>,
+    ) -> Result<Self, String> {
         let mut tcp = Tcp::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
@@ -63,7 +70,7 @@ impl Connections {
             .with_tls_config(tls)
             .https_or_http()
             .enable_http1()
-            .wrap_connector(tcp);
+            .wrap_connector(ProxyConnector::new(tcp, options)?);
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)

@@ -33,16 +33,22 @@
 //! Use the storage class `disk` on local disks.
 
 mod address;
+mod aws;
 mod backend;
 mod blobs;
+mod check;
 mod client;
 mod cloud;
 mod driver;
+mod environment;
 mod failure;
 mod hedge;
 mod http;
+mod library;
 mod names;
 mod parts;
+mod proxy;
+mod refresh;
 mod simulated;
 mod usual;
 
@@ -50,3 +56,4 @@ pub use backend::{Objects, objects, open, remove, simulated};
 pub use blobs::ObjectBlobs;
 pub use client::DEADLINE;
 pub use driver::ObjectDriver;
+pub use environment::reads_variable;

@@ -1,21 +1,28 @@
 //! An object store in this process's memory that takes as long as a cloud's and counts as they do. For estimates: nothing is kept.
+//!
+//! It rejects the puts that a cloud may reject: a create during another put of its name gets 409, as on S3, and any other put within
+//! a second of the last one gets 429, as on GCS and R2.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use futures_util::{
     StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
+use http::StatusCode;
 use klamm_store::{Request, Usage};
 use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartId, MultipartUpload, ObjectMeta,
-    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
+    ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
     memory::InMemory,
     multipart::{MultipartStore, PartId},
     path::Path,
 };
+use parking_lot::Mutex;
 use tokio::time::sleep;
+
+use crate::{client::WRITE_INTERVAL, failure::StatusError};
 
 /// How long S3 takes for a request to write, and for one to read, in the same region.
 const WRITE: Duration = Duration::from_millis(60);
@@ -27,11 +34,46 @@ const NAMES_MAX: usize = 1000;
 pub(crate) struct Simulated {
     memory: Arc<InMemory>,
     usage: Arc<Usage>,
+    /// The names that were put within the last second.
+    recent: Arc<Mutex<BTreeMap<Path, Put>>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Put {
+    InFlight,
+    Done,
 }
 
 impl Simulated {
     pub(crate) fn new(usage: Arc<Usage>) -> Self {
-        Self { memory: Arc::default(), usage }
+        Self { memory: Arc::default(), usage, recent: Arc::default() }
+    }
+
+    /// Admits a put, or rejects it as the library would report it.
+    fn admit(&self, name: &Path, mode: &PutMode) -> Result<()> {
+        let response = |status, code: &str| StatusError { status, body: format!("<Code>{code}</Code>") };
+        let mut recent = self.recent.lock();
+        match recent.get(name) {
+            Some(Put::InFlight) if *mode == PutMode::Create => {
+                let source = response(StatusCode::CONFLICT, "ConditionalRequestConflict").into();
+                Err(Error::AlreadyExists { path: name.to_string(), source })
+            }
+            Some(_) => {
+                let source = response(StatusCode::TOO_MANY_REQUESTS, "SlowDown").into();
+                Err(Error::Generic { store: "simulated", source })
+            }
+            None => {
+                recent.insert(name.clone(), Put::InFlight);
+                let (recent, name) = (Arc::clone(&self.recent), name.clone());
+                tokio::spawn(async move {
+                    sleep(WRITE).await;
+                    recent.lock().insert(name.clone(), Put::Done);
+                    sleep(WRITE_INTERVAL - WRITE).await;
+                    recent.lock().remove(&name);
+                });
+                Ok(())
+            }
+        }
     }
 
     async fn asked(&self, request: Request, bytes: u64) {
@@ -62,7 +104,9 @@ impl fmt::Display for Simulated {
 #[async_trait]
 impl ObjectStore for Simulated {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
+        let admitted = self.admit(location, &options.mode);
         self.asked(Request::Put, payload.content_length() as u64).await;
+        admitted?;
         self.memory.put_opts(location, payload, options).await
     }
 

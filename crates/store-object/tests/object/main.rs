@@ -4,7 +4,9 @@
 
 mod ahead;
 mod azure;
+mod contention;
 mod contract;
+mod credentials;
 mod gcs;
 mod local;
 #[path = "../../../store-remote/tests/shared/measure.rs"]

@@ -1,11 +1,13 @@
 //! Named values in SlateDB over each kind of object store, and what several processes do to each other.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
 use klamm_store::{Backend, Request, suite};
 use klamm_testing::{
-    TempDir, not_run,
+    TempDir,
+    http_mock::{HttpMock, Reply, WriteLimit},
+    not_run,
     servers::{Server, environment},
 };
 
@@ -133,4 +135,21 @@ async fn cost() {
     tell("opened again");
     store.close().await;
     tell("closed");
+}
+
+/// SlateDB takes a name that exists for another writer's. A 409 of S3 is no such proof.
+#[tokio::test]
+async fn conflicts_do_not_fence_the_writer() {
+    let Some(server) = started(Server::s3) else { return };
+    let (mut seen, mut limit, port) = (HashSet::new(), WriteLimit::default(), server.port());
+    let proxy = HttpMock::new(move |request| {
+        if request.is_create() && seen.insert(request.target.clone()) {
+            return Reply::error(409, "ConditionalRequestConflict");
+        }
+        if limit.admits(request) { Reply::Forward(port) } else { Reply::error(429, "SlowDown") }
+    });
+    let writer = open(&format!("slatedb+{}", server.url_at(proxy.port())));
+    writer.blobs().put("shard-1/a", vec![Bytes::from("kept")]).await.unwrap();
+    let reader = open(&format!("slatedb+{}", server.url()));
+    assert_eq!(reader.blobs().get("shard-1/a").await, Ok(Some(Bytes::from("kept"))));
 }

@@ -1,0 +1,171 @@
+//! Where credentials for S3 come from. In order: keys in the environment, a web identity, the profile `AWS_PROFILE`, the container's
+//! endpoint, the default profile, the instance's metadata service.
+//! Invariant: a source that is configured and can't be used is an error. The next source would be another identity.
+
+mod profile;
+mod temporary;
+
+use std::sync::Arc;
+
+use object_store::{
+    StaticCredentialProvider,
+    aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, AwsCredentialProvider},
+    client::HttpClient,
+};
+
+use self::{
+    profile::{Profile, Profiles},
+    temporary::{Request, Temporary},
+};
+use crate::{
+    environment::{Options, flag, variable},
+    failure::line,
+};
+
+/// A source of credentials.
+pub(crate) enum Source {
+    Keys(AwsCredential),
+    WebIdentity { role: Role, token_file: String },
+    AssumeRole { role: Role, source: Box<Source> },
+    Process { program: String, arguments: Vec<String> },
+    Container,
+    Instance,
+}
+
+/// An IAM role to assume.
+#[derive(Default)]
+pub(crate) struct Role {
+    arn: String,
+    session_name: Option<String>,
+    external_id: Option<String>,
+    duration_s: Option<String>,
+}
+
+/// The domain of a region's services.
+pub(crate) fn domain(region: &str) -> &'static str {
+    if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" }
+}
+
+/// The source that the environment selects, and the profile in use. That is empty if none is.
+pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), String> {
+    if let Some(source) = from_environment(options)? {
+        return Ok((source, Profile::default()));
+    }
+    let container = ["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI"];
+    let machine = if variable(options, &container).is_some() { Source::Container } else { Source::Instance };
+    if let Some(name) = variable(options, &["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]) {
+        let profiles = Profiles::load(options)?;
+        return Ok((profiles.source(name)?.unwrap_or(machine), profiles.get(name)?.clone()));
+    }
+    if matches!(machine, Source::Instance) {
+        let profiles = Profiles::load(options)?;
+        if let Ok(profile) = profiles.get("default")
+            && let Some(source) = profiles.source("default")?
+        {
+            return Ok((source, profile.clone()));
+        }
+    }
+    Ok((machine, Profile::default()))
+}
+
+fn from_environment(options: &Options) -> Result<Option<Source>, String> {
+    let get = |name: &str| variable(options, &[name]).map(str::to_owned);
+    for (one, other) in [
+        ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
+        ("AWS_SECRET_ACCESS_KEY", "AWS_ACCESS_KEY_ID"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
+    ] {
+        if get(one).is_some() && get(other).is_none() {
+            return Err(format!("{one} is set and {other} is not: set both"));
+        }
+    }
+    if let Some((key_id, secret_key)) = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY")) {
+        return Ok(Some(Source::Keys(AwsCredential { key_id, secret_key, token: get("AWS_SESSION_TOKEN") })));
+    }
+    Ok(get("AWS_ROLE_ARN").zip(get("AWS_WEB_IDENTITY_TOKEN_FILE")).map(|(arn, token_file)| {
+        let role = Role { arn, session_name: get("AWS_ROLE_SESSION_NAME"), ..Role::default() };
+        Source::WebIdentity { role, token_file }
+    }))
+}
+
+/// What providers are made with.
+pub(crate) struct Providers<'a> {
+    pub(crate) options: &'a Options,
+    pub(crate) region: &'a str,
+    pub(crate) http: HttpClient,
+    /// Without credentials. The library offers its own providers only as a part of a store.
+    pub(crate) builder: &'a AmazonS3Builder,
+}
+
+impl Providers<'_> {
+    /// A source's provider. No request is made yet.
+    pub(crate) fn of(&self, source: Source) -> Result<AwsCredentialProvider, String> {
+        match source {
+            Source::Keys(keys) => Ok(Arc::new(StaticCredentialProvider::new(keys))),
+            Source::WebIdentity { role, token_file } => self.built_in(&[
+                (Key::WebIdentityTokenFile, Some(token_file.as_str())),
+                (Key::RoleArn, Some(role.arn.as_str())),
+                (Key::RoleSessionName, role.session_name.as_deref()),
+                (Key::StsEndpoint, Some(self.sts().as_str())),
+            ]),
+            Source::AssumeRole { role, source } => {
+                let endpoint = self.sts().parse().map_err(|_| "AWS_ENDPOINT_URL_STS must be a URL")?;
+                let (source, region) = (self.of(*source)?, self.region.to_owned());
+                Ok(self.temporary(Request::AssumeRole { role, source, endpoint, region }))
+            }
+            Source::Process { program, arguments } => {
+                Ok(self.temporary(Request::Process { program, arguments }))
+            }
+            Source::Container => self.container(),
+            Source::Instance => {
+                if flag(self.options, "AWS_EC2_METADATA_DISABLED")? {
+                    return Err("there are no credentials, and AWS_EC2_METADATA_DISABLED is true: set AWS_ACCESS_KEY_ID \
+                                and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
+                        .to_owned());
+                }
+                let endpoint = self.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
+                self.built_in(&[(Key::MetadataEndpoint, endpoint.map(|url| url.trim_end_matches('/')))])
+            }
+        }
+    }
+
+    fn container(&self) -> Result<AwsCredentialProvider, String> {
+        if let Some(uri) = self.variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
+            return self.built_in(&[(Key::ContainerCredentialsRelativeUri, Some(uri))]);
+        }
+        let wrong = "AWS_CONTAINER_CREDENTIALS_FULL_URI must be the URL of the container's credentials";
+        let uri = self.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").ok_or(wrong)?;
+        let endpoint = uri.parse().map_err(|_| wrong)?;
+        match self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
+            Some(file) => self.built_in(&[
+                (Key::ContainerCredentialsFullUri, Some(uri)),
+                (Key::ContainerAuthorizationTokenFile, Some(file)),
+            ]),
+            // Without a token file, the library would ignore the URI and take the instance's role.
+            None => {
+                let token = self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(str::to_owned);
+                Ok(self.temporary(Request::Container { endpoint, token }))
+            }
+        }
+    }
+
+    fn variable(&self, name: &str) -> Option<&str> {
+        variable(self.options, &[name])
+    }
+
+    fn sts(&self) -> String {
+        let regional = || format!("https://sts.{}.{}", self.region, domain(self.region));
+        self.variable("AWS_ENDPOINT_URL_STS").map_or_else(regional, str::to_owned)
+    }
+
+    fn temporary(&self, request: Request) -> AwsCredentialProvider {
+        Arc::new(Temporary::new(request, self.http.clone()))
+    }
+
+    fn built_in(&self, settings: &[(Key, Option<&str>)]) -> Result<AwsCredentialProvider, String> {
+        let given = settings.iter().filter_map(|(key, value)| Some((*key, (*value)?)));
+        let builder =
+            given.fold(self.builder.clone(), |builder, (key, value)| builder.with_config(key, value));
+        Ok(Arc::clone(builder.build().map_err(|error| line(&error))?.credentials()))
+    }
+}

@@ -1,0 +1,171 @@
+//! AWS profiles: `~/.aws/config`, and `~/.aws/credentials`, whose settings win. The format is INI with indented sub-settings.
+//! Invariant: no error quotes a line, which may hold a secret.
+
+use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
+
+use object_store::aws::AwsCredential;
+
+use super::{Role, Source};
+use crate::environment::{Options, variable};
+
+/// The settings of a section. A sub-setting is named like `s3.endpoint_url`.
+#[derive(Default, Clone)]
+pub(crate) struct Profile(BTreeMap<String, String>);
+
+impl Profile {
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.0.get(key).map(String::as_str).filter(|value| !value.is_empty())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Profiles {
+    by_name: BTreeMap<String, Profile>,
+    /// The files that were looked for, for errors.
+    files: Vec<String>,
+}
+
+impl Profiles {
+    pub(super) fn load(options: &Options) -> Result<Self, String> {
+        let mut profiles = Self::default();
+        for (name, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
+            let given = variable(options, &[name]);
+            let path = given.map_or_else(|| format!("~/.aws/{file}"), str::to_owned);
+            let path = match (path.strip_prefix("~/"), variable(options, &["HOME"])) {
+                (Some(rest), Some(home)) => PathBuf::from(home).join(rest),
+                (Some(_), None) => continue,
+                (None, _) => PathBuf::from(&path),
+            };
+            let shown = path.display();
+            match klamm_env::read_config_file(&path) {
+                Ok(text) => {
+                    let wrong = |line| format!("{shown}, line {line}: expected [section] or key = value");
+                    profiles.add(&sections(&text).map_err(wrong)?, file == "config");
+                    profiles.files.push(shown.to_string());
+                }
+                // A service often runs with a home directory that it may not enter.
+                Err(error) if given.is_none() || error.kind() == ErrorKind::NotFound => {
+                    profiles.files.push(format!("{shown} ({})", error.kind()));
+                }
+                Err(error) => return Err(format!("{name}: {shown} can't be read: {error}")),
+            }
+        }
+        Ok(profiles)
+    }
+
+    fn add(&mut self, sections: &BTreeMap<String, Profile>, is_config: bool) {
+        for (header, section) in sections {
+            let name = match header.strip_prefix("profile ") {
+                Some(name) if is_config => name.trim_matches('"'),
+                None if is_config && header != "default" => continue,
+                _ => header.as_str(),
+            };
+            let services = section.get("services").and_then(|name| sections.get(&format!("services {name}")));
+            let profile = self.by_name.entry(name.to_owned()).or_default();
+            profile.0.extend(section.0.clone());
+            profile.0.extend(services.cloned().unwrap_or_default().0);
+        }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Result<&Profile, String> {
+        self.by_name.get(name).ok_or_else(|| {
+            let files = self.files.join(", ");
+            format!("there is no AWS profile {name} in [{files}]: correct the name, or set AWS_CONFIG_FILE")
+        })
+    }
+
+    /// A profile's source of credentials, if it has one.
+    pub(super) fn source(&self, name: &str) -> Result<Option<Source>, String> {
+        self.source_at(name, 0)
+    }
+
+    /// `depth` counts the links of `source_profile` that led here.
+    fn source_at(&self, name: &str, depth: usize) -> Result<Option<Source>, String> {
+        let profile = self.get(name)?;
+        let get = |key: &str| profile.get(key).map(str::to_owned);
+        let wrong = |what: &str| format!("the AWS profile {name} {what}");
+        let interactive = |what: &str| {
+            wrong(&format!(
+                "needs {what}: use another profile with `credential_process = aws configure export-credentials --profile {name}`"
+            ))
+        };
+        if depth > self.by_name.len() {
+            return Err(wrong(
+                "is in a cycle of source_profile: end the chain with a profile that has credentials",
+            ));
+        }
+        // The keys of a source profile go before its role, so a profile can be its own source.
+        if let Some(arn) = get("role_arn").filter(|_| depth == 0 || get("aws_access_key_id").is_none()) {
+            if get("mfa_serial").is_some() {
+                return Err(interactive("an MFA code"));
+            }
+            let (session_name, external_id) = (get("role_session_name"), get("external_id"));
+            let role = Role { arn, session_name, external_id, duration_s: get("duration_seconds") };
+            if let Some(token_file) = get("web_identity_token_file") {
+                return Ok(Some(Source::WebIdentity { role, token_file }));
+            }
+            let source = match (profile.get("source_profile"), profile.get("credential_source")) {
+                (Some(other), None) => self.source_at(other, depth + 1)?,
+                (None, Some("Ec2InstanceMetadata")) => Some(Source::Instance),
+                (None, Some("EcsContainer")) => Some(Source::Container),
+                _ => None,
+            };
+            let needs = "needs either a source_profile with credentials, or the credential_source Ec2InstanceMetadata or EcsContainer";
+            return Ok(Some(Source::AssumeRole {
+                role,
+                source: Box::new(source.ok_or_else(|| wrong(needs))?),
+            }));
+        }
+        match (get("aws_access_key_id"), get("aws_secret_access_key"), profile.get("credential_process")) {
+            (Some(key_id), Some(secret_key), _) => {
+                Ok(Some(Source::Keys(AwsCredential { key_id, secret_key, token: get("aws_session_token") })))
+            }
+            (Some(_), None, _) | (None, Some(_), _) => {
+                Err(wrong("needs both aws_access_key_id and aws_secret_access_key"))
+            }
+            (None, None, Some(command)) => {
+                let mut words = shlex::split(command).unwrap_or_default().into_iter();
+                let program =
+                    words.next().ok_or_else(|| wrong("has an unclosed quote in credential_process"))?;
+                Ok(Some(Source::Process { program, arguments: words.collect() }))
+            }
+            _ if ["sso_session", "sso_start_url", "login_session"]
+                .into_iter()
+                .any(|key| get(key).is_some()) =>
+            {
+                Err(interactive("a login in a browser"))
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+/// A file's sections by their headers, or the number of a line that is wrong.
+fn sections(text: &str) -> Result<BTreeMap<String, Profile>, usize> {
+    let mut sections = BTreeMap::<String, Profile>::new();
+    let mut header = None::<String>;
+    // The last setting, if it has no value, with its indentation: deeper lines are its sub-settings.
+    let mut parent = None::<(String, usize)>;
+    for (index, raw) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        let comment = [" #", " ;", "\t#", "\t;"].into_iter().filter_map(|mark| raw.find(mark)).min();
+        let line = raw[..comment.unwrap_or(raw.len())].trim();
+        if line.is_empty() || line.starts_with(['#', ';']) {
+            continue;
+        }
+        if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            let name = name.split_whitespace().collect::<Vec<_>>().join(" ");
+            sections.entry(name.clone()).or_default();
+            (header, parent) = (Some(name), None);
+            continue;
+        }
+        let section = header.as_ref().and_then(|header| sections.get_mut(header)).ok_or(index + 1)?;
+        let (key, value) = line.split_once(['=', ':']).ok_or(index + 1)?;
+        let (mut key, indentation) = (key.trim().to_ascii_lowercase(), raw.len() - raw.trim_start().len());
+        match &parent {
+            Some((name, outer)) if indentation > *outer => key = format!("{name}.{key}"),
+            _ => parent = value.is_empty().then(|| (key.clone(), indentation)),
+        }
+        section.0.insert(key, value.trim().to_owned());
+    }
+    Ok(sections)
+}

@@ -1,0 +1,161 @@
+//! The check that a store offers what journals need: conditional creates, and strong reads and listings.
+//!
+//! The full check writes a name several times, which takes seconds where a name takes one write a second (GCS, R2). Brokers also
+//! use the check as a health probe with a short deadline, so after one pass it only writes and reads a fresh name.
+
+use std::{slice, sync::atomic::Ordering, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use klamm_env::{Clock as _, Entropy, OsClock, OsEntropy};
+use klamm_store::{ConnectError, Request, Small, flatten};
+use object_store::path::Path;
+use tokio::time::sleep;
+
+use crate::{
+    address::Kind,
+    backend::ObjectBackend,
+    client::backoff,
+    failure::{Failure, advice},
+};
+
+/// So many puts of one name are sent at once: one may win.
+const RIVALS: u8 = 4;
+/// How often a put is sent that has no effect.
+const TRIES: u32 = 8;
+/// How long a source of credentials that fails is retried. A pod's metadata service may start after the pod.
+const CREDENTIALS_WAIT: Duration = Duration::from_secs(4);
+
+impl ObjectBackend {
+    pub(crate) async fn run_check(&self) -> Result<(), ConnectError> {
+        let entropy: &dyn Entropy = &OsEntropy;
+        let random = u128::from_be_bytes(entropy.bytes16());
+        let folder = self.folder("check").join(format!("{random:032x}"));
+        let (first, raced) = (folder.clone().join("first"), folder.clone().join("raced"));
+        // Alone: a wrong key is one failed request, and a store that does not answer is not asked to clean up.
+        self.create(&first, 0).await?;
+        if self.is_verified.load(Ordering::Relaxed) {
+            return self.probe(first).await;
+        }
+        let verified = self.verify(&folder, &first, &raced).await;
+        let deleted = self.client.delete(&[first, raced]).await;
+        verified.and(deleted.map_err(|failure| self.advice(&failure)))?;
+        self.is_verified.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Reads and deletes an object that was just put, without waiting for a rate limit.
+    async fn probe(&self, path: Path) -> Result<(), ConnectError> {
+        let read = self.read(&path).await;
+        if let Err(failure) = self.client.delete_once(slice::from_ref(&path)).await {
+            if failure.refused() {
+                return Err(self.advice(&failure));
+            }
+            let client = self.client.clone();
+            tokio::spawn(async move {
+                if let Err(failure) = client.delete(slice::from_ref(&path)).await {
+                    tracing::warn!(
+                        "the probe object {path} stays in the store, and may be deleted: {failure}"
+                    );
+                }
+            });
+        }
+        read.map(drop)
+    }
+
+    /// One put of several for one name must win, and what it put must be read, listed and kept. `first` was put before.
+    async fn verify(&self, folder: &Path, first: &Path, raced: &Path) -> Result<(), ConnectError> {
+        let (overwrote, winners) = join(self.create(first, 1), self.race(raced)).await;
+        let winners = winners?;
+        let mut overwrites = overwrote? || winners.len() > 1;
+        for (path, number) in [(first, Some(0)), (raced, winners.first().copied())] {
+            let found = self.read(path).await?;
+            overwrites |= number.is_some_and(|number| found != [number][..]);
+        }
+        if overwrites {
+            return Err(self.refused(
+                "it overwrites objects that must not exist (If-None-Match), so brokers would overwrite each other's data: \
+                 use a store with conditional puts",
+            ));
+        }
+        let listed = self.client.list(folder, None, |object| Some(object.location)).await;
+        if listed.map_err(|failure| self.advice(&failure))?.len() != 2 {
+            return Err(self.refused("it does not list what it just took: use a store with strong listings"));
+        }
+        Ok(())
+    }
+
+    /// The rivals whose create succeeded. One that is rejected for contention has lost.
+    async fn race(&self, path: &Path) -> Result<Vec<u8>, ConnectError> {
+        let puts = (1..=RIVALS).map(|number| self.client.create(path, vec![Bytes::from(vec![number])]));
+        let mut winners = Vec::new();
+        for (number, put) in (1..=RIVALS).zip(join_all(puts).await) {
+            match put {
+                Ok(won) => winners.extend(won.then_some(number)),
+                Err(failure) if failure.is_contended() => {}
+                Err(failure) => return Err(self.advice(&failure)),
+            }
+        }
+        // A conflict can reject all of them.
+        if winners.is_empty() && self.create(path, 0).await? {
+            winners.push(0);
+        }
+        Ok(winners)
+    }
+
+    /// Whether the name was free. Retries the failures after which certainly nothing was written.
+    async fn create(&self, path: &Path, number: u8) -> Result<bool, ConnectError> {
+        let clock = OsClock::new();
+        let (deadline, mut failed) = (clock.monotonic() + CREDENTIALS_WAIT, 0);
+        loop {
+            let failure = match self.client.create(path, vec![Bytes::from(vec![number])]).await {
+                Ok(was_free) => return Ok(was_free),
+                Err(failure) => failure,
+            };
+            failed += 1;
+            let awaits_credentials = !self.has_sent() && (failed == 1 || clock.monotonic() < deadline);
+            if failed == TRIES || failure.refused() || !(failure.is_contended() || awaits_credentials) {
+                return Err(self.advice(&failure));
+            }
+            sleep(backoff(&failure, failed)).await;
+        }
+    }
+
+    async fn read(&self, path: &Path) -> Result<Bytes, ConnectError> {
+        match self.client.get(path, None, u64::MAX).await.map_err(|failure| self.advice(&failure))? {
+            Small::Value(Some(found)) => Ok(flatten(found)),
+            _ => Err(self.refused("it does not give back what it just took: use a store with strong reads")),
+        }
+    }
+
+    /// Whether a put was sent to the bucket. Earlier failures come from the source of credentials.
+    fn has_sent(&self) -> bool {
+        self.usage.as_ref().is_none_or(|usage| usage.count(Request::Put).requests > 0)
+    }
+
+    fn refused(&self, what: &str) -> ConnectError {
+        ConnectError::Refused(format!("{}: {what}", self.address))
+    }
+
+    fn advice(&self, failure: &Failure) -> ConnectError {
+        let sent = self.has_sent();
+        if !sent && !self.credentials && !failure.is_transient_response() {
+            let variables = match self.address.kind {
+                Kind::S3 => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",
+                Kind::Gcs => "GOOGLE_APPLICATION_CREDENTIALS",
+                Kind::Azure => "AZURE_STORAGE_ACCOUNT_KEY",
+                Kind::Folder => unreachable!("a folder needs none"),
+            };
+            let cause = failure.cause();
+            return self
+                .refused(&format!("there are no credentials: set {variables} (the machine's own: {cause})"));
+        }
+        let what = if sent { "" } else { "the source of credentials: " };
+        match advice(failure) {
+            ConnectError::Refused(why) => self.refused(&format!("{what}{why}")),
+            ConnectError::Unreachable(why) => {
+                ConnectError::Unreachable(format!("{}: {what}{why}", self.address))
+            }
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Connections through the proxy that `HTTPS_PROXY` names, by CONNECT. TLS runs inside the tunnel, up to the store.
+//! Invariant: plain HTTP never goes through a proxy, so neither do the credentials of a metadata service.
+
+use std::{
+    error::Error,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use http::Uri;
+use hyper_util::client::{
+    legacy::connect::{HttpConnector, proxy::Tunnel},
+    proxy::matcher::Matcher,
+};
+use tower_service::Service;
+
+use crate::environment::{Options, variable};
+
+type BoxError = Box<dyn Error + Send + Sync>;
+
+/// Opens a TCP connection or a tunnel, depending on the destination.
+#[derive(Debug, Clone)]
+pub(crate) struct ProxyConnector {
+    tcp: HttpConnector,
+    matcher: Arc<Matcher>,
+}
+
+impl ProxyConnector {
+    pub(crate) fn new(tcp: HttpConnector, options: &Options) -> Result<Self, String> {
+        let exempt = variable(options, &["no_proxy", "NO_PROXY"]).unwrap_or_default();
+        // The matcher applies `*` to names only, not to addresses.
+        let proxy = variable(options, &["https_proxy", "HTTPS_PROXY"]).filter(|_| exempt.trim() != "*");
+        let builder = || Matcher::builder().https(proxy.unwrap_or_default());
+        // The matcher drops a URL that it can't parse.
+        let parsed = builder().build().intercept(&Uri::from_static("https://store.invalid"));
+        if proxy.is_some() && parsed.is_none_or(|parsed| parsed.uri().scheme_str() != Some("http")) {
+            return Err(
+                "HTTPS_PROXY must be http://[user:password@]host:port: correct it, or set NO_PROXY=*"
+                    .to_owned(),
+            );
+        }
+        Ok(Self { tcp, matcher: Arc::new(builder().no(exempt).build()) })
+    }
+}
+
+impl Service<Uri> for ProxyConnector {
+    type Response = <HttpConnector as Service<Uri>>::Response;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        self.tcp.poll_ready(context).map_err(Into::into)
+    }
+
+    fn call(&mut self, destination: Uri) -> Self::Future {
+        let Some(proxy) = self.matcher.intercept(&destination) else {
+            return self.tcp.call(destination).err_into::<BoxError>().boxed();
+        };
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), self.tcp.clone());
+        if let Some(login) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(login.clone());
+        }
+        // The URI has no password any more.
+        let failed = move |error| BoxError::from(format!("the proxy {} (HTTPS_PROXY): {error}", proxy.uri()));
+        tunnel.call(destination).map_err(failed).boxed()
+    }
+}

@@ -1,0 +1,94 @@
+//! Keeps a store usable while its source of credentials fails or hangs.
+//!
+//! Providers refresh at least four minutes before credentials expire, and fail every request while the refresh fails. The
+//! credentials that they returned last are still valid then, so requests use those.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use klamm_env::{Clock as _, OsClock};
+use object_store::{CredentialProvider, Result};
+use parking_lot::Mutex;
+use tokio::time::timeout;
+
+use crate::failure::line;
+
+/// How long credentials are used after their provider last returned them.
+const GRACE: Duration = Duration::from_secs(3 * 60);
+/// How long a request that has valid credentials waits for newer ones.
+const REFRESH_MAX: Duration = Duration::from_secs(2);
+/// The pause after a refresh that failed.
+const BACKOFF: Duration = Duration::from_secs(10);
+
+type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
+
+/// A provider that falls back on the last credentials of `provider`.
+pub(crate) fn with_fallback<T: Send + Sync + 'static>(provider: &Provider<T>) -> Provider<T> {
+    let state = Mutex::new(State { last: None, valid_until: Duration::ZERO, retry_at: Duration::ZERO });
+    Arc::new(Fallback { provider: Arc::clone(provider), clock: OsClock::new(), state })
+}
+
+struct Fallback<T> {
+    provider: Provider<T>,
+    clock: OsClock,
+    state: Mutex<State<T>>,
+}
+
+struct State<T> {
+    last: Option<Arc<T>>,
+    valid_until: Duration,
+    retry_at: Duration,
+}
+
+impl<T> fmt::Debug for Fallback<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fallback").finish_non_exhaustive()
+    }
+}
+
+impl<T: Send + Sync + 'static> Fallback<T> {
+    fn remember(&self, current: Arc<T>) -> Arc<T> {
+        let mut state = self.state.lock();
+        state.last = Some(Arc::clone(&current));
+        state.valid_until = self.clock.monotonic() + GRACE;
+        current
+    }
+}
+
+#[async_trait]
+impl<T: Send + Sync + 'static> CredentialProvider for Fallback<T> {
+    type Credential = T;
+
+    async fn get_credential(&self) -> Result<Arc<T>> {
+        let now = self.clock.monotonic();
+        let (last, retry_at) = {
+            let state = self.state.lock();
+            (state.last.clone().filter(|_| now < state.valid_until), state.retry_at)
+        };
+        let Some(last) = last else { return Ok(self.remember(self.provider.get_credential().await?)) };
+        if now < retry_at {
+            return Ok(last);
+        }
+        let provider = Arc::clone(&self.provider);
+        let mut refresh = Box::pin(async move { provider.get_credential().await });
+        let refreshed = timeout(REFRESH_MAX, &mut refresh).await;
+        let cause = match refreshed {
+            Ok(Ok(current)) => return Ok(self.remember(current)),
+            Ok(Err(error)) => line(&error),
+            Err(_) => {
+                // A slow source still fills its provider's cache.
+                tokio::spawn(timeout(BACKOFF, refresh));
+                "no response in time".to_owned()
+            }
+        };
+        let mut state = self.state.lock();
+        // Of concurrent requests, the first one reports.
+        if state.retry_at == retry_at {
+            state.retry_at = self.clock.monotonic() + BACKOFF;
+            tracing::warn!(
+                "the object store's credentials were not refreshed, and expire in minutes: {cause}"
+            );
+        }
+        Ok(last)
+    }
+}

@@ -1,0 +1,291 @@
+//! Credentials, profiles and proxies from the environment. Every endpoint that a client could fall back on is a mock on 127.0.0.1.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use klamm_store::{Backend, ConnectError};
+use klamm_store_object::{open, reads_variable};
+use klamm_testing::{
+    TempDir,
+    http_mock::{HttpMock, Reply, Request},
+    servers::{PASSWORD, Server, environment},
+};
+use parking_lot::Mutex;
+
+use super::started;
+
+const LATER: &str = "2100-01-01T00:00:00Z";
+
+const CONFIG: &str = r#"
+# A comment.
+[default]
+region = eu-west-3
+[profile  keys] ; another one
+region = ap-south-1 # Mumbai
+aws_access_key_id = OVERRIDDEN
+s3 =
+  region = nested
+[profile role]
+role_arn = arn:aws:iam::1:role/a
+source_profile = keys
+external_id = x y
+[profile web]
+role_arn = arn:aws:iam::1:role/a
+web_identity_token_file = $HOME/keys of process
+[profile process]
+credential_process = cat "$HOME/keys of process"
+[profile region]
+region = eu-north-1
+[profile failing]
+credential_process = false
+[profile sso]
+sso_session = company
+[profile cycle]
+role_arn = arn:aws:iam::1:role/a
+source_profile = cycle
+[profile half]
+aws_secret_access_key = S3CRET
+"#;
+const CREDENTIALS: &str = "[default]\r\naws_access_key_id=DEFAULT\r\naws_secret_access_key=S3CRET\r\n\
+                           [keys]\nAWS_ACCESS_KEY_ID = KEYS\naws_secret_access_key = S3CRET\n";
+
+fn keys_json(id: &str, expiration: &str) -> String {
+    format!(
+        r#"{{"Version":1,"AccessKeyId":"{id}","SecretAccessKey":"{PASSWORD}","Token":"","Expiration":"{expiration}"}}"#
+    )
+}
+
+fn keys_xml(id: &str, action: &str) -> String {
+    format!(
+        "<{action}Response><{action}Result><Credentials><AccessKeyId>{id}</AccessKeyId><SecretAccessKey>S3CRET</SecretAccessKey>\
+         <SessionToken>t</SessionToken><Expiration>{LATER}</Expiration></Credentials></{action}Result></{action}Response>"
+    )
+}
+
+/// EC2's metadata service.
+fn metadata(request: &Request, id: &str, expiration: &str) -> Reply {
+    Reply::Status(
+        200,
+        if request.target.ends_with("/role") { keys_json(id, expiration) } else { "role".to_owned() },
+    )
+}
+
+/// All sources of credentials, and a bucket that takes every put.
+struct Cloud {
+    mock: HttpMock,
+    /// The header `Authorization` of the last put.
+    authorization: Arc<Mutex<String>>,
+}
+
+impl Cloud {
+    fn new() -> Self {
+        let authorization = Arc::<Mutex<String>>::default();
+        let last = Arc::clone(&authorization);
+        let mock = HttpMock::new(move |request| {
+            let login = request.header("authorization");
+            let body = match request.target.split(['/', '?']).nth(1).unwrap_or_default() {
+                "latest" => return metadata(request, "INSTANCE", LATER),
+                "container" if login == "pass" => keys_json("CONTAINER", LATER),
+                "sts" if request.target.contains("WebIdentityToken=") => {
+                    keys_xml("WEB", "AssumeRoleWithWebIdentity")
+                }
+                "sts" if login.contains("=KEYS/") && request.body.ends_with(b"ExternalId=x+y") => {
+                    keys_xml("ROLE", "AssumeRole")
+                }
+                "identity" => r#"{"access_token":"managed","expires_on":"4102444800"}"#.to_owned(),
+                "klamm" => {
+                    *last.lock() = login.to_owned();
+                    String::new()
+                }
+                _ => return Reply::error(403, "AccessDenied"),
+            };
+            Reply::Status(200, body)
+        });
+        Self { mock, authorization }
+    }
+
+    /// `$MOCK` in a value stands for the mock's URL.
+    fn open(&self, url: &str, variables: &[(&str, &str)]) -> Result<Arc<dyn Backend>, ConnectError> {
+        let endpoints = [
+            ("AWS_ENDPOINT_URL", "$MOCK"),
+            ("AWS_ENDPOINT_URL_STS", "$MOCK/sts"),
+            ("AWS_EC2_METADATA_SERVICE_ENDPOINT", "$MOCK/"),
+            ("AZURE_STORAGE_ENDPOINT", "$MOCK"),
+            ("IDENTITY_ENDPOINT", "$MOCK/identity"),
+            ("STORAGE_EMULATOR_HOST", "$MOCK"),
+        ];
+        let mut options = BTreeMap::new();
+        for &(name, value) in endpoints.iter().chain(variables) {
+            assert!(reads_variable(name), "a broker would not pass on {name}");
+            options.insert(name.to_owned(), value.replace("$MOCK", &self.mock.url()));
+        }
+        open(url, &options)
+    }
+
+    /// How a put is authorized, or why there is none.
+    async fn login(&self, url: &str, variables: &[(&str, &str)]) -> Result<String, String> {
+        let store = self.open(url, variables).map_err(|error| error.to_string())?;
+        store.blobs().put("a", Vec::new()).await.map_err(|error| error.to_string())?;
+        Ok(self.authorization.lock().clone())
+    }
+}
+
+/// A home directory with profiles, and its path.
+fn home(config: &str) -> (TempDir, String) {
+    let home = TempDir::new();
+    let path = home.path().display().to_string();
+    fs::create_dir_all(home.file(".aws")).unwrap();
+    fs::write(home.file(".aws/config"), config.replace("$HOME", &path)).unwrap();
+    fs::write(home.file(".aws/credentials"), CREDENTIALS).unwrap();
+    fs::write(home.file("keys of process"), keys_json("PROCESS", "2100-01-01T00:00:00+00:00")).unwrap();
+    (home, path)
+}
+
+#[tokio::test]
+async fn profiles_select_keys_and_region() {
+    let (cloud, (_folder, home)) = (Cloud::new(), home(CONFIG));
+    for (profile, key, region) in [
+        ("", "DEFAULT", "eu-west-3"),
+        ("keys", "KEYS", "ap-south-1"),
+        ("role", "ROLE", "us-east-1"),
+        ("web", "WEB", "us-east-1"),
+        ("process", "PROCESS", "us-east-1"),
+        ("region", "INSTANCE", "eu-north-1"),
+    ] {
+        let login =
+            cloud.login("s3://klamm", &[("HOME", home.as_str()), ("AWS_PROFILE", profile)]).await.unwrap();
+        assert!(login.contains(&format!("={key}/")) && login.contains(region), "{profile}: {login}");
+    }
+}
+
+#[tokio::test]
+async fn unusable_profiles_are_errors() {
+    let cloud = Cloud::new();
+    for (config, profile, cause) in [
+        (CONFIG, "absent", "there is no AWS profile absent"),
+        (CONFIG, "failing", "credential_process false failed"),
+        (CONFIG, "sso", "aws configure export-credentials --profile sso"),
+        (CONFIG, "cycle", "cycle of source_profile"),
+        (CONFIG, "half", "needs both"),
+        ("[default]\nS3CRET", "", "config, line 2"),
+    ] {
+        let (_folder, home) = home(config);
+        let error = cloud
+            .login("s3://klamm", &[("HOME", home.as_str()), ("AWS_PROFILE", profile)])
+            .await
+            .unwrap_err();
+        assert!(error.contains(cause) && !error.contains("S3CRET"), "{profile}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn variables_go_before_the_default_profile() {
+    let (cloud, (_folder, home)) = (Cloud::new(), home(CONFIG));
+    for (key, one, other) in [
+        ("=GIVEN/", ("AWS_ACCESS_KEY_ID", "GIVEN"), ("AWS_SECRET_ACCESS_KEY", "S3CRET")),
+        (
+            "=CONTAINER/",
+            ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "$MOCK/container"),
+            ("AWS_CONTAINER_AUTHORIZATION_TOKEN", "pass"),
+        ),
+    ] {
+        let login = cloud.login("s3://klamm", &[("HOME", home.as_str()), one, other]).await.unwrap();
+        assert!(login.contains(key), "{login}");
+    }
+}
+
+#[tokio::test]
+async fn metadata_service_can_be_disabled() {
+    let error = Cloud::new().login("s3://klamm", &[("AWS_EC2_METADATA_DISABLED", "true")]).await.unwrap_err();
+    assert!(error.contains("there are no credentials"), "{error}");
+}
+
+#[tokio::test]
+async fn identity_endpoint_and_emulator_are_used() {
+    let cloud = Cloud::new();
+    assert_eq!(cloud.login("az://klamm?account=a", &[]).await.unwrap(), "Bearer managed");
+    assert_eq!(cloud.login("gs://klamm", &[]).await.unwrap(), "Bearer emulator");
+}
+
+#[tokio::test]
+async fn check_retries_the_metadata_service() {
+    let Some(server) = started(Server::s3) else { return };
+    let calls = AtomicUsize::new(0);
+    let flaky = HttpMock::new(move |request| match calls.fetch_add(1, Relaxed) {
+        0 => Reply::Status(500, String::new()),
+        _ => metadata(request, "klamm", LATER),
+    });
+    let store = |service: &HttpMock| {
+        Cloud::new()
+            .open(&server.url(), &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", service.url().as_str())])
+            .unwrap()
+    };
+    store(&flaky).check().await.unwrap();
+    let down = HttpMock::new(|_| Reply::Status(503, String::new()));
+    assert!(matches!(store(&down).check().await, Err(ConnectError::Unreachable(_))), "a broker waits for it");
+}
+
+#[tokio::test]
+async fn failed_refresh_keeps_the_last_credentials() {
+    let is_down = Arc::new(AtomicBool::new(false));
+    let fails = Arc::clone(&is_down);
+    let service = HttpMock::new(move |request| match fails.load(Relaxed) {
+        true => Reply::Status(500, String::new()),
+        // Due for a refresh at once.
+        false => metadata(request, "INSTANCE", "2000-01-01T00:00:00Z"),
+    });
+    let store = Cloud::new()
+        .open("s3://klamm", &[("AWS_EC2_METADATA_SERVICE_ENDPOINT", service.url().as_str())])
+        .unwrap();
+    store.blobs().put("a", Vec::new()).await.unwrap();
+    is_down.store(true, Relaxed);
+    store.blobs().put("b", Vec::new()).await.unwrap();
+}
+
+/// Opening makes no request, so the file's host is not contacted.
+#[test]
+fn compose_environment_is_accepted() {
+    let compose = include_str!("../../../../deploy/compose/three-brokers.yml");
+    let variables: Vec<_> = compose
+        .lines()
+        .filter_map(|line| line.trim().split_once(": "))
+        .filter(|(name, _)| name.starts_with("AWS_"))
+        .map(|(name, value)| (name, value.trim_matches('"')))
+        .collect();
+    let cloud = Cloud::new();
+    assert_eq!(cloud.open("s3://klamm/cluster", &variables).err(), None);
+    assert!(cloud.open("s3://klamm/cluster?allow_http=false", &variables).is_err());
+}
+
+#[tokio::test]
+async fn https_goes_through_the_proxy() {
+    let Some(mut server) = started(Server::s3) else { return };
+    let (certificate, port) = (server.secure().unwrap(), server.port());
+    let proxy = HttpMock::new(move |request| match request.header("proxy-authorization") {
+        "Basic dXNlcjpwQHNz" if request.target == format!("127.0.0.1:{port}") => Reply::Forward(port),
+        _ => Reply::Status(407, String::new()),
+    });
+    for (prefix, exempt, outcome) in [
+        ("http://user:p%40ss@", "", "Ok"),
+        ("http://user:S3CRET@", "", "(HTTPS_PROXY): tunnel error: proxy authorization required"),
+        ("", "localhost, 127.0.0.0/8", "Ok"),
+        ("", "*", "Ok"),
+        ("socks5://user:S3CRET@", "", "HTTPS_PROXY must be"),
+    ] {
+        let mut options = environment();
+        options.insert("AWS_CA_BUNDLE".to_owned(), certificate.display().to_string());
+        options.insert("HTTPS_PROXY".to_owned(), format!("{prefix}127.0.0.1:{}", proxy.port()));
+        options.insert("NO_PROXY".to_owned(), exempt.to_owned());
+        let checked = async { open(&server.url(), &options)?.check().await }.await;
+        let checked = format!("{checked:?}");
+        assert!(checked.contains(outcome) && !checked.contains("S3CRET"), "{prefix} {exempt}: {checked}");
+    }
+    // Plain HTTP, to the bucket and to the metadata service, is direct.
+    Cloud::new().login("s3://klamm", &[("HTTPS_PROXY", proxy.url().as_str())]).await.unwrap();
+}
