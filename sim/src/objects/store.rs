@@ -1,6 +1,9 @@
 //! A simulated object store with names and bytes, on virtual time, with the faults of [`Weather`]. It is
 //! strongly consistent, like S3: a get or a listing sees every put and delete that took effect before it. A
-//! long listing comes in pages, and each page shows its own moment. `PutMode::Create` has one winner.
+//! long listing comes in pages, and each page shows its own moment. `PutMode::Create` has at most one winner.
+//!
+//! A create can get 409 although its name stays free, as on S3. Some stores take one put or delete of a name a second and
+//! respond to others with 429, as GCS does. Both errors have the form that `object_store` gives them.
 //!
 //! A call continues after its caller has given it up. It may take effect at any later time.
 
@@ -39,6 +42,13 @@ use crate::{Dice, Log};
 const PAGE: usize = 40;
 /// Names in a deletion.
 const DELETE_MAX: usize = 100;
+/// Between two writes of a name, where the store limits them.
+const WRITE_INTERVAL_MS: u64 = 1000;
+
+const CONFLICT: &str =
+    "Server returned non-2xx status code: 409 Conflict: <Code>ConditionalRequestConflict</Code>";
+const RATE_LIMITED: &str =
+    "Server returned non-2xx status code: 429 Too Many Requests: <Code>SlowDown</Code>";
 
 /// What is asked of the store.
 #[derive(Debug, Clone)]
@@ -56,6 +66,7 @@ enum Told {
     Exists,
     Missing,
     Conflict,
+    RateLimited,
     Object { bytes: Bytes, size: u64 },
     Names(Vec<(String, u64)>),
 }
@@ -84,6 +95,8 @@ struct State {
     log: Log,
     weather: Weather,
     objects: BTreeMap<String, Bytes>,
+    /// When each name was last written. None if the store has no rate limit.
+    written_ms: Option<BTreeMap<String, u64>>,
     calls: BTreeMap<u64, Call>,
     /// By time, then in a seeded order.
     agenda: BTreeMap<(u64, u64, u64), (u64, Due)>,
@@ -137,7 +150,9 @@ impl Objects {
     /// A store for brokers that compete, in rough weather.
     pub(super) fn new(seed: u64, log: Log) -> Self {
         let weather = Weather::rough(Dice::new(seed, "weather"), log.clone());
-        Self::with(weather, Dice::new(seed, "order"), log)
+        let store = Self::with(weather, Dice::new(seed, "order"), log);
+        store.0.lock().written_ms = Dice::new(seed, "rate limit").one_in(3).then(BTreeMap::new);
+        store
     }
 
     /// The store of one whole broker, in mild weather.
@@ -151,6 +166,7 @@ impl Objects {
             weather,
             log,
             objects: BTreeMap::new(),
+            written_ms: None,
             calls: BTreeMap::new(),
             agenda: BTreeMap::new(),
             order,
@@ -245,6 +261,10 @@ impl State {
                         Ok((told, cut))
                     }
                     Answer::Status(status) => Err(status),
+                    Answer::Conflict if matches!(call.ask, Ask::Put { create: true, .. }) => {
+                        Ok((Told::Conflict, false))
+                    }
+                    Answer::Conflict => Err("503 Service Unavailable"),
                 };
                 if let Some(caller) = call.reply.take() {
                     // Whoever asked may have given up.
@@ -266,6 +286,9 @@ impl State {
                     if self.weather.says_conflict() {
                         return Told::Conflict;
                     }
+                }
+                if !self.admits(name) {
+                    return Told::RateLimited;
                 }
                 if *create && self.objects.contains_key(name) {
                     return Told::Exists;
@@ -290,11 +313,26 @@ impl State {
                 Told::Names(names.map(|(name, bytes)| (name.clone(), bytes.len() as u64)).collect())
             }
             Ask::Delete { names } => {
-                self.log.note("objects", format_args!("Delete {}", names.join(" ")));
-                names.iter().for_each(|name| drop(self.objects.remove(name)));
-                Told::Done
+                let (admitted, limited): (Vec<_>, Vec<_>) = names
+                    .iter()
+                    .cloned()
+                    .partition(|name| !self.objects.contains_key(name) || self.admits(name));
+                self.log.note("objects", format_args!("Delete {}", admitted.join(" ")));
+                admitted.iter().for_each(|name| drop(self.objects.remove(name)));
+                if limited.is_empty() { Told::Done } else { Told::RateLimited }
             }
         }
+    }
+
+    /// Whether the rate limit allows a write of this name now. If so, the write is counted.
+    fn admits(&mut self, name: &str) -> bool {
+        let Some(written_ms) = &mut self.written_ms else { return true };
+        if written_ms.get(name).is_some_and(|last| self.now < last + WRITE_INTERVAL_MS) {
+            self.log.count("object store: 429 for a name", 1);
+            return false;
+        }
+        written_ms.insert(name.to_owned(), self.now);
+        true
     }
 
     /// Whether another client's put of the same name is on its way.
@@ -323,7 +361,8 @@ impl Client {
                 Err(Error::AlreadyExists { path: name, source: "412 Precondition Failed".into() })
             }
             Ok(Ok((Told::Missing, _))) => Err(Error::NotFound { path: name, source: "404".into() }),
-            Ok(Ok((Told::Conflict, _))) => Err(failed("409 Conditional Request Conflict")),
+            Ok(Ok((Told::Conflict, _))) => Err(Error::AlreadyExists { path: name, source: CONFLICT.into() }),
+            Ok(Ok((Told::RateLimited, _))) => Err(failed(RATE_LIMITED)),
             Ok(Ok(told)) => Ok(told),
             Ok(Err(status)) => Err(failed(status)),
             Err(_) => pending().await,

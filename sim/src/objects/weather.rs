@@ -11,6 +11,8 @@ pub(super) enum Answer {
     Of(usize),
     /// An error of the store's, whatever the call did.
     Status(&'static str),
+    /// Without effect: 409 for a create, as S3 responds during a concurrent operation, and 503 for other calls.
+    Conflict,
 }
 
 /// What becomes of one call. Times are milliseconds from now.
@@ -114,6 +116,10 @@ impl Weather {
         }
         let late = self.dice.within(LATE_MS);
         let (kind, fate) = match self.dice.within(0..8) {
+            0 if what == "put" && late.is_multiple_of(2) => (
+                "conflict, no effect",
+                Fate { answer: Some((way + back, Answer::Conflict)), ..Fate::default() },
+            ),
             0 => ("503, no effect", refused("503 Service Unavailable")),
             1 => (
                 "500 after it took effect",
