@@ -1,5 +1,6 @@
 //! The concrete backends. No other module names them.
 
+mod layout;
 mod optional;
 mod plan;
 mod replication;
@@ -34,9 +35,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// Where a data folder has what a broker of a cluster keeps.
 const REPLICAS: &str = "replicas";
-
-/// What remote stores read from the environment.
-const ENVIRONMENT: [&str; 4] = ["AWS_", "GOOGLE_", "AZURE_", "PG"];
 
 /// Why a store can't be had.
 #[derive(Debug, thiserror::Error)]
@@ -75,9 +73,13 @@ pub(crate) struct Stores {
 /// Opens the remote store that a URL names, such as `s3://bucket/prefix`. It makes no request yet.
 pub type Connect<'a> = dyn Fn(&str) -> Result<Arc<dyn Backend>, ConnectError> + Send + Sync + 'a;
 
+/// The variables of this process that object stores read.
 pub(crate) fn environment() -> BTreeMap<String, String> {
-    let wanted = |name: &String| ENVIRONMENT.iter().any(|prefix| name.starts_with(prefix));
-    std::env::vars().filter(|(name, _)| wanted(name)).collect()
+    // `vars` would panic on any variable that is not Unicode.
+    std::env::vars_os()
+        .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
+        .filter(|(name, _)| klamm_store_object::reads_variable(name))
+        .collect()
 }
 
 /// An object store in memory that takes as long as a cloud's, and counts as they do.
@@ -205,6 +207,7 @@ impl Stores {
         patience: Patience,
         connect: &Connect<'_>,
     ) -> Result<Self, StoreError> {
+        layout::check_folders(&*env.disk, &plan).await?;
         let (file_bytes, cache_bytes) = (config.klamm_journal_file_bytes, config.klamm_cache_bytes);
         let (mut folders, mut backends) = (BTreeMap::new(), BTreeMap::new());
         let (mut opened, mut own, failure) = (Vec::new(), None, watch::Sender::new(None));
@@ -407,8 +410,17 @@ impl klamm_member::Stores for Stores {
         Self::log(self, shard, class).await.map_err(|error| klamm_member::OpenError(error.to_string()))
     }
 
+    async fn verify(&self, cluster: &klamm_cluster::Cluster) -> Result<(), klamm_member::OpenError> {
+        let checked = layout::check_shards(&*self.env.disk, &self.plan, cluster).await;
+        checked.map_err(|error| klamm_member::OpenError(error.to_string()))
+    }
+
     fn are_shared(&self) -> bool {
         self.plan.is_shared()
+    }
+
+    fn was_removed(&self, broker: BrokerId) -> bool {
+        self.replicas.as_ref().is_some_and(|replicas| replicas.lacks(broker))
     }
 
     async fn answer(&self) -> bool {
