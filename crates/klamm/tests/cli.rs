@@ -13,12 +13,19 @@ use std::{
 
 use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
 
+#[path = "cli/folders.rs"]
+mod folders;
+#[path = "cli/image.rs"]
+mod image;
 #[path = "cli/machine.rs"]
 mod machine;
 #[path = "cli/pipes.rs"]
 mod pipes;
 #[path = "cli/produce.rs"]
 mod produce;
+#[cfg(feature = "grpc")]
+#[path = "cli/round_trip.rs"]
+mod round_trip;
 
 const LIMIT: Duration = Duration::from_secs(30);
 const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");

@@ -1,0 +1,57 @@
+//! The image's entry script with the environment of a Kafka container.
+
+use std::{fs, path::Path, process::Command};
+
+use klamm_testing::{Process, TempDir, command};
+
+use super::{KLAMM, LIMIT, klamm, run};
+
+/// The script, with defaults like the image's, but on loopback.
+fn entry(folder: &TempDir) -> Command {
+    let path = format!("{}:{}", Path::new(KLAMM).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let mut entry = command(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/entry"));
+    entry.env("PATH", path).env("KLAMM_DATA", folder.file("default"));
+    entry.envs([
+        ("KLAMM_LISTEN", "127.0.0.1:0"),
+        ("KLAMM_HTTP", ""),
+        ("KLAMM_INSECURE", "true"),
+        ("KLAMM_LOG", "error"),
+    ]);
+    entry
+}
+
+#[test]
+fn sasl_environment_requires_a_login() {
+    let folder = TempDir::new();
+    let mut start = entry(&folder);
+    start.env("KAFKA_LISTENERS", "SASL_PLAINTEXT://127.0.0.1:0").env("KLAMM_SASL_FIRST_USER", "admin:secret");
+    let mut broker = Process::spawn(&mut start).unwrap();
+    let address = broker.ready(LIMIT).unwrap();
+    let list = |more: &[&str]| run(klamm().args(["topic", "list", "-b", &address]).args(more), b"");
+    assert!(!list(&[]).2);
+    let (_, err, good) = list(&["--as", "admin:secret"]);
+    assert!(good, "{err}");
+}
+
+#[test]
+fn unsupported_security_settings_stop_the_start() {
+    let folder = TempDir::new();
+    for words in [&[][..], &["serve"], &["dev", "--listen", "127.0.0.1:0"]] {
+        let mut start = entry(&folder);
+        start.args(words).env("KAFKA_OPTS", "-Djava.security.auth.login.config=/jaas.conf");
+        start.stderr(fs::File::create(folder.file("stderr")).unwrap());
+        assert!(Process::spawn(&mut start).unwrap().ready(LIMIT).is_err(), "{words:?}");
+        assert!(fs::read_to_string(folder.file("stderr")).unwrap().contains("KAFKA_OPTS"));
+    }
+    fs::write(folder.file("server.properties"), "authorizer.class.name=com.example.Own").unwrap();
+    let (_, err, good) = run(klamm().args(["config", "check"]).arg(folder.file("server.properties")), b"");
+    assert!(!good && err.contains("authorizer.class.name"), "{err}");
+}
+
+#[test]
+fn log_dirs_do_not_hide_existing_data() {
+    let folder = TempDir::new();
+    Process::spawn(&mut entry(&folder)).unwrap().ready(LIMIT).unwrap();
+    Process::spawn(entry(&folder).env("KAFKA_LOG_DIRS", folder.file("other"))).unwrap().ready(LIMIT).unwrap();
+    assert!(!folder.file("other").exists());
+}
