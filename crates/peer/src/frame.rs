@@ -1,4 +1,5 @@
-//! The frames after the handshake: a length of four bytes (big-endian, of what follows), a head, a body. This file has no I/O.
+//! The frames after the handshake: a length of four bytes (big-endian, of what follows), a head, a body. From version 2 on, the
+//! CRC-32C of all three comes behind them, outside the length. This file has no I/O.
 //!
 //! Contract: the frames do not depend on how the stream is cut into pieces. Memory grows with the bytes that came, not with
 //! the length that was claimed.
@@ -14,6 +15,15 @@ const OWN_BUFFER_MIN: usize = 32 << 10;
 const LENGTH_BYTES: usize = 4;
 const REQUEST_BYTES: usize = 8 + 2 + 4;
 const ANSWER_BYTES: usize = 8 + 1;
+/// The first version whose frames have checksums. TCP's own lets damage through, which a replica would store and acknowledge.
+pub(crate) const CHECKSUMS_SINCE: u16 = 2;
+const CHECKSUM_BYTES: usize = 4;
+
+pub(crate) fn checksum(pieces: &[&[u8]]) -> [u8; CHECKSUM_BYTES] {
+    let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+    pieces.iter().for_each(|piece| digest.update(piece));
+    (digest.finalize() as u32).to_be_bytes()
+}
 
 /// A call, on its way to the handler.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,12 +57,14 @@ pub(crate) enum BadFrame {
     TooLong(usize),
     TooShort,
     Outcome(u8),
+    Checksum,
 }
 
 impl fmt::Display for BadFrame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TooLong(bytes) => write!(f, "it sent a frame of {bytes} bytes, which is above the limit"),
+            Self::Checksum => write!(f, "a frame was damaged on its way: its checksum differs"),
             Self::TooShort => write!(f, "it sent a frame without a whole head"),
             Self::Outcome(code) => write!(f, "it sent an answer with the unknown outcome {code}"),
         }
@@ -122,11 +134,17 @@ impl Answer {
 pub(crate) struct Framer {
     buffer: BytesMut,
     frame_bytes_max: usize,
+    checksum_bytes: usize,
 }
 
 impl Framer {
-    pub(crate) fn new(body_bytes_max: usize) -> Self {
-        Self { buffer: BytesMut::new(), frame_bytes_max: REQUEST_BYTES.max(ANSWER_BYTES) + body_bytes_max }
+    pub(crate) fn new(body_bytes_max: usize, version: u16) -> Self {
+        let checksum_bytes = if version >= CHECKSUMS_SINCE { CHECKSUM_BYTES } else { 0 };
+        Self {
+            buffer: BytesMut::new(),
+            frame_bytes_max: REQUEST_BYTES.max(ANSWER_BYTES) + body_bytes_max,
+            checksum_bytes,
+        }
     }
 
     /// The length of the frame under way, if it is known.
@@ -141,15 +159,19 @@ impl Framer {
             return Err(BadFrame::TooLong(length));
         }
         let end = LENGTH_BYTES + length;
-        if self.buffer.len() < end {
+        let next = end + self.checksum_bytes;
+        if self.buffer.len() < next {
             return Ok(None);
+        }
+        if next > end && self.buffer[end..next] != checksum(&[&self.buffer[..end]]) {
+            return Err(BadFrame::Checksum);
         }
         if length < OWN_BUFFER_MIN {
             let frame = Bytes::copy_from_slice(&self.buffer[LENGTH_BYTES..end]);
-            self.buffer.advance(end);
+            self.buffer.advance(next);
             return Ok(Some(frame));
         }
-        let rest = BytesMut::from(&self.buffer[end..]);
+        let rest = BytesMut::from(&self.buffer[next..]);
         let mut frame = std::mem::replace(&mut self.buffer, rest);
         frame.truncate(end);
         frame.advance(LENGTH_BYTES);
@@ -159,7 +181,9 @@ impl Framer {
     /// Where the next bytes of the stream go. There is room for no more than came already, or one piece.
     pub(crate) fn room(&mut self) -> impl BufMut {
         let have = self.buffer.len();
-        let missing = self.length().map_or(0, |length| (LENGTH_BYTES + length).saturating_sub(have));
+        let missing = self
+            .length()
+            .map_or(0, |length| (LENGTH_BYTES + length + self.checksum_bytes).saturating_sub(have));
         let room = missing.clamp(PIECE_BYTES, have.max(PIECE_BYTES));
         self.buffer.reserve(room);
         (&mut self.buffer).limit(room)
@@ -176,7 +200,7 @@ mod tests {
 
     /// Feeds a stream in pieces, and gives its frames up to the first error.
     fn frames(stream: &[u8], pieces: &[usize]) -> (Vec<Bytes>, Option<BadFrame>) {
-        let (mut framer, mut frames, mut rest) = (Framer::new(BODY_BYTES_MAX), Vec::new(), stream);
+        let (mut framer, mut frames, mut rest) = (Framer::new(BODY_BYTES_MAX, 1), Vec::new(), stream);
         for piece in pieces.iter().cycle() {
             loop {
                 match framer.next() {

@@ -21,8 +21,8 @@ use crate::{
     secret::{PROOF_BYTES, Secret},
 };
 
-/// The versions of what follows the handshake. There is one.
-const VERSIONS: RangeInclusive<u16> = 1..=1;
+/// The versions of what follows the handshake. From version 2 on, frames have checksums.
+pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
 const MAGIC: [u8; 4] = *b"KLPR";
 const NONCE_BYTES: usize = 32;
 const HELLO_BYTES: usize = 4 + 2 + 2 + 4 + 4 + NONCE_BYTES;
@@ -103,15 +103,16 @@ fn nonce(entropy: &dyn Entropy) -> Nonce {
     nonce
 }
 
-/// Introduces this broker on a connection that it made to broker `to`. An error is a sentence.
+/// Introduces this broker on a connection that it made to broker `to`, and returns the version to speak. An error is a sentence.
 pub(crate) async fn introduce(
     connection: &mut dyn Connection,
     me: &Member,
     to: BrokerId,
     entropy: &dyn Entropy,
-) -> Result<(), String> {
+    versions: RangeInclusive<u16>,
+) -> Result<u16, String> {
     let gone = |error| format!("the handshake broke off: {error}");
-    let hello = Hello { versions: VERSIONS, from: me.id, to, nonce: nonce(entropy) }.encode();
+    let hello = Hello { versions: versions.clone(), from: me.id, to, nonce: nonce(entropy) }.encode();
     connection.write_all(&hello).await.map_err(gone)?;
     connection.flush().await.map_err(gone)?;
     match connection.read_u8().await.map_err(gone)? {
@@ -131,20 +132,22 @@ pub(crate) async fn introduce(
         return Err("it does not know this cluster's secret; it may belong to another cluster".to_owned());
     }
     let version = (&talk.welcome[..]).get_u16();
-    if !VERSIONS.contains(&version) {
+    if !versions.contains(&version) {
         return Err(format!("it chose version {version}, which was not offered"));
     }
     connection.write_all(&talk.prove(&me.secret, End::Caller)).await.map_err(gone)?;
-    connection.flush().await.map_err(gone)
+    connection.flush().await.map_err(gone)?;
+    Ok(version)
 }
 
-/// Finds out which broker made a connection. An error is a sentence for the log; empty if somebody only looked whether this broker
-/// listens.
+/// Finds out which broker made a connection, and the version to speak. An error is a sentence for the log; empty if somebody only
+/// looked whether this broker listens.
 pub(crate) async fn admit(
     connection: &mut dyn Connection,
     me: &Member,
     entropy: &dyn Entropy,
-) -> Result<BrokerId, String> {
+    versions: RangeInclusive<u16>,
+) -> Result<(BrokerId, u16), String> {
     let gone = |error| format!("the handshake broke off: {error}");
     let mut talk = Talk { hello: [0; HELLO_BYTES], welcome: [0; WELCOME_BYTES] };
     let read = connection.read(&mut talk.hello).await.map_err(gone)?;
@@ -155,7 +158,7 @@ pub(crate) async fn admit(
     let Some(hello) = Hello::decode(&talk.hello) else {
         return Err("it speaks another protocol".to_owned());
     };
-    let version = match answer(&hello, me.id) {
+    let version = match answer(&hello, me.id, versions) {
         Ok(version) => version,
         Err(sentence) => {
             let length = u8::try_from(sentence.len()).expect("refusals are short");
@@ -177,16 +180,16 @@ pub(crate) async fn admit(
     if !talk.accepts(&me.secret, End::Caller, &proof) {
         return Err(format!("it says that it is broker {}, but does not know the secret", hello.from));
     }
-    Ok(hello.from)
+    Ok((hello.from, version))
 }
 
 /// The version to speak, or why there is none.
-fn answer(hello: &Hello, me: BrokerId) -> Result<u16, String> {
+fn answer(hello: &Hello, me: BrokerId, ours: RangeInclusive<u16>) -> Result<u16, String> {
     if hello.to != me {
         return Err(format!("this is broker {me}, not broker {}", hello.to));
     }
-    agreed(&VERSIONS, &hello.versions).ok_or_else(|| {
-        let (ours, theirs) = (VERSIONS, &hello.versions);
+    agreed(&ours, &hello.versions).ok_or_else(|| {
+        let theirs = &hello.versions;
         format!(
             "it speaks versions {} to {}, this broker {} to {}; upgrade the older one",
             theirs.start(),
@@ -219,11 +222,11 @@ mod tests {
     fn a_hello_is_answered_with_a_version_or_a_sentence() {
         let hello = Hello { versions: 1..=9, from: 1, to: 2, nonce: [7; NONCE_BYTES] };
         assert_eq!(Hello::decode(&hello.encode()).as_ref(), Some(&hello));
-        assert_eq!(answer(&hello, 2), Ok(1));
-        assert_eq!(answer(&hello, 3), Err("this is broker 3, not broker 2".to_owned()));
+        assert_eq!(answer(&hello, 2, 1..=1), Ok(1));
+        assert_eq!(answer(&hello, 3, 1..=1), Err("this is broker 3, not broker 2".to_owned()));
         let newer = Hello { versions: 8..=9, ..hello };
         let sentence = "it speaks versions 8 to 9, this broker 1 to 1; upgrade the older one";
-        assert_eq!(answer(&newer, 2), Err(sentence.to_owned()));
+        assert_eq!(answer(&newer, 2, 1..=1), Err(sentence.to_owned()));
     }
 
     #[test]

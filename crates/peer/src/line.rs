@@ -15,7 +15,7 @@ use tokio::{
 use crate::{
     Limits, Member, PeerAddress,
     frame::{Answer, Outcome, Request},
-    handshake::introduce,
+    handshake::{VERSIONS, introduce},
     room::{Place, Room},
     stream::{FrameReader, FrameWriter},
 };
@@ -113,11 +113,12 @@ impl Task {
     async fn serve(&mut self) -> Result<(), String> {
         let connect_max = self.me.limits.connect_max;
         let connection = timeout(connect_max, Box::pin(self.connect())).await;
-        let connection = connection.map_err(|_| format!("no connection within {connect_max:?}"))??;
+        let (connection, version) =
+            connection.map_err(|_| format!("no connection within {connect_max:?}"))??;
         let Limits { body_bytes_max, silence_max, idle_max, .. } = self.me.limits;
         let (read, write) = tokio::io::split(connection);
-        let reader = FrameReader::new(read, body_bytes_max, Arc::clone(&self.env.clock));
-        let writer = FrameWriter::new(write, silence_max);
+        let reader = FrameReader::new(read, body_bytes_max, Arc::clone(&self.env.clock), version);
+        let writer = FrameWriter::new(write, silence_max, version);
         let (clock, waiting) = (&*self.env.clock, &self.waiting);
         tokio::select! { biased;
             why = receive(reader, waiting, clock, silence_max) => Err(why),
@@ -125,11 +126,12 @@ impl Task {
         }
     }
 
-    async fn connect(&self) -> Result<Box<dyn Connection>, String> {
+    async fn connect(&self) -> Result<(Box<dyn Connection>, u16), String> {
         let connection = self.env.net.connect(&self.peer.address).await;
         let mut connection = connection.map_err(|error| error.to_string())?;
-        introduce(&mut *connection, &self.me, self.peer.id, &*self.env.entropy).await?;
-        Ok(connection)
+        let version =
+            introduce(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, VERSIONS).await?;
+        Ok((connection, version))
     }
 }
 

@@ -12,7 +12,11 @@ use tokio::{
 };
 use tracing::{debug, error, info, warn};
 
-use crate::{Member, handshake::admit, serving};
+use crate::{
+    Member,
+    handshake::{VERSIONS, admit},
+    serving,
+};
 
 /// Connections that have not proved yet that they know the secret; one above is closed at once.
 const STRANGERS_MAX: usize = 256;
@@ -130,14 +134,16 @@ async fn serve<H: PeerHandler>(
 ) {
     let address = connection.peer_address().map_or_else(|error| error.to_string(), |peer| peer.to_string());
     let connect_max = shared.me.limits.connect_max;
-    let admitted = timeout(connect_max, admit(&mut *connection, &shared.me, &*shared.entropy)).await;
-    let from = match admitted.unwrap_or_else(|_| Err(format!("no handshake within {connect_max:?}"))) {
-        Ok(from) => from,
-        Err(why) if why.is_empty() => return,
-        Err(why) => return shared.log_refused(&format!("{address}: {why}")),
-    };
+    let admitted =
+        timeout(connect_max, admit(&mut *connection, &shared.me, &*shared.entropy, VERSIONS)).await;
+    let (from, version) =
+        match admitted.unwrap_or_else(|_| Err(format!("no handshake within {connect_max:?}"))) {
+            Ok(admitted) => admitted,
+            Err(why) if why.is_empty() => return,
+            Err(why) => return shared.log_refused(&format!("{address}: {why}")),
+        };
     drop(stranger);
     debug!(from, %address, "a broker connected");
-    let why = Box::pin(serving::serve(connection, from, &address, shared)).await;
+    let why = Box::pin(serving::serve(connection, version, from, &address, shared)).await;
     info!(from, %address, %why, "a broker's connection ended");
 }

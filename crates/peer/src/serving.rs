@@ -25,14 +25,15 @@ const IDLE_TIMES: u32 = 3;
 /// Serves a connection to its end; why it ended.
 pub(crate) async fn serve<H: PeerHandler>(
     connection: Box<dyn Connection>,
+    version: u16,
     from: BrokerId,
     address: &str,
     shared: Arc<Shared<H>>,
 ) -> String {
     let limits = &shared.me.limits;
     let (read, write) = tokio::io::split(connection);
-    let reader = FrameReader::new(read, limits.body_bytes_max, Arc::clone(&shared.clock));
-    let writer = FrameWriter::new(write, limits.silence_max);
+    let reader = FrameReader::new(read, limits.body_bytes_max, Arc::clone(&shared.clock), version);
+    let writer = FrameWriter::new(write, limits.silence_max, version);
     let (sender, answers) = mpsc::channel(ANSWERS_MAX);
     tokio::select! { biased;
         why = write_answers(writer, answers) => why,

@@ -9,7 +9,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::frame::Framer;
+use crate::frame::{BadFrame, CHECKSUMS_SINCE, Framer, checksum};
 
 /// Small frames are gathered up to this size.
 const GATHERED_BYTES_MAX: usize = 64 << 10;
@@ -29,15 +29,20 @@ impl FrameReader {
         stream: ReadHalf<Box<dyn Connection>>,
         body_bytes_max: usize,
         clock: Arc<dyn Clock>,
+        version: u16,
     ) -> Self {
         let heard = clock.monotonic();
-        Self { stream, framer: Framer::new(body_bytes_max), clock, heard }
+        Self { stream, framer: Framer::new(body_bytes_max, version), clock, heard }
     }
 
     /// The next frame without its length, or why there is none. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Bytes, String> {
         loop {
-            if let Some(frame) = self.framer.next().map_err(|error| error.to_string())? {
+            let next = self.framer.next();
+            if let Err(error @ BadFrame::Checksum) = &next {
+                tracing::warn!(%error, "a connection between brokers is closed; check their network and memory");
+            }
+            if let Some(frame) = next.map_err(|error| error.to_string())? {
                 return Ok(frame);
             }
             match self.stream.read_buf(&mut self.framer.room()).await {
@@ -59,11 +64,12 @@ pub(crate) struct FrameWriter {
     stream: WriteHalf<Box<dyn Connection>>,
     gathered: BytesMut,
     silence_max: Duration,
+    version: u16,
 }
 
 impl FrameWriter {
-    pub(crate) fn new(stream: WriteHalf<Box<dyn Connection>>, silence_max: Duration) -> Self {
-        Self { stream, gathered: BytesMut::new(), silence_max }
+    pub(crate) fn new(stream: WriteHalf<Box<dyn Connection>>, silence_max: Duration, version: u16) -> Self {
+        Self { stream, gathered: BytesMut::new(), silence_max, version }
     }
 
     /// Writes a frame, or keeps it until [`FrameWriter::flush`] if it is small.
@@ -75,7 +81,13 @@ impl FrameWriter {
         if body.len() >= SHARED_BYTES_MIN || self.gathered.len() >= GATHERED_BYTES_MAX {
             self.write_gathered().await?;
         }
-        if body.len() >= SHARED_BYTES_MIN { self.write(body).await } else { Ok(()) }
+        if body.len() >= SHARED_BYTES_MIN {
+            self.write(body).await?;
+        }
+        if self.version >= CHECKSUMS_SINCE {
+            self.gathered.extend_from_slice(&checksum(&[head, body]));
+        }
+        Ok(())
     }
 
     /// Sends all that was put.

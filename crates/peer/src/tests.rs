@@ -2,6 +2,7 @@
 
 mod bounds;
 mod calls;
+mod damage;
 mod losses;
 mod simulated;
 mod strangers;

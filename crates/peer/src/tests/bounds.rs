@@ -67,7 +67,7 @@ async fn a_caller_that_never_reads_is_cut_off() {
     let pair = Pair::new(Limits { silence_max, ..Limits::default() }).await;
     let env = Env::os();
     let mut raw = env.net.connect(&pair.two.address).await.expect("it listens");
-    introduce(&mut *raw, &member(1), 2, &*env.entropy).await.expect("it is a broker");
+    introduce(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await.expect("it is a broker");
     for call in 0..100_u64 {
         let request = crate::frame::Request {
             call,
@@ -97,7 +97,7 @@ async fn a_server_that_never_reads_or_answers_is_given_up() {
     for size in [10, 60 << 20] {
         let accept = async {
             let mut connection = listener.accept().await.expect("it comes");
-            admit(&mut *connection, &member(2), &*env.entropy).await.expect("it is a broker");
+            admit(&mut *connection, &member(2), &*env.entropy, 1..=1).await.expect("it is a broker");
             connection
         };
         let patient = peers.call(&two, ECHO, Bytes::new(), LONG);

@@ -55,7 +55,7 @@ async fn nonsense_from_a_server_ends_the_connection() {
     ] {
         let answer = async {
             let mut connection = listener.accept().await.expect("it comes");
-            admit(&mut *connection, &member(2), &*env.entropy).await.expect("it is a broker");
+            admit(&mut *connection, &member(2), &*env.entropy, 1..=1).await.expect("it is a broker");
             // The call has come.
             let mut call = [0; 18];
             tokio::io::AsyncReadExt::read_exact(&mut connection, &mut call).await.expect("it comes");

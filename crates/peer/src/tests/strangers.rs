@@ -40,7 +40,7 @@ async fn answer(pair: &Pair, bytes: &[u8]) -> Vec<u8> {
 async fn garbage_before_the_handshake_does_no_harm() {
     let pair = Pair::new(Limits { connect_max: Duration::from_millis(700), ..Limits::default() }).await;
     let mut hello = [&b"KLPR\0\x08\0\x09\0\0\0\x01\0\0\0\x02"[..], &[5; 32]].concat();
-    let sentence = "it speaks versions 8 to 9, this broker 1 to 1; upgrade the older one";
+    let sentence = "it speaks versions 8 to 9, this broker 1 to 2; upgrade the older one";
     assert_eq!(answer(&pair, &hello).await, [&[0, 68], sentence.as_bytes()].concat());
     for bytes in [&b""[..], b"GET / HTTP/1.1\r\n\r\n", &hello[..20], &[0xff; 1000]] {
         assert_eq!(answer(&pair, bytes).await, b"", "{bytes:?}");
@@ -48,7 +48,7 @@ async fn garbage_before_the_handshake_does_no_harm() {
     hello[4..8].copy_from_slice(&[0, 1, 0, 9]);
     for proof in [&[][..], &[0; 31], &[0; 32], &[0; 3000]] {
         let answer = answer(&pair, &[&hello[..], proof].concat()).await;
-        assert_eq!((answer.len(), &answer[..3]), (1 + 2 + 32 + 32, &[1, 0, 1][..]), "a welcome, and no more");
+        assert_eq!((answer.len(), &answer[..3]), (1 + 2 + 32 + 32, &[1, 0, 2][..]), "a welcome, and no more");
     }
     assert_eq!(pair.handler.begun.load(SeqCst), 0);
     pair.call(ECHO, b"", LONG).await.expect("brokers are served");
@@ -60,7 +60,7 @@ async fn garbage_after_the_handshake_ends_the_connection() {
     let env = Env::os();
     for bytes in [&b"\xff\xff\xff\xff"[..], b"\0\0\0\x01x", b"\0\0\0\x0e\0\0\0", b"GET / HTTP/1.1\r\n\r\n"] {
         let mut raw = env.net.connect(&pair.two.address).await.expect("it listens");
-        introduce(&mut *raw, &member(1), 2, &*env.entropy).await.expect("it is a broker");
+        introduce(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await.expect("it is a broker");
         raw.write_all(bytes).await.expect("it is taken");
         raw.shutdown().await.expect("it is closed");
         let mut answer = Vec::new();

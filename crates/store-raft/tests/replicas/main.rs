@@ -5,7 +5,8 @@ mod carrier;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use klamm_env::{Disk, Env, Listener, OsDisk};
-use klamm_store::Backend;
+use klamm_model::Epoch;
+use klamm_store::{Backend, Claim, Journal, Nonce, acquire};
 use klamm_store_file::{FileStore, Opened, Options};
 use klamm_store_raft::{LOG_SHARD, Settings, open};
 use klamm_testing::TempDir;
@@ -25,6 +26,7 @@ async fn log(folder: &Path) -> Opened {
 struct Broker {
     backend: Arc<dyn Backend>,
     files: Arc<FileStore>,
+    log: Arc<dyn Journal>,
 }
 
 /// Three brokers.
@@ -67,13 +69,14 @@ impl Three {
             copy_rate: u64::MAX,
             ended: Box::new(move |why| ended.lock().push(why)),
         };
+        let log = Arc::clone(&opened.store.journal);
         let backend = open(Env::os(), folder, opened.store, listener, settings).await;
         let (backend, files) = (backend.expect("it opens"), opened.files);
-        self.brokers[number] = Some(Broker { backend, files });
+        self.brokers[number] = Some(Broker { backend, files, log });
     }
 
     async fn stop(&mut self, number: usize) {
-        let Broker { backend, files } = self.brokers[number].take().expect("it runs");
+        let Broker { backend, files, .. } = self.brokers[number].take().expect("it runs");
         backend.close().await;
         drop(backend);
         files.close().await;
@@ -125,7 +128,16 @@ async fn a_replica_whose_raft_has_failed_ends_its_broker() {
     blobs.put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
     three.backend(2).blobs().get("shard-0000/a").await.expect("it is read");
     assert!(three.ended.lock().is_empty());
-    three.brokers[2].as_ref().expect("it runs").files.close().await;
+    // Another writer takes the log: the replica's next append fails for good.
+    let claim = Claim {
+        shard: LOG_SHARD,
+        writer: 9,
+        nonce: Nonce([9; 16]),
+        time_ms: 0,
+        epoch_above: Epoch(0),
+        only_at: None,
+    };
+    acquire(&*three.brokers[2].as_ref().expect("it runs").log, claim).await.expect("it is taken");
     blobs.put("shard-0000/b", vec!["after".into()]).await.expect("two replicas are enough");
     let reported = async {
         while !three.ended.lock().iter().any(|why| why.starts_with("replica of shard 0")) {

@@ -1,0 +1,47 @@
+//! Bytes that change on their way reach no handler.
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::*;
+use crate::{frame::Request, handshake::introduce};
+
+#[tokio::test]
+async fn a_damaged_call_is_not_handled() {
+    let (pair, env) = (Pair::new(Limits::default()).await, Env::os());
+    let proxy = env.net.listen("127.0.0.1:0").await.unwrap();
+    let through = PeerAddress { id: 2, address: proxy.local_address().unwrap().to_string() };
+    let flip = async {
+        let (mut calls, mut to_caller) = tokio::io::split(proxy.accept().await.unwrap());
+        let (mut answers, mut to_server) =
+            tokio::io::split(env.net.connect(&pair.two.address).await.unwrap());
+        let forward = async {
+            for at in 0..u32::MAX {
+                let Ok(byte) = calls.read_u8().await else { return };
+                to_server.write_u8(byte ^ u8::from(at == 150)).await.unwrap();
+            }
+        };
+        let back = async {
+            if let Ok(bytes) = tokio::io::copy(&mut answers, &mut to_caller).await {
+                assert!(bytes > 0, "the handshake passes");
+            }
+        };
+        tokio::select! { biased; _ = tokio::time::timeout(LONG, forward) => {} () = back => {} }
+    };
+    let (result, ()) = tokio::join!(pair.peers.call(&through, ECHO, vec![7; 100].into(), LONG), flip);
+    assert!(matches!(result, Err(PeerError::Unanswered(_))), "{result:?}");
+    assert_eq!(pair.handler.begun.load(SeqCst), 0);
+}
+
+#[tokio::test]
+async fn a_broker_of_version_1_is_served_without_checksums() {
+    let (pair, env) = (Pair::new(Limits::default()).await, Env::os());
+    let mut raw = env.net.connect(&pair.two.address).await.unwrap();
+    assert_eq!(introduce(&mut *raw, &member(1), 2, &*env.entropy, 1..=1).await, Ok(1));
+    for _ in 0..2 {
+        let request = Request { call: 5, kind: ECHO, within_ms: 60_000, body: "x".into() };
+        raw.write_all(&[request.head(), request.body].concat()).await.unwrap();
+        let mut answer = [0; 18];
+        raw.read_exact(&mut answer).await.unwrap();
+        assert_eq!(&answer, b"\0\0\0\x0e\0\0\0\0\0\0\0\x05\0\0\0\0\x01x");
+    }
+}
