@@ -73,6 +73,9 @@ struct Cli {
     /// All three brokers of a cluster killed and started again on busy cores, over S3 and on their own disks.
     #[arg(long, value_name = "N")]
     restarts: Option<u32>,
+    /// Failovers of PostgreSQL to a synchronous standby that lacks the primary's last commits.
+    #[arg(long, value_name = "N")]
+    failovers: Option<u32>,
     /// Looks for the bugs that are planted in a build of the broker with its feature `planted`, or for one of them.
     #[arg(long, value_name = "BUG", num_args = 0..=1, default_missing_value = "all")]
     planted: Option<String>,
@@ -97,6 +100,7 @@ impl Cli {
             self.clusters,
             self.pipelines,
             self.restarts,
+            self.failovers,
         ];
         let short = given.iter().all(Option::is_none);
         std::array::from_fn(|row| given[row].unwrap_or(if short { ROWS[row].short } else { 0 }))

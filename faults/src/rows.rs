@@ -2,6 +2,7 @@
 
 mod clusters;
 mod damages;
+mod failovers;
 mod fsync_errors;
 mod full_disks;
 mod kills;
@@ -23,7 +24,7 @@ pub(crate) struct Row {
 }
 
 /// All of them, in the order of the command line.
-pub(crate) const ROWS: [Row; 9] = [
+pub(crate) const ROWS: [Row; 10] = [
     Row { name: "kills", short: 12, run: kills::run },
     Row { name: "pauses", short: 3, run: pauses::run },
     Row { name: "full disks", short: 1, run: full_disks::run },
@@ -33,6 +34,7 @@ pub(crate) const ROWS: [Row; 9] = [
     Row { name: "clusters", short: 3, run: clusters::run },
     Row { name: "pipelines", short: 3, run: pipelines::run },
     Row { name: "restarts", short: restarts::SHORT, run: restarts::run },
+    Row { name: "failovers", short: 1, run: failovers::run },
 ];
 
 /// Does `count` faults in rounds of at most `at_once`, each with a folder of its own.
