@@ -76,6 +76,9 @@ struct Cli {
     /// Failovers of PostgreSQL to a synchronous standby that lacks the primary's last commits.
     #[arg(long, value_name = "N")]
     failovers: Option<u32>,
+    /// Kills of a broker over S3, behind a proxy that responds with 409 and 429.
+    #[arg(long, value_name = "N")]
+    object_errors: Option<u32>,
     /// Looks for the bugs that are planted in a build of the broker with its feature `planted`, or for one of them.
     #[arg(long, value_name = "BUG", num_args = 0..=1, default_missing_value = "all")]
     planted: Option<String>,
@@ -101,6 +104,7 @@ impl Cli {
             self.pipelines,
             self.restarts,
             self.failovers,
+            self.object_errors,
         ];
         let short = given.iter().all(Option::is_none);
         std::array::from_fn(|row| given[row].unwrap_or(if short { ROWS[row].short } else { 0 }))

@@ -54,7 +54,7 @@ impl fmt::Display for Report {
             };
             writeln!(
                 f,
-                "{name:<12} {faults:>6}  {acked:>12}  {read:>9}  {resumed:>8.1} s  {took_s:>5.0} s  {result}"
+                "{name:<13} {faults:>5}  {acked:>12}  {read:>9}  {resumed:>8.1} s  {took_s:>5.0} s  {result}"
             )?;
         }
         for (name, .., verdict) in &self.0 {

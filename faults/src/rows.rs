@@ -6,6 +6,7 @@ mod failovers;
 mod fsync_errors;
 mod full_disks;
 mod kills;
+mod object_errors;
 mod pauses;
 mod pipelines;
 mod power_cuts;
@@ -24,7 +25,7 @@ pub(crate) struct Row {
 }
 
 /// All of them, in the order of the command line.
-pub(crate) const ROWS: [Row; 10] = [
+pub(crate) const ROWS: [Row; 11] = [
     Row { name: "kills", short: 12, run: kills::run },
     Row { name: "pauses", short: 3, run: pauses::run },
     Row { name: "full disks", short: 1, run: full_disks::run },
@@ -35,6 +36,7 @@ pub(crate) const ROWS: [Row; 10] = [
     Row { name: "pipelines", short: 3, run: pipelines::run },
     Row { name: "restarts", short: restarts::SHORT, run: restarts::run },
     Row { name: "failovers", short: 1, run: failovers::run },
+    Row { name: "object errors", short: 2, run: object_errors::run },
 ];
 
 /// Does `count` faults in rounds of at most `at_once`, each with a folder of its own.

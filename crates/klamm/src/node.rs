@@ -199,7 +199,7 @@ impl Klamm {
         let authorizer = start.authorizer(&listeners, &parts);
         let doors: Vec<_> = listeners.iter().map(|(door, _)| door).collect();
         let tunables = Tuning::tunables(config, id, &parts);
-        let issuer = Issuer::start(&env, config).map_err(StartError::Tokens)?;
+        let issuer = Issuer::start(&env, config, &parts.image.load()).map_err(StartError::Tokens)?;
         let tokens = issuer.as_ref().map(Issuer::tokens);
         let broker =
             Broker::new(start.broker(id, &doors, tokens)?, tunables, env.clone(), authorizer, parts.clone());

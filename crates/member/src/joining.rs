@@ -296,8 +296,8 @@ async fn begin(
         return Err(error.into());
     }
     let groups = if stores.are_shared() { GROUP_SHARDS } else { 1 };
-    let mut commands =
-        vec![Command::Begin { id: env.entropy.bytes16(), classes: settings.classes.clone(), groups }];
+    let mut commands = Vec::from_iter(known.initial_features());
+    commands.push(Command::Begin { id: env.entropy.bytes16(), classes: settings.classes.clone(), groups });
     commands.extend(settings.classes.iter().map(|class| Command::HaveShards(*class, 1)));
     // Nobody else can have come to a store that is not shared.
     let is_alone = !stores.are_shared();

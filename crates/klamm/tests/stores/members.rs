@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     path::PathBuf,
     process::Command,
     thread::sleep,
@@ -23,10 +23,8 @@ struct Cluster {
 
 impl Cluster {
     fn new(brokers: usize) -> Self {
-        let listeners: Vec<_> =
-            (0..brokers).map(|_| TcpListener::bind("127.0.0.1:0").expect("a port is free")).collect();
-        let place = |listener: &TcpListener| listener.local_addr().expect("it has an address").to_string();
-        Self { folder: TempDir::new(), places: listeners.iter().map(place).collect() }
+        let place = |_| format!("127.0.0.1:{}", klamm_testing::servers::free_port());
+        Self { folder: TempDir::new(), places: (0..brokers).map(place).collect() }
     }
 
     fn data(&self, number: usize) -> PathBuf {

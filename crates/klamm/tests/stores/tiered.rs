@@ -1,6 +1,6 @@
 //! The brokers' disks, with an object store behind them.
 
-use std::{fs, net::TcpListener, path::Path, thread::sleep, time::Duration};
+use std::{fs, path::Path, thread::sleep, time::Duration};
 
 use klamm_testing::{Process, TempDir, command};
 
@@ -32,9 +32,7 @@ fn serve(folder: &TempDir, peer: &str) -> Broker {
 fn old_records_leave_the_disks_for_the_object_store() {
     const MIB: u64 = 1 << 20;
     let folder = TempDir::new();
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
-    let peer = listener.local_addr().expect("it has an address").to_string();
-    drop(listener);
+    let peer = format!("127.0.0.1:{}", klamm_testing::servers::free_port());
     fs::create_dir(folder.file("far")).expect("it is new");
     let broker = serve(&folder, &peer);
     broker.run("klamm topic create far -c local.retention.bytes=0 && klamm topic create near");
