@@ -55,6 +55,10 @@ impl Coordinator {
     pub fn load(epoch: Epoch, config: GroupConfig, groups: &Groups, now_ms: u64) -> (Self, Vec<Output>) {
         let soft = groups.iter().map(|(id, group)| (id.clone(), Group::of(group))).collect();
         let mut coordinator = Self { groups: soft, desk: Desk::new(epoch, config, now_ms), expiring: None };
+        // A group whose only offsets are pending must be listed, deleted and expired like any other.
+        for id in groups.transactional.open_groups() {
+            coordinator.groups.entry(id.clone()).or_default();
+        }
         let Self { groups, desk, .. } = &mut coordinator;
         for (id, group) in groups {
             let mut turn = Turn { id, group, desk };

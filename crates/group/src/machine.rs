@@ -92,6 +92,7 @@ impl Groups {
     fn delete_offsets(&self, group: GroupId, mut partitions: Vec<(TopicName, i32)>) -> Decided {
         let known = |(topic, partition): &(TopicName, i32)| {
             self.offset(group.as_str(), topic.as_str(), TopicId::ZERO, *partition).is_some()
+                || self.transactional.is_unstable(&group, topic, *partition)
         };
         let mut named = BTreeSet::new();
         partitions.retain(|partition| known(partition) && named.insert(partition.clone()));
@@ -180,13 +181,15 @@ impl Machine for Groups {
             }
             Request::DeleteOffsets { group, partitions } => self.delete_offsets(group, partitions),
             Request::DeleteGroup { group } => match self.get(group.as_str()) {
-                None => Decision::reply(Reply::Done),
+                None if !self.transactional.is_open(&group) => Decision::reply(Reply::Done),
                 Some(known) if known.has_members() => {
                     Decision::reply(Reply::Refused(GroupError::NonEmptyGroup))
                 }
-                Some(_) => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
+                _ => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
             },
-            Request::ForgetTopic { topic, id } => match self.with_topic(&topic, id).is_empty() {
+            Request::ForgetTopic { topic, id } => match self.with_topic(&topic, id).is_empty()
+                && self.transactional.with_topic(&topic, id).is_empty()
+            {
                 true => Decision::reply(Reply::Done),
                 false => Decision::record(GroupRecord::TopicForgotten { topic, id }, Reply::Done),
             },
@@ -272,12 +275,18 @@ impl Machine for Groups {
                     }
                 }
             }
-            GroupRecord::OffsetsDeleted { group, partitions } => self.remove_offsets(group, partitions),
+            GroupRecord::OffsetsDeleted { group, partitions } => {
+                for (topic, partition) in partitions {
+                    self.transactional.forget(group, topic, *partition);
+                }
+                self.remove_offsets(group, partitions);
+            }
             GroupRecord::GroupDeleted { group } => {
                 self.transactional.forget_group(group);
                 self.groups.remove(group);
             }
             GroupRecord::TopicForgotten { topic, id } => {
+                self.transactional.forget_topic(topic, *id);
                 let found = self.with_topic(topic, *id);
                 found.iter().for_each(|(group, partitions)| self.remove_offsets(group, partitions));
             }

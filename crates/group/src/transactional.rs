@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::OrdMap;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{Bug, ProducerId, TopicName, planted};
+use klamm_model::{Bug, ProducerId, TopicId, TopicName, planted};
 
 use crate::{CommittedOffset, GroupId, codec};
 
@@ -68,6 +68,19 @@ impl TransactionalOffsets {
         self.of(group).any(|(_, writer)| !writer.offsets.is_empty())
     }
 
+    /// The groups for which open transactions commit offsets, once for each transaction.
+    pub(crate) fn open_groups(&self) -> impl Iterator<Item = &GroupId> {
+        self.writers.iter().filter(|(_, writer)| !writer.offsets.is_empty()).map(|((group, _), _)| group)
+    }
+
+    /// The groups and producers with pending offsets of a topic.
+    pub(crate) fn with_topic(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, ProducerId)> {
+        let has_topic = |writer: &Writer| {
+            writer.offsets.iter().any(|((name, _), offset)| name == topic && offset.is_of(id))
+        };
+        self.writers.iter().filter(|(_, writer)| has_topic(writer)).map(|(key, _)| key.clone()).collect()
+    }
+
     /// Whether the offset of a partition depends on an open transaction.
     pub(crate) fn is_unstable(&self, group: &GroupId, topic: &TopicName, partition: i32) -> bool {
         let key = (topic.clone(), partition);
@@ -119,6 +132,15 @@ impl TransactionalOffsets {
         let producers = self.of(group).filter(|(_, writer)| writer.offsets.contains_key(&key));
         for producer in producers.map(|(producer, _)| producer).collect::<Vec<_>>() {
             self.writer(group, producer).offsets.remove(&key);
+        }
+    }
+
+    /// Forgets the offsets of a deleted topic. Those of a newer topic with its name stay.
+    pub(crate) fn forget_topic(&mut self, topic: &TopicName, id: TopicId) {
+        for (group, producer) in self.with_topic(topic, id) {
+            self.writer(&group, producer)
+                .offsets
+                .retain(|(name, _), offset| name != topic || !offset.is_of(id));
         }
     }
 

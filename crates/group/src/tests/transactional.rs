@@ -108,3 +108,14 @@ fn a_group_that_is_gone_leaves_nothing_of_its_producers() {
     ask(&mut story, expire());
     assert!(!story.machine.transactional.has_old(i64::MAX));
 }
+
+#[test]
+fn deleting_an_earlier_topic_of_the_name_keeps_pending_offsets() {
+    let mut story = Story::new(GroupConfig::default());
+    commit(&mut story, Some(1), 0, 5);
+    ask(&mut story, Request::ForgetTopic { topic: topic(), id: TopicId([2; 16]) });
+    assert!(story.machine.is_unstable("g", &topic(), 0));
+    ask(&mut story, Request::ForgetTopic { topic: topic(), id: TopicId([1; 16]) });
+    end(&mut story, 1, true);
+    assert_eq!(read(&story), [None, None]);
+}

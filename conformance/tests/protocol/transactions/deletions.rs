@@ -1,0 +1,108 @@
+//! Offsets that are pending in a transaction go with their topic, their group, or an OffsetDelete.
+
+use klamm_protocol::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use klamm_protocol::offset_fetch::OffsetFetchRequestTopic;
+use klamm_protocol::{DeleteGroupsRequest, DeleteTopicsRequest, OffsetDeleteRequest, OffsetFetchRequest};
+
+use super::*;
+
+const TOPIC: &str = "source";
+const GROUP: &str = "readers";
+
+/// An open transaction with a record and an offset of the topic.
+fn pending(raw: &mut Raw, committed_offset: i64) -> Transaction {
+    let me = begin(raw, TOPIC);
+    assert_eq!((me.add(raw), me.add_group(raw, 3, GROUP)), (ErrorCode::NONE, ErrorCode::NONE));
+    me.write(raw);
+    let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+    let request = TxnOffsetCommitRequest {
+        transactional_id: me.id.clone().into(),
+        group_id: GROUP.into(),
+        producer_id: me.producer_id,
+        producer_epoch: me.epoch,
+        generation_id: -1,
+        topics: vec![TxnOffsetCommitRequestTopic { name: TOPIC.into(), partitions }],
+        ..Default::default()
+    };
+    assert_eq!(raw.ask(3, &request).topics[0].partitions[0].error_code, ErrorCode::NONE);
+    me
+}
+
+/// Commits, and waits until all participants know.
+fn commit_fully(raw: &mut Raw, me: &Transaction) {
+    assert_eq!(me.end(raw, 4, true), ErrorCode::NONE);
+    let request = DescribeTransactionsRequest { transactional_ids: vec![me.id.as_str().into()] };
+    let deadline = Instant::now() + LIMIT;
+    while raw.ask(0, &request).transaction_states[0].transaction_state != "CompleteCommit" {
+        assert!(Instant::now() < deadline, "the transaction does not complete");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn stable_offset(raw: &mut Raw) -> (ErrorCode, i64) {
+    let topics = Some(vec![OffsetFetchRequestTopic { name: TOPIC.into(), partition_indexes: vec![0] }]);
+    let request =
+        OffsetFetchRequest { group_id: GROUP.into(), topics, require_stable: true, ..Default::default() };
+    let found = raw.ask(7, &request).topics.remove(0).partitions.remove(0);
+    (found.error_code, found.committed_offset)
+}
+
+fn start() -> (Server, Raw, Transaction) {
+    let server = Server::start(&[]);
+    let mut raw = Raw::connect(server.addr());
+    raw.create(TOPIC, 1, &[]);
+    raw.wait_for_coordinators();
+    let open = pending(&mut raw, 500);
+    (server, raw, open)
+}
+
+fn crash(server: &mut Server) -> Raw {
+    server.kill9();
+    server.restart();
+    let mut raw = Raw::connect(server.addr());
+    raw.wait_for_coordinators();
+    raw
+}
+
+#[test]
+fn a_recreated_topic_inherits_nothing() {
+    let (mut server, mut raw, old) = start();
+    let delete =
+        DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 30_000, ..Default::default() };
+    assert_eq!(raw.ask(5, &delete).responses[0].error_code, ErrorCode::NONE);
+    raw.create(TOPIC, 1, &[]);
+    let new = pending(&mut raw, 1);
+    commit_fully(&mut raw, &new);
+    let before = stable_offset(&mut raw);
+    commit_fully(&mut raw, &old);
+    assert_eq!(raw.end(TOPIC, 0), 2, "one record and its marker");
+    let offsets = [before, stable_offset(&mut raw), stable_offset(&mut crash(&mut server))];
+    assert_eq!(offsets, [(ErrorCode::NONE, 1); 3]);
+}
+
+#[test]
+fn a_deleted_group_stays_deleted() {
+    for crashes in [false, true] {
+        let (mut server, mut raw, open) = start();
+        if crashes {
+            raw = crash(&mut server);
+        }
+        let deleted = raw.ask(2, &DeleteGroupsRequest { groups_names: vec![GROUP.into()] });
+        assert_eq!(deleted.results[0].error_code, ErrorCode::NONE);
+        commit_fully(&mut raw, &open);
+        assert_eq!(stable_offset(&mut raw), (ErrorCode::NONE, -1));
+    }
+}
+
+#[test]
+fn a_deleted_offset_stays_deleted() {
+    let (_server, mut raw, open) = start();
+    let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
+    let topics = vec![OffsetDeleteRequestTopic { name: TOPIC.into(), partitions }];
+    assert_eq!(
+        raw.ask(0, &OffsetDeleteRequest { group_id: GROUP.into(), topics }).error_code,
+        ErrorCode::NONE
+    );
+    commit_fully(&mut raw, &open);
+    assert_eq!(stable_offset(&mut raw), (ErrorCode::NONE, -1));
+}
