@@ -232,3 +232,21 @@ fn expired_and_unsigned_tokens_are_refused() {
         assert_eq!(raw.try_ask(9, &MetadataRequest::default()).is_some(), is_good, "{token}");
     }
 }
+
+#[test]
+fn deleting_a_user_revokes_its_delegation_tokens() {
+    let secure = Secure::start();
+    let address = secure.addresses[2].as_str();
+    let admin = |words: &[&str]| klamm(&[words, &["-b", address, "--as", "admin:secret"]].concat());
+    let tokens_with_new_password = || {
+        admin(&["user", "set", "alice", "--password", "new"]);
+        let mut raw = Raw::connect(address);
+        raw.ask(1, &SaslHandshakeRequest { mechanism: "PLAIN".into() });
+        raw.ask(2, &SaslAuthenticateRequest { auth_bytes: (&b"\0alice\0new"[..]).into() });
+        raw.ask(3, &DescribeDelegationTokenRequest { owners: None }).tokens.len()
+    };
+    secure.by_delegation();
+    assert_eq!(tokens_with_new_password(), 1);
+    admin(&["user", "delete", "alice"]);
+    assert_eq!(tokens_with_new_password(), 0);
+}

@@ -269,7 +269,25 @@ impl Cluster {
         self.tokens.values()
     }
 
-    pub(crate) fn secure(&self, changes: Vec<SecurityChange>) -> Decision<ClusterRecord, Reply> {
+    /// Revokes the delegation tokens of users who lose their last credential by these changes.
+    fn revocations(&self, changes: &[SecurityChange]) -> Vec<SecurityChange> {
+        if !changes.iter().any(|change| matches!(change, SecurityChange::RemoveCredential { .. })) {
+            return Vec::new();
+        }
+        let mut after = self.clone();
+        changes.iter().for_each(|change| after.replay_security(change));
+        let is_deleted = |user: &str| self.has_user(user) && !after.has_user(user);
+        let orphaned =
+            self.tokens().filter(|token| token.owner.strip_prefix("User:").is_some_and(is_deleted));
+        orphaned.map(|token| SecurityChange::RemoveToken(token.id.clone())).collect()
+    }
+
+    fn has_user(&self, user: &str) -> bool {
+        Mechanism::ALL.into_iter().any(|mechanism| self.credential(user, mechanism).is_some())
+    }
+
+    pub(crate) fn secure(&self, mut changes: Vec<SecurityChange>) -> Decision<ClusterRecord, Reply> {
+        changes.extend(self.revocations(&changes));
         match changes.is_empty() {
             true => Decision::reply(Reply::Done),
             false => Decision::record(ClusterRecord::Secured(changes), Reply::Done),
