@@ -1,7 +1,7 @@
 //! Small batches that inflate to very much: refused by default. A topic without validation stores and serves them as they
 //! are, and looks them up by time within a cap.
 
-use klamm_conformance::{batch, records, unique};
+use klamm_conformance::{Raw, Server, batch, records, run_klamm, unique};
 use klamm_protocol::ErrorCode;
 use klamm_records::{
     BatchBuilder, Codec, Compression, HEAD_BYTES, LENGTH_PREFIX_BYTES, compress, crc32c, field, put_varint,
@@ -52,6 +52,18 @@ fn validation_streams_large_records_and_refuses_bombs() {
     assert_eq!(raw.produce(&topic, 0, bomb(INFLATED_BYTES)).error_code, ErrorCode::MESSAGE_TOO_LARGE);
     assert_eq!(raw.append(&topic, 0, bomb(128 << 20)), 0);
     attacked.survived(24 * MIB);
+}
+
+#[test]
+fn the_command_line_reads_a_highly_compressed_record() {
+    let server = Server::start(&[]);
+    let mut raw = Raw::connect(server.addr());
+    raw.create("uniform", 1, &[]);
+    let mut builder = BatchBuilder::new(Compression::of(Codec::Zstd));
+    builder.push(10, None, Some(&vec![b'x'; 2 << 20]), &[]);
+    raw.append("uniform", 0, builder.build().expect("a batch"));
+    let consumed = run_klamm(&["consume", "uniform", "-e", "-b", server.addr()], &[]);
+    assert_eq!(consumed.stdout.len(), (2 << 20) + 1, "{}", consumed.stderr);
 }
 
 /// A valid batch of one record, whose value is many zstd frames of zeros.

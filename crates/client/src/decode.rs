@@ -65,7 +65,10 @@ pub(crate) fn records(
             Some(decompress(
                 attributes.codec()?,
                 &batch.payload(),
-                DecompressCap::of_bytes(bytes_max.saturating_mul(8).min(BATCH_BYTES_MAX)),
+                DecompressCap {
+                    bytes_max: bytes_max.saturating_mul(8).min(BATCH_BYTES_MAX),
+                    ratio_max: usize::MAX,
+                },
             )?)
         };
         inflated += payload.as_ref().map_or(0, Bytes::len);
