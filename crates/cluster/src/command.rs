@@ -141,6 +141,8 @@ pub enum Command {
         reserved_end: Offset,
         /// The partition's leader epoch in the new shard.
         leader_epoch: Epoch,
+        /// How far that is above the epoch in which the new shard took the partition over.
+        epoch_lead: u32,
     },
     /// Forget a topic.
     DeleteTopic(TopicId),

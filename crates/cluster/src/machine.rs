@@ -224,8 +224,8 @@ impl Machine for Cluster {
                 Decision::record(ClusterRecord::MoveTried(id), Reply::Done)
             }
             Command::TryMove(_) => Decision::reply(Reply::Done),
-            Command::Moved { partition, number, reserved_end, leader_epoch } => {
-                self.decide_moved(partition, number, reserved_end, leader_epoch)
+            Command::Moved { partition, number, reserved_end, leader_epoch, epoch_lead } => {
+                self.decide_moved(partition, number, reserved_end, leader_epoch, epoch_lead)
             }
             Command::DeleteTopic(id) if self.topics.contains_key(&id) => {
                 Decision::record(ClusterRecord::TopicDeleted(id), Reply::Deleted(true))

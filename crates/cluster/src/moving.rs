@@ -176,13 +176,23 @@ impl Cluster {
         number: u64,
         reserved_end: Offset,
         leader_epoch: Epoch,
+        epoch_lead: u32,
     ) -> Decision<ClusterRecord, Reply> {
-        match self.moves.get(&partition) {
-            Some(one) if one.number == number => {
-                Decision::record(ClusterRecord::Moved { partition, reserved_end, leader_epoch }, Reply::Done)
+        let Some(one) = self.moves.get(&partition).filter(|one| one.number == number) else {
+            return Decision::reply(Reply::Done);
+        };
+        // Replay derives the lead from the shard's recorded epoch. While the shard changes its owner, that is not the epoch in which it
+        // took the partition over.
+        let recorded = Epoch(self.shards.get(&one.to).map_or(0, |shard| shard.epoch.0) + epoch_lead);
+        let leader_epoch = match self.class_of(one.to) {
+            // A shard in memory loses its records and leads with its owner: the move has to begin again.
+            Some(StorageClass::Memory) if recorded != leader_epoch && self.brokers.len() > 1 => {
+                return Decision::reply(Reply::Done);
             }
-            _ => Decision::reply(Reply::Done),
-        }
+            Some(StorageClass::Memory) => leader_epoch,
+            _ => recorded,
+        };
+        Decision::record(ClusterRecord::Moved { partition, reserved_end, leader_epoch }, Reply::Done)
     }
 
     pub(crate) fn replay_moved(&mut self, id: PartitionId, reserved_end: Offset, leader_epoch: Epoch) {

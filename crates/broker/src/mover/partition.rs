@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use klamm_cluster::{Command, OFFSETS_RESERVED};
 use klamm_env::{Env, Throttle};
-use klamm_model::{Bug, Epoch, Offset, PartitionId, StorageClass, TopicId, planted};
+use klamm_model::{Bug, Offset, PartitionId, StorageClass, TopicId, planted};
 use klamm_partition::{Move, Standing, Step};
 use klamm_peer::PeerError;
 use klamm_shard::ShardError;
@@ -62,7 +62,7 @@ pub(super) async fn move_partition(
     let mut moving = Moving { id, number: one.number, from, to, in_memory, bytes: 0 };
     let stored = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
     let result = moving.until_served(stored, throttle).await;
-    let Ok((reserved_end, leader_epoch)) = result else {
+    let Ok((reserved_end, served)) = result else {
         // Producers wait. If this is not heard, the next try says it again.
         moving.step(&moving.from, Step::Stay).await?;
         let image = parts.image.load();
@@ -72,7 +72,8 @@ pub(super) async fn move_partition(
         }
         return result.map(|_| 0);
     };
-    let moved = Command::Moved { partition: id, number: one.number, reserved_end, leader_epoch };
+    let (leader_epoch, epoch_lead) = (served.leader_epoch, served.partition.epoch_lead);
+    let moved = Command::Moved { partition: id, number: one.number, reserved_end, leader_epoch, epoch_lead };
     if cluster.ask(moved).await.is_err() {
         // It may have taken effect: that is seen when the shard has loaded again.
         cluster.ready().await.map_err(|_| ShardError::NotServing)?;
@@ -101,13 +102,13 @@ impl Moving {
         site.steps(vec![self.command(step)]).await
     }
 
-    /// Everything up to the point where the new shard serves the partition. Gives the end of its reserved offsets and its leader
-    /// epoch there.
+    /// Everything up to the point where the new shard serves the partition. Gives the end of its reserved offsets and its state
+    /// there.
     async fn until_served(
         &mut self,
         stored: PartitionId,
         throttle: &Throttle,
-    ) -> Result<(Offset, Epoch), MoveError> {
+    ) -> Result<(Offset, Standing), MoveError> {
         // An earlier try may have left the partition without a shard that takes records.
         self.step(&self.from, Step::Stay).await?;
         let mut next = self.arrive(stored).await?;
@@ -129,7 +130,7 @@ impl Moving {
             let reserved_end = if self.in_memory { end + OFFSETS_RESERVED } else { Offset::MAX };
             let serve = Step::Serve { from: left, reserved_end };
             let served = self.step(&self.to, serve).await?.ok_or(MoveError::Changed)?;
-            Ok((reserved_end, served.leader_epoch))
+            Ok((reserved_end, served))
         });
         finish.await.unwrap_or(Err(MoveError::Late))
     }

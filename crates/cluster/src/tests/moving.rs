@@ -41,7 +41,13 @@ impl Story {
     fn moved(&mut self, index: i32, number: Option<u64>) -> bool {
         let partition = PartitionId { topic: TOPIC, index };
         let number = number.unwrap_or_else(|| self.0.move_of(partition).unwrap().number);
-        self.tell(Command::Moved { partition, number, reserved_end: 77, leader_epoch: Epoch(9) });
+        self.tell(Command::Moved {
+            partition,
+            number,
+            reserved_end: 77,
+            leader_epoch: Epoch(9),
+            epoch_lead: 2,
+        });
         self.0.move_of(partition).is_none()
     }
 
@@ -187,4 +193,19 @@ fn epochs_in_memory_begin_anew_with_their_shard() {
     let handovers = story.0.shards().find(|(id, _)| *id == MEMORY).expect("it is there").1.handovers;
     story.tell(Command::Serving { shard: MEMORY, owner: 1, epoch: Epoch(12), handovers });
     assert_eq!(lead(&story), 0);
+}
+
+/// The new shard took the partition over in epoch 7. Its recorded epoch is 0 while it has no owner.
+#[test]
+fn the_epoch_lead_survives_a_change_of_the_new_shards_owner() {
+    for recorded in [0, 6, 7, 8] {
+        let mut story = Story::begin();
+        story.create("a", 1, 1, StorageClass::Memory);
+        story.deliver();
+        set_class(&mut story, "disk").unwrap();
+        assert_eq!(story.place(), [(0, DISK)]);
+        story.0.shards.get_mut(&DISK).unwrap().epoch = Epoch(recorded);
+        assert!(story.moved(0, None));
+        assert_eq!(story.0.epoch_lead(PartitionId { topic: TOPIC, index: 0 }), 2, "epoch {recorded}");
+    }
 }
