@@ -1,6 +1,6 @@
 """Tables under crashes and rivals, and in the hands of other engines."""
 
-import concurrent.futures, http.client, itertools, random, threading
+import concurrent.futures, http.client, itertools, os, pathlib, random, threading
 
 import deltalake, duckdb, polars
 from harness import Refused, eventually
@@ -40,6 +40,62 @@ def test_a_write_is_whole_or_absent_after_a_kill(broker):
             broker.restart()
     found = dict(broker.sql("SELECT batch, count(*) FROM t GROUP BY batch"))
     assert acknowledged <= found.keys() and set(found.values()) == {20000}
+
+
+def table_folders(store):
+    return {path.name for path in store.iterdir() if not path.name.startswith("_")}
+
+
+def test_concurrent_definitions_take_effect_in_turn(start, folder):
+    store = folder / "db"
+    brokers = [start(f"sql.store={store}") for _ in range(2)]
+    with concurrent.futures.ThreadPoolExecutor(6) as pool:
+        for _ in range(2):
+            list(pool.map(lambda n: brokers[n % 2].sql(f"CREATE OR REPLACE TABLE t AS SELECT {n} AS n"), range(6)))
+            assert len(brokers[0].sql("SELECT * FROM t")) == 1
+            assert table_folders(store) == {pathlib.Path(location(brokers[0], "t")).name}
+        drops = [pool.submit(brokers[n % 2].sql, "DROP TABLE t") for n in range(6)]
+    assert sum(drop.exception() is None for drop in drops) == 1 and not table_folders(store)
+
+
+def test_pause_does_not_revive_a_dropped_view(broker):
+    broker.produce("e", [{"n": 1}])
+    for _ in range(3):
+        broker.sql("CREATE MATERIALIZED VIEW v AS SELECT n FROM e")
+        with concurrent.futures.ThreadPoolExecutor(5) as pool:
+            runs = [pool.submit(broker.sql, f"{verb} v") for verb in ["PAUSE", "RESUME", "DROP MATERIALIZED VIEW", "PAUSE", "RESUME"]]
+        runs[2].result()
+        assert broker.sql("SHOW QUERIES") == []
+
+
+def test_the_sweep_deletes_only_what_killed_statements_left(start, folder):
+    store = folder / "db"
+    broker = start(f"sql.store={store}")
+    for name in ["live", "dropped", "unmarked"]:
+        broker.sql(f"CREATE TABLE {name} AS SELECT 1 AS n")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        pool.submit(broker.sql, "CREATE TABLE killed AS SELECT sum(value % 7) AS n FROM range(1000000000000)")
+        eventually(lambda: any(store.glob("killed-*/_delta_log/*.json")) and not any(store.glob("killed-*/_delta_log/*#*")))
+        broker.restart()
+    # What a DROP leaves when it is killed before, and after, it removes the entry.
+    ids = {name.split("-")[0]: name for name in table_folders(store)}
+    for marker in [f"_gc/dropped/{ids['live']}.table", f"_gc/dropped/{ids['dropped']}.table"]:
+        (store / marker).parent.mkdir(parents=True, exist_ok=True)
+        (store / marker).touch()
+    for name in ["dropped", "unmarked"]:
+        (store / f"_catalog/{name}.json").unlink()
+
+    def sweep():
+        broker.sql("CREATE TABLE other (n INT)")
+        broker.sql("DROP TABLE other")
+        return table_folders(store)
+
+    assert sweep() == set(ids.values()), "their statements may still run"
+    (store / "_locks/other@killed").touch()
+    for path in store.rglob("*"):
+        os.utime(path, (1e9, 1e9))
+    assert sweep() == {ids["live"], ids["unmarked"]}
+    assert broker.sql("SELECT * FROM live") == [(1,)]
 
 
 def test_two_brokers_write_one_table_in_s3(s3, start):

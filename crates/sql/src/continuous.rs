@@ -21,14 +21,20 @@ mod watermark;
 use std::{sync::Arc, time::Duration};
 
 use datafusion::{catalog::TableProvider, common::plan_err, error::Result};
-use klamm_client::{At, NewTopic};
+use klamm_client::{At, ErrorCode, NewTopic};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use self::pipeline::Pipeline;
 pub(crate) use self::supervisor::supervise;
 use crate::{
-    Access, Caller, Error, database::Shared, error::of_broker, options::Options, scope::Scope, topic::Layout,
+    Access, Caller, Error,
+    database::Shared,
+    error::of_broker,
+    gc::{Data, Staged},
+    options::Options,
+    scope::Scope,
+    topic::Layout,
 };
 
 /// What `WITH (…)` may have.
@@ -82,7 +88,12 @@ enum Emit {
 
 impl View {
     /// Checks the query, and makes the topics and the table. The view runs once the catalog has it.
-    pub(crate) async fn create(scope: &Scope, name: &str, query: String, options: &Options) -> Result<Self> {
+    pub(crate) async fn create(
+        scope: &Scope,
+        name: &str,
+        query: String,
+        options: &Options,
+    ) -> Result<(Self, Staged)> {
         if !scope.shared.runs_views {
             return plan_err!("a materialized view runs in a broker: use `klamm sql --server`");
         }
@@ -132,6 +143,7 @@ impl View {
                 })
                 .await?;
         }
+        let staged = Staged::begin(&scope.shared, Data { id: view.id.clone(), is_view: true }).await?;
         results::create(&scope.shared.store()?.table(&view.id), &pipeline.schema, emit).await?;
         let configs = vec![
             compact(),
@@ -142,7 +154,7 @@ impl View {
         ];
         let state = NewTopic { name: view.state_name(), partitions: Some(1), replicas: None, configs };
         scope.shared.own_client()?.create_topic(&state).await.map_err(of_broker)?;
-        Ok(view)
+        Ok((view, staged))
     }
 
     fn state_name(&self) -> String {
@@ -173,15 +185,21 @@ impl View {
         shared.own_client()?.abort_transaction(&self.state_name()).await.map_err(of_broker)
     }
 
-    /// Removes the state and the table. The topic with the results stays.
-    pub(crate) async fn discard(&self, shared: &Shared) -> Result<()> {
-        self.fence(shared).await?;
-        let client = shared.own_client()?;
-        client.delete_topics(&[self.state_name()]).await.map_err(of_broker)?;
+    /// Fences the view with this id, and deletes its state, if there is any. The topic with the results stays.
+    pub(crate) async fn delete_state(shared: &Shared, id: &str) -> Result<()> {
+        let (client, name) = (shared.own_client()?, format!("{PREFIX}{id}"));
+        client.abort_transaction(&name).await.map_err(of_broker)?;
+        for (_, deleted) in client.delete_topics(std::slice::from_ref(&name)).await.map_err(of_broker)? {
+            if let Err(error) = deleted
+                && error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+            {
+                return Err(of_broker(error));
+            }
+        }
         shared.views_changed.notify_one();
         // A view that has never committed has no group.
-        let _ = client.delete_group(&self.state_name()).await;
-        shared.store()?.remove_table(&self.id).await
+        let _ = client.delete_group(&name).await;
+        Ok(())
     }
 
     /// A row of `SHOW QUERIES`. It is read from the state's topic, so every broker can tell it.

@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use crate::{
-    Caller, Dialect, Error, FileAccess, Host, OpenStore, Session, continuous, files::Files, store::Store,
+    Caller, Dialect, Error, FileAccess, Host, OpenStore, Session, continuous, files::Files, gc, store::Store,
     threads::Threads,
 };
 
@@ -119,6 +119,7 @@ impl Database {
         {
             of_views.handle().spawn(continuous::supervise(Arc::clone(&shared), client));
         }
+        of_views.handle().spawn(gc::sweep_periodically(Arc::clone(&shared)));
         Ok(Self { shared, _threads: [threads, of_views] })
     }
 

@@ -1,17 +1,22 @@
 //! `CREATE`, `DROP`, `PAUSE` and `RESUME`.
 //!
 //! Invariant: something exists exactly while the catalog has its entry. Its data are written before the entry, and removed after it.
+//! An entry is read again and changed under the lock of its name, so concurrent statements take effect one after the other.
+
+use std::sync::Arc;
 
 use datafusion::{common::plan_err, error::Result};
 use klamm_client::{ErrorCode, NewTopic};
 
 use crate::{
-    Access, ErrorKind,
+    Access, Caller, ErrorKind,
     continuous::View,
+    database::Shared,
     error::of_broker,
+    gc::{self, Data, Staged},
     plan::{IfExists, New},
     scope::Scope,
-    store::{Entry, is_name},
+    store::{Entry, is_name, with_lock},
     table,
     topic::Layout,
 };
@@ -28,18 +33,9 @@ impl Scope {
             );
         }
         self.check(Access::Create, name)?;
-        let taken = |kind: &str| match if_exists {
-            IfExists::Keep => Ok(()),
-            _ => Err(ErrorKind::Exists.because(format!("there is a {kind} {name} already"))),
-        };
         let old = store.entry(name).await?;
-        match &old {
-            Some(Entry::Materialized(_)) if if_exists == IfExists::Replace => {
-                return plan_err!("{name} is a materialized view: DROP it first");
-            }
-            Some(_) if if_exists == IfExists::Replace => self.check(Access::Delete, name)?,
-            Some(old) => return taken(old.kind()),
-            None => {}
+        if !may_define(name, if_exists, old.as_ref(), self.check(Access::Delete, name))? {
+            return Ok(());
         }
         // The entry hides the topic of its name, so it must be about that topic.
         self.check(Access::Describe, name)?;
@@ -50,31 +46,34 @@ impl Scope {
                 {
                     self.check(Access::Alter, name)?;
                 }
-                _ => return taken("topic"),
+                _ => return taken(name, if_exists, "topic"),
             }
         }
-        let entry = self.make(name, what).await?;
-        if old.is_some() {
-            store.replace(name, &entry).await?;
-        } else if !store.add(name, &entry).await? {
-            self.discard(entry).await?;
-            return taken("table");
-        }
-        self.shared.views_changed.notify_one();
-        match old {
-            Some(old) => self.discard(old).await,
-            None => Ok(()),
-        }
+        let (entry, staged) = self.make(name, what).await?;
+        let may_delete = self.check(Access::Delete, name);
+        let publish = publish(
+            Arc::clone(&self.shared),
+            self.caller.clone(),
+            name.to_owned(),
+            if_exists,
+            may_delete,
+            entry,
+            staged,
+        );
+        let replaced = with_lock(&self.shared, name, Box::pin(publish)).await?;
+        self.discard(replaced).await
     }
 
-    async fn make(&self, name: &str, what: New) -> Result<Entry> {
+    async fn make(&self, name: &str, what: New) -> Result<(Entry, Option<Staged>)> {
         Ok(match what {
-            New::Entry(entry) => entry,
+            New::Entry(entry) => (entry, None),
             New::Table { plan, defaults } => {
-                Entry::Table(Box::pin(table::create(self, name, plan, defaults)).await?)
+                let (table, staged) = Box::pin(table::create(self, name, plan, defaults)).await?;
+                (Entry::Table(table), Some(staged))
             }
             New::Materialized { query, options } => {
-                Entry::Materialized(Box::new(Box::pin(View::create(self, name, query, &options)).await?))
+                let (view, staged) = Box::pin(View::create(self, name, query, &options)).await?;
+                (Entry::Materialized(Box::new(view)), Some(staged))
             }
             New::Topic { columns, options } => {
                 let topic = options.text("topic").unwrap_or(name).to_owned();
@@ -88,7 +87,7 @@ impl Scope {
                     ..NewTopic::default()
                 })
                 .await?;
-                Entry::Topic { topic, layout }
+                (Entry::Topic { topic, layout }, None)
             }
         })
     }
@@ -105,10 +104,11 @@ impl Scope {
     }
 
     pub(crate) async fn drop_all(&self, names: &[String], if_exists: bool) -> Result<()> {
-        let mut found = Vec::new();
+        let mut found: Vec<&String> = Vec::new();
         for name in names {
             match self.entry(name).await? {
-                Some(entry) => found.push(self.check(Access::Delete, name).map(|()| (name, entry))?),
+                Some(_) if found.contains(&name) => {}
+                Some(_) => found.push(self.check(Access::Delete, name).map(|()| name)?),
                 None if if_exists => {}
                 None if self.has_topic(name).await? => {
                     return plan_err!(
@@ -118,31 +118,113 @@ impl Scope {
                 None => return Err(self.not_found(name).await),
             }
         }
-        for (name, entry) in found {
-            self.shared.store()?.remove(name).await?;
-            self.discard(entry).await?;
+        for name in found {
+            let unlink = unlink(Arc::clone(&self.shared), self.caller.clone(), name.clone(), if_exists);
+            let dropped = with_lock(&self.shared, name, unlink).await?;
+            self.discard(dropped).await?;
         }
         Ok(())
     }
 
-    /// Removes the data of an entry that the catalog does not have.
-    async fn discard(&self, entry: Entry) -> Result<()> {
-        match entry {
-            Entry::Table(table) => self.shared.store()?.remove_table(&table.id).await,
-            Entry::Materialized(view) => view.discard(&self.shared).await,
-            Entry::Topic { .. } | Entry::View { .. } | Entry::External { .. } => Ok(()),
+    /// Deletes data that the catalog does not have any more. It also sweeps, since a process may end before its periodic sweep.
+    async fn discard(&self, data: Option<Data>) -> Result<()> {
+        if let Some(data) = data {
+            data.delete(&self.shared).await?;
+            gc::sweep(&self.shared).await;
         }
+        Ok(())
     }
 
     pub(crate) async fn pause(&self, name: &str, is_paused: bool) -> Result<()> {
-        let Some(Entry::Materialized(mut view)) = self.entry(name).await? else {
-            return Err(ErrorKind::NotFound
-                .because(format!("there is no materialized view {name}; SHOW QUERIES lists them")));
-        };
+        materialized(name, self.entry(name).await?)?;
         self.check(Access::Alter, name)?;
-        view.is_paused = is_paused;
-        self.shared.store()?.replace(name, &Entry::Materialized(view.clone())).await?;
-        self.shared.views_changed.notify_one();
+        let change = set_paused(Arc::clone(&self.shared), self.caller.clone(), name.to_owned(), is_paused);
+        let view = with_lock(&self.shared, name, change).await?;
         if is_paused { view.fence(&self.shared).await } else { Ok(()) }
+    }
+}
+
+/// The outcome of a `CREATE` whose name is taken.
+fn taken(name: &str, if_exists: IfExists, kind: &str) -> Result<()> {
+    match if_exists {
+        IfExists::Keep => Ok(()),
+        _ => Err(ErrorKind::Exists.because(format!("there is a {kind} {name} already"))),
+    }
+}
+
+/// Whether a `CREATE` takes the place of `old`. False if it succeeds without effect.
+fn may_define(name: &str, if_exists: IfExists, old: Option<&Entry>, may_delete: Result<()>) -> Result<bool> {
+    match old {
+        None => Ok(true),
+        Some(old) if if_exists != IfExists::Replace => taken(name, if_exists, old.kind()).map(|()| false),
+        Some(Entry::Materialized(_)) => plan_err!("{name} is a materialized view: DROP it first"),
+        Some(_) => may_delete.map(|()| true),
+    }
+}
+
+/// Writes an entry, under its lock. Returns the data of the entry that it replaced.
+async fn publish(
+    shared: Arc<Shared>,
+    caller: Caller,
+    name: String,
+    if_exists: IfExists,
+    may_delete: Result<()>,
+    entry: Entry,
+    staged: Option<Staged>,
+) -> Result<Option<Data>> {
+    let store = shared.store()?;
+    let old = store.entry(&name).await?;
+    if !may_define(&name, if_exists, old.as_ref(), may_delete)? {
+        return Ok(None);
+    }
+    let replaced = match &old {
+        Some(old) => Data::mark_dropped(&shared, old).await?,
+        None => None,
+    };
+    if let Some(staged) = staged {
+        staged.keep().await?;
+    }
+    if old.is_some() {
+        store.replace(&name, &entry).await?;
+    } else if !store.add(&name, &entry).await? {
+        // Earlier releases take no lock.
+        Data::mark_dropped(&shared, &entry).await?;
+        return taken(&name, if_exists, "table").map(|()| None);
+    }
+    shared.host.audit(&caller, if old.is_some() { "replaced" } else { "created" }, entry.kind(), &name);
+    shared.views_changed.notify_one();
+    Ok(replaced)
+}
+
+/// Removes an entry, under its lock. Returns its data.
+async fn unlink(shared: Arc<Shared>, caller: Caller, name: String, if_exists: bool) -> Result<Option<Data>> {
+    let store = shared.store()?;
+    let entry = match store.entry(&name).await? {
+        Some(entry) => entry,
+        None if if_exists => return Ok(None),
+        None => return Err(ErrorKind::NotFound.because(format!("another statement has dropped {name}"))),
+    };
+    let dropped = Data::mark_dropped(&shared, &entry).await?;
+    store.remove(&name).await?;
+    shared.host.audit(&caller, "dropped", entry.kind(), &name);
+    Ok(dropped)
+}
+
+/// Changes a view's entry, under its lock.
+async fn set_paused(shared: Arc<Shared>, caller: Caller, name: String, is_paused: bool) -> Result<Box<View>> {
+    let store = shared.store()?;
+    let mut view = materialized(&name, store.entry(&name).await?)?;
+    view.is_paused = is_paused;
+    store.replace(&name, &Entry::Materialized(view.clone())).await?;
+    shared.host.audit(&caller, if is_paused { "paused" } else { "resumed" }, "materialized view", &name);
+    shared.views_changed.notify_one();
+    Ok(view)
+}
+
+fn materialized(name: &str, entry: Option<Entry>) -> Result<Box<View>> {
+    match entry {
+        Some(Entry::Materialized(view)) => Ok(view),
+        _ => Err(ErrorKind::NotFound
+            .because(format!("there is no materialized view {name}; SHOW QUERIES lists them"))),
     }
 }

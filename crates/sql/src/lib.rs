@@ -14,6 +14,7 @@ mod define;
 mod error;
 mod execute;
 mod files;
+mod gc;
 mod host;
 mod options;
 mod plan;

@@ -3,11 +3,13 @@
 //! ```text
 //! _catalog/NAME.json      what the name means: an Entry
 //! NAME-ID/                a Delta table
+//! _locks/, _gc/           empty objects of statements in progress: see `lock` and `crate::gc`
 //! ```
 //!
 //! Contract: any number of processes may use one store. A name is taken by a put that succeeds only if its object is absent.
 
 mod bridge;
+mod lock;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -15,7 +17,8 @@ use datafusion::{
     error::Result,
     execution::runtime_env::RuntimeEnv,
     object_store::{
-        Error, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, path::Path, prefix::PrefixStore,
+        Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, path::Path,
+        prefix::PrefixStore,
     },
 };
 use deltalake_core::{
@@ -27,7 +30,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use url::Url;
 
-pub(crate) use self::bridge::Bridge;
+pub(crate) use self::{bridge::Bridge, lock::with_lock};
 use crate::{
     ErrorKind,
     continuous::View,
@@ -82,6 +85,7 @@ pub(crate) struct Store {
     objects: Arc<dyn ObjectStore>,
     /// Where other programs find it. None in memory.
     place: Option<String>,
+    is_folder: bool,
     tables: Mutex<BTreeMap<String, Arc<Delta>>>,
 }
 
@@ -111,11 +115,11 @@ impl Store {
         };
         let objects: Arc<dyn ObjectStore> = Arc::new(Bridge(Arc::new(PrefixStore::new(bucket, prefix))));
         runtime.register_object_store(&Url::parse(ROOT).expect("it is a URL"), Arc::clone(&objects));
-        Ok(Self { objects, place, tables: Mutex::default() })
+        Ok(Self { objects, is_folder: folder.is_some() && place.is_some(), place, tables: Mutex::default() })
     }
 
     pub(crate) async fn names(&self) -> Result<Vec<String>> {
-        let all: Vec<_> = self.objects.list(Some(&CATALOG.into())).try_collect().await?;
+        let all = self.list(CATALOG).await?;
         Ok(all
             .iter()
             .filter_map(|object| object.location.filename()?.strip_suffix(".json"))
@@ -148,7 +152,25 @@ impl Store {
     }
 
     pub(crate) async fn remove(&self, name: &str) -> Result<()> {
-        Ok(self.objects.delete(&path(name)).await?)
+        self.delete(&path(name)).await
+    }
+
+    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<ObjectMeta>> {
+        Ok(self.objects.list(Some(&folder.into())).try_collect().await?)
+    }
+
+    /// Writes an empty object.
+    pub(crate) async fn touch(&self, path: &Path) -> Result<()> {
+        Ok(self.objects.put(path, PutPayload::new()).await.map(drop)?)
+    }
+
+    pub(crate) async fn exists(&self, path: &Path) -> Result<bool> {
+        was_found(self.objects.head(path).await)
+    }
+
+    /// Deletes an object, if it exists.
+    pub(crate) async fn delete(&self, path: &Path) -> Result<()> {
+        was_found(self.objects.delete(path).await).map(drop)
     }
 
     /// The Delta table with this id. It need not exist yet.
@@ -169,12 +191,32 @@ impl Store {
     pub(crate) async fn remove_table(&self, id: &str) -> Result<()> {
         self.tables.lock().remove(id);
         let all = self.objects.list(Some(&id.into())).map_ok(|object| object.location).boxed();
-        Ok(self.objects.delete_stream(all).try_for_each(async |_| Ok(())).await?)
+        let mut deletions = match &self.place {
+            // Only here are emptied directories removed: elsewhere that would race with puts.
+            Some(folder) if self.is_folder => {
+                let files = object_store::local::LocalFileSystem::new_with_prefix(folder);
+                let files = files.map_err(|error| ErrorKind::Unavailable.because(error))?;
+                Bridge(Arc::new(files.with_automatic_cleanup(true))).delete_stream(all)
+            }
+            _ => self.objects.delete_stream(all),
+        };
+        while let Some(deleted) = deletions.next().await {
+            was_found(deleted)?;
+        }
+        Ok(())
     }
 
     /// Where other programs find a table.
     pub(crate) fn location(&self, id: &str) -> Option<String> {
         self.place.as_ref().map(|place| format!("{}/{id}", place.trim_end_matches('/')))
+    }
+}
+
+fn was_found<T>(outcome: Result<T, Error>) -> Result<bool> {
+    match outcome {
+        Ok(_) => Ok(true),
+        Err(Error::NotFound { .. }) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 

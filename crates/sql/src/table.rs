@@ -18,7 +18,11 @@ use datafusion::{
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{delta::Delta, write::held};
-use crate::{Access, Error, database::Shared, scope::Scope};
+use crate::{
+    Access, Error,
+    gc::{Data, Staged},
+    scope::Scope,
+};
 
 /// Old versions can be read for so long.
 const HISTORY: Duration = Duration::from_hours(24);
@@ -39,7 +43,7 @@ pub(crate) async fn create(
     name: &str,
     plan: CreateMemoryTable,
     defaults: BTreeMap<String, String>,
-) -> Result<Definition> {
+) -> Result<(Definition, Staged)> {
     let (state, is_declared) =
         (Arc::new(scope.context.state()), matches!(*plan.input, LogicalPlan::EmptyRelation(_)));
     // Only then the types of a query are certain.
@@ -65,7 +69,7 @@ pub(crate) async fn create(
     let schema = Schema::new(fields.iter().map(column).collect::<Vec<_>>());
     let id = scope.shared.new_id(name);
     let table = scope.shared.store()?.table(&id);
-    let mut unfinished = Unfinished(Some((Arc::clone(&scope.shared), id.clone())));
+    let staged = Staged::begin(&scope.shared, Data { id: id.clone(), is_view: false }).await?;
     table.create(&schema, None, HISTORY).await?;
     if !is_declared {
         let written = delta::append(table.load().await?, rows, delta::on_this_version()).await?;
@@ -75,19 +79,7 @@ pub(crate) async fn create(
         )
         .await?;
     }
-    unfinished.0 = None;
-    Ok(Definition { id, primary_key, defaults })
-}
-
-/// Removes the files of a table whose statement fails or is cancelled.
-struct Unfinished(Option<(Arc<Shared>, String)>);
-
-impl Drop for Unfinished {
-    fn drop(&mut self) {
-        if let Some((shared, id)) = self.0.take() {
-            shared.threads.clone().spawn(async move { shared.store()?.remove_table(&id).await });
-        }
-    }
+    Ok((Definition { id, primary_key, defaults }, staged))
 }
 
 /// A table in one version, for one caller.

@@ -1,0 +1,104 @@
+//! Orders the changes of one catalog entry across processes. A folder has no compare-and-swap, so this is a lease.
+//!
+//! A contender writes a ticket with a unique name, then lists the tickets. It holds the lock if no other is for its entry;
+//! otherwise it withdraws and retries. Tickets expire by the store's clock. If a holder is suspended for longer than its
+//! lease, the later write wins; whether a folder may be deleted never depends on this lock.
+
+use std::{sync::Arc, time::Duration};
+
+use datafusion::{
+    error::Result,
+    object_store::{ObjectMeta, path::Path},
+};
+use tokio::time::{sleep, timeout};
+
+use crate::{ErrorKind, database::Shared};
+
+const LOCKS: &str = "_locks";
+/// How long the ticket of a killed process blocks its name.
+const LEASE_SECONDS: i64 = 60;
+/// A holder gives up well before its ticket expires.
+const HOLD_MAX: Duration = Duration::from_secs(40);
+const BACKOFF_MS_MAX: u64 = 1000;
+
+/// Dropping it releases it in the background.
+struct Ticket {
+    shared: Arc<Shared>,
+    path: Option<Path>,
+}
+
+impl Ticket {
+    /// None if another statement holds or wants the lock.
+    async fn try_acquire(shared: &Arc<Shared>, name: &str) -> Result<Option<Self>> {
+        let (store, prefix) = (shared.store()?, format!("{LOCKS}/{name}@"));
+        let path = Path::from(format!("{prefix}{:016x}", shared.env.entropy.u64()));
+        let ticket = Self { shared: Arc::clone(shared), path: Some(path.clone()) };
+        store.touch(&path).await?;
+        let (own, others): (Vec<ObjectMeta>, Vec<ObjectMeta>) =
+            store.list(LOCKS).await?.into_iter().partition(|object| object.location == path);
+        let mut is_free = !own.is_empty();
+        for other in others {
+            if own.iter().any(|own| (own.last_modified - other.last_modified).num_seconds() > LEASE_SECONDS) {
+                store.delete(&other.location).await?;
+            } else if other.location.as_ref().starts_with(&prefix) {
+                is_free = false;
+            }
+        }
+        if is_free {
+            return Ok(Some(ticket));
+        }
+        ticket.release().await;
+        Ok(None)
+    }
+
+    async fn release(mut self) {
+        if let Some(path) = self.path.take() {
+            delete_ticket(Arc::clone(&self.shared), path).await;
+        }
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        if let Some(path) = self.path.take() {
+            self.shared.threads.spawn(delete_ticket(Arc::clone(&self.shared), path));
+        }
+    }
+}
+
+async fn delete_ticket(shared: Arc<Shared>, path: Path) {
+    if let Some(store) = &shared.store
+        && let Err(error) = store.delete(&path).await
+    {
+        tracing::warn!(%path, %error, "can't release a lock of the SQL catalog; it expires within a minute");
+    }
+}
+
+/// Runs `change` with the lock of a name. Once begun, it runs to its end even if the statement is cancelled, so that no
+/// write is in flight when the lock is released.
+pub(crate) async fn with_lock<T: Send + 'static>(
+    shared: &Arc<Shared>,
+    name: &str,
+    change: impl Future<Output = Result<T>> + Send + 'static,
+) -> Result<T> {
+    let failed = |error: tokio::task::JoinError| ErrorKind::Internal.because(error);
+    let mut backoff_ms = 20;
+    let ticket = loop {
+        let (owner, name) = (Arc::clone(shared), name.to_owned());
+        let attempt = shared.threads.spawn(async move { Ticket::try_acquire(&owner, &name).await });
+        if let Some(ticket) = attempt.await.map_err(failed)?? {
+            break ticket;
+        }
+        sleep(Duration::from_millis(shared.env.entropy.u64() % backoff_ms)).await;
+        backoff_ms = BACKOFF_MS_MAX.min(2 * backoff_ms);
+    };
+    let changing = shared.threads.spawn(async move {
+        let changed = timeout(HOLD_MAX, change).await;
+        ticket.release().await;
+        changed
+    });
+    changing.await.map_err(failed)?.map_err(|_| {
+        ErrorKind::Unavailable
+            .because(format!("the store timed out; SHOW TABLES tells whether {name} has changed"))
+    })?
+}
