@@ -193,7 +193,8 @@ const commands = {
       while (got.length < count && Date.now() < deadline) {
         const batch = await fetchOnce(broker, topic, partition, next, 500, committed ? 1 : 0)
         got.push(...batch.messages)
-        if (!batch.isEmptyIncludingFiltered()) next = Number(batch.lastOffset()) + 1
+        // The condition under which kafkajs's own consumer advances.
+        if (!batch.isEmpty() || batch.isEmptyDueToFiltering()) next = Number(batch.lastOffset()) + 1
       }
       const lines = got.map(({ offset, timestamp, key, value, headers }) =>
         JSON.stringify({

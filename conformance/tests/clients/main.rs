@@ -61,6 +61,7 @@ mod offsets;
 mod restart;
 mod round_trip;
 mod security;
+mod shapes;
 mod streams;
 mod topics;
 mod wake;

@@ -10,14 +10,13 @@ use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass, TopicId};
 use klamm_partition::Phase;
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::{PartitionView, ShardError, ShardState};
-use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
     Authorizer, GroupShard, Listener, Listeners, Loggers, Logins, PartitionShard, Parts, Tunables,
-    compacting::Compacted, departed::Departed, fetch_sessions::FetchSessions, figures::Requests,
-    followers::Followers, freshness::Freshness, mover::Mover, outbox::Outbox, producer_ids::ProducerIds,
-    quotas::Accounts, request_log::RequestLog, telemetry::Telemetry, traffic::Traffic,
+    departed::Departed, fetch_sessions::FetchSessions, figures::Requests, followers::Followers,
+    freshness::Freshness, mover::Mover, outbox::Outbox, producer_ids::ProducerIds, quotas::Accounts,
+    request_log::RequestLog, telemetry::Telemetry, traffic::Traffic,
 };
 
 /// What the handlers go by.
@@ -76,8 +75,6 @@ pub struct Broker {
     pub(crate) traffic: Traffic,
     pub(crate) accounts: Accounts,
     pub(crate) telemetry: Telemetry,
-    /// What was compacted, and is not noted yet.
-    pub(crate) compacted: Mutex<Vec<Compacted>>,
     /// Limits the log's lines about logins that failed.
     pub(crate) login_lines: LogLimit,
     /// Limits the log's lines about offsets of topics in memory that can't be reserved.
@@ -110,7 +107,6 @@ impl Broker {
             traffic: Traffic::default(),
             accounts: Accounts::default(),
             telemetry: Telemetry::default(),
-            compacted: Mutex::default(),
             config,
             env,
             authorizer,

@@ -1,5 +1,8 @@
-//! Compacts topics with `cleanup.policy=compact`. At each interval, the partitions are looked for of which enough is new, the dirtiest
-//! first. Their new keys are learned, and then the shard rewrites their segments. The rules are in [`Compaction`].
+//! Compacts topics with `cleanup.policy=compact`. At each interval, `schedule` finds the partitions that are due. Their new keys are
+//! learned, and then the shard rewrites their segments. The rules are in [`Rules`]. `erasure` removes what was deleted in other ways.
+
+mod erasure;
+mod schedule;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,76 +12,70 @@ use std::{
 
 use bytes::Bytes;
 use klamm_env::busy;
-use klamm_model::{Epoch, Offset, PartitionId, ShardId, StorageClass};
+use klamm_model::{Offset, PartitionId, ShardId};
 use klamm_partition::{Command, Compaction as Rules, LastOffsets, Phase};
 use klamm_records::{Limits, batches, validate};
-use klamm_shard::{Ack, PartitionView, Room, ShardState};
+use klamm_shard::{Ack, CompactionPlan, ReadError, Room, ShardState};
 use tokio::task::JoinHandle;
 
-use crate::{Broker, LogConfig, PartitionShard};
+use self::schedule::{Due, Schedule};
+use crate::{Broker, PartitionShard};
 
 /// What a key takes in memory while its partition is compacted, in bytes, with the room that a table keeps free.
 const KEY_BYTES: usize = 48;
 /// Read at once to learn keys.
 const PIECE_BYTES: usize = 1 << 20;
-/// While a shard compacts, it is woken so often: an idle one does nothing.
-const WAKE_EVERY: Duration = Duration::from_millis(100);
+/// A round begins no further search for tombstones in a shard once it has read so many bytes for that.
+const SEARCH_BYTES_MAX: u64 = 256 << 20;
 
-/// The task. Dropping this ends it.
-pub struct Compaction(JoinHandle<()>);
+/// The compacted partitions that this broker serves.
+type Schedules = BTreeMap<ShardId, BTreeMap<PartitionId, Schedule>>;
+
+/// The tasks. Dropping this ends them.
+pub struct Compaction {
+    broker: Arc<Broker>,
+    tasks: Vec<JoinHandle<()>>,
+}
 
 impl Compaction {
     /// Starts the task. It rests for `interval` after each round, and uses `memory_bytes` for keys.
     pub fn start(broker: Arc<Broker>, interval: Duration, memory_bytes: usize) -> Self {
-        Self(tokio::spawn(async move {
-            loop {
-                tokio::time::sleep(interval).await;
-                broker.compact(memory_bytes / KEY_BYTES).await;
-            }
-        }))
+        let task = tokio::spawn(Arc::clone(&broker).compact_always(interval, memory_bytes / KEY_BYTES));
+        Self { broker, tasks: vec![task] }
+    }
+
+    /// Also removes the bytes of deleted records from the stores at this interval; never if it is zero.
+    pub fn erase_every(mut self, interval: Duration) -> Self {
+        if !interval.is_zero() {
+            self.tasks.push(tokio::spawn(erasure::run(Arc::clone(&self.broker), interval)));
+        }
+        self
     }
 }
 
 impl Drop for Compaction {
     fn drop(&mut self) {
-        self.0.abort();
+        self.tasks.iter().for_each(JoinHandle::abort);
     }
 }
 
-/// A partition to compact.
-struct Dirty {
-    id: PartitionId,
-    view: Arc<PartitionView>,
-    log: LogConfig,
-    /// The part of it that is new.
-    ratio: f64,
-}
-
-/// What was compacted, and may not be noted yet.
-pub(crate) struct Compacted {
-    shard: ShardId,
-    until: Vec<(PartitionId, Offset)>,
-    /// By whom. A new owner of the shard may find the old segments.
-    epoch: Epoch,
-    /// After so many checkpoints of the shard its new segments count for all owners to come.
-    after: u64,
-}
-
-fn is_due(dirty: &Dirty, now_ms: i64) -> bool {
-    let dirt = dirty.view.dirt();
-    let is_old = dirt
-        .dirty_since_ms
-        .is_some_and(|since| now_ms.saturating_sub(since) > dirty.log.compaction_lag_max_ms);
-    dirt.dirty_bytes > 0 && (dirty.ratio > dirty.log.dirty_ratio_min || is_old)
-}
-
 impl Broker {
-    /// One round over all shards. At most `keys_max` keys are in memory.
-    pub(crate) async fn compact(&self, keys_max: usize) {
-        let (now_ms, tunables) = (self.env.clock.wall_ms(), self.tunables());
-        let mut by_shard = BTreeMap::<ShardId, Vec<Dirty>>::new();
-        let waiting = self.note_compacted().await;
-        let image = self.parts.image.load();
+    /// At most `keys_max` keys are in memory.
+    async fn compact_always(self: Arc<Self>, interval: Duration, keys_max: usize) {
+        let mut schedules = Schedules::new();
+        loop {
+            tokio::time::sleep(interval).await;
+            schedules = self.refresh_schedules(schedules);
+            for (id, partitions) in &mut schedules {
+                let Some(shard) = self.parts.shard(*id) else { continue };
+                let due = self.due_for_compaction(&shard, partitions).await;
+                self.compact_shard(&shard, due, keys_max).await;
+            }
+        }
+    }
+
+    fn refresh_schedules(&self, mut old: Schedules) -> Schedules {
+        let (image, tunables, mut new) = (self.parts.image.load(), self.tunables(), Schedules::new());
         for topic in image.topics() {
             let log = tunables.log.with(&topic.configs);
             if !log.cleanup_compact {
@@ -86,139 +83,169 @@ impl Broker {
             }
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let id = PartitionId { topic: topic.id, index };
-                if waiting.contains(&id) || image.move_of(id).is_some() {
-                    continue;
-                }
                 let view = self.parts.shard(partition.shard).and_then(|shard| shard.view.get(id));
-                let Some(view) = view.filter(|view| view.phase() == Phase::Serving) else { continue };
-                let ratio = view.dirt().ratio();
-                let dirty = Dirty { id, view, log: log.clone().into_owned(), ratio };
-                if is_due(&dirty, now_ms) {
-                    by_shard.entry(partition.shard).or_default().push(dirty);
-                }
+                let view = view.filter(|view| view.phase() == Phase::Serving && image.move_of(id).is_none());
+                let Some(view) = view else { continue };
+                let known = old.get_mut(&partition.shard).and_then(|partitions| partitions.remove(&id));
+                let schedule = Schedule::renew(known, view, Arc::clone(topic), log.clone().into_owned());
+                new.entry(partition.shard).or_default().insert(id, schedule);
             }
         }
-        for (id, mut dirty) in by_shard {
-            dirty.sort_by(|one, other| other.ratio.total_cmp(&one.ratio));
-            let Some(shard) = self.parts.shard(id) else { continue };
-            let ShardState::Serving(epoch) = shard.shard.state() else { continue };
-            let Some(until) = self.compact_shard(&shard, dirty, keys_max).await else { continue };
-            let is_local =
-                matches!(image.class_of(id), Some(StorageClass::Disk | StorageClass::Memory) | None);
-            let after = if is_local { 0 } else { shard.view.checkpoints() + 2 };
-            self.compacted.lock().push(Compacted { shard: id, until, epoch, after });
-        }
-        self.note_compacted().await;
+        new
     }
 
-    /// Has shards remember what was compacted, once that can't be lost. Gives the partitions that still wait for it.
-    async fn note_compacted(&self) -> BTreeSet<PartitionId> {
-        let (mut waiting, mut left) = (BTreeSet::new(), Vec::new());
-        let all = std::mem::take(&mut *self.compacted.lock());
-        for compacted in all {
-            let Some(shard) = self.parts.shard(compacted.shard) else { continue };
-            if shard.shard.state() != ShardState::Serving(compacted.epoch) {
-                continue;
-            }
-            if shard.view.checkpoints() < compacted.after {
-                waiting.extend(compacted.until.iter().map(|(id, _)| *id));
-                // An idle shard makes no checkpoints. This writes an entry, if its store is shared.
-                let _ = shard.shard.proven().await;
-                left.push(compacted);
-                continue;
-            }
-            // A partition that moves may have copies of what is gone here.
-            let image = self.parts.image.load();
-            let stays = compacted.until.into_iter().filter(|(id, _)| image.move_of(*id).is_none());
-            let commands = stays.map(|(partition, until)| Command::Compacted { partition, until });
-            if let Err(error) = shard.shard.submit(commands.collect(), Ack::Durable).await {
-                tracing::warn!(%error, "partitions were compacted, and are compacted again in the next round");
-            }
-        }
-        self.compacted.lock().extend(left);
-        waiting
-    }
-
-    /// Gives up to where each partition was compacted.
-    async fn compact_shard(
+    /// The partitions to compact now, the most urgent first. Seals the journal's active file if one of them needs that.
+    async fn due_for_compaction<'a>(
         &self,
         shard: &PartitionShard,
-        dirty: Vec<Dirty>,
-        keys_max: usize,
-    ) -> Option<Vec<(PartitionId, Offset)>> {
-        let (mut all, mut keys) = (Vec::new(), 0);
-        for one in dirty {
-            if keys >= keys_max {
-                break; // another round
+        partitions: &'a mut BTreeMap<PartitionId, Schedule>,
+    ) -> Vec<(Due, &'a mut Schedule)> {
+        let (now_ms, mut needs_roll) = (self.env.clock.wall_ms(), false);
+        for schedule in partitions.values_mut() {
+            schedule.observe(&shard.view, now_ms).await;
+        }
+        let (mut forked, mut candidates) = (None::<BTreeSet<PartitionId>>, Vec::new());
+        for (id, schedule) in partitions {
+            let rolls = schedule.needs_roll(now_ms);
+            if !rolls && schedule.due(now_ms).is_none() {
+                continue;
             }
-            match self.learn(shard, &one, keys_max - keys).await {
-                Ok(Some((rules, learned))) => {
-                    keys += learned;
-                    all.push((one.id, rules));
-                }
+            if forked.get_or_insert_with(|| shard.view.forked()).contains(id) {
+                schedule.report_fork();
+                continue;
+            }
+            needs_roll |= rolls;
+            candidates.push(schedule);
+        }
+        if needs_roll && !shard.shard.checkpoint().await {
+            tracing::warn!("the journal can't be sealed for compaction; trying again in the next round");
+        }
+        let due = candidates.into_iter().filter_map(|schedule| Some((schedule.due(now_ms)?, schedule)));
+        let mut due: Vec<_> = due.collect();
+        due.sort_by_key(|(due, _)| *due);
+        due
+    }
+
+    async fn compact_shard(&self, shard: &PartitionShard, due: Vec<(Due, &mut Schedule)>, keys_max: usize) {
+        let state @ ShardState::Serving(_) = shard.shard.state() else { return };
+        let (mut plans, mut planned, mut keys, mut searched_bytes) = (Vec::new(), Vec::new(), 0, 0);
+        for (due, schedule) in due {
+            let partition = schedule.view.id;
+            let is_current = shard.view.get(partition).is_some_and(|view| Arc::ptr_eq(&view, &schedule.view));
+            if !is_current || keys >= keys_max || searched_bytes >= SEARCH_BYTES_MAX {
+                continue; // another round
+            }
+            let dirt = schedule.view.dirt();
+            searched_bytes += if due == Due::Tombstones { dirt.clean_bytes } else { 0 };
+            match self.plan_compaction(shard, schedule, due, keys_max - keys).await {
                 Ok(None) => {}
+                Ok(Some((rules, plan, _))) if plan.is_empty() && rules.until() <= dirt.compacted => {
+                    schedule.horizon_ms = rules.next_horizon_ms();
+                }
+                Ok(Some((rules, plan, learned))) => {
+                    keys += learned;
+                    plans.push((partition, plan));
+                    planned.push((schedule, rules));
+                }
                 Err(error) => {
-                    tracing::warn!(partition = %one.id, %error, "a partition can't be compacted; trying again in the next round");
+                    tracing::warn!(%partition, %error, "a partition can't be compacted; trying again in the next round");
                 }
             }
         }
-        if all.is_empty() {
+        if plans.is_empty() {
+            return;
+        }
+        let (began, before) = (self.env.clock.monotonic(), shard.view.figures());
+        let reached = self.rewrite_segments(shard, state, plans).await.unwrap_or_default();
+        for (schedule, rules) in planned {
+            let is_complete = reached.get(&schedule.view.id) == Some(&rules.until());
+            schedule.horizon_ms = if is_complete { rules.next_horizon_ms() } else { i64::MIN };
+        }
+        if !reached.is_empty() {
+            let took_ms = (self.env.clock.monotonic() - began).as_millis() as u64;
+            let rewritten_bytes = shard.view.figures().merged_bytes.saturating_sub(before.merged_bytes);
+            tracing::info!(
+                partitions = reached.len(),
+                keys,
+                rewritten_bytes,
+                took_ms,
+                "partitions compacted"
+            );
+        }
+    }
+
+    /// Carries out plans that were made while the shard was in `state`. Records and returns up to where each partition is compacted.
+    /// None if the shard was loaded again or its store failed, which it logs.
+    async fn rewrite_segments(
+        &self,
+        shard: &PartitionShard,
+        state: ShardState,
+        plans: Vec<(PartitionId, CompactionPlan)>,
+    ) -> Option<BTreeMap<PartitionId, Offset>> {
+        if shard.shard.state() != state {
             return None;
         }
-        let (began, partitions, before) = (self.env.clock.monotonic(), all.len(), shard.view.figures());
-        let mut told = shard.view.compact(all);
-        let compacted = loop {
-            tokio::select! { biased;
-                told = &mut told => break told,
-                () = tokio::time::sleep(WAKE_EVERY) => shard.shard.settled().await.ok()?,
-            }
+        let walk = shard.view.compact(plans);
+        shard.shard.settled().await.ok()?;
+        let mut reached = tokio::select! { biased;
+            reached = walk => reached.ok()?,
+            () = shard.shard.ended() => return None,
         };
-        // The shard was loaded again, or a segment is damaged, which the log says.
-        let compacted = compacted.ok()?;
-        let took_ms = (self.env.clock.monotonic() - began).as_millis() as u64;
-        let rewritten_bytes = shard.view.figures().merged_bytes.saturating_sub(before.merged_bytes);
-        tracing::info!(partitions, keys, rewritten_bytes, took_ms, "partitions compacted");
-        Some(compacted)
+        // Until a checkpoint names the new segments, a remote store keeps the old ones, and the next owner would use them.
+        if reached.is_empty() || (shard.shard.is_remote() && !shard.shard.checkpoint().await) {
+            return None;
+        }
+        if shard.shard.state() != state {
+            return None;
+        }
+        // A partition that moves may have copies of what is gone here.
+        reached.retain(|(id, _)| self.parts.image.load().move_of(*id).is_none());
+        let commands = reached.iter().map(|&(partition, until)| Command::Compacted { partition, until });
+        let commands = commands.collect();
+        shard.shard.submit(commands, Ack::Durable).await.ok()?;
+        Some(reached.into_iter().collect())
     }
 
-    /// Learns the keys that are new in a partition. None if nothing can be compacted yet.
-    async fn learn(
+    /// Learns the keys that are new in a partition, and returns their number, too. None if nothing can be compacted yet.
+    async fn plan_compaction(
         &self,
         shard: &PartitionShard,
-        dirty: &Dirty,
+        schedule: &Schedule,
+        due: Due,
         keys_max: usize,
-    ) -> Result<Option<(Rules, usize)>, String> {
+    ) -> Result<Option<(Arc<Rules>, CompactionPlan, usize)>, ReadError> {
+        let (view, log) = (&schedule.view, &schedule.log);
+        let damaged = |error: klamm_records::BatchError| ReadError::Storage(error.to_string());
         // In this order: what ends meanwhile lies behind the end.
-        let marks = dirty.view.watermarks();
-        let (dirt, transactions) = (dirty.view.dirt(), dirty.view.transactions());
+        let marks = view.watermarks();
+        let (dirt, transactions) = (view.dirt(), view.transactions());
         let end = dirt.sealed_end.min(marks.last_stable_offset);
         let now_ms = self.env.clock.wall_ms();
-        let young_ms = now_ms.saturating_sub(dirty.log.compaction_lag_min_ms);
+        let young_ms = now_ms.saturating_sub(log.compaction_lag_min_ms);
         let mut last = LastOffsets::new([self.env.entropy.u64(), self.env.entropy.u64()], keys_max);
         let mut at = dirt.compacted.max(marks.log_start);
-        'reading: while at < end {
-            let room = Room { end, ..Room::from(PIECE_BYTES) };
-            let fetched =
-                shard.view.read(&dirty.view, at, room, true).await.map_err(|error| error.to_string())?;
+        // A pass for expired tombstones learns nothing: it would set new horizons, and each of them would cause another pass.
+        'reading: while at < end && due != Due::Tombstones {
+            let fetched = shard.view.read(view, at, Room { end, ..Room::from(PIECE_BYTES) }, true).await?;
             if fetched.bytes == 0 {
                 break;
             }
             let bytes = Bytes::from(fetched.pieces.concat());
             for batch in batches(&bytes) {
-                let batch = batch
-                    .and_then(|raw| validate(raw, &Limits::broker()))
-                    .map_err(|error| error.to_string())?;
-                let is_young = dirty.log.compaction_lag_min_ms > 0 && batch.header().max_timestamp > young_ms;
-                if is_young
-                    || !busy(|| last.learn(&batch, &transactions)).map_err(|error| error.to_string())?
-                {
+                let batch = batch.and_then(|raw| validate(raw, &Limits::broker())).map_err(damaged)?;
+                let is_young = log.compaction_lag_min_ms > 0 && batch.header().max_timestamp > young_ms;
+                if is_young || !busy(|| last.learn(&batch, &transactions)).map_err(damaged)? {
                     break 'reading;
                 }
                 at = batch.header().next_offset();
             }
         }
+        if at <= dirt.compacted && !schedule.has_expired_tombstones(now_ms) {
+            return Ok(None);
+        }
         let keys = last.keys();
-        let rules = Rules::new(last, &transactions, at, now_ms, dirty.log.delete_retention_ms);
-        Ok((at > dirt.compacted).then_some((rules, keys)))
+        let rules = Arc::new(Rules::new(last, &transactions, at, now_ms, log.delete_retention_ms));
+        let plan = shard.view.plan_compaction(view, Arc::clone(&rules)).await?;
+        Ok(Some((rules, plan, keys)))
     }
 }

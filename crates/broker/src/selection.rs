@@ -103,7 +103,7 @@ impl Selection {
         }
         while given < selected.end {
             let end = selected.end.min(given + i64::from(i32::MAX));
-            let gap = nothing_in(given, end);
+            let gap = nothing_in(given, end, -1);
             selected.bytes += gap.len();
             selected.pieces.push(gap);
             given = end;
@@ -115,6 +115,9 @@ impl Selection {
     fn pick(&self, header: &BatchHeader, batch: Stored, from: Offset, budget: &mut usize) -> Vec<Bytes> {
         let payload = batch.payload();
         *budget = budget.saturating_sub(payload.len().max(1));
+        if header.record_count == 0 {
+            return vec![];
+        }
         if header.attributes.is_control() {
             // Readers need to know where an aborted transaction ends.
             let mut markers = RecordIter::new(&payload, header.record_count).flatten();
@@ -172,10 +175,34 @@ fn batches(pieces: Vec<Bytes>) -> impl Iterator<Item = Stored> {
     })
 }
 
+/// Hides the batches without records that compaction leaves. aiokafka and kafka-python fail on an empty control batch, and other clients
+/// stall on a response of empty batches. If the last batch is empty, a marker at its last offset takes the reader past it.
+pub(crate) fn without_empty_batches(mut fetched: Fetched) -> Fetched {
+    let is_empty = |header: &BatchHeader| header.record_count == 0;
+    let mut heads = fetched.pieces.iter().filter(|piece| piece.len() == HEAD_BYTES);
+    // The record count is the last field of a head.
+    if !heads.any(|head| head.ends_with(&[0; 4])) {
+        return fetched;
+    }
+    let mut last_empty = None;
+    for batch in batches(std::mem::take(&mut fetched.pieces)) {
+        last_empty = batch.header().filter(is_empty);
+        if last_empty.is_none() {
+            fetched.pieces.extend(batch.pieces());
+        }
+    }
+    let marker =
+        |last: BatchHeader| nothing_in(last.last_offset(), last.next_offset(), last.partition_leader_epoch);
+    fetched.pieces.extend(last_empty.map(marker));
+    fetched.bytes = fetched.pieces.iter().map(Bytes::len).sum();
+    fetched
+}
+
 /// A batch that says of these offsets that nothing is there: its only record is a marker of no producer at the end.
-fn nothing_in(from: Offset, end: Offset) -> Bytes {
+fn nothing_in(from: Offset, end: Offset, leader_epoch: i32) -> Bytes {
     let last = i32::try_from(end - from - 1).expect("the caller keeps to it");
-    let mut gap = BatchBuilder::new(Compression::default()).base_offset(from).control();
+    let mut gap =
+        BatchBuilder::new(Compression::default()).base_offset(from).leader_epoch(leader_epoch).control();
     gap.push_at(last, -1, Some(COMMIT), Some(&[0; 6]), &[]);
     gap.build().expect("it is small")
 }
@@ -185,7 +212,7 @@ fn nothing_in(from: Offset, end: Offset) -> Bytes {
 fn gaps_are_batches() {
     use klamm_records::{Limits, single, validate};
     for (from, end) in [(0, 1), (5, 1000), (7, 7 + i64::from(i32::MAX))] {
-        let batch = validate(single(&nothing_in(from, end)).unwrap(), &Limits::broker()).unwrap();
+        let batch = validate(single(&nothing_in(from, end, -1)).unwrap(), &Limits::broker()).unwrap();
         assert_eq!((batch.header().base_offset, batch.header().next_offset()), (from, end));
         assert!(batch.header().attributes.is_control());
     }

@@ -10,8 +10,7 @@ use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Env;
 use klamm_model::ShardId;
-use klamm_partition::Partitions;
-use klamm_shard::{Inspected, inspect};
+use klamm_shard::{Inspected, inspect, inspect_partitions};
 use klamm_store::StorageCheck;
 use tokio::time::timeout;
 
@@ -96,7 +95,7 @@ pub async fn check(config: &Config, env: &Env) -> Result<Vec<ShardReport>, Store
             }
             ShardRole::Partitions(class) if class.is_durable() => {
                 let Some(store) = stores.log(id, class).await? else { continue };
-                let found = inspect::<Partitions>(&store).await.map_err(unreadable(id))?;
+                let found = inspect_partitions(&store).await.map_err(unreadable(id))?;
                 report(id, format!("partitions ({})", class.name()), found)
             }
             ShardRole::Partitions(_) => continue,

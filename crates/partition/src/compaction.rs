@@ -10,6 +10,7 @@
 use std::{
     collections::{BTreeMap, HashMap, hash_map::Entry},
     hash::Hasher as _,
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
 };
 
 use bytes::Bytes;
@@ -88,6 +89,7 @@ pub struct Compaction {
     until: Offset,
     now_ms: i64,
     delete_retention_ms: i64,
+    next_horizon_ms: AtomicI64,
 }
 
 impl Compaction {
@@ -103,12 +105,17 @@ impl Compaction {
         for one in transactions.aborted(0, until) {
             aborted.entry(one.producer).or_default().push((one.first_offset, one.last_offset));
         }
-        Self { last, aborted, until, now_ms, delete_retention_ms }
+        Self { last, aborted, until, now_ms, delete_retention_ms, next_horizon_ms: AtomicI64::new(i64::MAX) }
     }
 
     /// Where it ends.
     pub fn until(&self) -> Offset {
         self.until
+    }
+
+    /// When the first tombstone expires that [`Compaction::judge`] has kept, wall clock; `i64::MAX` if it kept none.
+    pub fn next_horizon_ms(&self) -> i64 {
+        self.next_horizon_ms.load(Relaxed)
     }
 
     /// The batch as it is from now on; None if it stays as it is. It may have no records left.
@@ -148,6 +155,9 @@ impl Compaction {
             keeps_tombstones |= stays && record.value.is_none();
             stays
         })?;
+        if keeps_tombstones && let Some(horizon_ms) = horizon_ms.or(new_horizon) {
+            self.next_horizon_ms.fetch_min(horizon_ms, Relaxed);
+        }
         if !keeps_tombstones || horizon_ms.is_some() {
             return Ok(rewritten);
         }

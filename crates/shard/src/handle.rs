@@ -11,6 +11,7 @@ use std::{
 use klamm_env::{Counted, Times, watch};
 use klamm_machine::Machine;
 use klamm_model::{Epoch, Slot};
+use parking_lot::Mutex;
 use tokio::sync::{
     RwLock,
     mpsc::{self, error::TrySendError},
@@ -77,6 +78,8 @@ pub struct Progress {
     checkpointed: AtomicU64,
     appended_bytes: AtomicU64,
     appends: Times,
+    /// Callers of [`Shard::checkpoint`] for whom the journal has not rolled yet.
+    pub(crate) checkpoint_requests: Mutex<Vec<oneshot::Sender<()>>>,
 }
 
 impl Progress {
@@ -128,6 +131,7 @@ pub struct Shard<M: Machine> {
     pub(crate) state: watch::Receiver<ShardState>,
     pub(crate) stop: watch::Sender<bool>,
     pub(crate) progress: Arc<Progress>,
+    pub(crate) is_remote: bool,
 }
 
 impl<M: Machine> Clone for Shard<M> {
@@ -138,6 +142,7 @@ impl<M: Machine> Clone for Shard<M> {
             state: self.state.clone(),
             stop: self.stop.clone(),
             progress: Arc::clone(&self.progress),
+            is_remote: self.is_remote,
         }
     }
 }
@@ -198,6 +203,25 @@ impl<M: Machine> Shard<M> {
         self.submit(Vec::new(), Ack::Proven).await.map(drop)
     }
 
+    /// Seals the active journal file, and trims the journal to a checkpoint that is begun after this call. False if the disk is full,
+    /// the shard lost its journal, or the store took too long.
+    pub async fn checkpoint(&self) -> bool {
+        const CHECKPOINT_WAIT: Duration = Duration::from_secs(30);
+        let (request, done) = oneshot::channel();
+        {
+            let mut requests = self.progress.checkpoint_requests.lock();
+            requests.retain(|request| !request.is_closed());
+            requests.push(request);
+        }
+        // The empty request wakes an idle shard.
+        let made = async { self.settled().await.is_ok() && done.await.is_ok() };
+        tokio::select! { biased;
+            made = made => made,
+            () = self.ended() => false,
+            () = tokio::time::sleep(CHECKPOINT_WAIT) => false,
+        }
+    }
+
     /// All slots of the journal below this one are durable, as far as this owner knows.
     pub fn durable(&self) -> Slot {
         Slot(self.progress.durable.load(Ordering::Acquire))
@@ -208,6 +232,11 @@ impl<M: Machine> Shard<M> {
     pub fn waits_since(&self) -> Option<Duration> {
         let is_at_work = matches!(*self.state.borrow(), ShardState::Loading | ShardState::Serving(_));
         self.progress.waits_since().filter(|_| is_at_work)
+    }
+
+    /// Whether its segments count only once a checkpoint names them (`docs/adr/0012`).
+    pub fn is_remote(&self) -> bool {
+        self.is_remote
     }
 
     /// How it writes.

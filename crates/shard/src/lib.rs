@@ -15,6 +15,7 @@ mod cleaning;
 mod following;
 mod handle;
 mod image;
+mod inspection;
 mod partitions;
 mod pipeline;
 mod recovery;
@@ -28,11 +29,11 @@ pub use checkpoint::{Checkpoint, restore_chunk};
 pub use following::{FollowError, Follower};
 pub use handle::{Ack, Progress, Shard, ShardError, ShardState};
 pub use image::{Image, ImageView};
+pub use inspection::{Inspected, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication};
 pub use partitions::{
-    Compacted, Dirt, Fetched, PartitionView, Partitions, PartitionsView, ReadError, Room, SegmentFigures,
-    TimestampQuery, Waiter, Watermarks,
+    Compacted, CompactionPlan, Dirt, EraseError, Fetched, PartitionView, Partitions, PartitionsView,
+    ReadError, Room, SegmentFigures, TimestampQuery, Waiter, Watermarks,
 };
-pub use recovery::{Inspected, inspect};
 pub use runtime::ShardConfig;
 pub use view::{Placed, Published, Served, View};

@@ -2,6 +2,7 @@
 //! its own lock, which is held only for look-ups, never across I/O.
 
 mod compacting;
+mod erasure;
 mod held;
 mod partition;
 mod policy;
@@ -11,19 +12,15 @@ mod state;
 mod view;
 mod waiters;
 
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
-};
+use std::{collections::HashMap, sync::Arc};
 
 use klamm_model::PartitionId;
 use klamm_store::{KeepOf, Segments, Tiering};
 use parking_lot::{Mutex, RwLock};
 
-pub use compacting::{Compacted, Dirt};
+pub use compacting::{Compacted, CompactionPlan, Dirt};
+pub use erasure::EraseError;
+pub(crate) use erasure::LiveOffsets;
 pub use held::SegmentFigures;
 pub use partition::{PartitionView, Watermarks};
 pub use read::{Fetched, ReadError, Room, TimestampQuery};
@@ -37,15 +34,14 @@ pub struct Partitions {
     figures: Mutex<SegmentFigures>,
     /// What is being compacted.
     walk: Mutex<Option<compacting::Walk>>,
-    /// Checkpoints that this owner has brought to the journal's head.
-    checkpoints: AtomicU64,
+    erasure: Mutex<erasure::Erasure>,
 }
 
 impl Partitions {
     /// The readers' side and the view that fills it. `tail_bytes`: how much of the newest data stays in memory.
     pub fn new(segments: Arc<dyn Segments>, tail_bytes: usize) -> (Arc<Self>, PartitionsView) {
-        let (views, figures, walk, checkpoints) = Default::default();
-        let partitions = Arc::new(Self { views, segments, figures, walk, checkpoints });
+        let (views, figures, walk, erasure) = Default::default();
+        let partitions = Arc::new(Self { views, segments, figures, walk, erasure });
         (Arc::clone(&partitions), PartitionsView::new(partitions, tail_bytes))
     }
 
@@ -59,12 +55,6 @@ impl Partitions {
     pub async fn tier(&self, cluster: [u8; 16], keep: &KeepOf<'_>) -> Result<(), ReadError> {
         let tiering = Tiering { cluster, keep, check: read::is_whole };
         self.segments.tier(tiering).await.map_err(|error| ReadError::Storage(error.to_string()))
-    }
-
-    /// How many checkpoints this owner has brought to the journal's head. On remote stores, a segment that was written anew counts after a
-    /// restart only if one names it: the second one after that does (`docs/adr/0012`).
-    pub fn checkpoints(&self) -> u64 {
-        self.checkpoints.load(Relaxed)
     }
 
     /// What the segments take, and how much of it is live, as of the last look for something to clean up.

@@ -9,13 +9,12 @@ use klamm_machine::{At, Corrupt, Machine, PayloadReader, Record};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
     AcquireError, Claim, Entry, EntryKind, Journal, Key, Ownership, SegmentError, SegmentInfo, ShardStore,
-    SnapshotError, StorageCheck, acquire, flatten,
+    SnapshotError, acquire, flatten,
 };
 
 use crate::{
     Placed, Published, Served, View,
     checkpoint::{Boundary, Checkpoint, LoadError},
-    following,
 };
 
 /// How much of the journal is read at a time.
@@ -189,45 +188,6 @@ async fn load<M: Machine, V: View<M>>(
     view.loaded();
     let (ownership, named) = (ownership.clone(), BTreeSet::new());
     Ok(Pass::Loaded(Loaded { machine, ownership, boundaries, file_start, named, trimmed, replayed }))
-}
-
-/// A shard as its stores have it, read without taking it over: whoever owns it goes on.
-pub struct Inspected<M> {
-    /// The state at the end of the journal.
-    pub machine: M,
-    /// How many entries the journal has behind the newest checkpoint.
-    pub entries: u64,
-    /// What its segments take, and whether all of them are there.
-    pub storage: StorageCheck,
-}
-
-/// Reads a shard without taking it over.
-///
-/// # Errors
-/// The error that [`crate::Shard`] would report while it loads, as readable text.
-pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, String> {
-    inspected(store).await.map_err(|error| error.to_string())
-}
-
-async fn inspected<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, RecoverError> {
-    let tail = store.journal.tail().await?;
-    let (mut machine, mut manifest, mut slot) = (M::default(), Vec::new(), Slot(0));
-    if let Some(head) = &tail.head {
-        let checkpoint = Checkpoint::decode(head.checkpoint.clone()).map_err(LoadError::from)?;
-        machine = checkpoint.load(&*store.snapshots).await?;
-        manifest = checkpoint.load_segments(&*store.snapshots).await?;
-        slot = head.slot;
-    }
-    store.segments.begin(tail.next.epoch, slot, manifest).await?;
-    let storage = store.segments.check().await?;
-    let entries = tail.next.slot.0.saturating_sub(slot.0);
-    while slot < tail.next.slot {
-        let some = store.journal.read(slot, READ_BYTES).await?;
-        let Some(last) = some.last() else { break };
-        slot = last.header.key.slot.next();
-        some.into_iter().try_for_each(|entry| following::replay(&mut machine, entry))?;
-    }
-    Ok(Inspected { machine, entries, storage })
 }
 
 /// Whether the segments are those of the head that was loaded from, and of the journal up to the own Takeover. If not,

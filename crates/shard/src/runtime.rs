@@ -16,7 +16,7 @@ use klamm_store::{
     AppendError, Claim, EntryHash, Key, Nonce, Pace, SegmentError, Segments, ShardStore,
     entry::PAYLOAD_BYTES_MAX,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use self::{
     background::{Done, sweep},
@@ -71,10 +71,10 @@ impl<M: Machine> Shard<M> {
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
         let (tell, state) = watch::channel(ShardState::Loading);
         let (stop, stopping) = watch::channel(false);
-        let progress = Arc::<Progress>::default();
+        let (progress, is_remote) = (Arc::<Progress>::default(), store.is_shared);
         let context = Context { env, store, config, tell, stopping, progress: Arc::clone(&progress) };
         tokio::spawn(run(context, requests, view));
-        Self { queue, line: Arc::default(), state, stop, progress }
+        Self { queue, line: Arc::default(), state, stop, progress, is_remote }
     }
 }
 
@@ -242,6 +242,8 @@ struct Owner<'a, M: Machine, V> {
     trimmed: Slot,
     /// The newest one of this owner.
     checkpoint: Option<Checkpoint>,
+    /// Callers of [`Shard::checkpoint`], each with the slot that the journal's head has to reach.
+    checkpoint_waiters: Vec<(Slot, oneshot::Sender<()>)>,
     background: Option<BoxFuture<'static, Result<Done, SegmentError>>>,
     cleaner: Cleaner,
     checkpoint_lines: LogLimit,
@@ -270,6 +272,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             gathering: Gathering::new(context.store.pace),
             trimmed,
             checkpoint: None,
+            checkpoint_waiters: Vec::new(),
             background: Some(sweep.map(Ok).boxed()),
             cleaner: Cleaner::new(context.config.shard, &context.store.segments),
             checkpoint_lines: LogLimit::each_minute(),
@@ -285,6 +288,9 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
     ) -> Exit {
         let (mut stop, pace) = (false, self.context.store.pace);
         loop {
+            if !stop && let Err(error) = self.roll_if_requested().await {
+                return Exit::Failed(error);
+            }
             self.start_background();
             self.cleaner.start(self.view, self.trimmed, self.context.config.file_bytes);
             if stop && self.in_flight.is_empty() && drained.is_empty() {

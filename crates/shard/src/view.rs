@@ -48,6 +48,10 @@ pub trait View<M: Machine>: Send + 'static {
     fn publish(&mut self, entry: Published<'_, M::Record>);
     /// The batches in these slots, sorted by (partition, offset).
     fn batches(&self, slots: &Range<Slot>) -> Vec<(PartitionId, BatchAt)>;
+    /// Adds an entry to [`View::batches`] if these slots have batches of deleted partitions, so that the index tells of them.
+    fn mark_orphans(&self, slots: &Range<Slot>, batches: &mut Vec<(PartitionId, BatchAt)>) {
+        let _ = (slots, batches);
+    }
     /// The batches of these slots are in a segment now.
     fn sealed(&mut self, segment: &SegmentInfo);
     /// Segments below a slot that nobody needs, forgotten by this call.
@@ -63,8 +67,6 @@ pub trait View<M: Machine>: Send + 'static {
         let _ = segment;
         unreachable!("{merge:?} was not planned here");
     }
-    /// A checkpoint is at the journal's head now.
-    fn checkpointed(&mut self) {}
     /// The merge was not done; because of this segment, if one is damaged.
     fn merge_failed(&mut self, damaged: Option<SegmentId>) {
         let _ = damaged;

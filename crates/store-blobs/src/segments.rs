@@ -331,7 +331,12 @@ impl Segments for RemoteShard {
     }
 
     async fn check(&self) -> Result<StorageCheck, SegmentError> {
-        let named: Vec<_> = self.table.lock().current().cloned().collect();
+        self.check_except(&[]).await
+    }
+
+    async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
+        let mut named: Vec<_> = self.table.lock().current().cloned().collect();
+        named.retain(|stored| dead.binary_search(&stored.info.id).is_err());
         let bytes = named.iter().map(|stored| stored.info.bytes).sum();
         let mut check = StorageCheck { segments: named.len(), bytes, ..StorageCheck::default() };
         for (blobs, folder, is_index) in [(&self.log, "segments", false), (&self.index, "indexes", true)] {

@@ -139,6 +139,18 @@ impl SharedLog {
         *self.durable.borrow()
     }
 
+    /// Makes the next entry begin a new file, and returns its slot.
+    pub(crate) fn roll(&self) -> Slot {
+        let mut end = self.end.lock();
+        end.file_bytes = self.file_bytes;
+        end.next.slot
+    }
+
+    /// The first slot of the log.
+    pub(crate) fn start(&self) -> Slot {
+        self.end.lock().files.first_key_value().map_or(Slot(0), |(slot, _)| *slot)
+    }
+
     /// Waits until an entry can be appended.
     pub(crate) async fn room(&self) -> io::Result<Room<'_>> {
         let mut permits =

@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     sync::Arc,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -62,6 +63,8 @@ pub(crate) struct Leaving {
     pub(crate) positions: BTreeMap<Slot, (Slot, u64)>,
     /// Files that stayed and are to go now.
     pub(crate) files: BTreeSet<Slot>,
+    /// How often all files go, and the bytes of deleted values with them; zero for never.
+    pub(crate) erase_interval: Duration,
 }
 
 impl Leaving {

@@ -1,4 +1,4 @@
-//! Frees space of the log that all groups share.
+//! Frees space of the log that all groups share, and erases the bytes of deleted values in it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,32 +10,75 @@ use std::{
 use klamm_model::Slot;
 use tokio::time::sleep;
 
-use crate::{group::Group, group_log::GroupLog, node::Node, state::Place};
+use crate::{Replicas, group::Group, group_log::GroupLog, node::Node, state::Place};
 
 /// How often the shared log is looked after.
 const TIDY: Duration = Duration::from_secs(2);
 /// The shared log keeps so many complete files. Older ones go, after what is needed of them was moved.
 const FILES_MAX: usize = 4;
+/// The first erasure comes so soon, or a broker that restarts within each interval would never erase.
+const FIRST_ERASURE_MAX: Duration = Duration::from_secs(3600);
+/// Erasure empties so many kept files at a time: their values take twice their space meanwhile.
+const ERASED_AT_ONCE: usize = 16;
+
+impl Replicas {
+    /// Removes the bytes of deleted values from this disk at this interval; never if it is zero. Live values move to files of their
+    /// own for that, each of them once.
+    pub fn erase_every(&self, interval: Duration) {
+        self.node.storage.leaving.lock().erase_interval = interval;
+    }
+}
+
+/// The last erasure.
+struct Erasure {
+    /// By the monotonic clock.
+    began: Duration,
+    /// All files below this slot go.
+    below: Slot,
+    /// The groups and their last applied entries at that time; None before the first erasure.
+    applied: Option<Vec<(u32, u64)>>,
+}
 
 impl Node {
     /// Looks after the shared log for as long as the node lives.
     pub(crate) async fn tidy_always(self: Arc<Self>) {
         let Ok(_) = self.cluster().await else { return };
+        let mut erasure = Erasure { began: self.env.clock.monotonic(), below: Slot(0), applied: None };
         loop {
             sleep(TIDY).await;
-            if let Err(error) = self.tidy().await {
+            self.erase_if_due(&mut erasure);
+            if let Err(error) = self.tidy(erasure.below).await {
                 tracing::warn!(%error, "can't free space of the replicas' log; trying again");
             }
         }
     }
 
+    /// Ends the active file if an erasure is due. An idle broker writes nothing.
+    fn erase_if_due(&self, last: &mut Erasure) {
+        let (now, interval) = (self.env.clock.monotonic(), self.storage.leaving.lock().erase_interval);
+        let wait = if last.applied.is_some() { interval } else { interval.min(FIRST_ERASURE_MAX) };
+        if interval.is_zero() || now < last.began + wait {
+            return;
+        }
+        let applied: Option<Vec<_>> =
+            Some(self.started().iter().map(|group| (group.id, group.last_applied())).collect());
+        // A roll fails on a full disk.
+        let log = &self.storage.log;
+        let is_stuck =
+            log.start() < last.below && log.files().iter().all(|(slots, _)| slots.end < last.below);
+        if applied != last.applied || is_stuck {
+            *last = Erasure { began: now, below: log.roll(), applied };
+        }
+    }
+
     /// Frees the oldest files of the shared log, and files that nobody refers to.
-    async fn tidy(&self) -> Result<(), String> {
+    async fn tidy(&self, erase_below: Slot) -> Result<(), String> {
         let (log, groups) = (&self.storage.log, self.started());
         let files = log.files();
+        let mut horizon = erase_below;
         if files.len() > FILES_MAX {
             let (old, new) = files.split_at(files.len() - FILES_MAX);
-            let horizon = new[0].0.start;
+            horizon = horizon.max(new[0].0.start);
             let is_placed = |slots: &Range<Slot>| {
                 self.storage.leaving.lock().positions.range(slots.clone()).next().is_some()
             };
@@ -47,6 +90,8 @@ impl Node {
                     self.storage.leaving.lock().positions.extend(positions);
                 }
             }
+        }
+        if horizon > log.start() {
             self.storage.leaving.lock().horizon = horizon;
             for group in groups.iter().filter(|group| group.needs().is_some_and(|slot| slot < horizon)) {
                 group.move_on().await;
@@ -79,11 +124,11 @@ impl Node {
             let mut leaving = self.storage.leaving.lock();
             leaving.positions = leaving.positions.split_off(&needed);
         }
-        self.sweep(&groups).await
+        self.sweep(&groups, erase_below).await
     }
 
     /// Deletes files that nobody refers to.
-    async fn sweep(&self, groups: &[Arc<Group>]) -> Result<(), String> {
+    async fn sweep(&self, groups: &[Arc<Group>], erase_below: Slot) -> Result<(), String> {
         let log = &self.storage.log;
         let (mut files, mut kept) = (BTreeSet::new(), BTreeMap::<Slot, u64>::new());
         for group in groups {
@@ -103,6 +148,7 @@ impl Node {
                 None => log.delete(file).await?,
                 // A new snapshot does not need it any more.
                 Some(bytes) if *bytes < self.settings.file_bytes / 2 => drop(leaving.insert(file)),
+                Some(_) if file < erase_below && leaving.len() < ERASED_AT_ONCE => drop(leaving.insert(file)),
                 Some(_) => {}
             }
         }

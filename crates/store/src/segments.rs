@@ -198,6 +198,11 @@ pub trait Segments: Send + Sync + 'static {
         let bytes = segments.iter().map(|info| info.bytes).sum();
         Ok(StorageCheck { segments: segments.len(), bytes, ..StorageCheck::default() })
     }
+    /// [`Segments::check`], where these segments (sorted) have no live records and may be deleted already.
+    async fn check_except(&self, dead: &[SegmentId]) -> Result<StorageCheck, SegmentError> {
+        let _ = dead;
+        self.check().await
+    }
     /// Removes what earlier owners left unfinished. Call it after a checkpoint of this owner became the head.
     async fn sweep(&self) -> Result<(), SegmentError> {
         Ok(())

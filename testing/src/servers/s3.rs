@@ -59,4 +59,9 @@ impl Server {
         fs::create_dir_all(folder.file("data/klamm")).map_err(|error| error.to_string())?;
         Self::start(Box::new(program), folder, Vec::new())
     }
+
+    /// Where the server of [`Server::s3`] keeps the objects of its bucket.
+    pub fn bucket_folder(&self) -> std::path::PathBuf {
+        self.folder.file("data/klamm")
+    }
 }

@@ -5,6 +5,7 @@
 mod cluster;
 mod cost;
 mod disks;
+mod erasure;
 mod members;
 mod tiered;
 

@@ -1,16 +1,24 @@
-//! Compacts partitions while segments are merged. One walk over the shard's segments, from the oldest on, rewrites those that have
-//! batches of the partitions. The cleaner takes a step of the walk when nothing else is due.
+//! Compacts partitions while segments are merged. One walk over the shard's segments, from the oldest on, rewrites those in which
+//! a batch changes. The cleaner takes a step of the walk when nothing else is due.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
 use bytes::Bytes;
+use klamm_env::busy;
 use klamm_model::{Offset, PartitionId, Slot};
 use klamm_partition::Compaction;
-use klamm_records::{Limits, single, validate};
-use klamm_store::{BatchAt, Rewrite, SegmentId};
+use klamm_records::{BatchError, Limits, batches, single, validate};
+use klamm_store::{BatchAt, Extent, Rewrite, SegmentId, flatten};
 use tokio::sync::oneshot;
 
-use super::{PartitionView, Partitions};
+use super::{PartitionView, Partitions, ReadError, Room};
+
+/// Read at once to find out whether an extent changes.
+const PIECE_BYTES: usize = 1 << 20;
 
 /// Of each partition, up to where it was compacted.
 pub type Compacted = Vec<(PartitionId, Offset)>;
@@ -26,7 +34,7 @@ pub struct Dirt {
     pub clean_bytes: u64,
     /// Bytes between them.
     pub dirty_bytes: u64,
-    /// From when on the oldest of these are, wall clock.
+    /// The time of the first extent or unsealed batch that is not compacted, wall clock.
     pub dirty_since_ms: Option<i64>,
 }
 
@@ -37,9 +45,41 @@ impl Dirt {
     }
 }
 
+/// The rules for a partition, and where they change something.
+pub struct CompactionPlan {
+    rules: Arc<Compaction>,
+    /// The offsets of the extents to rewrite, sorted.
+    changed: Vec<Range<Offset>>,
+}
+
+impl CompactionPlan {
+    /// Whether all batches stay as they are.
+    pub fn is_empty(&self) -> bool {
+        self.changed.is_empty()
+    }
+
+    /// The first extent from a slot on that has to be rewritten.
+    fn next_extent(&self, view: &PartitionView, at: Slot) -> Option<(SegmentId, Extent)> {
+        let changes = |extent: &Extent| {
+            let next = self.changed.partition_point(|offsets| offsets.end <= extent.base_offset);
+            self.changed.get(next).is_some_and(|offsets| offsets.start <= extent.last_offset)
+        };
+        view.state.lock().extents.iter().find(|(id, extent)| id.first >= at && changes(extent)).copied()
+    }
+}
+
+fn changes_any(rules: &Compaction, bytes: &Bytes) -> Result<bool, BatchError> {
+    for raw in batches(bytes) {
+        if rules.judge(&validate(raw?, &Limits::broker())?)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// A walk.
 pub(super) struct Walk {
-    partitions: BTreeMap<PartitionId, Arc<Compaction>>,
+    partitions: BTreeMap<PartitionId, CompactionPlan>,
     /// Segments that begin before this slot were looked at.
     at: Slot,
     done: oneshot::Sender<Compacted>,
@@ -65,7 +105,10 @@ impl PartitionView {
         let state = self.state.lock();
         let mut dirt = Dirt {
             compacted: state.compacted,
-            sealed_end: state.extents.back().map_or(state.log_start, |(_, extent)| extent.last_offset + 1),
+            sealed_end: state
+                .open
+                .front()
+                .map_or(state.high_watermark, |batch| batch.base_offset.max(state.log_start)),
             clean_bytes: 0,
             dirty_bytes: 0,
             dirty_since_ms: None,
@@ -79,16 +122,57 @@ impl PartitionView {
                 }
             }
         }
+        let unsealed = state.open.get(state.open_from(state.compacted));
+        dirt.dirty_since_ms = dirt.dirty_since_ms.or(unsealed.and_then(|batch| batch.time.age_from_ms()));
         dirt
     }
 }
 
 impl Partitions {
+    /// The partitions that share batches with a fork or with their source. They can't be compacted.
+    pub fn forked(&self) -> BTreeSet<PartitionId> {
+        let (mut users, mut forked) = (BTreeMap::new(), BTreeSet::new());
+        for view in self.views.read().values() {
+            for layer in &view.state.lock().layers {
+                if let Some(other) = users.insert(layer.stored, view.id) {
+                    forked.extend([other, view.id]);
+                }
+            }
+        }
+        forked
+    }
+
+    /// Finds the extents in which the rules change a batch. This reads the partition's batches only, while a rewrite also copies
+    /// those of all other partitions in the segment.
+    pub async fn plan_compaction(
+        &self,
+        view: &PartitionView,
+        rules: Arc<Compaction>,
+    ) -> Result<CompactionPlan, ReadError> {
+        let extents: Vec<_> = view.state.lock().extents.iter().map(|(_, extent)| *extent).collect();
+        let mut changed = Vec::new();
+        for extent in extents {
+            let end = rules.until().min(extent.last_offset + 1);
+            let mut at = extent.base_offset.max(view.watermarks().log_start);
+            while at < end {
+                let fetched = self.read(view, at, Room { end, ..Room::from(PIECE_BYTES) }, true).await?;
+                at = if fetched.bytes == 0 { end } else { fetched.end };
+                let bytes = flatten(fetched.pieces);
+                let changes = busy(|| changes_any(&rules, &bytes));
+                if changes.map_err(|error| ReadError::Storage(error.to_string()))? {
+                    changed.push(extent.base_offset..end);
+                    break;
+                }
+            }
+        }
+        Ok(CompactionPlan { rules, changed })
+    }
+
     /// Compacts partitions. Gives up to where each was compacted; nothing if the shard was loaded again meanwhile, or a segment
     /// could not be rewritten. Whoever asks wakes the shard, which may be idle.
-    pub fn compact(&self, partitions: Vec<(PartitionId, Compaction)>) -> oneshot::Receiver<Compacted> {
+    pub fn compact(&self, partitions: Vec<(PartitionId, CompactionPlan)>) -> oneshot::Receiver<Compacted> {
         let (done, told) = oneshot::channel();
-        let partitions = partitions.into_iter().map(|(id, compaction)| (id, Arc::new(compaction))).collect();
+        let partitions = partitions.into_iter().collect();
         *self.walk.lock() = Some(Walk { partitions, at: Slot(0), done });
         told
     }
@@ -105,11 +189,8 @@ impl Partitions {
         let current = walk.as_mut()?;
         let at = current.at;
         // The next segment of a partition that has something left.
-        let next_of = |id: PartitionId, compaction: &Compaction| {
-            let view = self.get(id)?;
-            let state = view.state.lock();
-            let mut left = state.extents.iter().filter(|(id, _)| id.first >= at);
-            left.next().filter(|(_, extent)| extent.base_offset < compaction.until()).map(|(id, _)| *id)
+        let next_of = |id: PartitionId, plan: &CompactionPlan| {
+            plan.next_extent(&*self.get(id)?, at).map(|(segment, _)| segment)
         };
         // What a fork has, too, must stay as it is. Behind a damaged segment it does not go on.
         current.partitions.retain(|id, compaction| {
@@ -141,7 +222,7 @@ impl Partitions {
         for (id, compaction) in &current.partitions {
             if let Some(view) = self.get(*id) {
                 for layer in &view.state.lock().layers {
-                    rewrite.insert(layer.stored, Arc::new(Rewriter(Arc::clone(compaction))));
+                    rewrite.insert(layer.stored, Arc::new(Rewriter(Arc::clone(&compaction.rules))));
                 }
             }
         }
@@ -149,12 +230,9 @@ impl Partitions {
     }
 
     /// Up to where a partition was compacted by a walk that came to a slot.
-    fn reached(&self, id: PartitionId, compaction: &Compaction, at: Slot) -> Option<Offset> {
-        let view = self.get(id)?;
-        let state = view.state.lock();
-        let left = state.extents.iter().find(|(segment, _)| segment.first >= at);
-        let end = left.map_or(compaction.until(), |(_, extent)| extent.base_offset);
-        Some(end.min(compaction.until()))
+    fn reached(&self, id: PartitionId, plan: &CompactionPlan, at: Slot) -> Option<Offset> {
+        let (left, until) = (plan.next_extent(&*self.get(id)?, at), plan.rules.until());
+        Some(left.map_or(until, |(_, extent)| extent.base_offset.min(until)))
     }
 
     /// The walk can't go on.

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use klamm_model::{Epoch, Offset, PartitionId};
 use klamm_records::{
-    DecompressCap, Limits, TimestampOffset, first_at_or_after, max_timestamp, single, validate,
+    BatchBuilder, Compression, DecompressCap, Limits, TimestampOffset, first_at_or_after, max_timestamp,
+    single, validate,
 };
 use klamm_store::{BatchAt, Extent, SegmentError, SegmentId, flatten};
 
@@ -112,6 +113,7 @@ impl Partitions {
                 }),
             };
             let read = match batches {
+                Ok(batches) if batches.is_empty() => return Ok(trailing_gap(view, offset, end)),
                 Ok(mut batches) => {
                     limit(&mut batches, stored_max, at_least_one);
                     self.bytes_of(&batches).await
@@ -269,6 +271,18 @@ impl Partitions {
         }
         Ok(Ok(first(&open)))
     }
+}
+
+/// What is read where a fork's layer has no batch from `offset` on, because compaction removed them before the fork was made: a
+/// batch without records, which takes the reader to the layer's end.
+fn trailing_gap(view: &PartitionView, offset: Offset, end: Offset) -> Fetched {
+    let layer_end = view.state.lock().layers.iter().map(|layer| layer.end).find(|end| offset < *end);
+    let limit = end.min(view.watermarks().high_watermark);
+    let Some(end) = layer_end.filter(|end| *end <= limit) else { return Fetched::default() };
+    let epoch = view.epoch_of(end - 1).unwrap_or(Epoch(0)).leader_epoch();
+    let empty = BatchBuilder::new(Compression::default()).base_offset(end - 1).leader_epoch(epoch);
+    let empty = empty.last_offset_delta(0).build().expect("a batch may be empty");
+    Fetched { end, bytes: empty.len(), stored_bytes: empty.len(), pieces: vec![empty] }
 }
 
 /// Whether these are the bytes of the batch, by its own checksum.

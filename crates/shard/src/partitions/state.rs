@@ -214,19 +214,37 @@ impl State {
         let count = self.extents.range(start + before..end).take_while(|old| of_layer(old)).count();
         let replaced = start + before..start + before + count;
         if extent.last_offset < self.log_start {
-            assert!(replaced.is_empty(), "extents before the log's start are forgotten");
+            let mut old = self.extents.range(replaced);
+            assert!(old.all(|(_, old)| self.is_cut(old)), "extents before the log's start are forgotten");
             return 0;
         }
         assert!(!replaced.is_empty(), "a merge adds nothing");
         let (first, last) = (self.extents[replaced.start].1, self.extents[replaced.end - 1].1);
-        assert_eq!(last.last_offset, extent.last_offset, "a merged extent ends where its inputs end");
+        // A log may begin, and a fork's layer may end, in a gap that compaction left.
         assert!(
-            extent.base_offset <= first.base_offset.max(self.log_start),
+            last.last_offset == extent.last_offset || self.is_cut(&last) || self.is_cut(&extent),
+            "a merged extent ends where its inputs end"
+        );
+        assert!(
+            extent.base_offset <= first.base_offset || first.base_offset <= self.log_start,
             "a merged extent has all that is needed"
         );
         self.extents[replaced.start] = (id, extent);
         self.extents.drain(replaced.start + 1..replaced.end);
         replaced.len()
+    }
+
+    /// Forgets a fork's extents in merged segments if all their live offsets were a gap. Returns the load of each.
+    pub(super) fn forget_gaps(&mut self, inputs: &[SegmentId]) -> Vec<(SegmentId, Load)> {
+        let mut gaps = Vec::new();
+        for at in self.extents_in(inputs).rev() {
+            let (id, extent) = self.extents[at];
+            if inputs.contains(&id) && self.is_cut(&extent) {
+                self.extents.remove(at);
+                gaps.push((id, Load::of(&extent, self.log_start)));
+            }
+        }
+        gaps
     }
 
     /// Forgets what lies before an offset; gives the segments of the extents that change, with what of each was needed

@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, HashMap, VecDeque, hash_map::Entry},
     ops::Range,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::Arc,
 };
 
 use klamm_model::{Offset, PartitionId, Slot, TopicId};
@@ -81,6 +81,7 @@ impl PartitionsView {
     fn end(&mut self, view: &PartitionView) {
         let mut state = view.state.lock();
         state.dropped = true;
+        self.shared.erasure.lock().orphans.extend(state.unsealed(Slot(u64::MAX)));
         for (id, extent) in &state.extents {
             self.segments.recount(*id, Load::of(extent, state.log_start), Load::default());
         }
@@ -113,6 +114,11 @@ impl PartitionsView {
         let mut state = view.state.lock();
         for layer in state.layers.iter().filter(|layer| layer.end <= to && layer.stored != partition) {
             self.return_layer(layer.stored, partition);
+        }
+        if let Some(gone) = state.layers.iter().rfind(|layer| layer.end <= to) {
+            let orphans =
+                state.unsealed(Slot(u64::MAX)).take_while(|(_, batch)| batch.base_offset < gone.end);
+            self.shared.erasure.lock().orphans.extend(orphans);
         }
         for (id, was, is) in state.move_log_start(to) {
             self.segments.recount(id, was, is);
@@ -182,6 +188,7 @@ impl View<Machine> for PartitionsView {
         self.resident_bytes = 0;
         self.segments.clear();
         self.shared.break_off();
+        *self.shared.erasure.lock() = Default::default();
         let mut old: Vec<_> = std::mem::take(&mut *self.shared.views.write()).into_iter().collect();
         old.sort_unstable_by_key(|(id, _)| *id);
         self.borrowers.clear();
@@ -255,7 +262,12 @@ impl View<Machine> for PartitionsView {
         batches
     }
 
+    fn mark_orphans(&self, slots: &Range<Slot>, batches: &mut Vec<(PartitionId, BatchAt)>) {
+        self.shared.erasure.lock().mark_orphans(slots.end, batches);
+    }
+
     fn sealed(&mut self, segment: &SegmentInfo) {
+        self.shared.erasure.lock().sealed(segment.slots.end);
         let (id, end) = (segment.id, segment.slots.end);
         self.hold(segment, |state, extent| state.seal(id, end, extent));
     }
@@ -268,10 +280,6 @@ impl View<Machine> for PartitionsView {
         dead
     }
 
-    fn checkpointed(&mut self) {
-        self.shared.checkpoints.fetch_add(1, Relaxed);
-    }
-
     fn plan_merge(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
         // A partition uses the id under which segments have its batches, or some use that of another one.
         let is_shared = |stored: PartitionId| {
@@ -281,7 +289,13 @@ impl View<Machine> for PartitionsView {
         let step = self.shared.next_step(below, |id| self.segments.end_of(id), is_shared);
         let (inputs, rewrite) = match step {
             Some(step) => (vec![step.segment], step.rewrite),
-            None => (self.segments.plan(below, file_bytes)?, BTreeMap::new()),
+            None => {
+                let inputs = self.segments.plan(below, file_bytes).or_else(|| {
+                    let can_merge = |id| self.segments.end_of(id).is_some_and(|end| end <= below);
+                    self.shared.erasure.lock().next_segment(can_merge).map(|id| vec![id])
+                });
+                (inputs?, BTreeMap::new())
+            }
         };
         let mut keep = BTreeMap::<_, Vec<_>>::new();
         for view in self.shared.views.read().values() {
@@ -306,11 +320,18 @@ impl View<Machine> for PartitionsView {
             replaced += state.merge(&merge.inputs, id, extent) as u64;
             loads.push(Load::of(&extent, state.log_start));
         }
+        for view in self.borrowers.values().flatten().filter_map(|id| self.shared.get(*id)) {
+            for (id, was) in view.state.lock().forget_gaps(&merge.inputs) {
+                self.segments.recount(id, was, Load::default());
+            }
+        }
+        self.shared.erasure.lock().is_checkpointed = false;
         self.segments.replaced(&merge.inputs, segment.map(|info| (info, loads)), replaced);
     }
 
     fn merge_failed(&mut self, damaged: Option<SegmentId>) {
         self.shared.break_off();
+        self.shared.erasure.lock().queue = None;
         self.segments.merge_failed(damaged);
     }
 }

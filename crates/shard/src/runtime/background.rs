@@ -59,9 +59,38 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     pub(super) async fn seal_aged(&mut self) -> Result<(), AppendError> {
         self.file_began = None;
         self.roll().await?;
+        self.append_empty().await;
+        Ok(())
+    }
+
+    /// Begins the checkpoint that callers of [`crate::Shard::checkpoint`] wait for, once earlier ones are done.
+    pub(super) async fn roll_if_requested(&mut self) -> Result<(), AppendError> {
+        let context = self.context;
+        let requests = &context.progress.checkpoint_requests;
+        if requests.lock().is_empty() || self.in_flight.len() >= context.store.pace.in_flight_max {
+            return Ok(());
+        }
+        // The reserve of a full disk is for entries that free space.
+        if context.store.segments.room() == 0 {
+            requests.lock().clear();
+            return Ok(());
+        }
+        if self.boundaries.is_empty() {
+            let requests = std::mem::take(&mut *requests.lock());
+            self.roll().await?;
+            if let Some(end) = self.boundaries.back().map(|boundary| boundary.slots.end) {
+                self.checkpoint_waiters.extend(requests.into_iter().map(|request| (end, request)));
+            }
+        }
+        if self.file_start == self.next.slot {
+            self.append_empty().await;
+        }
+        Ok(())
+    }
+
+    async fn append_empty(&mut self) {
         let time_ms = self.context.env.clock.wall_ms();
         self.append(EntryKind::Records, Vec::new(), Content::Records(Vec::new()), Vec::new(), time_ms).await;
-        Ok(())
     }
 
     async fn roll(&mut self) -> Result<(), AppendError> {
@@ -108,7 +137,11 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let (shard, clock, lines) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::each_minute());
         let before = self.checkpoint.clone();
-        let batches = (!boundary.sealed).then(|| self.view.batches(&slots));
+        let mut batches = (!boundary.sealed).then(|| self.view.batches(&slots));
+        // A remote segment is a copy of the listed batches. A local one is the journal file itself.
+        if let Some(batches) = batches.as_mut().filter(|_| !store.is_shared) {
+            self.view.mark_orphans(&slots, batches);
+        }
         self.background = Some(
             async move {
                 tokio::time::sleep(wait).await;
@@ -179,7 +212,9 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                 self.context.store.segments.head_moved(slot);
                 self.cleaner.head_moved();
                 self.context.progress.set_checkpointed(self.now());
-                self.view.checkpointed();
+                for (_, waiter) in self.checkpoint_waiters.extract_if(.., |(end, _)| *end <= slot) {
+                    let _ = waiter.send(());
+                }
                 if let Some(checkpoints) = self.checkpoint_lines.count(self.context.env.clock.monotonic()) {
                     let shard = self.context.config.shard;
                     tracing::info!(shard = shard.0, slot = slot.0, checkpoints, "checkpoint made");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_partition::{Compaction, LastOffsets};
+use klamm_partition::{Compaction, Fork, LastOffsets};
 
 use super::*;
 
@@ -43,7 +43,8 @@ async fn compact(served: &Served) -> i64 {
         at = fetched.end;
     }
     let rules = Compaction::new(last, &view.transactions(), at, 0, 0);
-    let mut told = served.partitions.compact(vec![(partition(0), rules)]);
+    let plan = served.partitions.plan_compaction(&view, Arc::new(rules)).await.unwrap();
+    let mut told = served.partitions.compact(vec![(partition(0), plan)]);
     let compacted = loop {
         tokio::select! {
             told = &mut told => break told.unwrap(),
@@ -86,4 +87,86 @@ async fn the_last_record_of_each_key_is_read() {
         eventually(async || compact(&served).await == 61).await;
         assert_eq!(offsets(&served, 0).await, [58, 59, 60]);
     }
+}
+
+/// A compacted segment with records at offsets 1 and 9, and a gap between them.
+async fn with_gap(store: &ShardStore) -> Served {
+    let served = serve(store, 1 << 20, 0).await;
+    served.create(2).await;
+    served.write(1, &"another".repeat(10_000)).await;
+    for number in 0..10 {
+        served.send(0, keyed(if number == 1 { "b" } else { "a" }, number)).await.unwrap().unwrap();
+    }
+    assert!(served.shard.checkpoint().await);
+    assert_eq!(compact(&served).await, 10);
+    served
+}
+
+async fn delete_before(served: &Served, index: i32, offset: i64) {
+    served.shard.ask(Command::MoveLogStart { partition: partition(index), to: Some(offset) }).await.unwrap();
+}
+
+async fn erase(served: &Served) -> usize {
+    served.partitions.erase(&served.shard).await.unwrap()
+}
+
+#[tokio::test]
+async fn unchanged_segments_are_not_rewritten() {
+    let store = memory();
+    let served = with_gap(&store).await;
+    served.send(0, keyed("new", 10)).await.unwrap().unwrap();
+    assert!(served.shard.checkpoint().await);
+    let before = store.segments.list().await.unwrap();
+    assert_eq!((compact(&served).await, erase(&served).await), (11, 0));
+    assert_eq!(store.segments.list().await.unwrap(), before);
+}
+
+#[tokio::test]
+async fn a_log_that_begins_in_a_gap_is_merged() {
+    let served = with_gap(&memory()).await;
+    delete_before(&served, 0, 5).await;
+    assert_eq!((erase(&served).await, erase(&served).await), (1, 0));
+    assert_eq!(served.values(0, 5).await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_fork_that_ends_in_a_gap_is_read_and_merged() {
+    for (start, inherited) in [(0, 1), (5, 0)] {
+        let store = memory();
+        let served = with_gap(&store).await;
+        let fork = Fork {
+            source: partition(0),
+            partition: partition(2),
+            end: 9,
+            reserved_end: i64::MAX,
+            forgotten_below: 0,
+        };
+        served.shard.ask(Command::Fork(fork)).await.unwrap();
+        delete_before(&served, 2, start).await;
+        served.write(2, "own").await;
+        assert_eq!(served.values(2, start).await.len(), inherited + 1);
+        delete_before(&served, 0, 10).await;
+        assert_eq!(erase(&served).await, 1);
+        assert_eq!(served.values(2, start).await.len(), inherited + 1);
+        served.shard.stop().await;
+        assert_eq!(serve(&store, 1 << 20, 0).await.values(2, start).await.len(), inherited + 1);
+    }
+}
+
+#[tokio::test]
+async fn a_topic_deleted_before_sealing_is_erased_after_a_restart() {
+    let (store, topic) = (memory(), TopicId([8; 16]));
+    let served = serve(&store, 1 << 20, 0).await;
+    served.create(2).await;
+    served.write(0, "deleted").await;
+    served.write(1, &"inherited".repeat(10_000)).await;
+    let heir = PartitionId { topic, index: 0 };
+    let fork =
+        Fork { source: partition(1), partition: heir, end: 1, reserved_end: i64::MAX, forgotten_below: 0 };
+    served.shard.ask(Command::Fork(fork)).await.unwrap();
+    served.shard.ask(Command::Drop { topic: TOPIC }).await.unwrap();
+    assert!(served.shard.checkpoint().await);
+    served.shard.stop().await;
+    let served = serve(&store, 1 << 20, 0).await;
+    assert_eq!((erase(&served).await, erase(&served).await), (1, 0));
 }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
+use klamm_partition::Command;
 use klamm_store::{
     Blobs as _, Keep, Pace, ShardStore,
     memory::{MemoryBlobs, MemoryStore},
@@ -9,7 +10,8 @@ use klamm_store::{
 use klamm_store_blobs::BlockCache;
 use tokio::sync::Semaphore;
 
-use super::{SHARD, eventually, journal::Gated, serve};
+use super::{SHARD, eventually, journal::Gated, partition, serve};
+use crate::inspect_partitions;
 
 /// The stores that all processes share.
 #[derive(Default)]
@@ -110,4 +112,22 @@ async fn damaged_records_are_read_from_the_other_copy() {
         remote.blobs.put(&name, vec![bytes.into()]).await.unwrap();
     }
     assert_eq!(served.values(0, 0).await, written);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_segments_with_live_records_are_reported_missing() {
+    let remote = Remote::default();
+    let served = serve(&remote.open(), 1 << 20, 0).await;
+    served.create(1).await;
+    for value in ["deleted", "live"] {
+        served.write(0, value).await;
+        assert!(served.shard.checkpoint().await);
+    }
+    served.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(1) }).await.unwrap();
+    eventually(async || remote.segments().await == 1).await;
+    let missing = async || inspect_partitions(&remote.open()).await.unwrap().storage.missing;
+    assert_eq!(missing().await, Vec::<String>::new());
+    let lost = [remote.blobs.list("shard-0001/segments").await.unwrap().remove(0).name];
+    remote.blobs.delete(&lost).await.unwrap();
+    assert_eq!(missing().await, lost);
 }

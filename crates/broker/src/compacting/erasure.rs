@@ -1,0 +1,39 @@
+//! Has each shard remove the bytes of batches that retention, DeleteRecords, DeleteTopics or a move deleted
+//! (`klamm.erase.interval.ms`). Merging alone leaves them for as long as they take little space.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+
+use crate::Broker;
+
+/// The first pass comes so soon, or a broker that restarts within each interval would never erase.
+const FIRST_DELAY_MAX: Duration = Duration::from_secs(3600);
+/// A shard whose pass failed is tried again after this time.
+const RETRY: Duration = Duration::from_secs(300);
+
+pub(super) async fn run(broker: Arc<Broker>, interval: Duration) {
+    let clock = &broker.env.clock;
+    let (mut next, mut pending) = (clock.monotonic() + interval.min(FIRST_DELAY_MAX), Vec::new());
+    loop {
+        let wait = next.saturating_sub(clock.monotonic());
+        if pending.is_empty() || wait <= RETRY {
+            sleep(wait).await;
+            next = clock.monotonic() + interval;
+            pending = broker.parts.shards().keys().copied().collect();
+        } else {
+            sleep(RETRY).await;
+        }
+        for id in std::mem::take(&mut pending) {
+            let Some(shard) = broker.parts.shard(id) else { continue };
+            match shard.view.erase(&shard.shard).await {
+                Ok(0) => {}
+                Ok(segments) => tracing::info!(shard = %id, segments, "deleted records erased"),
+                Err(error) => {
+                    tracing::warn!(shard = %id, %error, "deleted records are still in the store; trying again");
+                    pending.push(id);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! The bytes of deleted records leave every file of the store, without any further write.
+
+use std::{
+    fs,
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    path::Path,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use klamm::protocol::{
+    DeleteRecordsRequest,
+    delete_records::{DeleteRecordsPartition, DeleteRecordsTopic},
+    encode_request_frame,
+};
+use klamm_testing::{
+    Process, TempDir, command, not_run,
+    servers::{Server, environment, free_port},
+};
+
+use super::{Broker, KLAMM, LIMIT};
+
+/// Live records beside the deleted ones, so that no merge would pay. They fill more files than the replicas' log keeps.
+const FILL: &str = "head -c 6000000 /dev/zero | tr '\\0' x | fold -w 10000 | klamm produce filler -q";
+
+/// Starts a broker for each line of arguments. Their background tasks run at this interval.
+fn start(brokers: &[String], interval_ms: u32) -> Vec<Broker> {
+    let launch = |arguments: &String| {
+        let mut serve = command(KLAMM);
+        serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn"]).args(arguments.split(' '));
+        serve.args(["-c", "klamm.journal.file.bytes=1MiB", "-c", "remote.log.manager.task.interval.ms=200"]);
+        for key in ["log.cleaner.backoff.ms", "log.retention.check.interval.ms", "klamm.erase.interval.ms"] {
+            serve.args(["-c", &format!("{key}={interval_ms}")]);
+        }
+        Process::spawn(serve.envs(environment())).expect("it starts")
+    };
+    let ready = |mut process: Process| {
+        let address = process.ready(LIMIT).expect("it is ready");
+        Broker { process, address, http: String::new() }
+    };
+    let launched: Vec<_> = brokers.iter().map(launch).collect();
+    launched.into_iter().map(ready).collect()
+}
+
+/// Polls until `pending` returns nothing.
+fn wait_for(what: &str, pending: impl Fn() -> String) {
+    let deadline = Instant::now() + 2 * LIMIT;
+    loop {
+        let pending = pending();
+        if pending.is_empty() {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{what}: {pending}");
+        sleep(Duration::from_millis(200));
+    }
+}
+
+/// Every `SECRET-…` in the files below a folder, with its file.
+fn secrets_in(folder: &Path) -> String {
+    let found = command("grep").env("LC_ALL", "C").args(["-raos", "SECRET-[a-z]*"]).arg(folder).output();
+    String::from_utf8_lossy(&found.expect("grep runs").stdout).into_owned()
+}
+
+/// Only the leader obeys.
+fn delete_first_record(broker: &Broker, topic: &str) {
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 1 }];
+    let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
+    let frame = encode_request_frame(1, 1, None, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
+    let mut stream = TcpStream::connect(&broker.address).unwrap();
+    stream.write_all(&frame.unwrap().concat()).unwrap();
+    stream.read_exact(&mut [0; 4]).unwrap();
+}
+
+fn check(arguments: &[String], store: &Path) {
+    let secrets_of = |broker: &Broker, topic: &str| {
+        let read = broker.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
+        if read.contains("SECRET") { read } else { String::new() }
+    };
+    let brokers = start(arguments, 3_600_000);
+    for line in [
+        "klamm topic create users -c cleanup.policy=compact -c max.compaction.lag.ms=500 -c delete.retention.ms=3000 \
+         -c min.cleanable.dirty.ratio=1",
+        "klamm topic create expiring -c retention.ms=1",
+        "echo SECRET-expired | klamm produce expiring -q",
+        "echo SECRET-dropped | klamm produce dropped -q",
+        "echo SECRET-truncated | klamm produce truncated -q && echo stays | klamm produce truncated -q",
+        "echo SECRET-key:SECRET-deleted | klamm produce users -q -K :",
+        FILL,
+        "printf 'user:SECRET-replaced\\nuser:stays\\nSECRET-key:\\n' | klamm produce users -q -K : -Z",
+    ] {
+        brokers[0].run(line);
+    }
+    drop(brokers); // killed
+    let stored = secrets_in(store);
+    for secret in ["expired", "dropped", "truncated", "key", "deleted", "replaced"] {
+        assert!(stored.contains(&format!("SECRET-{secret}")), "the search finds {secret}: {stored}");
+    }
+
+    let brokers = start(arguments, 300);
+    wait_for("compaction", || secrets_of(&brokers[0], "users"));
+    drop(brokers); // the next owner has to find the tombstone
+
+    let brokers = start(arguments, 300);
+    brokers[0].run("echo SECRET-unsealed | klamm produce dropped -q && klamm topic delete dropped");
+    wait_for("DeleteRecords", || {
+        brokers.iter().for_each(|broker| delete_first_record(broker, "truncated"));
+        secrets_of(&brokers[0], "truncated")
+    });
+    wait_for("erasure", || secrets_in(store));
+    for topic in ["users", "truncated"] {
+        assert_eq!(
+            brokers[0].run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null")),
+            "stays\n"
+        );
+    }
+    assert_eq!(brokers[0].run("klamm consume filler --from-beginning -e 2> /dev/null | wc -l").trim(), "600");
+}
+
+#[test]
+fn from_a_disk() {
+    let folder = TempDir::new();
+    check(&[format!("--data {}", folder.file("data").display())], folder.path());
+}
+
+#[test]
+fn from_an_object_store() {
+    match Server::s3() {
+        Ok(server) => check(&[format!("--store {}", server.url())], &server.bucket_folder()),
+        Err(why) => not_run(&format!("erasure from S3: {why}")),
+    }
+}
+
+#[test]
+fn from_all_replicas() {
+    let (folder, list) = (TempDir::new(), [(); 3].map(|()| format!("127.0.0.1:{}", free_port())).join(","));
+    let broker =
+        |id: u32| format!("--cluster {list} -c node.id={id} --data {}/{id}", folder.path().display());
+    check(&[1, 2, 3].map(broker), folder.path());
+}
+
+#[test]
+fn from_both_tiers() {
+    let folder = TempDir::new();
+    fs::create_dir(folder.file("far")).expect("it is new");
+    let (path, port) = (folder.path().display(), free_port());
+    let stores = format!("--store tiered+file:{path}/far --data {path}/data");
+    check(&[format!("{stores} --bootstrap-expect 1 -c peer.listen=127.0.0.1:{port}")], folder.path());
+}

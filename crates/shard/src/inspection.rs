@@ -1,0 +1,95 @@
+//! Reads a shard from its stores without taking it over. Its owner may trim, merge and delete meanwhile.
+
+use klamm_machine::Machine;
+use klamm_model::Slot;
+use klamm_partition::{Partitions, layers};
+use klamm_store::{SegmentInfo, ShardStore, StorageCheck};
+
+use crate::{
+    checkpoint::{Checkpoint, LoadError},
+    following,
+    partitions::LiveOffsets,
+    recovery::{READ_BYTES, RecoverError},
+};
+
+/// How often a shard is read again because its owner changed it meanwhile.
+const RETRIES_MAX: usize = 5;
+
+/// A shard as its stores have it.
+pub struct Inspected<M> {
+    /// The state at the end of the journal.
+    pub machine: M,
+    /// How many entries the journal has behind the newest checkpoint.
+    pub entries: u64,
+    /// What its segments take, and whether all of them are there.
+    pub storage: StorageCheck,
+}
+
+/// Reads a shard without partitions.
+///
+/// # Errors
+/// The error that [`crate::Shard`] would report while it loads, as readable text.
+pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, String> {
+    read_stable(store, |_| None).await
+}
+
+/// Reads a shard of partitions. A segment without live records may be gone although the last checkpoint names it.
+///
+/// # Errors
+/// Those of [`inspect`].
+pub async fn inspect_partitions(store: &ShardStore) -> Result<Inspected<Partitions>, String> {
+    read_stable(store, |machine: &Partitions| {
+        let mut live = LiveOffsets::default();
+        for (id, partition) in machine.iter() {
+            live.add(&layers::all(&partition.layers, id), partition.log_start_offset);
+        }
+        Some(live)
+    })
+    .await
+}
+
+/// Reports a finding only if the next read has it, too.
+async fn read_stable<M: Machine>(
+    store: &ShardStore,
+    live: fn(&M) -> Option<LiveOffsets>,
+) -> Result<Inspected<M>, String> {
+    let (mut previous, mut retries) = (Vec::new(), 0);
+    loop {
+        let result = read(store, live).await.map_err(|error| error.to_string());
+        let findings = match &result {
+            Ok(inspected) => inspected.storage.missing.clone(),
+            Err(error) => vec![error.clone()],
+        };
+        if findings.is_empty() || findings == previous || retries == RETRIES_MAX {
+            return result;
+        }
+        (previous, retries) = (findings, retries + 1);
+    }
+}
+
+async fn read<M: Machine>(
+    store: &ShardStore,
+    live: fn(&M) -> Option<LiveOffsets>,
+) -> Result<Inspected<M>, RecoverError> {
+    let tail = store.journal.tail().await?;
+    let (mut machine, mut manifest, mut slot) = (M::default(), Vec::new(), Slot(0));
+    if let Some(head) = &tail.head {
+        let checkpoint = Checkpoint::decode(head.checkpoint.clone()).map_err(LoadError::from)?;
+        machine = checkpoint.load(&*store.snapshots).await?;
+        manifest = checkpoint.load_segments(&*store.snapshots).await?;
+        slot = head.slot;
+    }
+    store.segments.begin(tail.next.epoch, slot, manifest).await?;
+    let entries = tail.next.slot.0.saturating_sub(slot.0);
+    while slot < tail.next.slot {
+        let some = store.journal.read(slot, READ_BYTES).await?;
+        let Some(last) = some.last() else { break };
+        slot = last.header.key.slot.next();
+        some.into_iter().try_for_each(|entry| following::replay(&mut machine, entry))?;
+    }
+    let (live, segments) = (live(&machine), store.segments.list().await?);
+    let is_dead = |info: &&SegmentInfo| live.as_ref().is_some_and(|live| !live.needs(info));
+    let dead: Vec<_> = segments.iter().filter(is_dead).map(|info| info.id).collect();
+    let storage = store.segments.check_except(&dead).await?;
+    Ok(Inspected { machine, entries, storage })
+}

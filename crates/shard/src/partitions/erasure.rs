@@ -1,0 +1,178 @@
+//! Removes the bytes of deleted batches from the store, however little space that frees.
+//!
+//! Invariant: a segment with deleted batches has an index entry that no partition needs. So nothing has to be remembered across a
+//! restart, and a segment without deleted batches is never rewritten here.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use klamm_model::{Offset, PartitionId, Slot, TopicId};
+use klamm_partition::{Layer, Partitions as Machine};
+use klamm_store::{BatchAt, Place, SegmentError, SegmentId, SegmentInfo};
+use tokio::sync::oneshot;
+
+use super::Partitions;
+use crate::Shard;
+
+/// Indexes list a batch of a deleted partition under this id. No topic has it.
+const ORPHANED: PartitionId = PartitionId { topic: TopicId([0; 16]), index: i32::MAX };
+
+/// Why deleted records are still in the store.
+#[derive(Debug, thiserror::Error)]
+pub enum EraseError {
+    /// See [`Shard::checkpoint`].
+    #[error("no checkpoint was made: the store is full or does not respond, or the shard changed its owner")]
+    Checkpoint,
+    /// The shard logs the cause.
+    #[error("a segment was not rewritten")]
+    Merge,
+    /// An index can't be read.
+    #[error(transparent)]
+    Segment(#[from] SegmentError),
+}
+
+/// The offsets that partitions and their forks need, by the id under which segments have them.
+#[derive(Default)]
+pub(crate) struct LiveOffsets(BTreeMap<PartitionId, Vec<Range<Offset>>>);
+
+impl LiveOffsets {
+    pub(crate) fn add(&mut self, layers: &[Layer], log_start: Offset) {
+        let mut start = log_start;
+        for layer in layers {
+            self.0.entry(layer.stored).or_default().push(start..layer.end);
+            start = layer.end;
+        }
+    }
+
+    fn overlaps(&self, stored: PartitionId, first: Offset, last: Offset) -> bool {
+        self.0.get(&stored).into_iter().flatten().any(|live| live.start <= last && first < live.end)
+    }
+
+    fn covers(&self, stored: PartitionId, first: Offset, last: Offset) -> bool {
+        self.0.get(&stored).into_iter().flatten().any(|live| live.start <= first && last < live.end)
+    }
+
+    pub(crate) fn needs(&self, segment: &SegmentInfo) -> bool {
+        let mut extents = segment.extents.iter();
+        extents.any(|extent| self.overlaps(extent.partition, extent.base_offset, extent.last_offset))
+    }
+}
+
+/// What the shard's task and [`Partitions::erase`] share.
+#[derive(Default)]
+pub(super) struct Erasure {
+    /// Unsealed batches that their partition gave up, with their stored ids. A fork may still have them.
+    pub(super) orphans: Vec<(PartitionId, BatchAt)>,
+    /// Whether no segment was replaced since the last pass. A remote store keeps replaced segments until a checkpoint.
+    pub(super) is_checkpointed: bool,
+    /// Segments to rewrite, and the caller that waits for it.
+    pub(super) queue: Option<(Vec<SegmentId>, oneshot::Sender<()>)>,
+}
+
+fn is_below(batch: &BatchAt, end: Slot) -> bool {
+    matches!(batch.place, Place::Journal { key, .. } if key.slot < end)
+}
+
+impl Erasure {
+    /// Adds one orphan below `end` to the sorted batches of a journal file, if there is one.
+    pub(super) fn mark_orphans(&self, end: Slot, batches: &mut Vec<(PartitionId, BatchAt)>) {
+        let key = |(id, batch): &(PartitionId, BatchAt)| (*id, batch.base_offset);
+        let mut orphans = self.orphans.iter().filter(|(_, batch)| is_below(batch, end));
+        let unlisted = orphans.find(|orphan| batches.binary_search_by_key(&key(orphan), key).is_err());
+        if let Some((_, batch)) = unlisted {
+            let at = batches.partition_point(|(id, _)| *id < ORPHANED);
+            batches.insert(at, (ORPHANED, *batch));
+        }
+    }
+
+    pub(super) fn sealed(&mut self, end: Slot) {
+        self.orphans.retain(|(_, batch)| !is_below(batch, end));
+    }
+
+    /// The next segment to rewrite. The one before it is done.
+    pub(super) fn next_segment(&mut self, can_merge: impl Fn(SegmentId) -> bool) -> Option<SegmentId> {
+        let (segments, _) = self.queue.as_mut()?;
+        let next = std::iter::from_fn(|| segments.pop()).find(|id| can_merge(*id));
+        if let Some((_, done)) = self.queue.take_if(|_| next.is_none()) {
+            let _ = done.send(());
+        }
+        next
+    }
+}
+
+impl Partitions {
+    /// Removes all batches from the store of `shard` that were deleted before the call. Returns how many segments had some.
+    ///
+    /// # Errors
+    /// If some may be left. The call can be repeated.
+    pub async fn erase(&self, shard: &Shard<Machine>) -> Result<usize, EraseError> {
+        if self.journal_has_deleted() && !shard.checkpoint().await {
+            return Err(EraseError::Checkpoint);
+        }
+        let (segments, mut damage) = (self.segments.list().await?, None);
+        let (live, mut queue) = (self.live_offsets(), Vec::new());
+        for segment in &segments {
+            match self.has_deleted(segment, &live).await {
+                Ok(true) => queue.push(segment.id),
+                Ok(false) | Err(SegmentError::Gone(_)) => {}
+                Err(error @ SegmentError::Damaged { .. }) => damage = Some(error),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let count = queue.len();
+        if count > 0 {
+            // The journal may still need the newest segment.
+            if queue.last() == segments.last().map(|segment| &segment.id) && !shard.checkpoint().await {
+                return Err(EraseError::Checkpoint);
+            }
+            let (done, rewritten) = oneshot::channel();
+            self.erasure.lock().queue = Some((queue, done));
+            shard.settled().await.map_err(|_| EraseError::Merge)?;
+            tokio::select! { biased;
+                rewritten = rewritten => rewritten.map_err(|_| EraseError::Merge)?,
+                () = shard.ended() => return Err(EraseError::Merge),
+            }
+        }
+        let is_checkpointed = std::mem::replace(&mut self.erasure.lock().is_checkpointed, true);
+        if shard.is_remote() && !is_checkpointed && !shard.checkpoint().await {
+            self.erasure.lock().is_checkpointed = false;
+            return Err(EraseError::Checkpoint);
+        }
+        damage.map_or(Ok(count), |error| Err(error.into()))
+    }
+
+    fn journal_has_deleted(&self) -> bool {
+        let has_orphans = !self.erasure.lock().orphans.is_empty();
+        has_orphans
+            || self.views.read().values().any(|view| {
+                let state = view.state.lock();
+                state.open_from(state.log_start) > 0
+            })
+    }
+
+    fn live_offsets(&self) -> LiveOffsets {
+        let mut live = LiveOffsets::default();
+        for view in self.views.read().values() {
+            let state = view.state.lock();
+            live.add(&state.layers, state.log_start);
+        }
+        live
+    }
+
+    /// Reads an index only where a log begins or a fork ends.
+    async fn has_deleted(&self, segment: &SegmentInfo, live: &LiveOffsets) -> Result<bool, SegmentError> {
+        for extent in &segment.extents {
+            let (stored, first, last) = (extent.partition, extent.base_offset, extent.last_offset);
+            if live.covers(stored, first, last) {
+                continue;
+            }
+            if !live.overlaps(stored, first, last) {
+                return Ok(true);
+            }
+            let batches = self.segments.index(segment.id, extent).await?;
+            if batches.iter().any(|batch| !live.overlaps(stored, batch.base_offset, batch.last_offset)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
