@@ -175,6 +175,10 @@ pub(super) async fn read(
                 format!("nobody leads {of} at the moment"),
             ));
         }
+        // A fetch that its quota has emptied ends the page.
+        if !records.is_empty() && came.iter().all(|fetched| fetched.next == next) {
+            break;
+        }
         for fetched in came {
             next = fetched.next;
             for record in &fetched.records {
