@@ -195,7 +195,9 @@ async fn replicas(
         }),
     };
     let opened = klamm_store_raft::open(env.clone(), &path, log.store, listener, settings).await;
-    Ok((folder, log.files, opened.map_err(refused)?))
+    let replicas = opened.map_err(refused)?;
+    replicas.erase_every(Duration::from_millis(config.klamm_erase_interval_ms));
+    Ok((folder, log.files, replicas))
 }
 
 impl Stores {
