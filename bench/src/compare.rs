@@ -2,6 +2,7 @@
 //! turns within a round, so that what changes on the machine meets all of them. A failure is a row of the report.
 
 pub(crate) mod build;
+pub(crate) mod compression;
 mod ending;
 pub(crate) mod machine;
 mod measure;

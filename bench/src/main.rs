@@ -23,6 +23,8 @@ struct Cli {
 enum What {
     /// Runs the same workloads against Klamm, Apache Kafka and the floor, in turn, and compares what they cost.
     Compare(compare::Args),
+    /// Measures what the validation of compressed batches costs, in Klamm and in Apache Kafka.
+    Compression(compare::compression::Args),
     /// Measures a broker over remote stores, beside the same work without a broker.
     Remote(remote::Args),
 }
@@ -30,6 +32,7 @@ enum What {
 fn main() -> io::Result<ExitCode> {
     match Cli::parse().what {
         What::Compare(args) => compare::run(&args),
+        What::Compression(args) => compare::compression::run(&args),
         What::Remote(args) => remote::run(&args),
     }
 }

@@ -78,6 +78,11 @@ impl Plan {
     /// Sends until the time is over.
     pub fn produce(&self) -> io::Result<Outcome> {
         let (batch, records) = self.batch();
+        self.produce_batch(&batch, records)
+    }
+
+    /// Sends this batch, which has so many records, until the time is over.
+    pub fn produce_batch(&self, batch: &Bytes, records: u64) -> io::Result<Outcome> {
         // Some frames where a partition has enough of them: 1,000 frames of 1 MiB would be built for nothing.
         let frames = (self.partitions as usize).min((64 << 20) / (batch.len() * self.batches)).max(1);
         let partition = |at: usize| (at % self.partitions as usize) as i32;
@@ -85,7 +90,7 @@ impl Plan {
             .map(|at| {
                 let first = at * self.partitions as usize / frames;
                 let partitions: Vec<i32> = (0..self.batches).map(|more| partition(first + more)).collect();
-                request::produce(&self.topic, &partitions, &batch, self.acks)
+                request::produce(&self.topic, &partitions, batch, self.acks)
             })
             .collect();
         let records = records * self.batches as u64;
