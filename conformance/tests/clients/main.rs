@@ -54,6 +54,7 @@ mod cross;
 mod delivery;
 mod filters;
 mod grpc;
+mod interfaces;
 mod kcat;
 mod monitoring;
 mod moving;
