@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Offset, PartitionId, Slot};
 
-use crate::{BatchAt, Extent, SegmentError, SegmentId, SegmentInfo, Segments, flatten};
+use crate::{BatchAt, BatchTime, Extent, SegmentError, SegmentId, SegmentInfo, Segments, flatten};
 
 /// About how many bytes are read, checked and written at a time.
 const PIECE_BYTES: u64 = 256 << 10;
@@ -25,6 +25,11 @@ pub trait Rewrite: Send + Sync {
     fn rewrite(&self, batch: &BatchAt, bytes: &Bytes) -> Result<Option<Bytes>, String>;
     /// Whether nothing is left in a batch that was rewritten, so that it may go.
     fn is_empty(&self, bytes: &Bytes) -> bool;
+    /// The time that the index gives a batch with these bytes.
+    fn time(&self, batch: &BatchAt, bytes: &Bytes) -> BatchTime {
+        let _ = bytes;
+        batch.time
+    }
 }
 
 /// What is to be merged, and what of it is kept.
@@ -165,7 +170,8 @@ impl Merge {
                     if !is_end && rewrite.is_some_and(|rewrite| rewrite.is_empty(&bytes)) {
                         continue;
                     }
-                    placed.push(BatchAt { bytes: bytes.len() as u32, ..*batch });
+                    let time = rewrite.map_or(batch.time, |rewrite| rewrite.time(batch, &bytes));
+                    placed.push(BatchAt { bytes: bytes.len() as u32, time, ..*batch });
                     values.push(bytes);
                 }
                 sink.put(partition, &placed, values).await?;

@@ -12,7 +12,7 @@ use klamm_env::busy;
 use klamm_model::{Offset, PartitionId, Slot};
 use klamm_partition::Compaction;
 use klamm_records::{BatchError, Limits, batches, single, validate};
-use klamm_store::{BatchAt, Extent, Rewrite, SegmentId, flatten};
+use klamm_store::{BatchAt, BatchTime, Extent, Rewrite, SegmentId, flatten};
 use tokio::sync::oneshot;
 
 use super::{PartitionView, Partitions, ReadError, Room};
@@ -96,6 +96,15 @@ impl Rewrite for Rewriter {
 
     fn is_empty(&self, bytes: &Bytes) -> bool {
         single(bytes).is_ok_and(|raw| raw.header().record_count == 0)
+    }
+
+    /// ListOffsets must not find the timestamps of removed records. An empty batch keeps its age for retention.
+    fn time(&self, batch: &BatchAt, bytes: &Bytes) -> BatchTime {
+        match (single(bytes), batch.time.age_from_ms()) {
+            (Ok(raw), Some(age_ms)) if raw.header().record_count == 0 => BatchTime::of(-1, age_ms),
+            (Ok(raw), Some(age_ms)) => BatchTime::of(raw.header().max_timestamp, age_ms),
+            _ => batch.time,
+        }
     }
 }
 

@@ -170,3 +170,11 @@ async fn a_topic_deleted_before_sealing_is_erased_after_a_restart() {
     let served = serve(&store, 1 << 20, 0).await;
     assert_eq!((erase(&served).await, erase(&served).await), (1, 0));
 }
+
+#[tokio::test]
+async fn the_largest_timestamp_is_that_of_a_kept_record() {
+    let served = with_gap(&memory()).await;
+    let (view, query) = (served.view(0), crate::TimestampQuery::Max);
+    let found = served.partitions.find_by_time(&view, query, Default::default()).await.unwrap();
+    assert_eq!(found.map(|(found, _)| found.offset), Some(1));
+}
