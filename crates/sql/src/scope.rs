@@ -117,10 +117,6 @@ impl Scope {
         }
     }
 
-    pub(crate) fn audit(&self, change: &str, kind: &str, name: &str) {
-        self.shared.host.audit(&self.caller, change, kind, name);
-    }
-
     /// The catalog's entry. What the caller may not describe does not exist.
     pub(crate) async fn entry(&self, name: &str) -> Result<Option<Entry>> {
         match &self.shared.store {
