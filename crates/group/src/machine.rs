@@ -110,7 +110,9 @@ impl Groups {
                 gone.extend((expiry == Expiry::Empty && !is_open).then_some(id));
                 continue;
             };
-            let due = group.due(&expiry, wall_ms, retention_ms);
+            let mut due = group.due(&expiry, wall_ms, retention_ms);
+            // If the transaction aborts, its consumer resumes from the committed offset.
+            due.retain(|(topic, partition)| !self.transactional.is_unstable(&id, topic, *partition));
             let all = due.len() == group.offsets.values().map(|offsets| offsets.len()).sum::<usize>();
             if all && expiry == Expiry::Empty && !group.has_members() && !is_open {
                 gone.push(id.clone());

@@ -68,6 +68,7 @@ fn offsets_take_effect_with_the_commit() {
     assert!(story.machine.is_unstable("g", &topic(), 1) && !story.machine.is_unstable("g", &topic(), 2));
     let expire = Request::Expire { groups: vec![("g".into(), Expiry::Empty)], retention_ms: 0 };
     ask(&mut story, expire);
+    assert_eq!(read(&story), [Some(1), None], "an offset with a pending commit does not expire");
     assert!(story.machine.is_unstable("g", &topic(), 1), "it waits for the end");
     end(&mut story, 1, true);
     assert_eq!(read(&story), [Some(5), Some(6)]);
