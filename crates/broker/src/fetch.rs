@@ -256,7 +256,7 @@ async fn read(
             None => {
                 let fetched = readable.shard.view.read(view, wanted.offset, room, nothing_yet).await;
                 nothing_yet &= fetched.as_ref().is_ok_and(|fetched| fetched.bytes == 0);
-                fetched
+                fetched.map(crate::selection::without_empty_batches)
             }
         };
         match read {
