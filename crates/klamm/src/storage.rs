@@ -85,6 +85,9 @@ pub async fn check(config: &Config, env: &Env) -> Result<Vec<ShardReport>, Store
     }
     let id = ShardId::CLUSTER;
     let found = inspect::<Cluster>(&stores.meta(id).await?).await.map_err(unreadable(id))?;
+    klamm_member::Stores::verify(&stores, &found.machine)
+        .await
+        .map_err(|error| StoreError::Refused(error.0))?;
     let shards: Vec<_> = found.machine.shards().collect();
     let mut reports = vec![report(id, "metadata".to_owned(), found)];
     for (id, shard) in shards {
