@@ -1,6 +1,6 @@
 //! Which data folders a broker starts on. One that it refuses can be repaired by putting back what is missing.
 
-use std::fs;
+use std::{fs, time::Instant};
 
 use klamm_testing::{Process, TempDir, servers::free_port};
 
@@ -143,4 +143,21 @@ fn configuration_may_gain_shards() {
     site.check_refused("records/shard-0003");
     fs::remove_file(site.0.file("records/shard-0003")).unwrap();
     site.serve("produce on-disk").unwrap();
+}
+
+#[test]
+fn missing_segment_is_reported() {
+    let site = Site::new("--data d -c klamm.journal.file.bytes=1MiB");
+    site.write("lines", &format!("{}\n", "x".repeat(999)).repeat(2500));
+    let began = Instant::now();
+    // The first file is a segment once a checkpoint has moved the head past it.
+    while !site.0.file("d/shard-0001/head").exists() {
+        assert!(began.elapsed() < LIMIT, "no checkpoint");
+        site.serve(&format!("produce t {}", site.0.file("lines").display())).unwrap();
+    }
+    site.serve("topic list").unwrap();
+    assert!(!site.log().contains("a segment is missing"));
+    site.rename("d/shard-0001/journal/00000000000000000000.log", "away");
+    site.serve("topic list").unwrap();
+    assert!(site.log().contains("a segment is missing"), "{}", site.log());
 }
