@@ -270,6 +270,20 @@ impl State {
         changed
     }
 
+    /// The first offsets that no batch has, although neither retention nor compaction removed them.
+    pub(super) fn first_gap(&self) -> Option<Range<Offset>> {
+        let sealed = self.extents.iter().map(|(_, extent)| (extent.base_offset, extent.last_offset));
+        let open = self.open.iter().map(|batch| (batch.base_offset, batch.last_offset));
+        let mut next = self.log_start.max(self.compacted);
+        for (first, last) in sealed.chain(open) {
+            if first > next {
+                return Some(next..first);
+            }
+            next = next.max(last + 1);
+        }
+        (next < self.high_watermark).then_some(next..self.high_watermark)
+    }
+
     /// The last stable offset (KIP-98).
     pub(super) fn last_stable_offset(&self) -> Offset {
         self.transactions.stable_end(self.high_watermark).max(self.log_start)

@@ -209,6 +209,19 @@ impl View<Machine> for PartitionsView {
         old.iter().for_each(|(_, view)| view.waiters.wake());
     }
 
+    fn loaded(&mut self) {
+        for (id, view) in self.shared.views.read().iter() {
+            let state = view.state.lock();
+            // A fork or a moved partition may have the gaps of an earlier compaction.
+            let is_original =
+                state.phase == Phase::Serving && state.layers.iter().all(|layer| layer.stored == *id);
+            if is_original && let Some(offsets) = state.first_gap() {
+                tracing::error!(topic_id = %id.topic, partition = id.index, ?offsets,
+                    "a segment is missing, and readers skip its records; stop the broker and put it back");
+            }
+        }
+    }
+
     fn publish(&mut self, entry: Published<'_, PartitionRecord>) {
         for Placed { record, at, served } in entry.records {
             match record {
