@@ -206,6 +206,8 @@ keys! {
     log_cleaner_backoff_ms: u64, "log.cleaner.backoff.ms" = "15000", Kind::Millis { min: 1, max: MILLIS_MAX };
     /// Memory for the keys of partitions that are compacted; about 48 bytes each.
     log_cleaner_dedupe_buffer_size: usize, "log.cleaner.dedupe.buffer.size" = "134217728", Kind::Bytes { min: MIB, max: i64::MAX };
+    /// How often the bytes of deleted records are removed from the stores, however little space that frees; 0 for never.
+    klamm_erase_interval_ms: u64, "klamm.erase.interval.ms" = "86400000", Kind::Millis { min: 0, max: MILLIS_MAX };
     /// In the storage class tiered, how long records stay on the brokers' disks; -2 for as long as at all.
     log_local_retention_ms: i64, "log.local.retention.ms" = "-2", Kind::Millis { min: -2, max: i64::MAX };
     /// In the storage class tiered, how many bytes of a partition stay on the brokers' disks; -2 for all.
