@@ -7,8 +7,7 @@ use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
 use tokio_rustls::TlsConnector;
 
 use crate::{
-    BadPem, Identity, connection::Secured, pem, provider::provider, refusal::explain,
-    trust_store::TrustStore, verifier::ServerVerifier,
+    BadPem, Identity, connection::Secured, pem, provider::provider, refusal::explain, server_verifier,
 };
 
 /// Whom a client believes.
@@ -34,8 +33,8 @@ impl Connector {
         let builder = builder.with_safe_default_protocol_versions().map_err(BadPem::unfit)?;
         let builder = match trust {
             Trust::Only(text) => {
-                let verifier = ServerVerifier(TrustStore::read(text)?);
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+                let verifier = server_verifier(Some(pem::certificates(text)?), true)?;
+                builder.dangerous().with_custom_certificate_verifier(verifier)
             }
             Trust::System => {
                 let mut roots = RootCertStore::empty();

@@ -22,3 +22,4 @@ pub use connector::{Connector, Trust};
 pub use names::expires;
 pub use net::SecuredNet;
 pub use pem::BadPem;
+pub use verifier::server_verifier;

@@ -1,6 +1,6 @@
 //! Why a handshake failed and what to do about it, and the rate-limited log of that.
 
-use std::{io, net::SocketAddr, sync::Arc};
+use std::{fmt, io, net::SocketAddr, sync::Arc};
 
 use klamm_env::{Clock as _, LogLimit, OsClock};
 use rustls::{CertificateError, Error, OtherError};
@@ -69,11 +69,18 @@ impl From<webpki::Error> for Cause {
     }
 }
 
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[error("the certificate of '{subject}' {cause}")]
 struct Refusal {
     subject: String,
     cause: Cause,
+}
+
+/// rustls displays foreign errors by their `Debug`.
+impl fmt::Debug for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 /// The error that ends a handshake because of this certificate.

@@ -12,10 +12,7 @@ use rustls::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsConnector;
 
-use crate::{
-    Acceptor, Clients, Connector, Identity, Trust, pem, provider, trust_store::TrustStore,
-    verifier::ServerVerifier,
-};
+use crate::{Acceptor, Clients, Connector, Identity, Trust, pem, provider, server_verifier};
 
 /// Without extensions, OpenSSL before 3.2 writes version 1.
 const V1: &str = "";
@@ -85,12 +82,13 @@ impl Pki {
         for &version in ALL_VERSIONS {
             let key = provider::signing_key(&pem::key(&self.read(chain, "key")).unwrap()).unwrap();
             let identity = CertifiedKey::new(pem::certificates(&self.read(chain, "pem")).unwrap(), key);
-            let verifier = ServerVerifier(TrustStore::read(&self.read("root", "pem")).unwrap());
+            let verifier =
+                server_verifier(Some(pem::certificates(&self.read("root", "pem")).unwrap()), true).unwrap();
             let config = ClientConfig::builder_with_provider(provider::provider())
                 .with_protocol_versions(&[version])
                 .unwrap()
                 .dangerous()
-                .with_custom_certificate_verifier(Arc::new(verifier))
+                .with_custom_certificate_verifier(verifier)
                 .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
             let (served, socket) = self.connect("broker", Clients::MayHave(&self.read(trusted, "pem"))).await;
             let client = async {

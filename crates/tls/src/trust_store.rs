@@ -23,7 +23,10 @@ pub(crate) struct TrustStore {
 
 impl TrustStore {
     pub(crate) fn read(text: &[u8]) -> Result<Self, BadPem> {
-        let certificates = pem::certificates(text)?;
+        Self::new(pem::certificates(text)?)
+    }
+
+    pub(crate) fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, BadPem> {
         let (mut authorities, mut hints) = (RootCertStore::empty(), Vec::new());
         for der in &certificates {
             let (_, certificate) = parse_x509_certificate(der).map_err(BadPem::unfit)?;

@@ -1,5 +1,7 @@
 //! Connects a [`TrustStore`] to rustls, for both ends of a handshake.
 
+use std::sync::Arc;
+
 use rustls::{
     DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -10,6 +12,7 @@ use rustls::{
 use webpki::KeyUsage;
 
 use crate::{
+    BadPem,
     leaf::Leaf,
     provider::algorithms,
     refusal::{Cause, refuse},
@@ -25,7 +28,22 @@ pub(crate) struct ClientVerifier {
 
 /// Verifies the certificates of servers.
 #[derive(Debug)]
-pub(crate) struct ServerVerifier(pub(crate) TrustStore);
+struct ServerVerifier {
+    trusted: Option<TrustStore>,
+    checks_host: bool,
+}
+
+/// A verifier for clients with their own rustls configuration. Without `trusted` the server is not authenticated: any certificate
+/// passes whose key it holds, whatever `checks_host` says.
+///
+/// # Errors
+/// If a trusted certificate is malformed.
+pub fn server_verifier(
+    trusted: Option<Vec<CertificateDer<'static>>>,
+    checks_host: bool,
+) -> Result<Arc<dyn ServerCertVerifier>, BadPem> {
+    Ok(Arc::new(ServerVerifier { trusted: trusted.map(TrustStore::new).transpose()?, checks_host }))
+}
 
 /// Runs a check of a certificate. Its failure names the certificate.
 fn check<T>(der: &[u8], verify: impl FnOnce(&Leaf<'_>) -> Result<T, Cause>) -> Result<T, Error> {
@@ -90,8 +108,9 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         check(der, |leaf| {
-            self.0.verify(leaf, intermediates, now, KeyUsage::server_auth())?;
-            self.0.verify_host(leaf, intermediates, host)
+            let Some(trusted) = &self.trusted else { return Ok(()) };
+            trusted.verify(leaf, intermediates, now, KeyUsage::server_auth())?;
+            if self.checks_host { trusted.verify_host(leaf, intermediates, host) } else { Ok(()) }
         })?;
         Ok(ServerCertVerified::assertion())
     }
