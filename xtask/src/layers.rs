@@ -126,7 +126,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-store-file", &["klamm-store", "klamm-env", "klamm-model"]),
     ("klamm-store-slatedb", &["klamm-store-object", "klamm-store-remote", "klamm-store", "klamm-model"]),
     ("klamm-store-object", &["klamm-store", "klamm-env", "klamm-model"]),
-    ("klamm-store-postgres", &["klamm-store-remote", "klamm-store", "klamm-model"]),
+    ("klamm-store-postgres", &["klamm-store-remote", "klamm-store", "klamm-tls", "klamm-model"]),
     (
         "klamm-store-raft",
         &["klamm-peer", "klamm-machine", "klamm-store-remote", "klamm-store", "klamm-env", "klamm-model"],

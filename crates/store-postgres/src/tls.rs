@@ -2,17 +2,12 @@
 
 use std::sync::Arc;
 
+use klamm_tls::server_verifier;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore,
-    SignatureScheme, SupportedProtocolVersion,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
-    crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{
-        CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject,
-    },
+    ClientConfig, Error, InconsistentKeys, RootCertStore, SupportedProtocolVersion,
+    client::{WebPkiServerVerifier, danger::ServerCertVerifier},
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem::PemObject},
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
@@ -59,17 +54,11 @@ impl TlsOptions {
             }
         };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let chain = match mode == "verify-full" || self.root.is_some() {
-            true => Some(self.chain_verifier(&provider)?),
-            false if self.crl.is_some() => return Err("sslcrl needs sslrootcert".to_owned()),
-            false => None,
-        };
-        let verifier = Verifier { provider: Arc::clone(&provider), chain, checks_name: mode != "verify-ca" };
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&self.versions()?)
             .map_err(|_| "the protocol versions must include TLSv1.2 or TLSv1.3")?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+            .with_custom_certificate_verifier(self.verifier(mode, &provider)?);
         let mut config = match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => {
                 builder.with_client_cert_resolver(Arc::new(identity(&provider, certificate, key)?))
@@ -85,7 +74,26 @@ impl TlsOptions {
         self.root.as_deref().filter(|root| *root != "system")
     }
 
-    fn chain_verifier(&self, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiServerVerifier>, String> {
+    /// Checks as much of the server's certificate as the mode asks for. The server must always have its key.
+    fn verifier(
+        &self,
+        mode: &str,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Arc<dyn ServerCertVerifier>, String> {
+        let checks_host = mode == "verify-full" || (mode != "verify-ca" && self.root.is_some());
+        if checks_host && (self.crl.is_some() || self.root_file().is_none()) {
+            let strict = self.web_pki_verifier(provider)?;
+            return Ok(strict);
+        }
+        if self.crl.is_some() {
+            return Err("sslcrl needs sslmode=verify-full and sslrootcert".to_owned());
+        }
+        let trusted = self.root_file().map(|path| read("sslrootcert", path)).transpose()?;
+        server_verifier(trusted, checks_host).map_err(|error| format!("sslrootcert can't be used: {error}"))
+    }
+
+    /// For public authorities and revocation lists. It takes no certificates of version 1.
+    fn web_pki_verifier(&self, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiServerVerifier>, String> {
         let certificates: Vec<CertificateDer<'static>> = match self.root_file() {
             Some(path) => read("sslrootcert", path)?,
             None => rustls_native_certs::load_native_certs().certs,
@@ -138,64 +146,4 @@ fn identity(provider: &CryptoProvider, certificate: &str, key: &str) -> Result<S
         return Err(format!("sslkey {key} is not the key of sslcert {certificate}"));
     }
     Ok(certified.into())
-}
-
-/// Checks as much of the server's certificate as `sslmode` asks for. The server must always have its key.
-#[derive(Debug)]
-struct Verifier {
-    provider: Arc<CryptoProvider>,
-    chain: Option<Arc<WebPkiServerVerifier>>,
-    checks_name: bool,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
-        match chain.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            // The name is checked last, when the chain is known to be good.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) if !self.checks_name => Ok(ServerCertVerified::assertion()),
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }

@@ -1,4 +1,4 @@
-//! A server whose certificate has another name than its address, and that lets users in by their certificates.
+//! Certificates of servers and clients, as openssl makes them by default.
 #![allow(clippy::disallowed_methods, reason = "it writes the server's files")]
 
 use std::{fs, path::Path, process::Command};
@@ -40,7 +40,32 @@ async fn verify_ca_and_client_certificates() {
     let client = format!("{url}&sslcert={at}/client.pem&sslkey={at}/client.key");
     told(&format!("{client}&sslmode=verify-ca&sslrootcert={root}&gssencmode=disable")).await.unwrap();
     told(&format!("{client}&sslmode=require&ssl_max_protocol_version=TLSv1.2")).await.unwrap();
-    refused(&format!("{client}&sslmode=verify-full&sslrootcert={root}"), "not valid for name").await;
+    refused(&format!("{client}&sslmode=verify-full&sslrootcert={root}"), "another host").await;
     refused(&format!("{client}&sslmode=verify-ca&sslrootcert={at}/ca.pem"), "sslrootcert").await;
     refused(&format!("{url}&sslmode=verify-ca&sslrootcert={root}"), "sslcert").await;
+}
+
+#[tokio::test]
+async fn server_certificates_with_only_a_common_name() {
+    let Some(mut server) = server(&[]) else { return };
+    let certificate = match server.secure() {
+        Ok(certificate) => certificate,
+        Err(why) => return not_run(&why),
+    };
+    let folder = certificate.parent().unwrap();
+    openssl(folder, &format!("req -x509 {NEW_KEY} -subj /CN=servers -keyout ca.key -out ca.pem"));
+    openssl(folder, "req -new -key key.pem -subj /CN=localhost -out server.csr");
+    let url = server.url().replace("127.0.0.1", "localhost") + "?hostaddr=127.0.0.1";
+    for (command, root) in [
+        ("x509 -req -in server.csr -CA ca.pem -CAkey ca.key -set_serial 1", "ca.pem"),
+        ("req -x509 -key key.pem -subj /CN=localhost", "certificate.pem"),
+    ] {
+        server.kill();
+        openssl(folder, &format!("{command} -out certificate.pem"));
+        server.start_again().unwrap();
+        told(&url).await.unwrap();
+        told(&format!("{url}&sslmode=verify-full&sslrootcert={}", folder.join(root).display()))
+            .await
+            .unwrap();
+    }
 }
