@@ -125,7 +125,7 @@ impl Group {
             saving: Arc::default(),
         };
         let machine = Machine::new(log.clone(), node.storage.clone());
-        let network = Network { group: id, node: Arc::downgrade(node) };
+        let network = Network { group: id, node: Arc::downgrade(node), index: Arc::clone(&log.index) };
         let raft = Raft::new(node.disk, Arc::new(config), network, log, machine.clone()).await;
         let raft = raft.map_err(|error| failed(error.to_string()))?;
         let node = Arc::new(NodeRef(Arc::downgrade(node)));
@@ -514,7 +514,8 @@ impl Group {
                     VOTE => self.raft.vote(request).await,
                     _ => self.raft.pre_vote(request).await,
                 };
-                let response = response.map_err(|error| error.to_string())?;
+                let mut response = response.map_err(|error| error.to_string())?;
+                response.vote_granted &= kind == VOTE || self.machine.log.index.lock().pace.may_grant();
                 Ok(bytes(|out| wire::write_voted(out, &response)))
             }
             TRANSFER => {

@@ -16,14 +16,18 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{Bug, Slot, planted};
 use klamm_store::Value;
 use openraft::{
-    EntryPayload, LogState, OptionalSend, RaftLogReader,
+    AsyncRuntime as _, EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
+    type_config::TypeConfigExt as _,
 };
 use parking_lot::Mutex;
+use rand::Rng as _;
 
 use crate::{
     log::{Done, SharedLog},
+    runtime::Runtime,
     state::{Place, State},
+    timing::ElectionPace,
     types::{Entry, LogId, SnapshotMeta, Types, Vote},
     wire,
 };
@@ -88,6 +92,8 @@ pub(crate) struct Index {
     pub(crate) is_forgotten: bool,
     /// It was forgotten, and has got nothing since. Such a replica can't judge a candidate: it would vote for one that lacks entries.
     pub(crate) is_blank: bool,
+    /// What follows from the time that the last vote took to save.
+    pub(crate) pace: ElectionPace,
 }
 
 /// The group's Raft log.
@@ -391,6 +397,7 @@ impl RaftLogStorage<Types> for GroupLog {
         if vote.committed && vote.leader_id.voted_for == self.disk {
             tracing::info!(shard = self.group, term = vote.leader_id.term, "this replica leads");
         }
+        let began = Types::now();
         let mut out = record(self.group, VOTE);
         wire::write_vote(&mut out, vote);
         let (sender, durable) = tokio::sync::oneshot::channel();
@@ -401,7 +408,9 @@ impl RaftLogStorage<Types> for GroupLog {
             index.vote = Some(*vote);
             index.first.get_or_insert(slot);
         }
-        durable.await.map_err(io::Error::other)?
+        durable.await.map_err(io::Error::other)??;
+        self.index.lock().pace = ElectionPace::after_vote(began, Runtime::thread_rng().next_u32() as u8);
+        Ok(())
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>

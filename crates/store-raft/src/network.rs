@@ -1,6 +1,10 @@
 //! Carries the messages of Raft to the other replicas.
 
-use std::{future::Future, sync::Weak, time::Duration};
+use std::{
+    future::Future,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader};
@@ -14,19 +18,20 @@ use openraft::{
         TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use parking_lot::Mutex;
 
 use crate::{
+    group_log::Index,
     node::{APPEND, Node, PRE_VOTE, SNAPSHOT, TRANSFER, VOTE, about},
     roster::Seat,
     state::State,
-    timing::LEASE,
+    timing::VOTE_MAX,
     types::{Snapshot, Types, Vote},
     wire,
 };
 
 /// How long a replica may take to write what it is sent.
 const APPEND_MAX: Duration = Duration::from_secs(5);
-const VOTE_MAX: Duration = LEASE;
 /// How long a replica may take to copy all values.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(3600);
 
@@ -34,12 +39,14 @@ const SNAPSHOT_MAX: Duration = Duration::from_secs(3600);
 pub(crate) struct Network {
     pub(crate) group: u32,
     pub(crate) node: Weak<Node>,
+    pub(crate) index: Arc<Mutex<Index>>,
 }
 
 /// The way to another replica of a group.
 pub(crate) struct Line {
     group: u32,
     node: Weak<Node>,
+    index: Arc<Mutex<Index>>,
     to: u64,
     seat: Seat,
 }
@@ -48,7 +55,13 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Line;
 
     async fn new_client(&mut self, to: u64, seat: &Seat) -> Line {
-        Line { group: self.group, node: self.node.clone(), to, seat: seat.clone() }
+        Line {
+            group: self.group,
+            node: self.node.clone(),
+            index: Arc::clone(&self.index),
+            to,
+            seat: seat.clone(),
+        }
     }
 }
 
@@ -101,6 +114,9 @@ impl RaftNetworkV2<Types> for Line {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        if !self.index.lock().pace.may_stand() {
+            return Err(NetworkError::from_string("the last election may not be over").into());
+        }
         let body = about(self.group, self.to, |out| wire::write_vote_request(out, &request));
         self.call(PRE_VOTE, body, VOTE_MAX, wire::read_voted).await
     }
