@@ -50,6 +50,12 @@ impl SimDisk {
         self
     }
 
+    /// The same disk, with syncs that take so much longer.
+    pub fn slower(self, sync_ms: u64) -> Self {
+        self.0.lock().sync_ms_min = sync_ms;
+        self
+    }
+
     /// The disk as the next broker sees it; an earlier mount is dead.
     pub fn mount(&self) -> Arc<dyn Disk> {
         let mut state = self.0.lock();

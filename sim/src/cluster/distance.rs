@@ -1,4 +1,4 @@
-//! Three brokers on their own disks, far from each other: they start, stay a cluster, and outlive their controller.
+//! Three brokers on their own disks, far from each other or slow to sync: they start, stay a cluster, and outlive their controller.
 
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
@@ -51,9 +51,9 @@ async fn story(client: Client, log: Log, kill: Rc<Cell<Option<i32>>>) -> turmoil
     write(&client, &log).await.map(drop)
 }
 
-fn simulate(seed: u64, round_trip: Duration, time: &Time, log: &Log) -> turmoil::Result {
+fn simulate(seed: u64, round_trip: Duration, sync_ms: u64, time: &Time, log: &Log) -> turmoil::Result {
     let mut sim = network(seed, &mut Dice::new(seed, "network"), Duration::from_secs(150));
-    let disk = |name: &str| SimDisk::new(name, Dice::new(seed, name), log.clone()).of(name);
+    let disk = |name: &str| SimDisk::new(name, Dice::new(seed, name), log.clone()).of(name).slower(sync_ms);
     let names = [0, 1, 2].map(|number| format!("broker{number}"));
     for (number, name) in names.iter().enumerate() {
         let mut host = Host::new(seed, number, time.clone(), log.clone(), disk(name), Control::default());
@@ -83,15 +83,24 @@ fn simulate(seed: u64, round_trip: Duration, time: &Time, log: &Log) -> turmoil:
     Ok(())
 }
 
-#[test]
-fn a_cluster_works_at_a_round_trip_of_300_ms() {
+fn check(round_trip_ms: u64, sync_ms: u64) {
     let time = Time::default();
     let log = Log::new(time.clone());
     log.tolerate_all();
     let outcome = watched(log.clone(), || {
-        let error = simulate(1, Duration::from_millis(300), &time, &log).err();
+        let error = simulate(1, Duration::from_millis(round_trip_ms), sync_ms, &time, &log).err();
         (error.iter().map(ToString::to_string).collect(), Counts::default())
     });
     println!("{}", log.lines().join("\n"));
     assert!(outcome.problems.is_empty(), "{:?}", outcome.problems);
+}
+
+#[test]
+fn a_cluster_works_at_a_round_trip_of_300_ms() {
+    check(300, 0);
+}
+
+#[test]
+fn a_cluster_works_on_disks_that_take_450_ms_to_sync() {
+    check(2, 450);
 }

@@ -91,6 +91,8 @@ pub(super) struct State {
     pub(super) generation: u64,
     pub(super) trap: Option<Trap>,
     pub(super) frozen: bool,
+    /// What every sync takes at least.
+    pub(super) sync_ms_min: u64,
     pace: Pace,
     dice: Dice,
     name: String,
@@ -124,6 +126,7 @@ impl State {
             generation: 0,
             trap: None,
             frozen: false,
+            sync_ms_min: 0,
             pace: Pace { sync_ms_max, change_ms_max: sync_ms_max.min(5) },
             dice,
             name: name.to_owned(),
@@ -196,7 +199,7 @@ impl State {
         }
         let pause = match op {
             Op::List | Op::Open | Op::Read => u64::from(self.dice.one_in(8)),
-            Op::Sync => self.dice.within(0..self.pace.sync_ms_max + 1),
+            Op::Sync => self.sync_ms_min + self.dice.within(0..self.pace.sync_ms_max + 1),
             _ => self.dice.within(0..self.pace.change_ms_max + 1),
         };
         let changes = !matches!(op, Op::List | Op::Open | Op::Read);
