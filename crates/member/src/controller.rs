@@ -78,6 +78,11 @@ impl Controller {
         Self { cluster, heard, waited, held, fenced }
     }
 
+    /// Whether another broker has been heard.
+    pub(crate) fn has_followers(&self) -> bool {
+        !self.waited.lock().is_empty()
+    }
+
     /// Until another broker has shard 0, or should have it: gives that one.
     pub(crate) async fn run(&self, common: &Common) -> Option<BrokerId> {
         let look = async {

@@ -41,6 +41,8 @@ use crate::{
 /// Between two looks at the shards while some are loading, and while none is.
 const LOADING_LOOK: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(500);
+/// How long a controller that starts loads its own shards before it looks after the other brokers.
+const LOAD_MAX: Duration = Duration::from_secs(3);
 /// How long a call about shards may take.
 const CALL_MAX: Duration = Duration::from_secs(4);
 /// How long a broker that ends waits for the controller to give its shards away.
@@ -226,7 +228,7 @@ pub enum StartError {
 }
 
 impl Member {
-    /// Serves what the cluster gives to this broker. When this returns, it serves all that it had to begin with.
+    /// Serves what the cluster gives to this broker. When this returns, a broker that is alone serves all its shards.
     ///
     /// # Errors
     /// If one of its shards can't be served.
@@ -369,9 +371,10 @@ impl Drop for Member {
     }
 }
 
-/// Loads the shards that a controller starts with, unless it is deposed meanwhile.
+/// Loads the shards that a controller starts with, unless it is deposed meanwhile, or other brokers wait too long for its work.
 async fn load_shards(common: &Common, cluster: &Shard<Cluster>) -> Result<(), StartError> {
-    let mut beat = common.env.clock.monotonic();
+    let began = common.env.clock.monotonic();
+    let mut beat = began;
     while cluster.state() != ShardState::Replaced {
         match common.look_after_shards().await {
             Ok(false) => break,
@@ -379,8 +382,12 @@ async fn load_shards(common: &Common, cluster: &Shard<Cluster>) -> Result<(), St
             Err((shard, HostError::Halted(why))) => return Err(StartError::Shard { shard, why }),
             Err((_, error)) => return Err(StartError::Store(error.to_string())),
         }
-        // Only a write shows whether another broker has taken shard 0.
         let now = common.env.clock.monotonic();
+        if now > began + LOAD_MAX && common.controller().is_some_and(|controller| controller.has_followers())
+        {
+            break;
+        }
+        // Only a write shows whether another broker has taken shard 0.
         if common.stores.are_shared() && now > beat + BEAT {
             beat = now;
             let _ = timeout(BEAT, cluster.ask(Command::Beat)).await;

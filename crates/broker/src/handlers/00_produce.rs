@@ -49,6 +49,8 @@ use crate::{
 const HINTS_SINCE: i16 = 10;
 /// How long a request waits for a shard that is loading. It holds up the connection's other partitions.
 const LOADING_MAX: Duration = Duration::from_secs(2);
+/// After a wait in vain, a connection does not wait again for so long: the shard may have halted.
+const HOLD_PAUSE: Duration = Duration::from_secs(30);
 /// Memory: reserve the next block when fewer offsets than this are left.
 const RESERVE_BEFORE: i64 = klamm_cluster::OFFSETS_RESERVED / 2;
 
@@ -144,6 +146,8 @@ pub(crate) async fn handle<'a>(
         incoming.turns.refusals.lock().refuse(batch, code, arrived);
     }
     let ticket = (!idempotent.is_empty()).then(|| turn.ticket());
+    let goes_alone =
+        groups.values().flat_map(|group| &group.commands).any(|command| can_be_overtaken(incoming, command));
     let ack = if acks == -1 { Ack::Durable } else { Ack::Written };
     // What is kept of the frame keeps the whole of it.
     let pinned_bytes = incoming.frame.len() / groups.len().max(1);
@@ -160,7 +164,7 @@ pub(crate) async fn handle<'a>(
     });
     let mut asked = pin!(join_all(asked));
     let queued = poll_fn(|context| Poll::Ready(asked.as_mut().poll(context))).await;
-    drop(turn);
+    let turn = goes_alone.then_some(turn);
     let answered = match queued {
         Poll::Ready(answered) => answered,
         Poll::Pending => asked.await,
@@ -179,6 +183,7 @@ pub(crate) async fn handle<'a>(
         ticket.due().await;
         conclude(incoming, &idempotent, &mut responses);
     }
+    drop(turn);
     incoming.broker.request_log.produced(incoming, &responses);
     incoming.charge(Quota::Produce, incoming.frame.len() as f64);
     if acks == 0 {
@@ -221,7 +226,7 @@ async fn wait_for_shards(incoming: &Incoming, request: &ProduceRequest<'_>, arri
             image.shards().filter(|(_, shard)| shard.partitions > 0 && shard.owner == Some(broker.id()));
         own.map(|(id, _)| id).filter(|id| !broker.parts.serves(*id)).collect()
     };
-    if loading().is_empty() {
+    if loading().is_empty() || arrived < *incoming.turns.holds_from.lock() {
         return;
     }
     let mut wanted = BTreeSet::new();
@@ -234,7 +239,19 @@ async fn wait_for_shards(incoming: &Incoming, request: &ProduceRequest<'_>, arri
     let mut changes = broker.parts.image.changes();
     let loaded = async { while !loading().is_disjoint(&wanted) && changes.changed().await.is_ok() {} };
     let deadline = arrived + LOADING_MAX.min(Duration::from_millis(request.timeout_ms.max(0) as u64) / 2);
-    let _ = incoming.wait_for(timeout(deadline.saturating_sub(broker.env.clock.monotonic()), loaded)).await;
+    let left = deadline.saturating_sub(broker.env.clock.monotonic());
+    if incoming.wait_for(timeout(left, loaded)).await.is_err() {
+        *incoming.turns.holds_from.lock() = deadline + HOLD_PAUSE;
+    }
+}
+
+/// Whether this is a producer's first batch, and the partition may take any sequence from it (ADR 0010). If the shard refused the batch,
+/// it would append the next one in its place. So the next request waits for the outcome.
+fn can_be_overtaken(incoming: &Incoming, command: &Command) -> bool {
+    let Command::Produce(produce) = command else { return false };
+    let header = produce.batch.header();
+    let is_first = header.has_producer_id() && (header.producer_epoch, header.base_sequence) == (0, 0);
+    is_first && header.producer_id < incoming.broker.parts.image.load().forgotten_below()
 }
 
 /// Makes the errors of idempotent batches retriable that only follow from a retriable one.

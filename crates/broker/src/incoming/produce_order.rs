@@ -129,6 +129,8 @@ pub(crate) struct ProduceOrder {
     /// Held until a request's batches are in their shards' queues. It guards the end of the last request with idempotent batches.
     turn: tokio::sync::Mutex<Option<oneshot::Receiver<()>>>,
     pub(crate) refusals: Mutex<Refusals>,
+    /// No request is held for a shard before this time (monotonic).
+    pub(crate) holds_from: Mutex<Duration>,
 }
 
 /// The right to put batches into queues.

@@ -136,9 +136,12 @@ impl Config {
             return Some(self.peer_host.clone());
         }
         let (bound, _) = self.peer_listen.rsplit_once(':')?;
-        let is_any = bound.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-        let is_shared = self.first_address().rsplit_once(':').is_some_and(|(clients, _)| clients == bound);
-        (!is_any && !is_shared).then(|| bound.to_owned())
+        let (clients, _) = self.first_address().rsplit_once(':')?;
+        let is_any =
+            |host: &str| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        // The advertised host may lead to both listeners, through a NAT.
+        let is_shared = clients == bound || is_any(clients) && self.first_advertised().is_some();
+        (!is_any(bound) && !is_shared).then(|| bound.to_owned())
     }
 }
 
