@@ -8,6 +8,8 @@
 
 mod raw;
 
+use std::collections::BTreeMap;
+
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use serde_json::{Map, Value, value::RawValue};
@@ -103,12 +105,26 @@ fn field(object: &Members<'_>, text: &str, base64: &str) -> Result<Option<Bytes>
 
 fn headers(object: &Members<'_>) -> Result<Vec<Header>, String> {
     match (read_pairs(object, "headers", from_text)?, read_pairs(object, "headers_base64", from_base64)?) {
-        // An edit of one of them must not get lost.
-        (Some(text), Some(exact)) if write_pairs(&text, to_text) != write_pairs(&exact, to_text) => {
-            Err("headers and headers_base64 differ; leave out the one that is not meant".to_owned())
-        }
+        (Some(text), Some(exact)) => Ok(restore(text, exact)),
         (text, exact) => Ok(exact.or(text).unwrap_or_default()),
     }
+}
+
+/// `headers` may have been edited. Each pair that is still as it was shown gets its exact value back.
+fn restore(mut headers: Vec<Header>, exact: Vec<Header>) -> Vec<Header> {
+    let mut by_shown = BTreeMap::<(String, Option<Vec<u8>>), Vec<Option<Bytes>>>::new();
+    for (name, value) in exact.into_iter().rev() {
+        let shown = value.as_deref().map(|bytes| to_text(bytes).into_bytes());
+        by_shown.entry((name, shown)).or_default().push(value);
+    }
+    for header in &mut headers {
+        if let Some(value) =
+            by_shown.get_mut(&(header.0.clone(), header.1.as_deref().map(<[u8]>::to_vec))).and_then(Vec::pop)
+        {
+            header.1 = value;
+        }
+    }
+    headers
 }
 
 fn read_pairs(object: &Members<'_>, name: &str, decode: Decode) -> Result<Option<Vec<Header>>, String> {
@@ -191,6 +207,17 @@ mod tests {
     }
 
     #[test]
+    fn edited_headers_keep_the_bytes_of_the_others() {
+        let record = |first: &'static str| {
+            Record::new("").header("a", first).header("b", vec![0xff_u8]).header("b", vec![0xfe_u8])
+        };
+        let mut json = write(&TopicPartition::new("t", 0), &record("old"));
+        json["headers"][0][1] = json!("new");
+        json["headers"].as_array_mut().unwrap().push(json!(["c", "added"]));
+        assert_eq!(read(&json).unwrap().0, record("new").header("c", "added"));
+    }
+
+    #[test]
     fn ambiguous_text_is_refused() {
         assert!(parse(br#"{"value":1,"value":2}"#).unwrap_err().contains("twice"));
         assert!(parse(br#"{"value":"\ud800"}"#).unwrap_err().contains("value_base64"));
@@ -211,7 +238,6 @@ mod tests {
             (json!({"partition": "x"}), "whole number"),
             (json!({"partition": 1_i64 << 40}), "out of range"),
             (json!({"headers": ["a"]}), "headers are pairs"),
-            (json!({"headers": {"a": "x"}, "headers_base64": {"a": "/w=="}}), "differ"),
             (json!({"value_base64": "%"}), "not base64"),
             (json!({"value_base64": 1}), "no text"),
             (json!({"key": "a", "key_base64": "YQ=="}), "exclude each other"),
