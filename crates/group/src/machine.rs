@@ -90,9 +90,15 @@ impl Groups {
     }
 
     fn delete_offsets(&self, group: GroupId, mut partitions: Vec<(TopicName, i32)>) -> Decided {
+        // The record deletes committed offsets only, so the transaction's commit would undo it.
+        if partitions
+            .iter()
+            .any(|(topic, partition)| self.transactional.is_unstable(&group, topic, *partition))
+        {
+            return Decision::reply(Reply::Refused(GroupError::NonEmptyGroup));
+        }
         let known = |(topic, partition): &(TopicName, i32)| {
             self.offset(group.as_str(), topic.as_str(), TopicId::ZERO, *partition).is_some()
-                || self.transactional.is_unstable(&group, topic, *partition)
         };
         let mut named = BTreeSet::new();
         partitions.retain(|partition| known(partition) && named.insert(partition.clone()));
@@ -277,12 +283,7 @@ impl Machine for Groups {
                     }
                 }
             }
-            GroupRecord::OffsetsDeleted { group, partitions } => {
-                for (topic, partition) in partitions {
-                    self.transactional.forget(group, topic, *partition);
-                }
-                self.remove_offsets(group, partitions);
-            }
+            GroupRecord::OffsetsDeleted { group, partitions } => self.remove_offsets(group, partitions),
             GroupRecord::GroupDeleted { group } => {
                 self.transactional.forget_group(group);
                 self.groups.remove(group);

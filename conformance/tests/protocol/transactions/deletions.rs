@@ -1,4 +1,4 @@
-//! Offsets that are pending in a transaction go with their topic, their group, or an OffsetDelete.
+//! Offsets that are pending in a transaction go with their topic or their group, and never undo a deletion.
 
 use klamm_protocol::offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
 use klamm_protocol::offset_fetch::OffsetFetchRequestTopic;
@@ -95,14 +95,13 @@ fn a_deleted_group_stays_deleted() {
 }
 
 #[test]
-fn a_deleted_offset_stays_deleted() {
+fn deleting_a_pending_offset_is_refused() {
     let (_server, mut raw, open) = start();
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let topics = vec![OffsetDeleteRequestTopic { name: TOPIC.into(), partitions }];
-    assert_eq!(
-        raw.ask(0, &OffsetDeleteRequest { group_id: GROUP.into(), topics }).error_code,
-        ErrorCode::NONE
-    );
+    let delete = OffsetDeleteRequest { group_id: GROUP.into(), topics };
+    assert_eq!(raw.ask(0, &delete).error_code, ErrorCode::NON_EMPTY_GROUP);
     commit_fully(&mut raw, &open);
+    assert_eq!(raw.ask(0, &delete).error_code, ErrorCode::NONE);
     assert_eq!(stable_offset(&mut raw), (ErrorCode::NONE, -1));
 }
