@@ -18,8 +18,6 @@ const TIDY: Duration = Duration::from_secs(2);
 const FILES_MAX: usize = 4;
 /// The first erasure comes so soon, or a broker that restarts within each interval would never erase.
 const FIRST_ERASURE_MAX: Duration = Duration::from_secs(3600);
-/// Erasure empties so many kept files at a time: their values take twice their space meanwhile.
-const ERASED_AT_ONCE: usize = 16;
 
 impl Replicas {
     /// Removes the bytes of deleted values from this disk at this interval; never if it is zero. Live values move to files of their
@@ -35,6 +33,8 @@ struct Erasure {
     began: Duration,
     /// All files below this slot go.
     below: Slot,
+    /// Kept files are emptied one at a time: the first one from this slot on, and not before this time.
+    next_file: (Slot, Duration),
     /// The groups and their last applied entries at that time; None before the first erasure.
     applied: Option<Vec<(u32, u64)>>,
 }
@@ -43,11 +43,16 @@ impl Node {
     /// Looks after the shared log for as long as the node lives.
     pub(crate) async fn tidy_always(self: Arc<Self>) {
         let Ok(_) = self.cluster().await else { return };
-        let mut erasure = Erasure { began: self.env.clock.monotonic(), below: Slot(0), applied: None };
+        let mut erasure = Erasure {
+            began: self.env.clock.monotonic(),
+            below: Slot(0),
+            next_file: (Slot(0), Duration::ZERO),
+            applied: None,
+        };
         loop {
             sleep(TIDY).await;
             self.erase_if_due(&mut erasure);
-            if let Err(error) = self.tidy(erasure.below).await {
+            if let Err(error) = self.tidy(&mut erasure).await {
                 tracing::warn!(%error, "can't free space of the replicas' log; trying again");
             }
         }
@@ -67,15 +72,29 @@ impl Node {
         let is_stuck =
             log.start() < last.below && log.files().iter().all(|(slots, _)| slots.end < last.below);
         if applied != last.applied || is_stuck {
-            *last = Erasure { began: now, below: log.roll(), applied };
+            *last = Erasure { began: now, below: log.roll(), next_file: last.next_file, applied };
         }
     }
 
+    /// The kept file to empty now, within the rate for copies. Which of them have deleted records is not known after a restart. Files
+    /// take turns, so that an unreadable one does not block the others.
+    fn next_to_erase(&self, erasure: &mut Erasure) -> Option<Slot> {
+        let (now, (from, not_before)) = (self.env.clock.monotonic(), erasure.next_file);
+        if now < not_before {
+            return None;
+        }
+        let files = self.storage.log.kept().into_iter().filter(|file| *file < erasure.below);
+        let file = files.min_by_key(|file| (*file < from, *file))?;
+        let pause = self.settings.file_bytes.checked_div(self.settings.copy_rate).unwrap_or(0);
+        erasure.next_file = (file.next(), now + Duration::from_secs(pause));
+        Some(file)
+    }
+
     /// Frees the oldest files of the shared log, and files that nobody refers to.
-    async fn tidy(&self, erase_below: Slot) -> Result<(), String> {
+    async fn tidy(&self, erasure: &mut Erasure) -> Result<(), String> {
         let (log, groups) = (&self.storage.log, self.started());
         let files = log.files();
-        let mut horizon = erase_below;
+        let mut horizon = erasure.below;
         if files.len() > FILES_MAX {
             let (old, new) = files.split_at(files.len() - FILES_MAX);
             horizon = horizon.max(new[0].0.start);
@@ -124,11 +143,11 @@ impl Node {
             let mut leaving = self.storage.leaving.lock();
             leaving.positions = leaving.positions.split_off(&needed);
         }
-        self.sweep(&groups, erase_below).await
+        self.sweep(&groups, erasure).await
     }
 
     /// Deletes files that nobody refers to.
-    async fn sweep(&self, groups: &[Arc<Group>], erase_below: Slot) -> Result<(), String> {
+    async fn sweep(&self, groups: &[Arc<Group>], erasure: &mut Erasure) -> Result<(), String> {
         let log = &self.storage.log;
         let (mut files, mut kept) = (BTreeSet::new(), BTreeMap::<Slot, u64>::new());
         for group in groups {
@@ -148,14 +167,17 @@ impl Node {
                 None => log.delete(file).await?,
                 // A new snapshot does not need it any more.
                 Some(bytes) if *bytes < self.settings.file_bytes / 2 => drop(leaving.insert(file)),
-                Some(_) if file < erase_below && leaving.len() < ERASED_AT_ONCE => drop(leaving.insert(file)),
                 Some(_) => {}
             }
         }
-        let is_any = !leaving.is_empty();
-        self.storage.leaving.lock().files = leaving;
-        if is_any {
-            for group in groups {
+        leaving.extend(self.next_to_erase(erasure));
+        self.storage.leaving.lock().files = leaving.clone();
+        for group in groups.iter().filter(|_| !leaving.is_empty()) {
+            let mut is_affected = false;
+            group.visit(|piece, _| {
+                is_affected |= matches!(piece.place, Place::Kept { file, .. } if leaving.contains(&file));
+            });
+            if is_affected {
                 group.move_on().await;
             }
         }
