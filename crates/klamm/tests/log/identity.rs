@@ -1,7 +1,6 @@
 //! Refused certificates and tokens: the log names the cause and the remedy.
 
 use std::{
-    fs,
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::{TcpListener, TcpStream},
     thread,
@@ -89,6 +88,7 @@ fn a_new_cluster_refuses_unexpected_audiences_across_restarts() {
         broker.launch(&[
             &keys,
             "http=127.0.0.1:0",
+            "super.users=User:alice",
             &format!("sasl.oauthbearer.expected.audience={audience}"),
         ]);
         let until = Instant::now() + LIMIT;
