@@ -54,8 +54,11 @@ fn check(broker: &Fixture, what: &str, rights: &str, succeeds: impl Fn(&str) -> 
     for right in rights.split_whitespace() {
         let user = unique("all-but-one");
         broker.acls(&user, "allow", "all:topic all:group all:transactionalid all:cluster");
-        // Create on the cluster stands for Create on all topics.
-        broker.acls(&user, "deny", &right.replace("create:topic", "create:topic create:cluster"));
+        broker.acls(&user, "deny", right);
+        // As in Kafka, these two on the cluster hold for all topics.
+        if matches!(right, "create:topic" | "delete:topic") {
+            broker.acls(&user, "deny", &right.replace("topic", "cluster"));
+        }
         assert!(!succeeds(&broker.token(&user)), "{what} does not need {right}");
     }
     let user = unique("least");

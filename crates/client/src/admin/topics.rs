@@ -91,6 +91,8 @@ impl Client {
         loop {
             match self.topic(&new.name, false).await {
                 Ok(_) => return Ok(()),
+                // The topic was created, but Create does not imply Describe.
+                Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => return Ok(()),
                 Err(Error::NoTopic { .. }) => {
                     let what = format!("waiting for topic {}", new.name);
                     let code = ErrorCode::LEADER_NOT_AVAILABLE;
