@@ -76,11 +76,12 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
                 // It was fenced: others have its shards, or are about to.
                 common.parts.set_cut_off(true);
                 common.host.close().await;
-                if common.stores.answer().await {
-                    register_again(common, controller).await?;
-                }
+                let is_registered =
+                    common.stores.answer().await && register_again(common, controller).await?;
                 heard = common.env.clock.monotonic();
-                advance(common, &mut follower, None, heard).await;
+                if !is_registered {
+                    advance(common, &mut follower, None, heard).await;
+                }
                 continue;
             }
             Ok(Err(_)) | Err(_) => {}
@@ -178,13 +179,15 @@ async fn advance(
     matches!(read, Some(Ok(())))
 }
 
-async fn register_again(common: &Common, controller: Option<BrokerId>) -> Result<(), String> {
-    let Some(controller) = controller else { return Ok(()) };
+/// Whether the controller has registered this broker again.
+async fn register_again(common: &Common, controller: Option<BrokerId>) -> Result<bool, String> {
+    let Some(controller) = controller else { return Ok(false) };
     let call = common.call(controller, REGISTER, common.registration.to_bytes(), HEARTBEAT_MAX);
     match call.await.map(decode_registered) {
         Ok(Ok(Err(peer))) => Err(format!("another broker, at {peer}, has taken the id {}", common.id)),
+        Ok(Ok(Ok(_))) => Ok(true),
         // What failed is tried after the next heartbeat.
-        _ => Ok(()),
+        _ => Ok(false),
     }
 }
 

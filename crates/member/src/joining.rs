@@ -212,7 +212,7 @@ async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Re
             Ok(answer) => {
                 match decode_registered(answer).map_err(JoinError::Metadata)? {
                     Ok(id) => {
-                        advance(&mut follower).await?;
+                        read_registration(&mut follower, id, registration.incarnation).await?;
                         return Ok(Found::Controller(id, Box::new(follower)));
                     }
                     // It may have ended a moment ago.
@@ -248,6 +248,23 @@ async fn has_ended(env: &Env, peer: &str, own: &str) -> bool {
     let refused = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionRefused;
     let connects = async { env.net.connect(peer).await.err().is_some_and(refused) };
     host(peer) == host(own) && timeout(RETRY, connects).await.unwrap_or(false)
+}
+
+/// Reads up to this broker's registration and no further: the controller waits for its first heartbeat.
+async fn read_registration(
+    follower: &mut Follower<Cluster>,
+    id: BrokerId,
+    incarnation: [u8; 16],
+) -> Result<(), JoinError> {
+    while follower.machine().broker(id).is_none_or(|own| own.registration.incarnation != incarnation) {
+        let before = follower.next();
+        match follower.advance_to(before.next()).await {
+            Ok(()) if follower.next() == before => break,
+            Ok(()) => {}
+            Err(error) => wait(error).await?,
+        }
+    }
+    Ok(())
 }
 
 async fn advance(follower: &mut Follower<Cluster>) -> Result<(), JoinError> {

@@ -2,7 +2,7 @@
 
 use klamm_machine::{At, Machine, PayloadReader, Record};
 use klamm_model::{Bug, Epoch, Slot, planted};
-use klamm_store::{Entry, EntryKind, Head, ReadError, ShardStore, flatten};
+use klamm_store::{Entry, EntryKind, Head, ReadError, ShardStore, Tail, entry::HEADER_BYTES, flatten};
 
 use crate::{
     checkpoint::{Checkpoint, LoadError},
@@ -84,8 +84,8 @@ impl<M: Machine> Follower<M> {
     pub async fn advance_to(&mut self, end: Slot) -> Result<(), FollowError> {
         while self.next < end {
             match self.read_some(1).await {
-                Ok(true) => {}
-                Ok(false) | Err(RecoverError::Read(ReadError::Trimmed { .. })) => {
+                Ok(Some(_)) => {}
+                Ok(None) | Err(RecoverError::Read(ReadError::Trimmed { .. })) => {
                     return self.advance().await;
                 }
                 Err(error) => return Err(error.into()),
@@ -96,9 +96,9 @@ impl<M: Machine> Follower<M> {
 
     async fn reload(&mut self) -> Result<(), RecoverError> {
         loop {
-            let head = self.store.journal.tail().await?.head;
+            let Tail { head, next, .. } = self.store.journal.tail().await?;
             let slot = head.as_ref().map(|head| head.slot);
-            let loaded = self.load_from(head).await;
+            let loaded = self.load_from(head, next.slot).await;
             // The owner removes what an older checkpoint names, and trims its journal, while this broker reads.
             if loaded.is_ok() || self.store.journal.tail().await?.head.map(|head| head.slot) == slot {
                 return loaded;
@@ -106,7 +106,7 @@ impl<M: Machine> Follower<M> {
         }
     }
 
-    async fn load_from(&mut self, head: Option<Head>) -> Result<(), RecoverError> {
+    async fn load_from(&mut self, head: Option<Head>, end: Slot) -> Result<(), RecoverError> {
         if planted(Bug::FollowOverGap) {
             self.next = head.map_or(Slot(0), |head| head.slot);
             return self.read().await;
@@ -118,22 +118,24 @@ impl<M: Machine> Follower<M> {
             new.machine = checkpoint.load(&*self.store.snapshots).await?;
             new.next = head.slot;
         }
-        new.read().await?;
+        while new.next < end && new.read_some(READ_BYTES).await?.is_some() {}
         *self = new;
         Ok(())
     }
 
     async fn read(&mut self) -> Result<(), RecoverError> {
-        while self.read_some(READ_BYTES).await? {}
+        // A short read has met the end. On a slow store, a busy owner would always be an entry ahead of the next one.
+        while self.read_some(READ_BYTES).await?.is_some_and(|bytes| bytes >= READ_BYTES) {}
         Ok(())
     }
 
-    /// Takes in the next entries; false if there are none.
-    async fn read_some(&mut self, bytes_max: usize) -> Result<bool, RecoverError> {
+    /// Takes in the next entries, and returns their size; None if there are none.
+    async fn read_some(&mut self, bytes_max: usize) -> Result<Option<usize>, RecoverError> {
         let entries = self.store.journal.read(self.next, bytes_max).await?;
         if entries.is_empty() {
-            return Ok(false);
+            return Ok(None);
         }
+        let bytes = entries.iter().map(|entry| HEADER_BYTES + entry.header.payload_bytes as usize).sum();
         for entry in entries {
             replay(&mut self.machine, entry)?;
             self.next = self.next.next();
@@ -141,7 +143,7 @@ impl<M: Machine> Follower<M> {
         // Nobody reads these entries again: a store need not keep them in memory.
         let read = self.store.segments.begin(Epoch(0), self.next, Vec::new()).await;
         read.map_err(|error| ReadError::Io(error.to_string()))?;
-        Ok(true)
+        Ok(Some(bytes))
     }
 }
 
