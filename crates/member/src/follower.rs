@@ -23,6 +23,8 @@ const CUT_OFF: Duration = Duration::from_secs(2);
 /// After this time without an answer, the first of the others tries to be the controller. Each further one waits longer.
 const PATIENCE: Duration = Duration::from_millis(2500);
 const TURN: Duration = Duration::from_millis(700);
+/// The longest turn, on a slow store.
+const TAKEOVER_MAX: Duration = Duration::from_secs(6);
 /// A broker that may have been fenced for long waits longer than the controller's pauses between two beats.
 const PATIENCE_FORGOTTEN: Duration = Duration::from_secs(25);
 /// The same, if nobody listens any more where the controller did. One that lives and hears nobody writes within this time.
@@ -105,7 +107,9 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
             Some(_) if is_closed => PATIENCE_CLOSED,
             Some(_) => PATIENCE,
         };
-        let patience = patience + TURN * turn(common, follower.machine(), controller);
+        // A takeover shows in the store after about three such reads.
+        let takeover = TAKEOVER_MAX.min(3 * common.env.clock.monotonic().saturating_sub(now));
+        let patience = patience + TURN.max(takeover) * turn(common, follower.machine(), controller);
         if now > heard + patience && !common.has_left() {
             if planted(Bug::SeizeMetadata) {
                 return take_over(common, controller, None).await;

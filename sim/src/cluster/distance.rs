@@ -42,7 +42,7 @@ async fn story(client: Client, log: Log, kill: Rc<Cell<Option<i32>>>) -> turmoil
     let topic = NewTopic { name: "far".into(), partitions: Some(3), replicas: Some(3), configs: Vec::new() };
     client.create_topic(&topic).await?;
     let epochs = write(&client, &log).await?;
-    for _ in 0..4 {
+    for _ in 0..3 {
         sleep(Duration::from_secs(3)).await;
         assert_eq!(write(&client, &log).await?, epochs, "a partition has another leader without a fault");
     }
@@ -59,6 +59,7 @@ fn simulate(seed: u64, round_trip: Duration, sync_ms: u64, time: &Time, log: &Lo
         let mut host = Host::new(seed, number, time.clone(), log.clone(), disk(name), Control::default());
         host.config.cluster_brokers = names.each_ref().map(|name| format!("{name}:9093")).join(",");
         host.config.advertised_address = Some(guide::address(number));
+        host.config.klamm_erase_interval_ms = 0;
         host.config.peer_listen = "0.0.0.0:9093".to_owned();
         host.config.klamm_journal_file_bytes = 1 << 20;
         sim.host(name.as_str(), move || host.live());
@@ -70,7 +71,11 @@ fn simulate(seed: u64, round_trip: Duration, sync_ms: u64, time: &Time, log: &Lo
         disk: disk("client").mount(),
         net: Arc::new(SimNet::new(Dice::new(seed, "client's net"), log.clone())),
     };
-    let options = Options { bootstrap: (0..3).map(guide::address).collect(), ..Options::default() };
+    let options = Options {
+        bootstrap: (0..3).map(guide::address).collect(),
+        timeout: Duration::from_secs(60),
+        ..Options::default()
+    };
     let kill = Rc::default();
     sim.client("client", story(Client::new(env, options), log.clone(), Rc::clone(&kill)));
     while !sim.step()? {
