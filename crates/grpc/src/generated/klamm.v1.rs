@@ -8,7 +8,10 @@ pub struct CreateTopicRequest {
     pub partitions: ::core::option::Option<i32>,
     /// Kafka's topic configurations, such as retention.ms.
     #[prost(map = "string, string", tag = "3")]
-    pub configs: ::std::collections::HashMap<::prost::alloc::string::String, ::prost::alloc::string::String>,
+    pub configs: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateTopicResponse {}
@@ -247,7 +250,7 @@ pub mod broker_service_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
-        clippy::double_must_use
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BrokerServiceServer.
@@ -257,17 +260,26 @@ pub mod broker_service_server {
         async fn create_topic(
             &self,
             request: tonic::Request<super::CreateTopicRequest>,
-        ) -> std::result::Result<tonic::Response<super::CreateTopicResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CreateTopicResponse>,
+            tonic::Status,
+        >;
         /// Lists all topics.
         async fn list_topics(
             &self,
             request: tonic::Request<super::ListTopicsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListTopicsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListTopicsResponse>,
+            tonic::Status,
+        >;
         /// Deletes a topic with its messages.
         async fn delete_topic(
             &self,
             request: tonic::Request<super::DeleteTopicRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeleteTopicResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteTopicResponse>,
+            tonic::Status,
+        >;
         /// Appends messages to a topic. They are durable when the answer comes.
         async fn publish(
             &self,
@@ -276,27 +288,38 @@ pub mod broker_service_server {
         /// Server streaming response type for the PublishStream method.
         type PublishStreamStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::PublishResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// The same, request after request: an answer for each, in order.
         async fn publish_stream(
             &self,
             request: tonic::Request<tonic::Streaming<super::PublishRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::PublishStreamStream>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<Self::PublishStreamStream>,
+            tonic::Status,
+        >;
         /// Names a new group, or tells what a known one subscribes to. A caller that chooses its group's name may leave this out.
         async fn register(
             &self,
             request: tonic::Request<super::RegisterRequest>,
-        ) -> std::result::Result<tonic::Response<super::RegisterResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::RegisterResponse>,
+            tonic::Status,
+        >;
         /// From now on, a group without members misses no message of a topic. This lasts as long as the group's offsets do.
         async fn subscribe(
             &self,
             request: tonic::Request<super::SubscribeRequest>,
-        ) -> std::result::Result<tonic::Response<super::SubscribeResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SubscribeResponse>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the Consume method.
         type ConsumeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::ConsumeResponse, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Sends the messages of topics as they come, for as long as the caller listens. Who reads slowly gets them slowly.
         async fn consume(
@@ -308,17 +331,26 @@ pub mod broker_service_server {
         async fn acknowledge(
             &self,
             request: tonic::Request<super::AcknowledgeRequest>,
-        ) -> std::result::Result<tonic::Response<super::AcknowledgeResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::AcknowledgeResponse>,
+            tonic::Status,
+        >;
         /// Sets where a group without members goes on.
         async fn update_offset(
             &self,
             request: tonic::Request<super::UpdateOffsetRequest>,
-        ) -> std::result::Result<tonic::Response<super::UpdateOffsetResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::UpdateOffsetResponse>,
+            tonic::Status,
+        >;
         /// Counts brokers and messages, and tells how far groups are behind. HTTP has more: /metrics.
         async fn get_metrics(
             &self,
             request: tonic::Request<super::GetMetricsRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetMetricsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::GetMetricsResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct BrokerServiceServer<T> {
@@ -341,7 +373,10 @@ pub mod broker_service_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -385,7 +420,10 @@ pub mod broker_service_server {
         type Response = http::Response<tonic::body::Body>;
         type Error = std::convert::Infallible;
         type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<std::result::Result<(), Self::Error>> {
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
             Poll::Ready(Ok(()))
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
@@ -393,16 +431,23 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/CreateTopic" => {
                     #[allow(non_camel_case_types)]
                     struct CreateTopicSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::UnaryService<super::CreateTopicRequest> for CreateTopicSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::UnaryService<super::CreateTopicRequest>
+                    for CreateTopicSvc<T> {
                         type Response = super::CreateTopicResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CreateTopicRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as BrokerService>::create_topic(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::create_topic(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -431,15 +476,23 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/ListTopics" => {
                     #[allow(non_camel_case_types)]
                     struct ListTopicsSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::UnaryService<super::ListTopicsRequest> for ListTopicsSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::UnaryService<super::ListTopicsRequest>
+                    for ListTopicsSvc<T> {
                         type Response = super::ListTopicsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListTopicsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as BrokerService>::list_topics(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::list_topics(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -468,16 +521,23 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/DeleteTopic" => {
                     #[allow(non_camel_case_types)]
                     struct DeleteTopicSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::UnaryService<super::DeleteTopicRequest> for DeleteTopicSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::UnaryService<super::DeleteTopicRequest>
+                    for DeleteTopicSvc<T> {
                         type Response = super::DeleteTopicResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeleteTopicRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as BrokerService>::delete_topic(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::delete_topic(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -506,12 +566,23 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/Publish" => {
                     #[allow(non_camel_case_types)]
                     struct PublishSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::UnaryService<super::PublishRequest> for PublishSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::UnaryService<super::PublishRequest>
+                    for PublishSvc<T> {
                         type Response = super::PublishResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::PublishRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PublishRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as BrokerService>::publish(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::publish(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -540,17 +611,26 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/PublishStream" => {
                     #[allow(non_camel_case_types)]
                     struct PublishStreamSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::StreamingService<super::PublishRequest> for PublishStreamSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::StreamingService<super::PublishRequest>
+                    for PublishStreamSvc<T> {
                         type Response = super::PublishResponse;
                         type ResponseStream = T::PublishStreamStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<tonic::Streaming<super::PublishRequest>>,
+                            request: tonic::Request<
+                                tonic::Streaming<super::PublishRequest>,
+                            >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as BrokerService>::publish_stream(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::publish_stream(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -579,12 +659,23 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/Register" => {
                     #[allow(non_camel_case_types)]
                     struct RegisterSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::UnaryService<super::RegisterRequest> for RegisterSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::UnaryService<super::RegisterRequest>
+                    for RegisterSvc<T> {
                         type Response = super::RegisterResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::RegisterRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RegisterRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as BrokerService>::register(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::register(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -613,12 +704,23 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/Subscribe" => {
                     #[allow(non_camel_case_types)]
                     struct SubscribeSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::UnaryService<super::SubscribeRequest> for SubscribeSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::UnaryService<super::SubscribeRequest>
+                    for SubscribeSvc<T> {
                         type Response = super::SubscribeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::SubscribeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SubscribeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as BrokerService>::subscribe(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::subscribe(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -647,13 +749,24 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/Consume" => {
                     #[allow(non_camel_case_types)]
                     struct ConsumeSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::ServerStreamingService<super::ConsumeRequest> for ConsumeSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::ServerStreamingService<super::ConsumeRequest>
+                    for ConsumeSvc<T> {
                         type Response = super::ConsumeResponse;
                         type ResponseStream = T::ConsumeStream;
-                        type Future = BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
-                        fn call(&mut self, request: tonic::Request<super::ConsumeRequest>) -> Self::Future {
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ConsumeRequest>,
+                        ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as BrokerService>::consume(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::consume(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -682,15 +795,23 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/Acknowledge" => {
                     #[allow(non_camel_case_types)]
                     struct AcknowledgeSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::UnaryService<super::AcknowledgeRequest> for AcknowledgeSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::UnaryService<super::AcknowledgeRequest>
+                    for AcknowledgeSvc<T> {
                         type Response = super::AcknowledgeResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AcknowledgeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as BrokerService>::acknowledge(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::acknowledge(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -719,16 +840,23 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/UpdateOffset" => {
                     #[allow(non_camel_case_types)]
                     struct UpdateOffsetSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::UnaryService<super::UpdateOffsetRequest> for UpdateOffsetSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::UnaryService<super::UpdateOffsetRequest>
+                    for UpdateOffsetSvc<T> {
                         type Response = super::UpdateOffsetResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UpdateOffsetRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as BrokerService>::update_offset(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::update_offset(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -757,15 +885,23 @@ pub mod broker_service_server {
                 "/klamm.v1.BrokerService/GetMetrics" => {
                     #[allow(non_camel_case_types)]
                     struct GetMetricsSvc<T: BrokerService>(pub Arc<T>);
-                    impl<T: BrokerService> tonic::server::UnaryService<super::GetMetricsRequest> for GetMetricsSvc<T> {
+                    impl<
+                        T: BrokerService,
+                    > tonic::server::UnaryService<super::GetMetricsRequest>
+                    for GetMetricsSvc<T> {
                         type Response = super::GetMetricsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::GetMetricsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as BrokerService>::get_metrics(&inner, request).await };
+                            let fut = async move {
+                                <T as BrokerService>::get_metrics(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -791,13 +927,25 @@ pub mod broker_service_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(tonic::Status::GRPC_STATUS, (tonic::Code::Unimplemented as i32).into());
-                    headers.insert(http::header::CONTENT_TYPE, tonic::metadata::GRPC_CONTENT_TYPE);
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
