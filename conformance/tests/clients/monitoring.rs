@@ -80,7 +80,7 @@ fn dashboards_and_alerts_are_answered() {
     let mut records = 0;
     loop {
         klamm(&["produce", "watched", &folder.file("records").display().to_string()]);
-        klamm(&["consume", "watched", "-o", "-100", "-e"]);
+        klamm(&["consume", "watched", "-o", &records.to_string(), "-e"]);
         records += 100;
         klamm(&["group", "reset", "watchers", "--topic", "watched", "--to", "latest", "--execute"]);
         let answers = queries.iter().map(|text| (text, query(prometheus, text)));
