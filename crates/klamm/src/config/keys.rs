@@ -121,7 +121,7 @@ keys! {
     allow_everyone_if_no_acl_found: bool, "allow.everyone.if.no.acl.found" = "false", Kind::Bool;
     /// Where health, metrics and administration are served by HTTP. Nothing: nowhere. The default gives way.
     http: String, "http" = "127.0.0.1:8080", Kind::Optional(&Kind::Address);
-    /// More host names by which HTTP is called without a login, with commas between. .example.com: its subdomains. *: any.
+    /// More host names for HTTP calls without a login, with commas between. .example.com: subdomains. *: any.
     http_allowed_hosts: String, "http.allowed.hosts" = "", Kind::Text;
     /// Where gRPC is served, such as 127.0.0.1:50051; empty for nowhere.
     grpc: String, "grpc" = "", Kind::Optional(&Kind::Address);
@@ -131,7 +131,7 @@ keys! {
     sql_enable: bool, "sql.enable" = "true", Kind::Bool;
     /// The folder or object store of SQL's tables. Nothing: sql, in the data folder or the object store.
     sql_store: String, "sql.store" = "", Kind::Text;
-    /// Folders and URLs, with commas between, whose files SQL may use. Users need Read or Write on the topic __sql-files.
+    /// Folders and URLs, with commas between, whose files SQL may use. Users need rights on topic __sql-files.
     sql_files: String, "sql.files" = "", Kind::Text;
     /// The memory of all statements together. All materialized views have as much again.
     sql_memory_bytes: usize, "sql.memory.bytes" = "1GiB", Kind::Bytes { min: 32 * MIB, max: 1 << 42 };
@@ -206,7 +206,7 @@ keys! {
     log_cleaner_backoff_ms: u64, "log.cleaner.backoff.ms" = "15000", Kind::Millis { min: 1, max: MILLIS_MAX };
     /// Memory for the keys of partitions that are compacted; about 48 bytes each.
     log_cleaner_dedupe_buffer_size: usize, "log.cleaner.dedupe.buffer.size" = "134217728", Kind::Bytes { min: MIB, max: i64::MAX };
-    /// How often the bytes of deleted records are removed from the stores, however little space that frees; 0 for never.
+    /// How often the bytes of deleted records are removed from the stores; 0 for never.
     klamm_erase_interval_ms: u64, "klamm.erase.interval.ms" = "86400000", Kind::Millis { min: 0, max: MILLIS_MAX };
     /// In the storage class tiered, how long records stay on the brokers' disks; -2 for as long as at all.
     log_local_retention_ms: i64, "log.local.retention.ms" = "-2", Kind::Millis { min: -2, max: i64::MAX };
