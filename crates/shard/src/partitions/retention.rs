@@ -88,8 +88,7 @@ impl Partitions {
     /// Where the log should begin, at or after where it does. Reads nothing while the first batch stays, but once after a
     /// change of the log's start.
     pub async fn kept_from(&self, view: &PartitionView, keep: &Keep) -> Result<Offset, ReadError> {
-        let log_start = view.watermarks().log_start;
-        let Some(first) = self.first_batch(view).await? else { return Ok(log_start) };
+        let Some(first) = self.first_batch(view).await? else { return self.past_gap(view).await };
         let (mut prefix, extents, open) = {
             let state = view.state.lock();
             if (state.log_start, state.first_segment()) != (first.log_start, first.segment) {
@@ -132,6 +131,18 @@ impl Partitions {
             }
         }
         Ok(prefix.start)
+    }
+
+    /// The log's start; or the end of a fork's first extent, if compaction has left nothing of it from the start on.
+    async fn past_gap(&self, view: &PartitionView) -> Result<Offset, ReadError> {
+        let (log_start, front) = {
+            let state = view.state.lock();
+            (state.log_start, state.extents.front().copied().filter(|(_, extent)| state.is_cut(extent)))
+        };
+        let Some((id, extent)) = front else { return Ok(log_start) };
+        let batches = self.index_if_there(id, &extent).await?;
+        let is_gap = batches.is_some_and(|batches| batches.iter().all(|batch| batch.last_offset < log_start));
+        Ok(if is_gap { extent.last_offset + 1 } else { log_start })
     }
 
     /// The first batch, with its place as of now; None in an empty partition.

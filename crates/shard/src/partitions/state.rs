@@ -218,6 +218,10 @@ impl State {
             assert!(old.all(|(_, old)| self.is_cut(old)), "extents before the log's start are forgotten");
             return 0;
         }
+        // All that a fork has of it is a gap: see `forget_gaps`.
+        if replaced.is_empty() && self.is_cut(&extent) {
+            return 0;
+        }
         assert!(!replaced.is_empty(), "a merge adds nothing");
         let (first, last) = (self.extents[replaced.start].1, self.extents[replaced.end - 1].1);
         // A log may begin, and a fork's layer may end, in a gap that compaction left.

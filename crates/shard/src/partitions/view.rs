@@ -330,8 +330,9 @@ impl View<Machine> for PartitionsView {
             let starts = merge.keep[&part.partition].iter().map(|offsets| offsets.start);
             let start = starts.filter(|start| *start <= state.log_start.max(part.base_offset)).max();
             let extent = Extent { base_offset: part.base_offset.max(start.unwrap_or(Offset::MIN)), ..part };
-            replaced += state.merge(&merge.inputs, id, extent) as u64;
-            loads.push(Load::of(&extent, state.log_start));
+            let count = state.merge(&merge.inputs, id, extent);
+            replaced += count as u64;
+            loads.extend((count > 0).then(|| Load::of(&extent, state.log_start)));
         }
         for view in self.borrowers.values().flatten().filter_map(|id| self.shared.get(*id)) {
             for (id, was) in view.state.lock().forget_gaps(&merge.inputs) {

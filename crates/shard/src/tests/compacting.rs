@@ -106,6 +106,17 @@ async fn delete_before(served: &Served, index: i32, offset: i64) {
     served.shard.ask(Command::MoveLogStart { partition: partition(index), to: Some(offset) }).await.unwrap();
 }
 
+async fn fork(served: &Served, index: i32, end: i64) {
+    let fork = Fork {
+        source: partition(0),
+        partition: partition(index),
+        end,
+        reserved_end: i64::MAX,
+        forgotten_below: 0,
+    };
+    served.shard.ask(Command::Fork(fork)).await.unwrap();
+}
+
 async fn erase(served: &Served) -> usize {
     served.partitions.erase(&served.shard).await.unwrap()
 }
@@ -134,14 +145,7 @@ async fn a_fork_that_ends_in_a_gap_is_read_and_merged() {
     for (start, inherited) in [(0, 1), (5, 0)] {
         let store = memory();
         let served = with_gap(&store).await;
-        let fork = Fork {
-            source: partition(0),
-            partition: partition(2),
-            end: 9,
-            reserved_end: i64::MAX,
-            forgotten_below: 0,
-        };
-        served.shard.ask(Command::Fork(fork)).await.unwrap();
+        fork(&served, 2, 9).await;
         delete_before(&served, 2, start).await;
         served.write(2, "own").await;
         assert_eq!(served.values(2, start).await.len(), inherited + 1);
@@ -177,4 +181,49 @@ async fn the_largest_timestamp_is_that_of_a_kept_record() {
     let (view, query) = (served.view(0), crate::TimestampQuery::Max);
     let found = served.partitions.find_by_time(&view, query, Default::default()).await.unwrap();
     assert_eq!(found.map(|(found, _)| found.offset), Some(1));
+}
+
+#[tokio::test]
+async fn retention_passes_the_gap_at_the_end_of_a_fork() {
+    let served = with_gap(&memory()).await;
+    fork(&served, 2, 9).await;
+    served.write(2, "own").await;
+    delete_before(&served, 2, 2).await;
+    let nothing = crate::Keep { since_ms: Some(i64::MAX), bytes: None };
+    for start in [9, 10] {
+        assert_eq!(served.partitions.kept_from(&served.view(2), &nothing).await.unwrap(), start);
+        delete_before(&served, 2, start).await;
+    }
+}
+
+#[tokio::test]
+async fn a_merge_may_span_a_gap_that_a_fork_has_forgotten() {
+    let store = memory();
+    let served = serve(&store, 1 << 20, 0).await;
+    served.create(2).await;
+    for keys in ["z", "baaaaaaaa"] {
+        served.write(1, &"another".repeat(10_000)).await;
+        for key in keys.chars() {
+            served.send(0, keyed(&key.to_string(), 0)).await.unwrap().unwrap();
+        }
+        assert!(served.shard.checkpoint().await);
+    }
+    assert_eq!(compact(&served).await, 10);
+    fork(&served, 2, 9).await;
+    fork(&served, 3, 1).await;
+    delete_before(&served, 0, 5).await;
+    delete_before(&served, 2, 5).await;
+    assert_eq!(erase(&served).await, 1);
+    // Both segments are mostly garbage now, and become one.
+    delete_before(&served, 1, 2).await;
+    let is_merged = |extent: &klamm_store::Extent| (extent.base_offset, extent.last_offset) == (0, 9);
+    eventually(async || {
+        store.segments.list().await.unwrap().iter().flat_map(|info| &info.extents).any(is_merged)
+    })
+    .await;
+    served.write(2, "own").await;
+    assert_eq!(served.values(2, 5).await, ["own"]);
+    delete_before(&served, 0, 10).await;
+    erase(&served).await;
+    assert_eq!(offsets(&served, 3).await, [0]);
 }
