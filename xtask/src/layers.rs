@@ -27,7 +27,6 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-shard",
             "klamm-group",
             "klamm-cluster",
-            "klamm-partition",
             "klamm-bearer",
             "klamm-security",
             "klamm-tls",
