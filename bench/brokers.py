@@ -13,7 +13,7 @@ def with_clients():
     """Goes on in the Python that has the clients, which it installs."""
     python = CACHE / "python/bin/python"
     if pathlib.Path(sys.prefix) != python.parent.parent:
-        subprocess.run([ROOT / "conformance/setup", "python", "oracle"], check=True)
+        subprocess.run([ROOT / "testing/conformance/setup", "python", "oracle"], check=True)
         os.execv(python, [python, *sys.argv])
 
 
@@ -43,7 +43,7 @@ class Broker:
         self.pid = int((self.folder / "kafka/pid").read_text())
 
     def oracle(self, word):
-        told = subprocess.run([ROOT / "conformance/oracle/kafka", word], env=self.environment, check=True, stdout=subprocess.PIPE, text=True)
+        told = subprocess.run([ROOT / "testing/conformance/oracle/kafka", word], env=self.environment, check=True, stdout=subprocess.PIPE, text=True)
         return told.stdout.strip()
 
     def cpu(self):

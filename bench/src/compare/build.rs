@@ -40,7 +40,7 @@ pub(crate) fn all(klamm: Option<PathBuf>, folder: &Path) -> io::Result<Built> {
         floor: beside.join("floor"),
         load: beside.join("load"),
         librdkafka: target.join("release/klamm-bench-rdkafka"),
-        kafka: root.join("conformance/oracle/kafka"),
+        kafka: root.join("testing/conformance/oracle/kafka"),
         slow_sync,
     })
 }

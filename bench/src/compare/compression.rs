@@ -49,7 +49,7 @@ pub(crate) fn run(args: &Args) -> io::Result<ExitCode> {
         core: args.server_core,
         klamm: build::klamm(args.klamm.clone())?,
         floor: PathBuf::new(),
-        kafka: Path::new(build::ROOT).join("conformance/oracle/kafka"),
+        kafka: Path::new(build::ROOT).join("testing/conformance/oracle/kafka"),
         slow_sync: None,
         folder,
     };

@@ -10,44 +10,6 @@
 //! # }
 //! ```
 //!
-//! Code map: [`Klamm`] starts and stops a broker; a process may have several. `config` reads the settings. `stores`
-//! is the only module that names concrete backends. `service` connects the network to the broker. `watch` checks the
-//! disk's space; `below` tells metrics of it, and of the stores. `issuer` knows whose tokens are believed. `tuning` applies what is configured while the broker runs.
+//! All of the library is in the crate `klamm-node`. A program that depends on that one builds none of the command line's libraries.
 
-mod below;
-mod certificates;
-pub mod config;
-pub mod embedded;
-mod issuer;
-mod node;
-mod service;
-#[cfg(feature = "sql")]
-pub mod sql;
-pub mod storage;
-mod stores;
-mod tuning;
-mod watch;
-
-pub use certificates::{CertificateError, between_brokers};
-pub use config::Config;
-pub use klamm_client as client;
-pub use klamm_env::Env;
-/// The codec of Kafka's protocol, for proxies, analysers and tests. `Decoder` reads, and `Encoder` writes.
-///
-/// ```
-/// use klamm::protocol::{Decode, Decoder, HeartbeatRequest, decode_request_header, encode_request_frame};
-///
-/// let request = HeartbeatRequest { group_id: "billing".into(), ..Default::default() };
-/// let frame = encode_request_frame(4, 7, Some("tool"), &request)?.concat();
-///
-/// let mut reader = Decoder::new(&frame[4..]);
-/// let header = decode_request_header(&mut reader)?;
-/// assert_eq!(header.correlation_id, 7);
-/// assert_eq!(HeartbeatRequest::decode_all(reader, header.api_version)?, request);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-pub mod protocol {
-    pub use klamm_protocol::*;
-}
-pub use node::{Klamm, StartError};
-pub use stores::{Connect, PlanError, StoreError};
+pub use klamm_node::*;

@@ -1,4 +1,4 @@
-//! The client for Rust, on a broker in the same process: what the scripts for all clients do not reach (conformance/tests/scripts).
+//! The client for Rust, on a broker in the same process: what the scripts for all clients do not reach (testing/conformance/tests/scripts).
 
 use std::{collections::BTreeMap, time::Duration};
 

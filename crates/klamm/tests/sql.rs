@@ -1,4 +1,4 @@
-//! Queries on a broker in the same process. `conformance/sql` tests the binary with real clients.
+//! Queries on a broker in the same process. `testing/conformance/sql` tests the binary with real clients.
 #![cfg(feature = "sql")]
 
 use std::time::Duration;
@@ -147,7 +147,7 @@ async fn a_stream_goes_on_in_the_next_program() {
 }
 
 #[tokio::test]
-#[ignore = "run it by conformance/oracle/kafka with"]
+#[ignore = "run it by testing/conformance/oracle/kafka with"]
 async fn a_stream_goes_on_over_apache_kafka() {
     let bootstrap = vec![std::env::var("KLAMM_CONFORMANCE_BOOTSTRAP").unwrap()];
     follow_a_stream(Client::new(klamm::Env::os(), Options { bootstrap, ..Options::default() })).await;

@@ -1,5 +1,5 @@
 //! The journal's contract: an ordered, durable sequence of slots. One suite ([`crate::suite`]) states it for every
-//! carrier; the rules are in `docs/adr/0002` and model-checked in `journal-model/`.
+//! carrier; the rules are in `docs/adr/0002` and model-checked in `testing/journal-model/`.
 
 use async_trait::async_trait;
 use klamm_model::Slot;

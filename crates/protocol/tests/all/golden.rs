@@ -1,4 +1,4 @@
-//! Against Kafka's own Java library: the bytes and the JSON of `conformance/golden` (see its README).
+//! Against Kafka's own Java library: the bytes and the JSON of `testing/conformance/golden` (see its README).
 
 use crate::codec::{Codec, all};
 use flate2::read::GzDecoder;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
-const GOLDEN: &[u8] = include_bytes!("../../../../conformance/golden/data/messages.tsv.gz");
+const GOLDEN: &[u8] = include_bytes!("../../../../testing/conformance/golden/data/messages.tsv.gz");
 
 /// What the library has and we do not serve: unstable in Kafka 4.2.
 const UNSERVED: [(&str, i16); 2] = [("InitProducerIdRequest", 6), ("InitProducerIdResponse", 6)];

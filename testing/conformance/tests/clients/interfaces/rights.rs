@@ -1,0 +1,180 @@
+//! The table of principals and operations. Each row names the rights that an operation needs. It must succeed with only those, and fail
+//! without a login and for whoever has every right but one of those. A route or a call without a row fails the test.
+
+use std::collections::BTreeSet;
+
+use klamm_conformance::{Raw, run_klamm, unique};
+use klamm_protocol::{ErrorCode, GetTelemetrySubscriptionsRequest, PushTelemetryRequest};
+use serde_json::Value;
+
+use super::Fixture;
+use super::wire::{OK, PERMISSION_DENIED, UNAUTHENTICATED, field};
+
+const RULES: &str =
+    r#"[{"principal":"User:x","permission":"allow","operation":"read","resource":"topic:x"}]"#;
+
+/// The route, the body, what a success shows, and the rights beyond `describe:cluster`. Deletions come last.
+#[rustfmt::skip]
+const HTTP: &[(&str, &str, &str, &str)] = &[
+    ("GET /metrics", "", "orders", "describe:topic"),
+    ("GET /metrics", "", "billing", "describe:group"),
+    ("GET /metrics", "", "kafka_consumergroup_lag{", "describe:topic describe:group"),
+    ("GET /api/v1/cluster", "", "", ""),
+    ("GET /api/v1/storage", "", "", ""),
+    ("GET /api/v1/configs", "", "", "describeconfigs:cluster"),
+    ("PATCH /api/v1/configs", r#"{"num.partitions":"2"}"#, "", "alterconfigs:cluster"),
+    ("POST /api/v1/reload", "", "", "alterconfigs:cluster"),
+    ("GET /api/v1/topics", "", "orders", "describe:topic"),
+    ("POST /api/v1/topics", r#"{"name":"new"}"#, "", "create:topic"),
+    ("GET /api/v1/topics/{topic}", "", "", "describe:topic"),
+    ("PATCH /api/v1/topics/{topic}", r#"{"partitions":2}"#, "", "alter:topic"),
+    ("PATCH /api/v1/topics/{topic}", r#"{"configs":{"retention.ms":"-1"}}"#, "", "alterconfigs:topic"),
+    ("GET /api/v1/topics/{topic}", "", "retention.ms", "describe:topic describeconfigs:topic"),
+    ("POST /api/v1/topics/{topic}/records", r#"{"records":[{"value":"ink"}]}"#, "", "write:topic"),
+    ("GET /api/v1/topics/{topic}/partitions/{partition}/records", "", "pen", "read:topic"),
+    // As in Kafka, whoever may describe the cluster may list all groups.
+    ("GET /api/v1/groups", "", "billing", ""),
+    ("GET /api/v1/groups/{group}", "", "orders", "describe:group describe:topic"),
+    ("POST /api/v1/groups/{group}/reset", r#"{"topic":"orders","to":"latest","execute":true}"#, "", "read:group read:topic"),
+    ("GET /api/v1/users", "", "admin", ""),
+    ("PUT /api/v1/users/{user}", r#"{"password":"wonderland"}"#, "", "alter:cluster"),
+    ("GET /api/v1/acls", "", "", ""),
+    ("POST /api/v1/acls", RULES, "", "alter:cluster"),
+    ("GET /api/v1/quotas", "", "", "describeconfigs:cluster"),
+    ("PUT /api/v1/quotas", r#"{"user":"alice","produce":1000}"#, "", "alterconfigs:cluster"),
+    ("DELETE /api/v1/acls", RULES, "", "alter:cluster"),
+    ("DELETE /api/v1/users/{user}", "", "", "alter:cluster"),
+    ("DELETE /api/v1/groups/{group}", "", "", "delete:group"),
+    ("DELETE /api/v1/topics/{topic}", "", "", "delete:topic"),
+];
+
+/// Checks a row. `succeeds` runs the operation with a login.
+fn check(broker: &Fixture, what: &str, rights: &str, succeeds: impl Fn(&str) -> bool) {
+    assert!(!succeeds(""), "{what} needs no login");
+    for right in rights.split_whitespace() {
+        let user = unique("all-but-one");
+        broker.acls(&user, "allow", "all:topic all:group all:transactionalid all:cluster");
+        broker.acls(&user, "deny", right);
+        // As in Kafka, these two on the cluster hold for all topics.
+        if matches!(right, "create:topic" | "delete:topic") {
+            broker.acls(&user, "deny", &right.replace("topic", "cluster"));
+        }
+        assert!(!succeeds(&broker.token(&user)), "{what} does not need {right}");
+    }
+    let user = unique("least");
+    broker.acls(&user, "allow", rights);
+    assert!(succeeds(&broker.token(&user)), "{what} needs more than {rights}");
+}
+
+/// All of the OpenAPI description, as `METHOD PATH`.
+pub(super) fn routes(broker: &Fixture) -> BTreeSet<String> {
+    let description: Value = serde_json::from_str(&broker.admin("GET /api/v1/openapi.json")).unwrap();
+    let mut routes = BTreeSet::new();
+    for (path, methods) in description["paths"].as_object().unwrap() {
+        routes.extend(
+            methods.as_object().unwrap().keys().map(|method| format!("{} {path}", method.to_uppercase())),
+        );
+    }
+    routes
+}
+
+pub(super) fn with_names(route: &str) -> String {
+    let names = [("{topic}", "orders"), ("{partition}", "0"), ("{group}", "billing"), ("{user}", "alice")];
+    names.into_iter().fold(route.to_owned(), |route, (parameter, name)| route.replace(parameter, name))
+}
+
+#[test]
+fn each_http_route_needs_its_rights() {
+    let broker = Fixture::secured(&[]).with_orders();
+    for route in routes(&broker) {
+        assert!(route == "POST /api/v1/sql" || HTTP.iter().any(|row| row.0 == route), "{route} has no row");
+    }
+    for &(route, body, shows, rights) in HTTP {
+        check(&broker, route, &format!("describe:cluster {rights}"), |login| {
+            let (status, body) = broker.http(login, &format!("{} {body}", with_names(route)));
+            let is_denied =
+                matches!(status, 401 | 403) || status == 422 && body.to_lowercase().contains("authoriz");
+            assert!(status < 300 || is_denied, "{route}: {status} {body}");
+            !is_denied && body.contains(shows)
+        });
+    }
+}
+
+#[test]
+fn each_grpc_call_needs_its_rights() {
+    let (orders, billing) = (field(1, "orders"), field(1, "billing"));
+    let publish = [orders.clone(), field(2, field(3, "ink"))].concat();
+    let from_earliest = [orders.clone(), vec![4 << 3, 1]].concat();
+    // The call, its request, what a success shows, and the rights.
+    let rows = [
+        ("CreateTopic", field(1, "new"), "", "create:topic"),
+        ("ListTopics", vec![], "orders", "describe:topic"),
+        ("Publish", publish.clone(), "", "write:topic"),
+        ("PublishStream", publish, "", "write:topic"),
+        ("Register", billing.clone(), "orders", "describe:group describe:topic"),
+        ("Subscribe", [field(1, "new"), field(2, "orders")].concat(), "", "read:group read:topic"),
+        ("UpdateOffset", [billing, field(2, &orders)].concat(), "", "read:group read:topic"),
+        ("GetMetrics", vec![], "orders", "describe:topic"),
+        ("GetMetrics", vec![], "billing", "describe:group"),
+        ("Consume", from_earliest, "pen", "read:topic"),
+        ("Consume", [orders, field(2, "billing")].concat(), "pen", "read:group read:topic"),
+        ("DeleteTopic", field(1, "new"), "", "delete:topic"),
+    ];
+    let proto = include_str!("../../../../../crates/grpc/proto/klamm/v1/broker.proto");
+    for (method, _) in proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('(')) {
+        assert!(method == "Acknowledge" || rows.iter().any(|row| row.0 == method), "{method} has no row");
+    }
+    let broker = Fixture::secured(&[]).with_orders();
+    let grpc = broker.grpc();
+    for (method, request, shows, rights) in rows {
+        check(&broker, method, rights, |login| {
+            let mut call = grpc.call(login, method, &request);
+            loop {
+                match call.read() {
+                    Ok(bytes) if String::from_utf8_lossy(&bytes).contains(shows) => return true,
+                    Ok(_) => {}
+                    Err(OK | PERMISSION_DENIED | UNAUTHENTICATED) => return false,
+                    Err(status) => panic!("{method}: status {status}"),
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn only_the_user_of_a_stream_acknowledges() {
+    let broker = Fixture::secured(&[]).with_orders();
+    let grpc = broker.grpc();
+    let mut stream = grpc.call(&broker.token("admin"), "Consume", &field(2, "billing"));
+    // The first response has only the consumer's name, in the field where a request has it.
+    let first = stream.read().unwrap();
+    let acknowledge =
+        |login: String| grpc.call(&login, "Acknowledge", &first[5..][..usize::from(first[4])]).status();
+    let logins = [String::new(), broker.token("bob"), broker.token("admin")];
+    assert_eq!(logins.map(acknowledge), [UNAUTHENTICATED, PERMISSION_DENIED, OK]);
+}
+
+#[test]
+fn metrics_of_clients_name_only_visible_topics() {
+    let broker = Fixture::open(&["authorization=acls", "super.users=User:ANONYMOUS"]);
+    run_klamm(&["config", "set", "--client-metrics", "all", "metrics=*", "-b", broker.server.addr()], &[])
+        .expect_success("subscribing");
+    // OTLP: a gauge with one point, which has a label and the value 0.
+    let label = [field(1, "topic"), field(2, field(1, "orders"))].concat();
+    let point = [field(7, label), vec![(4 << 3) | 1], vec![0; 8]].concat();
+    let metrics = field(1, field(2, field(2, [field(1, "sent"), field(5, field(1, point))].concat())));
+    let mut raw = Raw::connect(broker.server.addr());
+    let subscription = raw.ask(0, &GetTelemetrySubscriptionsRequest::default());
+    let push = PushTelemetryRequest {
+        client_instance_id: subscription.client_instance_id,
+        subscription_id: subscription.subscription_id,
+        metrics: metrics.as_slice().into(),
+        ..Default::default()
+    };
+    assert_eq!(raw.ask(0, &push).error_code, ErrorCode::NONE);
+    for (right, is_shown) in [("describe:cluster", false), ("describe:topic", true)] {
+        broker.acls("alice", "allow", right);
+        let (status, body) = broker.http(&broker.token("alice"), "GET /metrics");
+        assert_eq!((status, body.contains("orders")), (200, is_shown), "{right}");
+    }
+}

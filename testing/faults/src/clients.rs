@@ -1,0 +1,40 @@
+//! Programs of three client libraries: librdkafka, Java's and franz-go.
+
+use std::{fs, path::Path, process::Command};
+
+use crate::{
+    bench::{Bench, install},
+    stop::Stop,
+};
+
+/// They need little; brokers and a store need the rest.
+const JAVA: [&str; 5] = [
+    "-Xmx128m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+    "-cp",
+];
+
+/// A script beside this program's source.
+pub(crate) fn python(bench: &Bench, script: &str) -> Command {
+    let mut command = Command::new(&bench.python);
+    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+    command
+}
+
+/// A class of `testing/conformance/clients/java`.
+pub(crate) fn java(class: &str) -> Result<Command, Stop> {
+    let classpath = install("java")?.join("java/classpath");
+    let classpath = fs::read_to_string(&classpath).map_err(Stop::io("read", &classpath))?;
+    let mut command = Command::new("java");
+    command.args(JAVA).args([classpath.trim(), &format!("conformance.{class}")]);
+    Ok(command)
+}
+
+/// What `testing/conformance/clients/go` does when it is told `word`.
+pub(crate) fn go(word: &str) -> Result<Command, Stop> {
+    let mut command = Command::new(install("go")?.join("go/client"));
+    command.arg(word);
+    Ok(command)
+}
