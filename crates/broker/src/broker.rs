@@ -14,9 +14,13 @@ use tokio::sync::Notify;
 
 use crate::{
     Authorizer, GroupShard, Listener, Listeners, Loggers, Logins, PartitionShard, Parts, Tunables,
-    departed::Departed, fetch_sessions::FetchSessions, figures::Requests, followers::Followers,
-    freshness::Freshness, mover::Mover, outbox::Outbox, producer_ids::ProducerIds, quotas::Accounts,
-    request_log::RequestLog, telemetry::Telemetry, traffic::Traffic,
+    cluster::{
+        departed::Departed, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::Freshness,
+    },
+    fetch::sessions::FetchSessions,
+    observability::{metrics::Requests, request_log::RequestLog, telemetry::Telemetry, traffic::Traffic},
+    produce::producer_ids::ProducerIds,
+    request::quotas::Accounts,
 };
 
 /// What the handlers go by.

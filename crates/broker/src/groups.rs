@@ -2,6 +2,7 @@
 //! the time. The coordinator serves requests only after the shard has loaded, and starts again when the shard's epoch
 //! ends.
 
+pub(crate) mod coordinators;
 mod errors;
 mod notices;
 mod task;
@@ -14,7 +15,7 @@ use klamm_protocol::ErrorCode;
 use klamm_shard::{Image, Shard};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::{Parts, coordinators::Coordinators, transactions};
+use crate::{Parts, groups::coordinators::Coordinators, transactions};
 
 pub(crate) use errors::code;
 

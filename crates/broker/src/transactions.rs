@@ -1,8 +1,8 @@
 //! Transactions, for the handlers. The rules are in `klamm-transaction`; here its machine is asked, at this broker or at the one that
-//! coordinates the transactional id. `courier` tells the participants of a transaction that it ended.
+//! coordinates the transactional id. `marker_sender` tells the participants of a transaction that it ended.
 
-mod courier;
 mod endings;
+mod marker_sender;
 mod producing;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -13,9 +13,9 @@ use klamm_model::PartitionId;
 use klamm_protocol::ErrorCode;
 use klamm_transaction::{Command, Participants, Producer, Reply, Request, TransactionError};
 
-use crate::{Broker, coordinators::ask_transactions, others::JOIN};
+use crate::{Broker, cluster::peer_rpc::JOIN, groups::coordinators::ask_transactions};
 
-pub(crate) use courier::run;
+pub(crate) use marker_sender::run;
 pub(crate) use producing::join;
 
 /// How long a request waits for the end of the last transaction. After that, the client is told to ask again.

@@ -13,7 +13,7 @@ use klamm_shard::{Image, Shard};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Asked, notices::Notices};
-use crate::coordinators::{Coordinators, ask_groups};
+use crate::groups::coordinators::{Coordinators, ask_groups};
 
 type Write = BoxFuture<'static, (Ticket, Option<Reply>)>;
 

@@ -35,13 +35,14 @@ use tokio::time::timeout;
 
 use crate::{
     PartitionShard,
-    admission::{Admission, Refused},
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Sequenced, Stop},
-    inflate_budget::InflateBudget,
-    nodes::{Hints, Node},
-    traffic::Direction,
+    auth::authorizer::{Operation, Resource},
+    cluster::nodes::{Hints, Node},
+    observability::traffic::Direction,
+    produce::{inflate_budget::InflateBudget, order::Sequenced, refusal::Refused, validation::Admission},
+    request::{
+        context::{Incoming, Stop},
+        errors,
+    },
     transactions,
 };
 

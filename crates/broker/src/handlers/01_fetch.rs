@@ -17,12 +17,16 @@ use klamm_protocol::{
 
 use crate::{
     Broker,
-    authorizer::{Operation, Resource},
-    fetch::{Bounds, Outcome},
-    fetch_sessions::{FetchSession, PartitionKey, Wanted, WantedPartitions},
-    incoming::{Incoming, Stop, TOPIC_IDS_SINCE},
-    nodes::{Hints, Node},
-    repeats::Unknown,
+    auth::authorizer::{Operation, Resource},
+    cluster::nodes::{Hints, Node},
+    fetch::{
+        read::{Bounds, Outcome},
+        sessions::{FetchSession, PartitionKey, Wanted, WantedPartitions},
+    },
+    request::{
+        context::{Incoming, Stop, TOPIC_IDS_SINCE},
+        response_budget::Unknown,
+    },
 };
 
 /// The isolation level of readers that want no records of open and aborted transactions.

@@ -22,11 +22,13 @@ use klamm_records::DecompressCap;
 use klamm_shard::TimestampQuery;
 
 use crate::{
-    authorizer::{Operation, Resource},
-    errors,
+    auth::authorizer::{Operation, Resource},
     handlers::fetch::READ_COMMITTED,
-    incoming::{Incoming, Stop},
-    occurrences::{Occurrence, Occurrences},
+    request::{
+        context::{Incoming, Stop},
+        errors,
+        occurrences::{Occurrence, Occurrences},
+    },
 };
 
 /// The first version that tells leader epochs.

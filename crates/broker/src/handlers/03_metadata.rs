@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use klamm_cluster::{Topic, topic_config::Configs};
 use klamm_model::PartitionId;
 use klamm_protocol::{
-    Decode as _, Decoder, ErrorCode, MetadataRequest, MetadataResponse, Str, Uuid,
+    ErrorCode, MetadataRequest, MetadataResponse, Str, Uuid,
     metadata::{
         MetadataRequestTopic, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
     },
@@ -14,10 +14,10 @@ use klamm_protocol::{
 use klamm_security::Quota;
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
-    nodes::Node,
+    auth::authorizer::{Operation, Resource},
+    cluster::nodes::Node,
+    observability::audit,
+    request::context::{Incoming, Stop},
 };
 
 /// The first version that may ask by id. Versions 10 and 11 have room for an id, yet answers must have a name.
@@ -76,7 +76,7 @@ pub(crate) async fn handle<'a>(
         port: node.port,
         rack: node.rack.map(Into::into),
     };
-    let brokers = broker.departed.and(broker.nodes(&incoming.door), broker.env.clock.monotonic());
+    let brokers = broker.departed.and(broker.nodes(&incoming.endpoint), broker.env.clock.monotonic());
     let cluster_id = broker.parts.image.load().id().map(|id| Uuid(id).to_string().into());
     Ok(MetadataResponse {
         brokers: brokers.into_iter().map(node).collect(),
@@ -89,21 +89,6 @@ pub(crate) async fn handle<'a>(
         },
         ..Default::default()
     })
-}
-
-/// Whether the request names a topic that is not there, and may create it.
-pub(crate) fn creates(incoming: &Incoming) -> bool {
-    let mut decoder = Decoder::new(&incoming.frame);
-    let broker = &incoming.broker;
-    let request = incoming.skip_header(&mut decoder);
-    let request = request.and_then(|()| MetadataRequest::decode(&mut decoder, incoming.version));
-    let Ok(MetadataRequest { topics: Some(topics), allow_auto_topic_creation: true, .. }) = request else {
-        return false;
-    };
-    let is_new = |topic: &MetadataRequestTopic<'_>| {
-        topic.name.as_deref().is_some_and(|name| broker.topic(name, Uuid::ZERO).is_err())
-    };
-    broker.tunables().auto_create_topics && topics.iter().any(is_new)
 }
 
 async fn find(

@@ -17,9 +17,11 @@ use klamm_protocol::{
 
 use crate::{
     Coordinators,
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop, TOPIC_IDS_SINCE_OFFSETS},
-    repeats::{Repeats, Unknown},
+    auth::authorizer::{Operation, Resource},
+    request::{
+        context::{Incoming, Stop, TOPIC_IDS_SINCE_OFFSETS},
+        response_budget::{Repeats, Unknown},
+    },
 };
 
 /// The first version with several groups.

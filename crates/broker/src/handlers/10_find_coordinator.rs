@@ -6,10 +6,12 @@ use klamm_protocol::{
 };
 
 use crate::{
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
-    nodes::Node,
+    auth::authorizer::{Operation, Resource},
+    cluster::nodes::Node,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+    },
 };
 
 const GROUP: i8 = 0;
@@ -68,7 +70,7 @@ fn find<'a>(incoming: &Incoming, key: Str<'a>, kind: i8) -> Coordinator<'a> {
     }
     let broker = &incoming.broker;
     let owner = broker.parts.shard_of_group(&key).and_then(|shard| broker.coordinator(shard));
-    let node = owner.and_then(|id| broker.nodes(&incoming.door).into_iter().find(|node| node.id == id));
+    let node = owner.and_then(|id| broker.nodes(&incoming.endpoint).into_iter().find(|node| node.id == id));
     match node {
         Some(Node { id, host, port, .. }) => {
             Coordinator { key, node_id: id, host: host.into(), port, ..Default::default() }

@@ -8,9 +8,9 @@ use klamm_protocol::{
 };
 
 use crate::{
-    authorizer::{Operation, Resource},
+    auth::authorizer::{Operation, Resource},
     groups,
-    incoming::{Incoming, Stop},
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

@@ -4,9 +4,9 @@ use klamm_group::{Answer, Event, Heartbeat};
 use klamm_protocol::{ErrorCode, HeartbeatRequest, HeartbeatResponse};
 
 use crate::{
-    authorizer::{Operation, Resource},
+    auth::authorizer::{Operation, Resource},
     groups,
-    incoming::{Incoming, Stop},
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle(

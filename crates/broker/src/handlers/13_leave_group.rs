@@ -7,9 +7,9 @@ use klamm_protocol::{
 };
 
 use crate::{
-    authorizer::{Operation, Resource},
+    auth::authorizer::{Operation, Resource},
     groups,
-    incoming::{Incoming, Stop},
+    request::context::{Incoming, Stop},
 };
 
 /// The first version with several members.

@@ -5,9 +5,9 @@ use klamm_group::{Answer, Event, Sync};
 use klamm_protocol::{Blob, ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
 use crate::{
-    authorizer::{Operation, Resource},
+    auth::authorizer::{Operation, Resource},
     groups,
-    incoming::{Incoming, Stop},
+    request::context::{Incoming, Stop},
 };
 
 /// The first version that must name the protocol (KIP-559).

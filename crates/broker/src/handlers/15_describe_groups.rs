@@ -9,9 +9,11 @@ use klamm_protocol::{
 
 use super::metadata::NOT_ASKED;
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
-    repeats::Repeats,
+    auth::authorizer::{Operation, Resource},
+    request::{
+        context::{Incoming, Stop},
+        response_budget::Repeats,
+    },
 };
 
 /// The first version to which a missing group is an error.

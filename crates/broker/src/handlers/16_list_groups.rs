@@ -4,8 +4,8 @@ use klamm_group::{GroupState, GroupType};
 use klamm_protocol::{ListGroupsRequest, ListGroupsResponse, Str, list_groups::ListedGroup};
 
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

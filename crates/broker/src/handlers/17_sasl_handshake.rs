@@ -2,13 +2,13 @@
 
 use klamm_protocol::{ErrorCode, SaslHandshakeRequest, SaslHandshakeResponse};
 
-use crate::incoming::{Incoming, Stop};
+use crate::request::context::{Incoming, Stop};
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: SaslHandshakeRequest<'a>,
 ) -> Result<SaslHandshakeResponse<'a>, Stop> {
-    let enabled = &incoming.door.listener.mechanisms;
+    let enabled = &incoming.endpoint.listener.mechanisms;
     let (error_code, told) = match incoming.login.choose(&request.mechanism, enabled, incoming.version == 0) {
         Ok(true) => (ErrorCode::NONE, &enabled[..]),
         Ok(false) => (ErrorCode::UNSUPPORTED_SASL_MECHANISM, &enabled[..]),

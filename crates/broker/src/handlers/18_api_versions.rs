@@ -8,8 +8,11 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Broker, api,
-    incoming::{Incoming, Stop},
+    Broker,
+    request::{
+        apis::served,
+        context::{Incoming, Stop},
+    },
 };
 
 pub(crate) async fn handle<'a>(
@@ -27,7 +30,7 @@ pub(crate) async fn handle<'a>(
         return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
     }
     incoming.login.set_software(&request.client_software_name, &request.client_software_version);
-    let api_keys = api::served().iter().map(|served| row(served.key)).collect();
+    let api_keys = served().iter().map(|served| row(served.key)).collect();
     let supported = SupportedFeatureKey { name: FEATURE.into(), min_version: 0, max_version: LEVEL_MAX };
     let level = incoming.broker.transaction_version();
     Ok(ApiVersionsResponse {

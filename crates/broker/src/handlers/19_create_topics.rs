@@ -8,15 +8,15 @@ use klamm_protocol::{
 use klamm_security::Quota;
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
-    configs::Row,
-    errors,
-    forks::Fork,
-    incoming::{Incoming, Stop},
-    occurrences::{Occurrence, Occurrences},
-    topic_rows,
-    topics::TopicError,
+    auth::authorizer::{Operation, Resource},
+    cluster::{forks::Fork, topics::TopicError},
+    config::{entries::Row, topic_configs},
+    observability::audit,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+        occurrences::{Occurrence, Occurrences},
+    },
 };
 
 pub(crate) async fn handle<'a>(
@@ -149,7 +149,7 @@ fn made<'a>(incoming: &Incoming, topic: CreatableTopic<'a>, new: &NewTopic) -> C
         };
     }
     let tunables = incoming.broker.tunables();
-    let rows = topic_rows::rows(&new.configs, new.class, &tunables);
+    let rows = topic_configs::rows(&new.configs, new.class, &tunables);
     CreatableTopicResult {
         name: topic.name,
         topic_id: Uuid(new.id.0),

@@ -7,11 +7,13 @@ use klamm_protocol::{
 use klamm_security::Quota;
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
-    occurrences::{Occurrence, Occurrences},
+    auth::authorizer::{Operation, Resource},
+    observability::audit,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+        occurrences::{Occurrence, Occurrences},
+    },
 };
 
 pub(crate) async fn handle<'a>(

@@ -11,10 +11,12 @@ use klamm_protocol::{
 };
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    observability::audit,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+    },
 };
 
 /// Asks for all records.

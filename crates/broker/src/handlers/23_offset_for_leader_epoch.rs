@@ -6,8 +6,8 @@ use klamm_protocol::{
 };
 
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    request::context::{Incoming, Stop},
 };
 
 /// Neither an epoch nor an offset.

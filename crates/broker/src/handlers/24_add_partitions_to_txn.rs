@@ -14,9 +14,11 @@ use klamm_protocol::{
 use klamm_transaction::Producer;
 
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
-    repeats::Unknown,
+    auth::authorizer::{Operation, Resource},
+    request::{
+        context::{Incoming, Stop},
+        response_budget::Unknown,
+    },
     transactions::{Joining, known_to},
 };
 

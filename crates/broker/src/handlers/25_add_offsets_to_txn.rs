@@ -4,8 +4,8 @@ use klamm_protocol::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, ErrorCode}
 use klamm_transaction::Producer;
 
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    request::context::{Incoming, Stop},
     transactions::{Joining, known_to},
 };
 

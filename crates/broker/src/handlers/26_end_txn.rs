@@ -5,8 +5,8 @@ use klamm_protocol::{EndTxnRequest, EndTxnResponse, ErrorCode};
 use klamm_transaction::{Producer, Reply, Request};
 
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    request::context::{Incoming, Stop},
     transactions::known_to,
 };
 

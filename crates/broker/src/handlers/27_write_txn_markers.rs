@@ -10,11 +10,13 @@ use klamm_protocol::{
 };
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
-    repeats::Unknown,
+    auth::authorizer::{Operation, Resource},
+    observability::audit,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+        response_budget::Unknown,
+    },
 };
 
 pub(crate) async fn handle<'a>(

@@ -10,9 +10,9 @@ use klamm_protocol::{
 use klamm_transaction::Producer;
 
 use crate::{
-    authorizer::{Operation, Resource},
+    auth::authorizer::{Operation, Resource},
     handlers::offset_commit::store,
-    incoming::{Incoming, Stop},
+    request::context::{Incoming, Stop},
     transactions::{Joining, known_to},
 };
 

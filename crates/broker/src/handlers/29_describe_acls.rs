@@ -6,9 +6,11 @@ use klamm_protocol::{
 };
 
 use crate::{
-    acls::{Refusal, Told, coded, disabled},
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::{
+        acls::{Refusal, Told, coded, disabled},
+        authorizer::{Operation, Resource},
+    },
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

@@ -5,10 +5,12 @@ use klamm_protocol::{CreateAclsRequest, CreateAclsResponse, ErrorCode, create_ac
 use klamm_security::Acl;
 
 use crate::{
-    acls::{Refusal, Told, coded, disabled},
-    audit,
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::{
+        acls::{Refusal, Told, coded, disabled},
+        authorizer::{Operation, Resource},
+    },
+    observability::audit,
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

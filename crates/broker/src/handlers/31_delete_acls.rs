@@ -8,10 +8,12 @@ use klamm_protocol::{
 use klamm_security::Acl;
 
 use crate::{
-    acls::{Refusal, Told, coded, disabled},
-    audit,
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::{
+        acls::{Refusal, Told, coded, disabled},
+        authorizer::{Operation, Resource},
+    },
+    observability::audit,
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

@@ -10,14 +10,20 @@ use klamm_protocol::{
 };
 
 use crate::{
-    authorizer::{Operation, Resource},
-    configs::{
-        BROKER, BROKER_LOGGER, BUCKETS_TOPIC, CLIENT_METRICS, ConfigType, GROUP, Refusal, Row, TOPIC, bucket,
+    auth::authorizer::{Operation, Resource},
+    config::{
+        entries::{
+            BROKER, BROKER_LOGGER, BUCKETS_TOPIC, CLIENT_METRICS, ConfigType, GROUP, Refusal, Row, TOPIC,
+            bucket,
+        },
+        topic_configs,
     },
-    errors,
-    incoming::{Incoming, Stop},
-    repeats::Repeats,
-    telemetry, topic_rows,
+    observability::telemetry,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+        response_budget::Repeats,
+    },
 };
 
 /// The first version that tells types and documentation.
@@ -92,7 +98,7 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
             // Kafka says no more of a topic that is not there.
             let topic = broker.topic(name, Uuid::ZERO).map_err(|code| (code, String::new()))?;
             let mut rows: Vec<_> =
-                topic_rows::rows(&topic.configs, topic.class, &broker.tunables()).collect();
+                topic_configs::rows(&topic.configs, topic.class, &broker.tunables()).collect();
             rows.sort_by_key(|row| bucket(row.name, BUCKETS_TOPIC));
             Ok(rows)
         }
@@ -100,7 +106,9 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
             Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
         }
         BROKER if name.is_empty() => Ok(broker.rows_of_all()),
-        BROKER => broker.check_id("Broker", name, " or empty string").map(|()| broker.rows(&incoming.door)),
+        BROKER => {
+            broker.check_id("Broker", name, " or empty string").map(|()| broker.rows(&incoming.endpoint))
+        }
         BROKER_LOGGER => broker.check_id("Broker", name, "").map(|()| broker.loggers.rows()),
         // Groups of the classic protocol have no configuration of their own.
         GROUP if !incoming.may(Operation::DescribeConfigs, Resource::Group(name)) => {

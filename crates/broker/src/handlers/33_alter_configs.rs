@@ -8,9 +8,11 @@ use klamm_protocol::{
 };
 
 use crate::{
-    alter::{self, Change, Target},
-    configs::{BROKER_LOGGER, Refusal},
-    incoming::{Incoming, Stop},
+    config::{
+        alter::{self, Change, Target},
+        entries::{BROKER_LOGGER, Refusal},
+    },
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

@@ -15,8 +15,8 @@ use klamm_protocol::{
 
 use crate::{
     Broker,
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    request::context::{Incoming, Stop},
 };
 
 /// What is not known.

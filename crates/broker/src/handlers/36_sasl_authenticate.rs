@@ -3,9 +3,9 @@
 use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse};
 
 use crate::{
-    audit,
-    incoming::{Incoming, Stop},
-    login::{FAILURE_DELAY, Refused},
+    auth::sasl::{FAILURE_DELAY, Refused},
+    observability::audit,
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(
@@ -13,7 +13,7 @@ pub(crate) async fn handle<'a>(
     request: SaslAuthenticateRequest<'a>,
 ) -> Result<SaslAuthenticateResponse<'a>, Stop> {
     let (error_code, why) =
-        match incoming.login.step(&incoming.broker, &incoming.door.listener, &request.auth_bytes) {
+        match incoming.login.step(&incoming.broker, &incoming.endpoint.listener, &request.auth_bytes) {
             Ok(step) => {
                 return Ok(SaslAuthenticateResponse {
                     auth_bytes: step.token.into(),

@@ -9,12 +9,14 @@ use klamm_protocol::{
 use klamm_security::Quota;
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
-    occurrences::{Occurrence, Occurrences},
-    topics::{PARTITIONS_MAX, TopicError},
+    auth::authorizer::{Operation, Resource},
+    cluster::topics::{PARTITIONS_MAX, TopicError},
+    observability::audit,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+        occurrences::{Occurrence, Occurrences},
+    },
 };
 
 pub(crate) async fn handle<'a>(

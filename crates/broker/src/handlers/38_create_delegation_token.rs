@@ -6,10 +6,12 @@ use klamm_protocol::{CreateDelegationTokenRequest, CreateDelegationTokenResponse
 use klamm_security::DelegationToken;
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
-    delegation::{self, EXPIRY_MS, LIFETIME_MAX_MS, parts},
-    incoming::{Incoming, Stop},
+    auth::{
+        authorizer::{Operation, Resource},
+        delegation_tokens::{self, EXPIRY_MS, LIFETIME_MAX_MS, parts},
+    },
+    observability::audit,
+    request::context::{Incoming, Stop},
 };
 
 /// A requester has so many tokens at most, and each may be renewed by so many. Every broker keeps them in memory.
@@ -84,7 +86,7 @@ pub(crate) async fn handle<'a>(
     }
     let (principal_type, principal_name) = parts(&token.owner);
     let (token_requester_principal_type, token_requester_principal_name) =
-        delegation::requester(incoming, &token.requester);
+        delegation_tokens::requester(incoming, &token.requester);
     Ok(CreateDelegationTokenResponse {
         error_code: refused.unwrap_or(ErrorCode::NONE),
         principal_type,

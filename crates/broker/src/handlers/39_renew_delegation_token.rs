@@ -4,9 +4,9 @@ use klamm_cluster::SecurityChange;
 use klamm_protocol::{ErrorCode, RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 use crate::{
-    audit,
-    delegation::{EXPIRY_MS, find},
-    incoming::{Incoming, Stop},
+    auth::delegation_tokens::{EXPIRY_MS, find},
+    observability::audit,
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle(

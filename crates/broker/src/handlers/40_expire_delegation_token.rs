@@ -4,9 +4,9 @@ use klamm_cluster::SecurityChange;
 use klamm_protocol::{ErrorCode, ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 
 use crate::{
-    audit,
-    delegation::find,
-    incoming::{Incoming, Stop},
+    auth::delegation_tokens::find,
+    observability::audit,
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle(

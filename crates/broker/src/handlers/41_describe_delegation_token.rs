@@ -7,9 +7,11 @@ use klamm_protocol::{
 use klamm_security::DelegationToken;
 
 use crate::{
-    authorizer::{Operation, Resource},
-    delegation::{parts, requester},
-    incoming::{Incoming, Stop},
+    auth::{
+        authorizer::{Operation, Resource},
+        delegation_tokens::{parts, requester},
+    },
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

@@ -8,10 +8,10 @@ use klamm_protocol::{
 };
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
+    auth::authorizer::{Operation, Resource},
     groups,
-    incoming::{Incoming, Stop},
+    observability::audit,
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

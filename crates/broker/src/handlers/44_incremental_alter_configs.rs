@@ -8,10 +8,12 @@ use klamm_protocol::{
 };
 
 use crate::{
-    alter::{self, Change, DRAIN, Target},
-    configs::{BROKER_LOGGER, ConfigType, Refusal, SetBy, Setting, synonyms},
-    incoming::{Incoming, Stop},
-    loggers,
+    config::{
+        alter::{self, Change, DRAIN, Target},
+        entries::{BROKER_LOGGER, ConfigType, Refusal, SetBy, Setting, synonyms},
+    },
+    observability::loggers,
+    request::context::{Incoming, Stop},
 };
 
 const SET: i8 = 0;

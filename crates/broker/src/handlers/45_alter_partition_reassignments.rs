@@ -13,11 +13,13 @@ use klamm_protocol::{
 };
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
-    topics::TopicError,
+    auth::authorizer::{Operation, Resource},
+    cluster::topics::TopicError,
+    observability::audit,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+    },
 };
 
 pub(crate) async fn handle<'a>(

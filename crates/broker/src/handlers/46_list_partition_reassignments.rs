@@ -7,8 +7,8 @@ use klamm_protocol::{
 };
 
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

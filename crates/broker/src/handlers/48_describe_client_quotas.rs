@@ -9,9 +9,11 @@ use klamm_protocol::{
 use klamm_security::{Named, QuotaOwner};
 
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
-    quotas::canonical,
+    auth::authorizer::{Operation, Resource},
+    request::{
+        context::{Incoming, Stop},
+        quotas::canonical,
+    },
 };
 
 /// Kafka's numbers for how an entity is named: by its name, as the default, as any.

@@ -12,11 +12,15 @@ use klamm_protocol::{
 use klamm_security::{Named, Quota, QuotaOwner, Rate};
 
 use crate::{
-    acls::{Refusal, coded},
-    audit,
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
-    quotas::canonical,
+    auth::{
+        acls::{Refusal, coded},
+        authorizer::{Operation, Resource},
+    },
+    observability::audit,
+    request::{
+        context::{Incoming, Stop},
+        quotas::canonical,
+    },
 };
 
 pub(crate) async fn handle<'a>(

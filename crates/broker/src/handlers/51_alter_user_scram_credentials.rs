@@ -12,10 +12,12 @@ use klamm_protocol::{
 use klamm_security::{Credential, Mechanism};
 
 use crate::{
-    acls::{Refusal, coded},
-    audit,
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::{
+        acls::{Refusal, coded},
+        authorizer::{Operation, Resource},
+    },
+    observability::audit,
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

@@ -13,9 +13,11 @@ use klamm_protocol::{
 use klamm_shard::ShardState;
 
 use crate::{
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    request::{
+        context::{Incoming, Stop},
+        errors,
+    },
 };
 
 /// The first version that tells nodes.
@@ -71,7 +73,7 @@ pub(crate) async fn handle<'a>(
         current_voters: voters,
         ..Default::default()
     };
-    let (host, port) = incoming.door.address();
+    let (host, port) = incoming.endpoint.address();
     let port = u16::try_from(port).unwrap_or_default();
     let listener = Listener { name: "PLAINTEXT".into(), host: host.into(), port };
     let nodes = vec![Node { node_id: id, listeners: vec![listener] }];

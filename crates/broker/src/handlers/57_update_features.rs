@@ -8,11 +8,15 @@ use klamm_protocol::{
 
 use super::api_versions::{FEATURE, LEVEL_MAX};
 use crate::{
-    acls::{Refusal, coded},
-    audit,
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
+    auth::{
+        acls::{Refusal, coded},
+        authorizer::{Operation, Resource},
+    },
+    observability::audit,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+    },
 };
 
 const UPGRADE: i8 = 1;

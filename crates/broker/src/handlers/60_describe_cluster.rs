@@ -6,9 +6,9 @@ use klamm_protocol::{
 
 use super::metadata::NOT_ASKED;
 use crate::{
-    authorizer::Resource,
-    incoming::{Incoming, Stop},
-    nodes::Node,
+    auth::authorizer::Resource,
+    cluster::nodes::Node,
+    request::context::{Incoming, Stop},
 };
 
 /// Asks for the brokers.
@@ -43,8 +43,8 @@ pub(crate) async fn handle<'a>(
         rack: node.rack.map(Into::into),
         is_fenced,
     };
-    let live = broker.nodes(&incoming.door).into_iter().map(|node| told(node, false));
-    let fenced = if request.include_fenced_brokers { broker.fenced(&incoming.door) } else { Vec::new() };
+    let live = broker.nodes(&incoming.endpoint).into_iter().map(|node| told(node, false));
+    let fenced = if request.include_fenced_brokers { broker.fenced(&incoming.endpoint) } else { Vec::new() };
     let fenced = fenced.into_iter().map(|node| told(node, true));
     Ok(DescribeClusterResponse {
         endpoint_type: BROKERS,

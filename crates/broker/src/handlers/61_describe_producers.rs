@@ -11,10 +11,12 @@ use klamm_protocol::{
 };
 
 use crate::{
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
-    repeats::{Repeats, Unknown},
+    auth::authorizer::{Operation, Resource},
+    request::{
+        context::{Incoming, Stop},
+        errors,
+        response_budget::{Repeats, Unknown},
+    },
 };
 
 pub(crate) async fn handle<'a>(

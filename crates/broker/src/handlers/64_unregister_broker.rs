@@ -4,10 +4,12 @@ use klamm_cluster::{Command, Reply, UnregisterError};
 use klamm_protocol::{ErrorCode, UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use crate::{
-    audit,
-    authorizer::{Operation, Resource},
-    errors,
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    observability::audit,
+    request::{
+        context::{Incoming, Stop},
+        errors,
+    },
 };
 
 pub(crate) async fn handle<'a>(

@@ -7,9 +7,11 @@ use klamm_protocol::{
 use klamm_transaction::Stage;
 
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
-    repeats::Repeats,
+    auth::authorizer::{Operation, Resource},
+    request::{
+        context::{Incoming, Stop},
+        response_budget::Repeats,
+    },
 };
 
 pub(crate) async fn handle<'a>(

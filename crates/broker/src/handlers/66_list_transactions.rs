@@ -8,8 +8,8 @@ use klamm_transaction::{Stage, Transaction};
 use regex::Regex;
 
 use crate::{
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

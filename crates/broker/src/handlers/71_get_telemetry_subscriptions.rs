@@ -3,8 +3,8 @@
 use klamm_protocol::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, Uuid};
 
 use crate::{
-    incoming::{Incoming, Stop},
-    telemetry::{BYTES_MAX, Client, Subscription},
+    observability::telemetry::{BYTES_MAX, Client, Subscription},
+    request::context::{Incoming, Stop},
 };
 
 /// Kafka's numbers of the codecs, the best first.

@@ -5,8 +5,8 @@ use klamm_records::Codec;
 
 use super::get_telemetry_subscriptions::client;
 use crate::{
-    incoming::{Incoming, Stop},
-    telemetry::{BYTES_MAX, Subscription},
+    observability::telemetry::{BYTES_MAX, Subscription},
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle(

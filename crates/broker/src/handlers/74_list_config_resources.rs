@@ -7,9 +7,9 @@ use klamm_protocol::{
 };
 
 use crate::{
-    authorizer::{Operation, Resource},
-    configs::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC},
+    request::context::{Incoming, Stop},
 };
 
 pub(crate) async fn handle<'a>(

@@ -14,8 +14,8 @@ use klamm_protocol::{
 use super::metadata::NOT_ASKED;
 use crate::{
     Broker,
-    authorizer::{Operation, Resource},
-    incoming::{Incoming, Stop},
+    auth::authorizer::{Operation, Resource},
+    request::context::{Incoming, Stop},
 };
 
 /// The most partitions of an answer (Kafka's `max.request.partition.size.limit`).

@@ -10,7 +10,7 @@ use klamm_records::{BatchBuilder, Codec, Compression};
 use parking_lot::Mutex;
 
 use super::{Stores, TOPIC as ID, ask, broker, call, frame, new_topic, read};
-use crate::{Answer, Authorizer, Operation, Principal, Resource, api::served, configs};
+use crate::{Answer, Authorizer, Operation, Principal, Resource, config::entries, request::apis::served};
 
 /// What is asked of an authorizer.
 type Question = (Operation, Resource<'static>);
@@ -297,18 +297,18 @@ fn rows() -> Vec<Row> {
         row(4, &[(Describe, TOPIC), (ClusterAction, CLUSTER)], kafka::OffsetForLeaderEpochRequest { replica_id: -2,
             topics: vec![kafka::offset_for_leader_epoch::OffsetForLeaderTopic { topic: NAME, partitions: vec![of_epoch] }] },
             |a| a.topics[0].partitions[0].error_code == NO_TOPIC),
-        row(4, &[(DescribeConfigs, TOPIC)], describe_configs(configs::TOPIC, "secret"), |a| a.results[0].error_code == NO_TOPIC),
-        row(4, &[(DescribeConfigs, CLUSTER)], describe_configs(configs::BROKER, "1"), |a| a.results[0].error_code == NO_CLUSTER),
-        row(4, &[(DescribeConfigs, GROUP)], describe_configs(configs::GROUP, "secret"), |a| a.results[0].error_code == NO_GROUP),
-        row(4, &[(DescribeConfigs, CLUSTER)], describe_configs(configs::CLIENT_METRICS, "m"), |a| a.results[0].error_code == NO_CLUSTER),
-        row(2, &[(AlterConfigs, TOPIC)], alter_configs(configs::TOPIC, "secret"), |a| a.responses[0].error_code == NO_TOPIC),
-        row(2, &[(AlterConfigs, CLUSTER)], alter_configs(configs::BROKER, "1"), |a| a.responses[0].error_code == NO_CLUSTER),
+        row(4, &[(DescribeConfigs, TOPIC)], describe_configs(entries::TOPIC, "secret"), |a| a.results[0].error_code == NO_TOPIC),
+        row(4, &[(DescribeConfigs, CLUSTER)], describe_configs(entries::BROKER, "1"), |a| a.results[0].error_code == NO_CLUSTER),
+        row(4, &[(DescribeConfigs, GROUP)], describe_configs(entries::GROUP, "secret"), |a| a.results[0].error_code == NO_GROUP),
+        row(4, &[(DescribeConfigs, CLUSTER)], describe_configs(entries::CLIENT_METRICS, "m"), |a| a.results[0].error_code == NO_CLUSTER),
+        row(2, &[(AlterConfigs, TOPIC)], alter_configs(entries::TOPIC, "secret"), |a| a.responses[0].error_code == NO_TOPIC),
+        row(2, &[(AlterConfigs, CLUSTER)], alter_configs(entries::BROKER, "1"), |a| a.responses[0].error_code == NO_CLUSTER),
         row(4, &[(Describe, CLUSTER)], kafka::DescribeLogDirsRequest { topics: None }, |a| a.error_code == NO_CLUSTER),
         row(3, &[(Alter, TOPIC)], kafka::CreatePartitionsRequest { timeout_ms: 1000,
             topics: vec![kafka::create_partitions::CreatePartitionsTopic { name: NAME, count: 2, ..Default::default() }],
             ..Default::default() }, |a| a.results[0].error_code == NO_TOPIC),
-        row(1, &[(AlterConfigs, TOPIC)], change_configs(configs::TOPIC, "secret"), |a| a.responses[0].error_code == NO_TOPIC),
-        row(1, &[(AlterConfigs, CLUSTER)], change_configs(configs::BROKER, "1"), |a| a.responses[0].error_code == NO_CLUSTER),
+        row(1, &[(AlterConfigs, TOPIC)], change_configs(entries::TOPIC, "secret"), |a| a.responses[0].error_code == NO_TOPIC),
+        row(1, &[(AlterConfigs, CLUSTER)], change_configs(entries::BROKER, "1"), |a| a.responses[0].error_code == NO_CLUSTER),
         row(2, &[(Alter, CLUSTER)], kafka::ElectLeadersRequest { topic_partitions: None, ..Default::default() },
             |a| a.error_code == NO_CLUSTER),
         row(0, &[(Alter, CLUSTER)], kafka::UnregisterBrokerRequest { broker_id: 77 }, |a| a.error_code == NO_CLUSTER),

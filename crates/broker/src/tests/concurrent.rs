@@ -12,7 +12,7 @@ use klamm_protocol::{
 };
 
 use super::{Stores, TOPIC, append, ask, broker, new_topic, outbox::Gated};
-use crate::{AllowClients, Broker, coordinators::ask_groups};
+use crate::{AllowClients, Broker, groups::coordinators::ask_groups};
 
 /// With the topic `secret` of two partitions.
 async fn started(mut stores: Stores) -> Arc<Broker> {

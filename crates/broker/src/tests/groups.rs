@@ -8,7 +8,7 @@ use klamm_model::{Epoch, ShardId, TopicId, TopicName};
 use klamm_shard::{Image, Shard, ShardConfig};
 
 use super::{Stores, outbox::Gated};
-use crate::{GroupShard, Parts, coordinators::ask_groups};
+use crate::{GroupShard, Parts, groups::coordinators::ask_groups};
 
 /// A coordinator that starts anew in the same epoch finds commands of the one before it on their way.
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@ use klamm_model::{Offset, PartitionId, StorageClass};
 use klamm_partition::Command as PartitionCommand;
 
 use super::{Stores, TOPIC, append, broker, new_topic};
-use crate::{AllowClients, Parts, mover};
+use crate::{AllowClients, Parts, cluster::mover};
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 

@@ -10,7 +10,7 @@ use klamm_protocol::{
 };
 
 use super::{Stores, TOPIC, ask, broker, new_topic};
-use crate::{AllowClients, Broker, configs};
+use crate::{AllowClients, Broker, config::entries};
 
 /// With the topic `secret` of two partitions.
 async fn started() -> Arc<Broker> {
@@ -56,7 +56,7 @@ async fn very_many_that_are_not_there_are_not_told() {
 async fn errors_without_words_are_bounded_too() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
-    // Nobody wakes the courier: the metadata has it, its shard does not yet.
+    // Nobody wakes the outbox: the metadata has it, its shard does not yet.
     parts.cluster().unwrap().ask(new_topic(StorageClass::Disk, 1)).await.unwrap();
     let told = ask(&broker, 0, &describe_producers([0; 100].into_iter())).await.unwrap();
     assert!(told.topics[0].partitions.iter().all(|p| p.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER));
@@ -68,7 +68,7 @@ async fn a_broker_is_one_however_its_id_is_written() {
     let broker = started().await;
     let request = |names: &mut dyn Iterator<Item = String>| {
         let of = |name: String| DescribeConfigsResource {
-            resource_type: configs::BROKER,
+            resource_type: entries::BROKER,
             resource_name: name.into(),
             configuration_keys: None,
         };

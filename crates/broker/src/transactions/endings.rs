@@ -10,7 +10,11 @@ use klamm_model::{PartitionId, ShardId};
 use klamm_partition::{Command, EndError, Ending, Reply};
 use klamm_shard::{Ack, ShardError};
 
-use crate::{Parts, coordinators::ask_groups, effects::EffectError, others::END};
+use crate::{
+    Parts,
+    cluster::{effects::EffectError, peer_rpc::END},
+    groups::coordinators::ask_groups,
+};
 
 /// How long another broker may take.
 const CALL_MAX: Duration = Duration::from_secs(4);

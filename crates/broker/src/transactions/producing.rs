@@ -8,7 +8,7 @@ use klamm_protocol::ErrorCode;
 use klamm_transaction::Producer;
 
 use super::{Joining, known_to};
-use crate::{PartitionShard, incoming::Incoming};
+use crate::{PartitionShard, request::context::Incoming};
 
 /// The first version whose batches add their partition.
 const ADDS_SINCE: i16 = 12;

@@ -1,0 +1,7 @@
+//! Who a client is, and what it may do.
+
+pub(crate) mod acls;
+pub(crate) mod authentication;
+pub(crate) mod authorizer;
+pub(crate) mod delegation_tokens;
+pub(crate) mod sasl;

@@ -1,0 +1,13 @@
+//! The broker among others: its shards, calls to peers, and changes of topics that reach several shards.
+
+pub(crate) mod departed;
+pub(crate) mod effects;
+pub(crate) mod followers;
+pub(crate) mod forks;
+pub(crate) mod local_shards;
+pub(crate) mod mover;
+pub(crate) mod nodes;
+pub(crate) mod outbox;
+pub(crate) mod peer_rpc;
+pub(crate) mod read_barrier;
+pub(crate) mod topics;

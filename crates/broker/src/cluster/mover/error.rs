@@ -1,0 +1,27 @@
+//! The errors of a partition's move.
+
+use klamm_peer::PeerError;
+use klamm_shard::ShardError;
+
+/// Why a partition did not move.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MoveError {
+    /// The cluster does not want it any more.
+    #[error("the move was given up")]
+    GivenUp,
+    /// A step found something else than the one before it left: it has to begin anew.
+    #[error("the partition changed meanwhile")]
+    Changed,
+    #[error("no broker serves one of its shards")]
+    NoOwner,
+    #[error("there is no space for it")]
+    Full,
+    #[error("the other store does not answer")]
+    Late,
+    #[error("its records can't be read: {0}")]
+    Read(#[from] klamm_shard::ReadError),
+    #[error(transparent)]
+    Shard(#[from] ShardError),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+}

@@ -1,0 +1,137 @@
+//! Creating and deleting topics, for the handlers and for auto-creation.
+
+use std::sync::Arc;
+
+use klamm_cluster::{
+    Command, CreateError, NewTopic, Reply,
+    topic_config::{self, Configs},
+};
+use klamm_model::{BrokerId, StorageClass, TopicId, TopicName};
+use klamm_protocol::ErrorCode;
+
+use crate::{Broker, config::topic_configs, request::errors};
+
+/// Why a topic was not made or deleted: Kafka's code and a text for a person.
+pub(crate) type TopicError = (ErrorCode, String);
+
+/// The most partitions of one topic; the answer and the record must fit in a frame and an entry.
+pub(crate) const PARTITIONS_MAX: i32 = 100_000;
+
+fn not_created(name: &TopicName, error: &CreateError) -> TopicError {
+    match error {
+        CreateError::Exists => (ErrorCode::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists.")),
+        CreateError::Collides(other) => (
+            ErrorCode::INVALID_TOPIC_EXCEPTION,
+            format!("Topic '{name}' collides with existing topic: {other}"),
+        ),
+        CreateError::SourceChanged => {
+            (ErrorCode::REQUEST_TIMED_OUT, "the topic to fork changed meanwhile; ask again".to_owned())
+        }
+        CreateError::NoStore(class) => {
+            let class = class.name();
+            let why = format!("storage class {class} is not available: store.log names no such store");
+            (ErrorCode::INVALID_CONFIG, why)
+        }
+    }
+}
+
+/// Whether a topic was created.
+pub(crate) fn created(name: &TopicName, reply: Reply) -> Result<(), TopicError> {
+    match reply {
+        Reply::Created(Ok(())) => Ok(()),
+        Reply::Created(Err(error)) => Err(not_created(name, &error)),
+        _ => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
+    }
+}
+
+impl Broker {
+    /// A topic that passed all checks but those of the cluster's state. `class` is its storage class if it does not choose.
+    pub(crate) fn plan_topic(
+        &self,
+        name: &str,
+        partitions: i32,
+        configs: Configs,
+        class: StorageClass,
+    ) -> Result<NewTopic, TopicError> {
+        let name = TopicName::parse(name)
+            .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::of_name(name, &error)))?;
+        let partitions = if partitions == -1 { self.tunables().partitions_default } else { partitions };
+        if partitions < 1 {
+            let why = "Number of partitions was set to an invalid non-positive value.".to_owned();
+            return Err((ErrorCode::INVALID_PARTITIONS, why));
+        }
+        if partitions > PARTITIONS_MAX {
+            let why = format!("at most {PARTITIONS_MAX} partitions to a topic");
+            return Err((ErrorCode::INVALID_PARTITIONS, why));
+        }
+        let configs = topic_config::check(&configs).map_err(|why| (ErrorCode::INVALID_CONFIG, why))?;
+        let class = topic_configs::storage_class(&configs, class);
+        let id = TopicId(self.env.entropy.bytes16());
+        Ok(NewTopic { name, id, partitions, class, configs })
+    }
+
+    /// Whether there are brokers enough for that many replicas; -1 asks for the default.
+    pub(crate) fn check_replication(&self, factor: i16) -> Result<(), TopicError> {
+        let refuse = |why: String| Err((ErrorCode::INVALID_REPLICATION_FACTOR, why));
+        let registered = self.registered_brokers();
+        match if factor == -1 { self.tunables().replication_factor_default } else { factor } {
+            factor if factor >= 1 && factor as usize <= registered.len() => Ok(()),
+            factor if factor < 1 => {
+                refuse("Replication factor must be larger than 0, or -1 to use the default value.".to_owned())
+            }
+            factor => refuse(format!(
+                "Unable to replicate the partition {factor} time(s): The target replication factor of {factor} \
+                 cannot be reached because only {} broker(s) are registered.",
+                registered.len()
+            )),
+        }
+    }
+
+    /// The ids of all brokers. As in Kafka, fenced ones count: topics are created during a rolling restart, too.
+    fn registered_brokers(&self) -> Vec<BrokerId> {
+        let ids: Vec<_> = self.parts.image.load().brokers().map(|broker| broker.registration.id).collect();
+        if ids.is_empty() { vec![self.config.id] } else { ids }
+    }
+
+    /// Whether a partition's replicas can be those brokers. The stores replicate; any live broker can lead.
+    pub(crate) fn check_assignment(&self, brokers: &[i32]) -> Result<(), TopicError> {
+        let refuse = |why: String| {
+            let why = format!("The manual partition assignment includes {why}");
+            Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, why))
+        };
+        let registered = self.registered_brokers();
+        if let Some(other) = brokers.iter().find(|broker| !registered.contains(broker)) {
+            return refuse(format!("broker {other}, but no such broker is registered."));
+        }
+        match brokers.len() {
+            0 => refuse("an empty replica list.".to_owned()),
+            _ => match brokers.iter().enumerate().find(|(at, id)| brokers[..*at].contains(id)) {
+                None => Ok(()),
+                Some((_, twice)) => refuse(format!("the broker {twice} more than once.")),
+            },
+        }
+    }
+
+    /// Whether the name is free now. Another client may take it before this one creates the topic.
+    pub(crate) fn check_name(&self, name: &TopicName) -> Result<(), TopicError> {
+        self.parts.image.load().check_name(name).map_err(|error| not_created(name, &error))
+    }
+
+    /// Creates a topic. When this returns, its partitions accept batches.
+    pub(crate) async fn create_topic(self: &Arc<Self>, new: NewTopic) -> Result<(), TopicError> {
+        let (name, id) = (new.name.clone(), new.id);
+        let failed = |_| errors::unfinished("the topic may have been made");
+        created(&name, self.change(id, Command::CreateTopic(new)).await.map_err(failed)?)
+    }
+
+    /// Deletes a topic and its data.
+    pub(crate) async fn delete_topic(self: &Arc<Self>, id: TopicId) -> Result<(), TopicError> {
+        let failed = |_| errors::unfinished("the topic may have been deleted");
+        match self.change(id, Command::DeleteTopic(id)).await.map_err(failed)? {
+            Reply::Deleted(true) => Ok(()),
+            Reply::Full => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
+            // Another client deleted it first. Kafka answers so even if the topic was named by its name.
+            _ => Err((ErrorCode::UNKNOWN_TOPIC_ID, errors::NO_TOPIC_ID.to_owned())),
+        }
+    }
+}

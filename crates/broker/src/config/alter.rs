@@ -1,0 +1,236 @@
+//! Changing the configurations of topics and brokers, for AlterConfigs and IncrementalAlterConfigs. The handlers check the form of a
+//! request; the cluster machine applies the change and checks the result.
+
+use std::{collections::HashSet, sync::Arc};
+
+use klamm_cluster::{Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Standing, Topic};
+use klamm_model::{BrokerId, TopicName};
+use klamm_protocol::{ErrorCode, Str, Uuid};
+
+use crate::{
+    auth::authorizer::{Operation, Resource},
+    cluster::mover,
+    config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, Refusal, TOPIC},
+    observability::{audit, loggers, telemetry},
+    request::{context::Incoming, errors, occurrences::Occurrences},
+};
+
+/// What a request asks for.
+pub(crate) enum Change {
+    /// Other configurations of a topic.
+    Topic(Arc<Topic>, ConfigsChange),
+    /// Other configurations of brokers.
+    Owner(ConfigOwner, ConfigsChange),
+    /// Other levels of this broker's log.
+    Loggers(Vec<loggers::Change>),
+    /// Whether a broker gives its partitions and groups to others.
+    Drain(BrokerId, bool),
+}
+
+/// Whose configuration a request changes.
+pub(crate) enum Target {
+    Topic(Arc<Topic>),
+    Owner(ConfigOwner),
+    Loggers,
+}
+
+/// A wish that looks like a configuration of a broker. It is not kept: it says how the broker stands now.
+pub(crate) const DRAIN: &str = "klamm.broker.drain";
+
+/// The change that each resource of a request asks for. A resource that the request names twice is refused.
+pub(crate) fn changes<R>(
+    resources: &[R],
+    name: impl Fn(&R) -> (i8, String),
+    change: impl Fn(&R) -> Result<Change, Refusal>,
+) -> Vec<Result<Change, Refusal>> {
+    let occurrences = Occurrences::of(resources.iter().map(&name));
+    let of = |resource| match occurrences.is_repeated(&name(resource)) {
+        true => Err((ErrorCode::INVALID_REQUEST, "Each resource must appear at most once.".to_owned())),
+        false => change(resource),
+    };
+    resources.iter().map(of).collect()
+}
+
+/// Makes the changes one after the other. Returns the code and message of each.
+pub(crate) async fn apply_all(
+    incoming: &Incoming,
+    changes: Vec<Result<Change, Refusal>>,
+    validate_only: bool,
+) -> Vec<(ErrorCode, Option<Str<'static>>)> {
+    let mut results = Vec::with_capacity(changes.len());
+    for change in changes {
+        let result = match change {
+            Ok(Change::Topic(topic, change)) => apply(incoming, &topic, change, validate_only).await,
+            Ok(Change::Drain(..) | Change::Loggers(_) | Change::Owner(..)) if validate_only => Ok(()),
+            Ok(Change::Owner(owner, change)) => configure(incoming, owner, change).await,
+            Ok(Change::Loggers(changes)) => {
+                audit::log_levels_changed(incoming, &changes);
+                incoming.broker.loggers.change(changes);
+                Ok(())
+            }
+            Ok(Change::Drain(broker, drains)) => drain(incoming, broker, drains).await,
+            Err(refusal) => Err(refusal),
+        };
+        results.push(result.err().map_or((ErrorCode::NONE, None), |(code, why)| (code, Some(why.into()))));
+    }
+    results
+}
+
+/// Refuses configurations that are named twice, and those that need a value and have none (the flag).
+pub(crate) fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)> + Clone) -> Result<(), Refusal> {
+    let refuse = |why: String| Err((ErrorCode::INVALID_REQUEST, why));
+    let mut seen = HashSet::new();
+    if !keys.clone().all(|(name, _)| seen.insert(name)) {
+        return refuse("Error due to duplicate config keys".to_owned());
+    }
+    let valueless: Vec<String> =
+        keys.filter(|(_, valueless)| *valueless).map(|(name, _)| name.escape_debug().to_string()).collect();
+    if valueless.is_empty() {
+        return Ok(());
+    }
+    refuse(format!("Null value not supported for : {}", valueless.join(", ")))
+}
+
+/// What a resource names, if the principal may change it.
+pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target, Refusal> {
+    let coded = |code: ErrorCode| Err((code, code.text().to_owned()));
+    let broker = &incoming.broker;
+    match kind {
+        TOPIC if !incoming.may(Operation::AlterConfigs, Resource::Topic(name)) => {
+            coded(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        }
+        TOPIC if name.is_empty() => {
+            Err((ErrorCode::INVALID_REQUEST, "Default topic resources are not allowed.".to_owned()))
+        }
+        TOPIC => {
+            TopicName::parse(name)
+                .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::of_name(name, &error)))?;
+            let unknown = |code| (code, format!("The topic '{name}' does not exist."));
+            broker.topic(name, Uuid::ZERO).map(Target::Topic).map_err(unknown)
+        }
+        BROKER | BROKER_LOGGER if !incoming.may(Operation::AlterConfigs, Resource::Cluster) => {
+            coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+        }
+        BROKER if name.is_empty() => Ok(Target::Owner(ConfigOwner::Brokers)),
+        BROKER => {
+            let known = name.parse().ok().filter(|id| broker.parts.image.load().broker(*id).is_some());
+            match known {
+                Some(id) => Ok(Target::Owner(ConfigOwner::Broker(id))),
+                None => broker
+                    .check_id("Node", name, "")
+                    .map(|()| Target::Owner(ConfigOwner::Broker(broker.config.id))),
+            }
+        }
+        CLIENT_METRICS if !incoming.may(Operation::AlterConfigs, Resource::Cluster) => {
+            coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+        }
+        CLIENT_METRICS if name.is_empty() => {
+            Err((ErrorCode::INVALID_REQUEST, "Subscription name can't be empty".to_owned()))
+        }
+        CLIENT_METRICS => Ok(Target::Owner(ConfigOwner::ClientMetrics(name.to_owned()))),
+        BROKER_LOGGER => broker.check_id("Node", name, "").map(|()| Target::Loggers),
+        other => Err((ErrorCode::INVALID_REQUEST, format!("Unknown resource type {other}"))),
+    }
+}
+
+/// Refuses a value that a key of an owner can't get.
+pub(crate) fn check_value(
+    incoming: &Incoming,
+    owner: &ConfigOwner,
+    name: &str,
+    value: &str,
+) -> Result<(), Refusal> {
+    if let ConfigOwner::ClientMetrics(_) = owner {
+        return telemetry::check(name, value);
+    }
+    (incoming.broker.config.check_change)(name, value).map_err(|why| (ErrorCode::INVALID_REQUEST, why))
+}
+
+/// The wish to drain a broker, or to have it back.
+pub(crate) fn drain_asked(
+    incoming: &Incoming,
+    kind: i8,
+    name: &str,
+    value: Option<&str>,
+) -> Option<Result<Change, Refusal>> {
+    if kind != BROKER || incoming.broker.parts.others().is_none() {
+        return None;
+    }
+    if !incoming.may(Operation::AlterConfigs, Resource::Cluster) {
+        let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
+        return Some(Err((code, code.text().to_owned())));
+    }
+    let (id, drains) = (name.parse(), value.unwrap_or("false").parse());
+    Some(match (id, drains) {
+        (Ok(id), Ok(drains)) => Ok(Change::Drain(id, drains)),
+        _ => Err((ErrorCode::INVALID_CONFIG, format!("{DRAIN} of a broker is true or false"))),
+    })
+}
+
+async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Refusal> {
+    let parts = &incoming.broker.parts;
+    let image = parts.image.load();
+    let Some(broker) = image.broker(id).filter(|broker| broker.is_live()) else {
+        return Err((ErrorCode::BROKER_NOT_AVAILABLE, format!("broker {id} is not live")));
+    };
+    let standing = if drains { Standing::Leaving } else { Standing::Live };
+    let incarnation = broker.registration.incarnation;
+    let failed = |error| (errors::of_shard(&error), "ask again".to_owned());
+    let cluster = parts.cluster().map_err(failed)?;
+    let Reply::Done =
+        cluster.ask(Command::SetStanding { id, incarnation, standing }).await.map_err(failed)?
+    else {
+        return Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned()));
+    };
+    audit::drain_changed(incoming, id, drains);
+    Ok(())
+}
+
+async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChange) -> Result<(), Refusal> {
+    let broker = &incoming.broker;
+    let failed = |error| (errors::of_shard(&error), "it may have been changed; ask again".to_owned());
+    let cluster = broker.parts.cluster().map_err(failed)?;
+    match cluster.ask(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
+        Reply::Configured(Ok(())) => {
+            audit::brokers_configured(incoming, &owner);
+            broker.followers.have(cluster.durable()).await;
+            Ok(())
+        }
+        Reply::Configured(Err(ConfigError::Invalid(why))) => Err((ErrorCode::INVALID_CONFIG, why)),
+        _ => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
+    }
+}
+
+async fn apply(
+    incoming: &Incoming,
+    topic: &Topic,
+    change: ConfigsChange,
+    validate_only: bool,
+) -> Result<(), Refusal> {
+    let broker = &incoming.broker;
+    let result = if validate_only {
+        broker.parts.image.load().configured(topic.id, &change).map(drop)
+    } else {
+        let failed = |error| (errors::of_shard(&error), "it may have been changed; ask again".to_owned());
+        let cluster = broker.parts.cluster().map_err(failed)?;
+        match cluster.ask(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
+            Reply::Configured(result) => {
+                if result.is_ok() {
+                    audit::configs_changed(incoming, topic);
+                    // The storage class may be another one. If this fails, the mover does it later.
+                    let _ = mover::place(&cluster, &broker.parts.image).await;
+                    broker.deliver();
+                    broker.followers.have(cluster.durable()).await;
+                }
+                result
+            }
+            _ => return Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
+        }
+    };
+    result.map_err(|error| match error {
+        ConfigError::Invalid(why) => (ErrorCode::INVALID_CONFIG, why),
+        ConfigError::UnknownTopic => {
+            (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("The topic '{}' does not exist.", topic.name))
+        }
+    })
+}

@@ -1,0 +1,80 @@
+//! The configurations of topics as DescribeConfigs and CreateTopics report them: each value with its source.
+
+use klamm_cluster::topic_config::{CONFIGS, Config, Configs, Form, STORAGE_CLASS};
+use klamm_model::StorageClass;
+
+use crate::{
+    Tunables,
+    config::entries::{ConfigType, Row, SOURCE_DEFAULT, SOURCE_TOPIC, Setting, synonyms},
+};
+
+fn kind(form: &Form) -> ConfigType {
+    match form {
+        Form::Bool => ConfigType::Boolean,
+        Form::Int(_) | Form::Level(..) | Form::Gzip => ConfigType::Int,
+        Form::Long(_) => ConfigType::Long,
+        Form::Ratio => ConfigType::Double,
+        Form::OneOf(_) | Form::Text => ConfigType::String,
+        Form::SomeOf(_) | Form::Replicas => ConfigType::List,
+    }
+}
+
+/// All configurations of a topic, by name. Klamm's own mean nothing to Kafka's tools, so all but the storage class are
+/// shown only where they are set.
+pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> impl Iterator<Item = Row> {
+    let is_shown = |config: &&Config| {
+        !config.name.starts_with("klamm.") || config.name == STORAGE_CLASS || own.contains_key(config.name)
+    };
+    CONFIGS.iter().filter(is_shown).map(move |config| {
+        let own = own.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
+        let is_set = |key: &&str| broker.settings.iter().any(|setting| setting.name == *key);
+        let below = match config.broker {
+            Some(key) if is_set(&key) => synonyms(&broker.settings, key),
+            Some(key) => vec![(key, Some(config.default.to_owned()), SOURCE_DEFAULT)],
+            None => Vec::new(),
+        };
+        let synonyms: Vec<_> = own.into_iter().chain(below).collect();
+        let (value, source) = match synonyms.first() {
+            Some((_, value, source)) => (value.clone(), *source),
+            None if config.name == "retention.ms" => {
+                (Some(broker.log.retention_ms.unwrap_or(-1).to_string()), SOURCE_DEFAULT)
+            }
+            None => (Some(config.default.to_owned()), SOURCE_DEFAULT),
+        };
+        let is_class = config.name == STORAGE_CLASS;
+        Row {
+            name: config.name,
+            // The broker's default may have changed since.
+            value: if is_class { Some(class.name().to_owned()) } else { value },
+            source,
+            read_only: false,
+            sensitive: false,
+            synonyms,
+            kind: kind(&config.form),
+            doc: config.doc.trim_start(),
+        }
+    })
+}
+
+/// The defaults of topics that the broker's settings do not have. Nobody can change them.
+pub(crate) fn unset_defaults(settings: &[Setting]) -> impl Iterator<Item = Row> {
+    let unset = |config: &&Config| config.broker.is_some_and(|key| settings.iter().all(|s| s.name != key));
+    CONFIGS.iter().filter(unset).filter_map(|config| {
+        let (name, value) = (config.broker?, Some(config.default.to_owned()));
+        Some(Row {
+            name,
+            value: value.clone(),
+            source: SOURCE_DEFAULT,
+            read_only: true,
+            sensitive: false,
+            synonyms: vec![(name, value, SOURCE_DEFAULT)],
+            kind: kind(&config.form),
+            doc: config.doc.trim_start(),
+        })
+    })
+}
+
+/// The storage class of a topic with these configurations.
+pub(crate) fn storage_class(own: &Configs, default: StorageClass) -> StorageClass {
+    own.get(STORAGE_CLASS).and_then(|name| StorageClass::parse(name)).unwrap_or(default)
+}

@@ -1,0 +1,8 @@
+//! Metrics, the audit log, the request log, log levels and client telemetry.
+
+pub mod audit;
+pub(crate) mod loggers;
+pub(crate) mod metrics;
+pub(crate) mod request_log;
+pub(crate) mod telemetry;
+pub(crate) mod traffic;

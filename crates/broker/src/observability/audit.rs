@@ -1,0 +1,197 @@
+//! The audit log: one line for each successful change by a client, with who made it. Handlers call these functions
+//! once the change is durable. The public ones are for changes that no handler of Kafka's protocol sees as such.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+};
+
+use klamm_cluster::{ConfigOwner, NewTopic, Topic};
+use klamm_model::BrokerId;
+use klamm_partition::Ending;
+use klamm_protocol::alter_client_quotas::{OpData, RequestEntityData, RequestEntryData};
+use klamm_security::{Acl, DelegationToken};
+
+use crate::{Broker, Identity, Principal, observability::loggers, request::context::Incoming};
+
+/// Users name it in `klamm.log`.
+const TARGET: &str = "klamm_broker::audit";
+
+/// A line with who changed what: first the fields of the change, then those of the client.
+macro_rules! audit {
+    ($incoming:ident, $change:literal, $($fields:tt)*) => {
+        tracing::info!(
+            target: TARGET,
+            $($fields)*,
+            principal = %$incoming.principal,
+            client = &*$incoming.client.name,
+            address = %$incoming.peer,
+            api = %$incoming.api,
+            $change
+        )
+    };
+}
+
+/// A topic was created. The API is Metadata if a client asked for a topic that was not there.
+pub(crate) fn topic_created(incoming: &Incoming, new: &NewTopic) {
+    let configs = changes(&BTreeMap::new(), &new.configs);
+    audit!(incoming, "topic created", topic = %new.name, partitions = new.partitions, configs);
+}
+
+/// A topic and its records were deleted.
+pub(crate) fn topic_deleted(incoming: &Incoming, topic: &Topic) {
+    audit!(incoming, "topic deleted", topic = %topic.name, partitions = topic.partitions.len());
+}
+
+/// A topic has more partitions; `before` is the topic before the change.
+pub(crate) fn partitions_added(incoming: &Incoming, before: &Topic, partitions: i32) {
+    let had = before.partitions.len();
+    audit!(incoming, "partitions added", topic = %before.name, partitions, had);
+}
+
+/// Partitions of a topic go to other brokers, or stay after all.
+pub(crate) fn reassigned(incoming: &Incoming, topic: &Topic, partitions: usize) {
+    audit!(incoming, "partitions reassigned", topic = %topic.name, partitions);
+}
+
+/// A topic has another configuration; `before` is the topic before the change.
+pub(crate) fn configs_changed(incoming: &Incoming, before: &Topic) {
+    let image = incoming.broker.parts.image.load();
+    let configs = image.topic(before.id).and_then(|topic| changes(&before.configs, &topic.configs));
+    audit!(incoming, "topic configuration changed", topic = %before.name, configs);
+}
+
+/// Brokers have another configuration.
+pub(crate) fn brokers_configured(incoming: &Incoming, owner: &ConfigOwner) {
+    let configs = incoming.broker.parts.image.load().configs_of(owner);
+    audit!(incoming, "broker configuration changed", of = ?owner, ?configs);
+}
+
+/// A broker gives its shards to others, or takes some again.
+pub(crate) fn drain_changed(incoming: &Incoming, broker: BrokerId, drains: bool) {
+    audit!(incoming, "broker drain changed", broker, drains);
+}
+
+/// The cluster forgot a broker.
+pub(crate) fn broker_unregistered(incoming: &Incoming, broker: BrokerId) {
+    audit!(incoming, "broker unregistered", broker);
+}
+
+/// Log levels change. Call it before the change, which may silence this log.
+pub(crate) fn log_levels_changed(incoming: &Incoming, changes: &[loggers::Change]) {
+    let levels = changes.iter().map(|(logger, level)| format!("{logger}={}", level.unwrap_or("(default)")));
+    let levels = levels.collect::<Vec<_>>().join(",");
+    audit!(incoming, "log levels changed", levels);
+}
+
+/// A feature has another level.
+pub(crate) fn feature_changed(incoming: &Incoming, feature: &str, version: i16) {
+    audit!(incoming, "feature changed", feature, version);
+}
+
+/// A partition has no records below `log_start` any more.
+pub(crate) fn records_deleted(incoming: &Incoming, topic: &str, partition: i32, log_start: i64) {
+    audit!(incoming, "records deleted", topic, partition, log_start);
+}
+
+/// A transaction was ended in a partition without its coordinator.
+pub(crate) fn marker_written(incoming: &Incoming, topic: &str, partition: i32, ending: Ending) {
+    let Ending { producer_id, commit, .. } = ending;
+    audit!(incoming, "transaction marker written", topic, partition, producer_id, commit);
+}
+
+/// The broker is to read its configuration and its certificates again.
+pub fn reload_requested(by: &Identity) {
+    tracing::info!(target: TARGET, principal = %by.principal, address = %by.address, "reload requested");
+}
+
+/// A group's offsets were set. In Kafka's protocol, that looks like the commit of a consumer that chose its own partitions.
+pub fn offsets_reset(by: &Identity, group: &str, partitions: usize) {
+    tracing::info!(target: TARGET, group, partitions, principal = %by.principal, address = %by.address, "committed offsets reset");
+}
+
+/// A table or a view of SQL was created, replaced, dropped, paused or resumed.
+pub fn catalog_changed(principal: &Principal, address: IpAddr, change: &str, kind: &str, name: &str) {
+    tracing::info!(target: TARGET, change, kind, name, %principal, %address, "SQL catalog changed");
+}
+
+/// A group and its offsets were deleted.
+pub(crate) fn group_deleted(incoming: &Incoming, group: &str) {
+    audit!(incoming, "group deleted", group);
+}
+
+/// Offsets of a group were deleted.
+pub(crate) fn offsets_deleted(incoming: &Incoming, group: &str, partitions: usize) {
+    audit!(incoming, "committed offsets deleted", group, partitions);
+}
+
+/// A delegation token was made, renewed, or is about to end.
+pub(crate) fn token_changed(incoming: &Incoming, change: &str, token: &DelegationToken) {
+    audit!(incoming, "delegation token changed", change, token = token.id, owner = token.owner);
+}
+
+/// A rule was added or removed.
+pub(crate) fn acl_changed(incoming: &Incoming, change: &str, acl: &Acl) {
+    let Acl { name, principal: of, host, .. } = acl;
+    let (permission, operation) = (acl.permission.name(), acl.operation.name());
+    let (resource, pattern) = (acl.resource.name(), acl.pattern.name());
+    audit!(
+        incoming,
+        "access control list changed",
+        change,
+        permission,
+        of,
+        operation,
+        resource,
+        pattern,
+        name,
+        host
+    );
+}
+
+/// A user has another password, or none any more.
+pub(crate) fn password_changed(incoming: &Incoming, user: &str) {
+    audit!(incoming, "password changed", user);
+}
+
+/// Clients may do more or less.
+pub(crate) fn quotas_changed(incoming: &Incoming, entry: &RequestEntryData<'_>) {
+    let part = |part: &RequestEntityData<'_>| {
+        format!("{}={}", part.entity_type, part.entity_name.as_deref().unwrap_or("(default)"))
+    };
+    let of = entry.entity.iter().map(part).collect::<Vec<_>>().join(",");
+    let quota = |op: &OpData<'_>| match op.remove {
+        true => format!("{}=(none)", op.key),
+        false => format!("{}={}", op.key, op.value),
+    };
+    let quotas = entry.ops.iter().map(quota).collect::<Vec<_>>().join(",");
+    audit!(incoming, "quotas changed", of, quotas);
+}
+
+/// A client could not prove who it is.
+pub(crate) fn login_failed(broker: &Broker, why: &str, address: SocketAddr) {
+    if broker.login_lines.allows(broker.env.clock.monotonic()) {
+        tracing::warn!(target: TARGET, why, %address, "login failed");
+    }
+}
+
+/// What differs, as in `retention.ms=1000, cleanup.policy=(default)`; None if nothing does.
+fn changes(before: &BTreeMap<String, String>, after: &BTreeMap<String, String>) -> Option<String> {
+    let set = after.iter().filter(|(name, value)| before.get(*name) != Some(value));
+    let unset = before.keys().filter(|name| !after.contains_key(*name));
+    let set = set.map(|(name, value)| format!("{name}={value}"));
+    let all: Vec<String> = set.chain(unset.map(|name| format!("{name}=(default)"))).collect();
+    Some(all.join(", ")).filter(|all| !all.is_empty())
+}
+
+#[cfg(test)]
+#[test]
+fn changes_are_told() {
+    let configs = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
+        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    };
+    let before = configs(&[("a", "1"), ("b", "2"), ("c", "3")]);
+    let after = configs(&[("a", "1"), ("b", "4"), ("d", "5")]);
+    assert_eq!(changes(&before, &after).as_deref(), Some("b=4, d=5, c=(default)"));
+    assert_eq!(changes(&after, &after), None);
+}

@@ -1,0 +1,7 @@
+//! What a batch passes before it is appended: validation, memory limits, and the order of a connection's requests.
+
+pub(crate) mod inflate_budget;
+pub(crate) mod order;
+pub(crate) mod producer_ids;
+pub(crate) mod refusal;
+pub(crate) mod validation;

@@ -1,0 +1,14 @@
+//! From a frame to its handler and back: sessions, the table of APIs, dispatch, quotas, and limits on responses.
+
+pub(crate) mod apis;
+pub(crate) mod client_id;
+pub(crate) mod context;
+pub(crate) mod dispatch;
+pub(crate) mod errors;
+pub(crate) mod in_process;
+pub(crate) mod listener;
+pub(crate) mod occurrences;
+pub(crate) mod quotas;
+pub(crate) mod response_budget;
+pub(crate) mod session;
+pub(crate) mod throttling;

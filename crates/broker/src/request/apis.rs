@@ -1,0 +1,113 @@
+//! The table of supported APIs. Dispatch and ApiVersions both use it. Each handler decides what to ask the
+//! authorizer; `tests/authorization.rs` has a row for each API.
+
+use klamm_protocol::ApiKey;
+
+/// Calls a macro with all rows: the API, its handler's module, its request, and [`Served::overlaps`].
+macro_rules! with_apis {
+    ($callback:ident) => {
+        $callback! {
+            Produce = produce, ProduceRequest, overlaps: true;
+            Fetch = fetch, FetchRequest, overlaps: false;
+            ListOffsets = list_offsets, ListOffsetsRequest, overlaps: false;
+            Metadata = metadata, MetadataRequest, overlaps: false;
+            OffsetCommit = offset_commit, OffsetCommitRequest, overlaps: false;
+            OffsetFetch = offset_fetch, OffsetFetchRequest, overlaps: false;
+            FindCoordinator = find_coordinator, FindCoordinatorRequest, overlaps: false;
+            JoinGroup = join_group, JoinGroupRequest, overlaps: false;
+            Heartbeat = heartbeat, HeartbeatRequest, overlaps: false;
+            LeaveGroup = leave_group, LeaveGroupRequest, overlaps: false;
+            SyncGroup = sync_group, SyncGroupRequest, overlaps: false;
+            DescribeGroups = describe_groups, DescribeGroupsRequest, overlaps: false;
+            ListGroups = list_groups, ListGroupsRequest, overlaps: false;
+            SaslHandshake = sasl_handshake, SaslHandshakeRequest, overlaps: false;
+            ApiVersions = api_versions, ApiVersionsRequest, overlaps: false;
+            CreateTopics = create_topics, CreateTopicsRequest, overlaps: false;
+            DeleteTopics = delete_topics, DeleteTopicsRequest, overlaps: false;
+            DeleteRecords = delete_records, DeleteRecordsRequest, overlaps: false;
+            InitProducerId = init_producer_id, InitProducerIdRequest, overlaps: false;
+            OffsetForLeaderEpoch = offset_for_leader_epoch, OffsetForLeaderEpochRequest, overlaps: false;
+            AddPartitionsToTxn = add_partitions_to_txn, AddPartitionsToTxnRequest, overlaps: false;
+            AddOffsetsToTxn = add_offsets_to_txn, AddOffsetsToTxnRequest, overlaps: false;
+            EndTxn = end_txn, EndTxnRequest, overlaps: false;
+            WriteTxnMarkers = write_txn_markers, WriteTxnMarkersRequest, overlaps: false;
+            TxnOffsetCommit = txn_offset_commit, TxnOffsetCommitRequest, overlaps: false;
+            DescribeAcls = describe_acls, DescribeAclsRequest, overlaps: false;
+            CreateAcls = create_acls, CreateAclsRequest, overlaps: false;
+            DeleteAcls = delete_acls, DeleteAclsRequest, overlaps: false;
+            DescribeConfigs = describe_configs, DescribeConfigsRequest, overlaps: false;
+            AlterConfigs = alter_configs, AlterConfigsRequest, overlaps: false;
+            DescribeLogDirs = describe_log_dirs, DescribeLogDirsRequest, overlaps: false;
+            SaslAuthenticate = sasl_authenticate, SaslAuthenticateRequest, overlaps: false;
+            CreatePartitions = create_partitions, CreatePartitionsRequest, overlaps: false;
+            CreateDelegationToken = create_delegation_token, CreateDelegationTokenRequest, overlaps: false;
+            RenewDelegationToken = renew_delegation_token, RenewDelegationTokenRequest, overlaps: false;
+            ExpireDelegationToken = expire_delegation_token, ExpireDelegationTokenRequest, overlaps: false;
+            DescribeDelegationToken = describe_delegation_token, DescribeDelegationTokenRequest, overlaps: false;
+            DeleteGroups = delete_groups, DeleteGroupsRequest, overlaps: false;
+            ElectLeaders = elect_leaders, ElectLeadersRequest, overlaps: false;
+            IncrementalAlterConfigs = incremental_alter_configs, IncrementalAlterConfigsRequest, overlaps: false;
+            AlterPartitionReassignments = alter_partition_reassignments, AlterPartitionReassignmentsRequest, overlaps: false;
+            ListPartitionReassignments = list_partition_reassignments, ListPartitionReassignmentsRequest, overlaps: false;
+            OffsetDelete = offset_delete, OffsetDeleteRequest, overlaps: false;
+            DescribeClientQuotas = describe_client_quotas, DescribeClientQuotasRequest, overlaps: false;
+            AlterClientQuotas = alter_client_quotas, AlterClientQuotasRequest, overlaps: false;
+            DescribeUserScramCredentials = describe_user_scram_credentials, DescribeUserScramCredentialsRequest, overlaps: false;
+            AlterUserScramCredentials = alter_user_scram_credentials, AlterUserScramCredentialsRequest, overlaps: false;
+            DescribeQuorum = describe_quorum, DescribeQuorumRequest, overlaps: false;
+            UpdateFeatures = update_features, UpdateFeaturesRequest, overlaps: false;
+            DescribeCluster = describe_cluster, DescribeClusterRequest, overlaps: false;
+            DescribeProducers = describe_producers, DescribeProducersRequest, overlaps: false;
+            UnregisterBroker = unregister_broker, UnregisterBrokerRequest, overlaps: false;
+            DescribeTransactions = describe_transactions, DescribeTransactionsRequest, overlaps: false;
+            ListTransactions = list_transactions, ListTransactionsRequest, overlaps: false;
+            GetTelemetrySubscriptions = get_telemetry_subscriptions, GetTelemetrySubscriptionsRequest, overlaps: false;
+            PushTelemetry = push_telemetry, PushTelemetryRequest, overlaps: false;
+            ListConfigResources = list_config_resources, ListConfigResourcesRequest, overlaps: false;
+            DescribeTopicPartitions = describe_topic_partitions, DescribeTopicPartitionsRequest, overlaps: false;
+        }
+    };
+}
+pub(crate) use with_apis;
+
+/// What a client may ask before it has logged in.
+pub(crate) const BEFORE_LOGIN: [ApiKey; 3] =
+    [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
+
+/// A served API, in all versions that the codec knows.
+#[derive(Debug, Clone)]
+pub struct Served {
+    /// The API.
+    pub key: ApiKey,
+    /// Whether requests of this API on one connection may be under way together.
+    pub overlaps: bool,
+}
+
+macro_rules! served {
+    ($($name:ident = $handler:ident, $request:ident, overlaps: $overlaps:literal;)*) => {
+        /// All served APIs, by key.
+        pub fn served() -> &'static [Served] {
+            const SERVED: &[Served] = &[$(Served {
+                key: ApiKey::$name,
+                overlaps: $overlaps,
+            },)*];
+            SERVED
+        }
+    };
+}
+with_apis!(served);
+
+/// The row of an API.
+pub(crate) fn find(key: ApiKey) -> Option<&'static Served> {
+    served().iter().find(|served| served.key == key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_table_is_in_order() {
+        assert!(served().is_sorted_by_key(|served| served.key.key()));
+    }
+}

@@ -1,0 +1,221 @@
+//! Brings transactions to their end. One task for each shard that coordinates transactional ids looks at the durable state: it tells all
+//! participants of a transaction that was committed or aborted, as often as it takes, and then closes it. It also aborts what takes too
+//! long, and forgets ids that nobody uses.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream::FuturesUnordered};
+use klamm_env::Env;
+use klamm_model::{Bug, Epoch, planted};
+use klamm_partition::Ending;
+use klamm_shard::{Image, Shard, ShardError, ShardState};
+use klamm_transaction::{Command, Participants, Request, Stage, Transaction, TransactionalId};
+use tokio::sync::Notify;
+
+use super::endings::Endings;
+use crate::{
+    Parts,
+    cluster::effects::EffectError,
+    groups::coordinators::{Coordinators, ask_transactions},
+};
+
+/// How often transactions are looked at that may have taken too long.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often unused ids are looked for.
+const EXPIRE_EVERY: Duration = Duration::from_secs(600);
+/// So many are aborted or forgotten with one look.
+const AT_ONCE_MAX: usize = 1000;
+/// How long an unused id is kept (Kafka's default of `transactional.id.expiration.ms`).
+const KEPT_MS: i64 = 7 * 86_400_000;
+/// A participant that can't be told is told again after this time, which doubles each time up to the second.
+const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+
+/// After this time the log says that somebody can't be told.
+const SLOW: Duration = Duration::from_secs(5);
+
+struct MarkerSender {
+    env: Env,
+    shard: Shard<Coordinators>,
+    parts: Parts,
+    epoch: Epoch,
+    /// Tells those who wait for the end of a transaction.
+    ended: Arc<Notify>,
+}
+
+/// Serves a shard's transactions until the shard has stopped.
+pub(crate) async fn run(
+    env: Env,
+    shard: Shard<Coordinators>,
+    image: Arc<Image<Coordinators>>,
+    parts: Parts,
+    ended: Arc<Notify>,
+) {
+    while let Ok(epoch) = shard.ready().await {
+        let (env, shard, parts) = (env.clone(), shard.clone(), parts.clone());
+        let marker_sender = MarkerSender { env, shard, parts, epoch, ended: Arc::clone(&ended) };
+        marker_sender.serve(&image).await;
+        // The shard says that it is loading before it drops requests; do not spin meanwhile.
+        tokio::time::sleep(RETRY.0).await;
+    }
+}
+
+impl MarkerSender {
+    async fn serve(&self, image: &Image<Coordinators>) {
+        let mut changes = image.changes();
+        let (mut told, mut on_their_way) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut expires_at = self.env.clock.monotonic() + EXPIRE_EVERY;
+        let (mut look_at, mut looks) = (self.env.clock.monotonic() + LOOK_EVERY, FuturesUnordered::new());
+        while self.shard.state() == ShardState::Serving(self.epoch) {
+            drop(changes.borrow_and_see());
+            let state = image.load();
+            for (id, transaction) in state.transactions.ending() {
+                if on_their_way.insert((id.clone(), transaction.number)) {
+                    told.push(self.finish(id.clone(), Arc::clone(transaction)));
+                }
+            }
+            let has_open = state.transactions.open().next().is_some();
+            let now = self.env.clock.monotonic();
+            // By the clock, and not after a rest: a busy shard changes all the time.
+            let (expires, is_late) = (now >= expires_at, has_open && now >= look_at);
+            if looks.is_empty() && (expires || is_late) {
+                look_at = now + LOOK_EVERY;
+                if expires {
+                    expires_at = now + EXPIRE_EVERY;
+                }
+                looks.push(self.look(Arc::clone(&state), expires));
+            }
+            let next = if has_open { look_at } else { expires_at };
+            let wait = if looks.is_empty() { next.saturating_sub(now) } else { LOOK_EVERY };
+            tokio::select! { biased;
+                Some((finished, result)) = told.next(), if !told.is_empty() => {
+                    on_their_way.remove(&finished);
+                    if result.is_err() {
+                        return;
+                    }
+                }
+                changed = changes.changed() => if changed.is_err() {
+                    return;
+                },
+                Some(has_more) = looks.next(), if !looks.is_empty() => if has_more {
+                    expires_at = self.env.clock.monotonic() + LOOK_EVERY;
+                },
+                () = tokio::time::sleep(wait) => {}
+            }
+        }
+    }
+
+    async fn ask(&self, id: &TransactionalId, request: Request) -> Result<(), ShardError> {
+        ask_transactions(&self.shard, Command { id: id.clone(), request }).await.map(drop)
+    }
+
+    /// Aborts what takes too long, and forgets unused ids. Whether there may be more of these.
+    async fn look(&self, state: Arc<Coordinators>, expires: bool) -> bool {
+        self.time_out(&state).await;
+        expires && self.expire(&state).await
+    }
+
+    /// Aborts transactions that take too long. What fails is tried again with the next look.
+    async fn time_out(&self, state: &Coordinators) {
+        let now_ms = self.env.clock.wall_ms();
+        let late = state
+            .transactions
+            .open()
+            .filter(|(_, open)| now_ms.saturating_sub(open.started_ms) >= open.timeout_ms.into());
+        let abort = |(id, open): (&TransactionalId, &Arc<Transaction>)| {
+            tracing::warn!(transactional_id = %id, timeout_ms = open.timeout_ms, "a transaction took too long and is aborted");
+            let (id, request) = (id.clone(), Request::TimeOut { number: open.number });
+            async move { self.ask(&id, request).await }
+        };
+        // All at once: each waits for the store.
+        join_all(late.take(AT_ONCE_MAX).map(abort)).await;
+    }
+
+    async fn expire(&self, state: &Coordinators) -> bool {
+        let unchanged_since_ms = self.env.clock.wall_ms() - KEPT_MS;
+        let old = state.transactions.iter().filter(|(_, known)| known.changed_ms < unchanged_since_ms);
+        let forget = |(id, _): (&TransactionalId, &Arc<Transaction>)| {
+            let id = id.clone();
+            async move { self.ask(&id, Request::Expire { unchanged_since_ms }).await }
+        };
+        join_all(old.take(AT_ONCE_MAX).map(forget)).await.len() == AT_ONCE_MAX
+    }
+
+    /// Tells all participants of a transaction, and closes it.
+    async fn finish(
+        &self,
+        id: TransactionalId,
+        transaction: Arc<Transaction>,
+    ) -> ((TransactionalId, u64), Result<(), ShardError>) {
+        let ending = Ending {
+            producer_id: transaction.marker.id,
+            producer_epoch: transaction.marker.epoch,
+            number: Some(transaction.number),
+            commit: transaction.stage == Stage::PrepareCommit,
+            coordinator_epoch: self.epoch.leader_epoch(),
+        };
+        let mut left = transaction.participants.clone();
+        if planted(Bug::LoseMarker) && left.partitions.len() > 1 {
+            left.partitions.pop_last();
+        }
+        let (mut pause, began, mut is_logged) = (RETRY.0, self.env.clock.monotonic(), false);
+        while let Err(error) = self.tell(ending, &mut left).await {
+            if !is_logged && self.env.clock.monotonic() - began > SLOW {
+                is_logged = true;
+                let (partitions, groups) = (left.partitions.len(), left.groups.len());
+                tracing::warn!(transactional_id = %id, partitions, groups, %error,
+                    "a transaction has ended, and not all that take part could be told yet; trying again");
+            }
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(RETRY.1);
+        }
+        let result = {
+            let mut close = pin!(self.ask(&id, Request::Complete { number: transaction.number }));
+            // The first poll queues the command: whoever asks from now on is behind it.
+            let done = poll_fn(|context| Poll::Ready(close.as_mut().poll(context))).await;
+            self.ended.notify_waiters();
+            match done {
+                Poll::Ready(result) => result,
+                Poll::Pending => close.await,
+            }
+        };
+        ((id, transaction.number), result)
+    }
+
+    /// Tells those who are left. Those who know are left no more, and those that were deleted. The error is one of those of the others.
+    async fn tell(&self, ending: Ending, left: &mut Participants) -> Result<(), EffectError> {
+        let image = self.parts.image.load();
+        left.partitions.retain(|partition| image.partition(*partition).is_some());
+        let mut by_shard = BTreeMap::new();
+        for partition in &left.partitions {
+            let shard = image.partition(*partition).expect("others were left out").shard;
+            let endings = by_shard.entry(shard).or_insert_with(|| Endings::new(shard, ending));
+            endings.partitions.push(*partition);
+        }
+        for group in &left.groups {
+            if let Some(shard) = self.parts.shard_of_group(group) {
+                let endings = by_shard.entry(shard).or_insert_with(|| Endings::new(shard, ending));
+                endings.groups.push(Arc::clone(group));
+            }
+        }
+        let all =
+            by_shard.values().map(|endings| self.parts.end(&image, endings).map(move |told| (endings, told)));
+        let mut result = Ok(());
+        for (endings, told) in join_all(all).await {
+            match told {
+                Ok(()) => {
+                    left.partitions.retain(|partition| !endings.partitions.contains(partition));
+                    left.groups.retain(|group| !endings.groups.contains(group));
+                }
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+}
