@@ -12,9 +12,25 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
 /// What every crate in `crates/` may import of the others, from the top down.
 pub const ALLOWED: &[(&str, &[&str])] = &[
-    // The facade and the binary. Alone names concrete backends.
+    // The binary, and the facade of the library.
     (
         "klamm",
+        &[
+            "klamm-node",
+            "klamm-sql",
+            "klamm-client",
+            "klamm-store-raft",
+            "klamm-store",
+            "klamm-tls",
+            "klamm-bearer",
+            "klamm-security",
+            "klamm-env",
+            "klamm-model",
+        ],
+    ),
+    // The broker as a library. Alone names concrete backends.
+    (
+        "klamm-node",
         &[
             "klamm-net",
             "klamm-grpc",
@@ -103,8 +119,6 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-model",
         ],
     ),
-    // Judges what clients saw; the simulator and tests of processes use it.
-    ("klamm-checker", &[]),
     // Talks to any broker over the wire, so it knows nothing of this one.
     (
         "klamm-client",

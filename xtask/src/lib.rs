@@ -1,6 +1,7 @@
 //! Project tasks as functions, so that tests can call them too.
 
 pub mod coverage;
+pub mod cycles;
 pub mod emit;
 pub mod layers;
 pub mod parse;

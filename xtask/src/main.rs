@@ -1,5 +1,6 @@
 //! Project tasks. `cargo run -p xtask -- protocol [--check]` writes (or compares) the generated protocol code;
-//! `… layers` checks that imports point down only; `… coverage [SEEDS]` says what of the recovery code the simulator's
+//! `… layers` checks that imports point down only; `… cycles`, that no modules import each other;
+//! `… coverage [SEEDS]` says what of the recovery code the simulator's
 //! seeds (200 unless told) reach.
 
 use std::process::ExitCode;
@@ -10,11 +11,12 @@ fn main() -> ExitCode {
         ["protocol"] => xtask::protocol::write(&xtask::root()),
         ["protocol", "--check"] => xtask::protocol::check(&xtask::root()),
         ["layers"] => xtask::layers::run(&xtask::root()),
+        ["cycles"] => xtask::cycles::run(&xtask::root()),
         ["coverage"] => xtask::coverage::run(&xtask::root(), 200),
         ["coverage", seeds] if seeds.parse::<u64>().is_ok_and(|seeds| seeds > 0) => {
             xtask::coverage::run(&xtask::root(), seeds.parse().expect("just tried"))
         }
-        _ => Err("usage: cargo run -p xtask -- (protocol [--check] | layers | coverage [SEEDS])".to_owned()),
+        _ => Err("usage: cargo run -p xtask -- (protocol [--check] | layers | cycles | coverage [SEEDS])".to_owned()),
     };
     match result {
         Ok(said) => {

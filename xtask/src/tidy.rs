@@ -1,4 +1,4 @@
-//! Tidy rules: what no compiler checks. Pure functions of a file's path and text; `xtask/tests/tidy.rs` runs them.
+//! Tidy rules: what no compiler checks. Pure functions of a file's path and text; `xtask/tests/checks/tidy.rs` runs them.
 #![allow(clippy::disallowed_methods, reason = "a tool beside the broker: it reads the source files")]
 
 use std::{
@@ -68,7 +68,7 @@ pub fn inherits_lints(manifest: &str) -> bool {
 }
 
 /// Tests, and the examples that are servers for them.
-fn is_test(path: &str) -> bool {
+pub(crate) fn is_test(path: &str) -> bool {
     path.contains("/examples/")
         || path.contains("/tests/")
         || path.ends_with("/tests.rs")
@@ -123,7 +123,7 @@ fn doors(text: &str) -> Vec<&'static str> {
 }
 
 /// The members of an import group, whose opening brace is cut off; groups inside stay whole.
-fn members(group: &str) -> Vec<String> {
+pub(crate) fn members(group: &str) -> Vec<String> {
     let (mut depth, mut out) = (0, vec![String::new()]);
     for c in group.chars() {
         match c {

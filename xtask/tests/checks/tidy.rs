@@ -10,7 +10,7 @@ use xtask::{
 };
 
 /// Has made-up faults.
-const MADE_UP: &str = "xtask/tests/tidy.rs";
+const MADE_UP: &str = "xtask/tests/checks/tidy.rs";
 
 /// The folders of the workspace's members.
 fn members() -> Vec<PathBuf> {

@@ -1,0 +1,7 @@
+//! Checks of the workspace's structure.
+
+mod builds;
+mod cycles;
+mod generated_is_current;
+mod layers;
+mod tidy;
