@@ -5,6 +5,7 @@
 //! values outside their range are refused in every layer. Each value remembers its source. Loading does no I/O: the
 //! caller passes the file's text and the environment.
 
+mod address;
 mod changing;
 mod environment;
 mod error;
@@ -23,10 +24,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub(crate) use address::is_loopback;
 pub use environment::variable_of;
 pub use error::ConfigError;
 pub use keys::{Config, KEYS, Key};
-pub(crate) use listeners::is_loopback;
 pub use listeners::{Door, Protocol};
 pub use open_files::Fit;
 pub use overrides::{LISTENER_KEYS, Overrides};

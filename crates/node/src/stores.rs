@@ -210,6 +210,7 @@ impl Stores {
         connect: &Connect<'_>,
     ) -> Result<Self, StoreError> {
         layout::check_folders(&*env.disk, &plan).await?;
+        layout::begin_first_start(&*env.disk, &plan).await?;
         let (file_bytes, cache_bytes) = (config.klamm_journal_file_bytes, config.klamm_cache_bytes);
         let (mut folders, mut backends) = (BTreeMap::new(), BTreeMap::new());
         let (mut opened, mut own, failure) = (Vec::new(), None, watch::Sender::new(None));
@@ -413,8 +414,9 @@ impl klamm_member::Stores for Stores {
     }
 
     async fn verify(&self, cluster: &klamm_cluster::Cluster) -> Result<(), klamm_member::OpenError> {
-        let checked = layout::check_shards(&*self.env.disk, &self.plan, cluster).await;
-        checked.map_err(|error| klamm_member::OpenError(error.to_string()))
+        let refused = |error: StoreError| klamm_member::OpenError(error.to_string());
+        layout::check_shards(&*self.env.disk, &self.plan, cluster).await.map_err(refused)?;
+        layout::end_first_start(&*self.env.disk, &self.plan).await.map_err(refused)
     }
 
     fn are_shared(&self) -> bool {

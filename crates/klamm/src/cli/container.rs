@@ -14,6 +14,9 @@ use klamm_env::Disk;
 const SWITCH: &str = "KLAMM_KAFKA_ENV";
 /// Where Apache Kafka's image looks for a file.
 const MOUNTED: &str = "/mnt/shared/config/server.properties";
+/// What `deploy/Dockerfile` sets `KLAMM_LISTEN` and `KLAMM_DATA` to.
+const IMAGE_LISTEN: &str = "0.0.0.0:9092";
+const IMAGE_DATA: &str = "/var/lib/klamm/data";
 
 /// The container's settings; None unless they are to be obeyed.
 async fn read(disk: &dyn Disk, environment: &[(String, String)]) -> Result<Option<Container>, ConfigError> {
@@ -32,14 +35,18 @@ async fn read(disk: &dyn Disk, environment: &[(String, String)]) -> Result<Optio
 /// Loads the configuration, over the container's settings if they are obeyed.
 pub(super) async fn load(disk: &dyn Disk, mut inputs: Inputs) -> Result<Config, ConfigError> {
     let Some(container) = read(disk, &inputs.environment).await? else { return Config::load(&inputs) };
-    // The image's defaults are variables, too. They give way, but not named listeners, nor a folder that has the broker's data.
+    // The image's defaults are variables, too. They give way, and the user's values do not; but a folder with data is never left for an empty one.
     if container.get("listen").is_some() {
-        inputs.environment.retain(|(name, value)| name != "KLAMM_LISTEN" || value.contains("://"));
+        inputs.environment.retain(|(name, value)| name != "KLAMM_LISTEN" || value != IMAGE_LISTEN);
     }
-    if let (Some(theirs), Some(ours)) = (container.get("data"), variable(&inputs.environment, "KLAMM_DATA"))
-        && (is_used(disk, &theirs).await || !is_used(disk, ours).await)
-    {
-        inputs.environment.retain(|(name, _)| name != "KLAMM_DATA");
+    if let (Some(theirs), Some(ours)) = (container.get("data"), variable(&inputs.environment, "KLAMM_DATA")) {
+        let gives_way = match (is_used(disk, &theirs).await, is_used(disk, ours).await) {
+            (theirs_is_used, ours_is_used) if theirs_is_used != ours_is_used => theirs_is_used,
+            _ => ours == IMAGE_DATA,
+        };
+        if gives_way {
+            inputs.environment.retain(|(name, _)| name != "KLAMM_DATA");
+        }
     }
     container.load(&inputs)
 }
@@ -69,4 +76,13 @@ fn variable<'a>(environment: &'a [(String, String)], wanted: &str) -> Option<&'a
 
 async fn is_used(disk: &dyn Disk, folder: &str) -> bool {
     disk.read(&Path::new(folder).join("format")).await.is_ok()
+}
+
+#[cfg(test)]
+#[test]
+fn the_defaults_are_the_images() {
+    let words: Vec<_> = include_str!("../../../../deploy/Dockerfile").split_whitespace().collect();
+    for variable in [format!("KLAMM_LISTEN={IMAGE_LISTEN}"), format!("KLAMM_DATA={IMAGE_DATA}")] {
+        assert!(words.contains(&variable.as_str()), "{variable}");
+    }
 }

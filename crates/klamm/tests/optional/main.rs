@@ -1,1 +1,13 @@
-//! x
+//! Tests of the features that are not built by default.
+#![allow(clippy::disallowed_methods, reason = "tests start processes, make folders and wait")]
+
+#[path = "../common/mod.rs"]
+mod common;
+mod sql;
+mod stores;
+mod traces;
+
+#[test]
+fn the_page_about_sql_is_true() {
+    common::pages::is_true("sql.md");
+}

@@ -2,13 +2,14 @@
 //! A security setting that does not apply is refused; others are reported.
 
 mod container;
+mod properties;
 mod security;
 
 use std::{fmt, path::Path};
 
 pub use container::Container;
 
-use super::{Key, Setting, Source, listeners::entries, overrides};
+use super::{Key, Setting, Source, address::entries, overrides};
 
 /// What becomes of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,7 +83,7 @@ const IGNORED: [(&str, &str); 24] = [
 
 /// What becomes of each setting of a file.
 pub fn translate(text: &str) -> Vec<Translated> {
-    let settings = properties(Path::new("server.properties"), text);
+    let settings = properties::read(Path::new("server.properties"), text);
     translate_settings(&settings).into_iter().map(|(one, _)| one).collect()
 }
 
@@ -124,6 +125,9 @@ fn fate(name: &str, value: &str) -> Fate {
     let renamed = RENAMED.iter().find(|(theirs, _)| *theirs == name);
     let ours = renamed.map_or(name, |(_, ours)| ours);
     let value = match name {
+        _ if value.contains(properties::MALFORMED) => {
+            return Fate::Unfit { expected: "four hexadecimal digits of a character after \\u".to_owned() };
+        }
         "listeners" if value.is_empty() => {
             return Fate::Unfit {
                 expected: "a listener for clients, because there are no separate controllers".to_owned(),
@@ -167,32 +171,6 @@ fn addresses(value: &str, controllers: &[String], are_advertised: bool) -> Strin
     all.filter_map(address).collect::<Vec<_>>().join(",")
 }
 
-/// The keys and values of Java's properties.
-fn properties(path: &Path, text: &str) -> Vec<Setting> {
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
-    let (mut all, mut open) = (Vec::new(), String::new());
-    // The empty line ends a continuation at the end of the file.
-    for (number, line) in (1..).zip(text.split(['\n', '\r']).chain([""])) {
-        let line = line.trim_start();
-        if open.is_empty() && (line.is_empty() || line.starts_with(['#', '!'])) {
-            continue;
-        }
-        let continues = (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
-        open.push_str(&line[..line.len() - usize::from(continues)]);
-        if !continues {
-            let (key, rest) = open.split_at(open.find(['=', ':', ' ', '\t']).unwrap_or(open.len()));
-            let value = rest.trim_start().strip_prefix(['=', ':']).unwrap_or(rest).trim().to_owned();
-            all.push(Setting {
-                key: key.to_owned(),
-                value,
-                source: Source::File { path: path.to_owned(), line: number },
-            });
-            open.clear();
-        }
-    }
-    all
-}
-
 impl Translated {
     /// Why no broker may start with this setting: it is about security, and can't be honoured. The text never has the value.
     pub fn refusal(&self) -> Option<String> {
@@ -213,7 +191,10 @@ impl fmt::Display for Translated {
             // No broker starts with an unknown key, so the line can't be overlooked.
             return write!(f, "{:?} = {why:?}", format!("unsupported.{theirs}"));
         }
-        let given = if security::is_security(theirs) { "…" } else { given.as_str() };
+        // A line break would end the comment.
+        let one_line = |text: &str| text.replace(char::is_control, " ");
+        let given = if security::is_security(theirs) { "…".to_owned() } else { one_line(given) };
+        let theirs = &one_line(theirs);
         match fate {
             Fate::Applies { key, value } => {
                 let is_bare = value.parse::<i64>().is_ok_and(|number| number.to_string() == *value)

@@ -1,10 +1,14 @@
 //! Where clients come in, as `listen` and the keys beside it say.
 
-use std::{collections::BTreeMap, iter, net::IpAddr};
+use std::{collections::BTreeMap, iter};
 
 use klamm_security::Names;
 
-use super::{Config, ConfigError, overrides::normal, value::is_address};
+use super::{
+    Config, ConfigError,
+    address::{NAMELESS, entries, is_loopback},
+    overrides::normal,
+};
 
 /// How the clients of a listener speak: Kafka's security protocols.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,32 +57,6 @@ pub struct Door {
     pub address: String,
     /// Where its clients are told to connect (`host:port`); None for the address that they reached.
     pub advertised: Option<String>,
-}
-
-/// The listener of an address without a name.
-const NAMELESS: &str = "PLAINTEXT";
-
-/// The names and addresses in `HOST:PORT` or `NAME://HOST:PORT,…`.
-pub(super) fn entries(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    let all = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
-    all.map(|entry| entry.split_once("://").unwrap_or((NAMELESS, entry)))
-}
-
-/// Whether a text has addresses that are good, under names that are.
-pub(super) fn are_addresses(text: &str, port_min: u16) -> bool {
-    let is_name = |name: &str| {
-        !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'))
-    };
-    let mut all = entries(text).peekable();
-    all.peek().is_some()
-        && all.all(|(name, address)| is_name(name) && is_address(address, port_min))
-        && !text.split(',').any(|entry| entry.trim().is_empty())
-}
-
-/// Whether only this machine reaches an address.
-pub(crate) fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
 }
 
 impl Config {

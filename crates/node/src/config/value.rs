@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf};
 
 use klamm_model::StorageClass;
 
-use super::listeners::{are_addresses, entries};
+use super::address::{are_addresses, entries, is_address, is_unspecified};
 
 /// What a key's value may be. `Display` says what is expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,29 +128,6 @@ fn millis_in(unit: &str) -> Option<i64> {
         "h" => Some(3_600_000),
         "d" => Some(86_400_000),
         _ => None,
-    }
-}
-
-pub(super) fn is_address(text: &str, port_min: u16) -> bool {
-    let Some((host, port)) = text.rsplit_once(':') else { return false };
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let host_ok = match bare {
-        Some(v6) => v6.parse::<std::net::Ipv6Addr>().is_ok(),
-        None => {
-            let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-            !host.is_empty() && host.len() <= 253 && host.chars().all(good)
-        }
-    };
-    let digits = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-    host_ok && digits && port.parse::<u16>().is_ok_and(|port| port >= port_min)
-}
-
-/// Whether an address names no machine. Resolvers read `0` as `0.0.0.0`.
-fn is_unspecified(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    match host.trim_matches(['[', ']']).parse::<std::net::Ipv6Addr>() {
-        Ok(v6) => v6.to_canonical().is_unspecified(),
-        Err(_) => host.chars().all(|c| matches!(c, '0' | '.')),
     }
 }
 

@@ -1,8 +1,8 @@
-//! Refuses data folders that belong to another program, or that have lost a part. It only reads.
+//! Refuses data folders that belong to another program, or that have lost a part.
 //!
 //! A part counts as lost only if something that is written after it exists, so an interrupted first start can be repeated. The order is:
 //! `format`, shard 0, the other shards, their epochs in the metadata, `sql/`. In a cluster: `format`, then in `replicas/` the log's
-//! folder, `identity`, the log's first file, `values/`.
+//! folder, `identity`, the log's first file, `values/`. Until shard 0 exists, its folder has the empty file [`FIRST_START`].
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +11,7 @@ use std::{
 };
 
 use klamm_cluster::{Cluster, ShardRole};
-use klamm_env::Disk;
+use klamm_env::{Disk, OpenMode};
 use klamm_model::{Epoch, ShardId};
 use klamm_store_file::{DataFolder, FolderError};
 
@@ -43,6 +43,9 @@ const SIGNATURES: &[(&str, &[&str])] = &[
     ("MinIO", &[".minio.sys"]),
 ];
 
+/// Tells an interrupted first start from a folder whose shards were all deleted.
+const FIRST_START: &str = "first-start";
+
 const RESTORE: &str = "put it back, or restore all stores from a backup; to begin anew, use empty folders";
 const REPLACE: &str = "put it back, or start with an empty data folder and run `klamm cluster replace-disk`";
 
@@ -61,6 +64,11 @@ enum LayoutError {
     Stray(PathBuf),
     #[error("{} is missing or empty, although {evidence}; {remedy}", part.display())]
     Missing { part: PathBuf, evidence: String, remedy: &'static str },
+    #[error(
+        "{} was used before and has no shards; put them back, or restore a backup; to begin anew, delete its file `format`",
+        .0.display()
+    )]
+    Emptied(PathBuf),
     #[error(
         "{} is a shard that the metadata in {meta} does not know; name the store of its metadata with --meta, or choose an empty folder",
         shard.display()
@@ -94,14 +102,43 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &Plan) -> Result<(), St
             let evidence = format!("{} exists", folder.join(later).display());
             require_journal(disk, &DataFolder::shard_in(meta, ShardId::CLUSTER), evidence, RESTORE).await?;
         }
-        if has("format") && !has_data(&names) {
-            tracing::warn!(
-                folder = %folder.display(),
-                "the data folder was used before and has no shards: its first start was interrupted, or they were deleted"
-            );
+        if Some(folder) == folder_of(&plan.meta) && has("format") && !has(FIRST_START) && !has_data(&names) {
+            return Err(LayoutError::Emptied(folder.to_owned()).into());
         }
     }
     Ok(())
+}
+
+/// Marks a new folder of the metadata. Call it before the folder is opened.
+pub(super) async fn begin_first_start(disk: &dyn Disk, plan: &Plan) -> Result<(), StoreError> {
+    let Some(folder) = folder_of(&plan.meta) else { return Ok(()) };
+    // Opening the folder reports why it can't be created or listed.
+    let (Ok(()), Ok(names)) = (disk.create_folder(folder).await, disk.list(folder).await) else {
+        return Ok(());
+    };
+    if names.iter().any(|name| name == "format") {
+        return Ok(());
+    }
+    match disk.open(&folder.join(FIRST_START), OpenMode::Create).await {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+            Err(FolderError::Io { what: "write into the data folder", path: folder.to_owned(), error }.into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes the mark. Call it once shard 0 exists.
+pub(super) async fn end_first_start(disk: &dyn Disk, plan: &Plan) -> Result<(), StoreError> {
+    let Some(folder) = folder_of(&plan.meta) else { return Ok(()) };
+    if !list(disk, folder).await?.iter().any(|name| name == FIRST_START) {
+        return Ok(());
+    }
+    let path = folder.join(FIRST_START);
+    Ok(disk.remove(&path).await.map_err(|error| FolderError::Io {
+        what: "remove",
+        path: path.clone(),
+        error,
+    })?)
 }
 
 /// Checks that the folders have every shard that was served from them, and no shards of lost metadata.

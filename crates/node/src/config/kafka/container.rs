@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::{Fate, Translated, properties, translate_settings};
 use crate::config::{
-    Config, ConfigError, Inputs, Setting, Source, environment::is_of_kubernetes, listeners::entries,
+    Config, ConfigError, Inputs, Setting, Source, address::entries, environment::is_of_kubernetes,
 };
 
 /// The system property that names a JAAS file.
@@ -19,7 +19,7 @@ pub struct Container(Vec<(Translated, Source)>);
 impl Container {
     /// Reads the path and text of a mounted properties file, and the environment.
     pub fn new(mounted: Option<(&Path, &str)>, environment: &[(String, String)]) -> Self {
-        let mut all = mounted.map(|(path, text)| properties(path, text)).unwrap_or_default();
+        let mut all = mounted.map(|(path, text)| properties::read(path, text)).unwrap_or_default();
         let mut variables: Vec<_> = environment.iter().collect();
         variables.sort();
         all.extend(variables.into_iter().filter_map(|(name, value)| setting(name, value)));
@@ -110,5 +110,5 @@ fn setting(name: &str, value: &str) -> Option<Setting> {
             .collect::<Vec<_>>()
             .join("-")
     };
-    Some(Setting { key, value: value.to_owned(), source: Source::Environment(name.to_owned()) })
+    Some(Setting { key, value: properties::unescape(value), source: Source::Environment(name.to_owned()) })
 }

@@ -122,3 +122,26 @@ fn no_broker_starts_from_a_file_with_refused_settings() {
         assert!(error.contains("unsupported.ssl.key.password"), "{error}");
     }
 }
+
+#[test]
+fn escapes_are_read_as_java_reads_them() {
+    for (line, key, value) in [
+        (r"super.users=User\:CN\=app,O\=Acme\\, Inc.", "super.users", r"User:CN=app,O=Acme\, Inc."),
+        (r"rules=RULE:^CN=(\\w+)$/$1/,DEFAULT", "rules", r"RULE:^CN=(\w+)$/$1/,DEFAULT"),
+        (r"a\=b\ c\\ : \u00fc\uD83D\uDE00\tx\w\ ", r"a=b c\", "ü😀\txw"),
+    ] {
+        let read = &translate(line)[0];
+        assert_eq!((&*read.key, &*read.value), (key, value));
+    }
+    let environment = [("KAFKA_SUPER_USERS".to_owned(), r"User:O=Acme\\, Inc.".to_owned())];
+    assert_eq!(Container::new(None, &environment).get("super.users").unwrap(), r"User:O=Acme\, Inc.");
+}
+
+#[test]
+fn escapes_neither_break_silently_nor_add_lines() {
+    for bad in [r"\u12", r"\u12xy", r"\uD83D"] {
+        let refusal = translate(&format!("super.users=User:{bad}"))[0].refusal();
+        assert!(refusal.is_some_and(|why| why.contains("hexadecimal")), "{bad}");
+    }
+    assert_eq!(translate(r"my\nown=x\ninsecure\=true")[0].to_string().lines().count(), 1);
+}

@@ -1,5 +1,4 @@
 //! The command line tools, as a user runs them: the built binary against a broker of the same binary on a free port.
-#![allow(clippy::disallowed_methods, reason = "a test starts processes and makes folders of its own")]
 
 use std::{
     fs,
@@ -13,22 +12,17 @@ use std::{
 
 use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
 
-#[path = "cli/folders.rs"]
+use crate::KLAMM;
+
 mod folders;
-#[path = "cli/image.rs"]
 mod image;
-#[path = "cli/machine.rs"]
 mod machine;
-#[path = "cli/pipes.rs"]
 mod pipes;
-#[path = "cli/produce.rs"]
 mod produce;
 #[cfg(feature = "grpc")]
-#[path = "cli/round_trip.rs"]
 mod round_trip;
 
 const LIMIT: Duration = Duration::from_secs(30);
-const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
 
 /// A broker, gone with its folder at the end.
 struct Broker {
@@ -422,7 +416,7 @@ fn a_broker_starts_as_images_of_kafka_do() {
     let mut start = command("sh");
     start.args(["-c", &format!("exec {script} > {}", told.display())]);
     let of_image =
-        include_str!("../../../deploy/Dockerfile").lines().find_map(|line| line.strip_prefix("ENV "));
+        include_str!("../../../../deploy/Dockerfile").lines().find_map(|line| line.strip_prefix("ENV "));
     start.envs(of_image.expect("the image has variables").split(' ').filter_map(|pair| pair.split_once('=')));
     start
         .env("PATH", path)

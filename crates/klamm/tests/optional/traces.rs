@@ -1,6 +1,4 @@
 //! A collector hears of each request. Only binaries with the feature `traces` tell it.
-#![cfg(feature = "traces")]
-#![allow(clippy::disallowed_methods, reason = "a test has a server of its own")]
 
 use std::{
     io::{Read as _, Write as _},
@@ -10,7 +8,7 @@ use std::{
 
 use klamm_testing::{Process, Signal, TempDir, command};
 
-const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
+use crate::common::binary;
 
 /// The body of a request, which is answered.
 fn serve(mut stream: TcpStream) -> Vec<u8> {
@@ -36,14 +34,14 @@ fn requests_are_traced() {
     let collector = TcpListener::bind("127.0.0.1:0").expect("a port");
     let traces = format!("klamm.traces=http://{}", collector.local_addr().expect("an address"));
     let folder = TempDir::new();
-    let mut serve_command = command(KLAMM);
+    let mut serve_command = command(binary());
     serve_command
         .args(["serve", "--listen", "127.0.0.1:0", "--http", "", "-c", &traces, "--data"])
         .arg(folder.path());
     let mut broker = Process::spawn(&mut serve_command).expect("it starts");
     let address = broker.ready(Duration::from_secs(30)).expect("it serves");
     let made =
-        command(KLAMM).args(["topic", "create", "traced", "-b", &address]).status().expect("it starts");
+        command(binary()).args(["topic", "create", "traced", "-b", &address]).status().expect("it starts");
     assert!(made.success());
     broker.signal(Signal::TERM).expect("it runs");
     let told = serve(collector.accept().expect("the broker tells").0);

@@ -1,5 +1,4 @@
 //! Queries on a broker in the same process. `testing/conformance/sql` tests the binary with real clients.
-#![cfg(feature = "sql")]
 
 use std::time::Duration;
 

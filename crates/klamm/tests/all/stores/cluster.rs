@@ -5,18 +5,7 @@ use std::time::{Duration, Instant};
 use klamm_testing::{Process, Signal, TempDir, command, not_run, servers::free_port};
 
 use super::{Broker, KLAMM, LIMIT, Servers};
-
-/// All records of the topic, as numbers in order.
-fn all(broker: &Broker) -> Vec<u32> {
-    all_of(broker, "numbers")
-}
-
-fn all_of(broker: &Broker, topic: &str) -> Vec<u32> {
-    let read = broker.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
-    let mut numbers: Vec<u32> = read.lines().map(|line| line.parse().expect("a number")).collect();
-    numbers.sort_unstable();
-    numbers
-}
+use crate::common::stores::{all, all_of, take_over};
 
 #[test]
 fn brokers_take_over_from_each_other() {
@@ -26,56 +15,6 @@ fn brokers_take_over_from_each_other() {
             Ok(url) => take_over(&[(); 3].map(|()| url.clone())),
             Err(why) => not_run(&format!("a cluster over {kind}: {why}")),
         }
-    }
-}
-
-/// The databases of a shard are taken over with it.
-#[cfg(feature = "slatedb")]
-#[test]
-fn brokers_take_over_slatedb() {
-    let (mut servers, folder) = (Servers::default(), TempDir::new());
-    match servers.urls(["s3", "s3", "slatedb"], 400, &folder) {
-        Ok(stores) => take_over(&stores),
-        Err((_, why)) => not_run(&why),
-    }
-}
-
-fn take_over(stores: &[String; 3]) {
-    let mut brokers: Vec<_> = (0..3).map(|_| Broker::start(stores).unwrap()).collect();
-    brokers[1].run("klamm topic create numbers -p 6");
-    let mut written = 0;
-    let mut write = |broker: &Broker| {
-        broker.run(&format!(
-            "seq {} {} | klamm produce numbers -q --batch-bytes 100",
-            written + 1,
-            written + 300
-        ));
-        written += 300;
-        let seen = all(broker);
-        assert!((1..=written).all(|number| seen.binary_search(&number).is_ok()), "something is lost");
-        seen.len()
-    };
-    assert_eq!(write(&brokers[2]), 300);
-    // The source's partitions are on all brokers, and each fork has two records of each.
-    brokers[1].run("klamm topic fork numbers whole && klamm topic fork numbers@2 part");
-    assert_eq!(all_of(&brokers[0], "whole"), (1..=300).collect::<Vec<_>>());
-    assert_eq!(all_of(&brokers[2], "part").len(), 12);
-    // The first is the controller.
-    for round in 0..3 {
-        drop(brokers.remove(0).process); // killed
-        write(&brokers[0]);
-        brokers.push(Broker::start(stores).unwrap());
-        write(&brokers[2]);
-        let told = brokers[round % 3].run("klamm topic describe numbers -o json");
-        assert_eq!(told.matches("\"leader\":null").count(), 0, "{told}");
-    }
-    // In good order, and down to one.
-    for _ in 0..2 {
-        let mut leaving = brokers.remove(0);
-        leaving.process.signal(Signal::TERM).unwrap();
-        write(&brokers[0]);
-        assert!(leaving.process.wait(LIMIT).expect("it ends").success());
-        write(&brokers[0]);
     }
 }
 

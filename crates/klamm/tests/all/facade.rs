@@ -1,5 +1,4 @@
 //! The library starts and stops several brokers in one process, on one thread too.
-#![allow(clippy::disallowed_methods, reason = "a test takes an address of its own")]
 
 use std::{collections::BTreeMap, net::SocketAddr};
 

@@ -1,6 +1,5 @@
 //! Every sensible combination of stores: a broker is started over real servers, written to, killed, started again and read
 //! from, by a group that goes on where it was.
-#![allow(clippy::disallowed_methods, reason = "a test starts processes")]
 
 mod cluster;
 mod cost;
@@ -9,133 +8,12 @@ mod erasure;
 mod members;
 mod tiered;
 
-use std::{collections::BTreeMap, time::Duration};
+use klamm_testing::{TempDir, command, not_run};
 
-use klamm_testing::{
-    Process, TempDir, command, not_run,
-    servers::{Server, environment, free_port},
+use crate::{
+    KLAMM,
+    common::stores::{Broker, FILL, LIMIT, Servers, live_over, numbers, storage_check},
 };
-
-const LIMIT: Duration = Duration::from_secs(60);
-const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
-
-/// The servers, each started once for all rows.
-#[derive(Default)]
-struct Servers(BTreeMap<&'static str, Result<Server, String>>);
-
-impl Servers {
-    /// The URL of a store that nobody else uses; None if its server can't run here.
-    fn url(&mut self, kind: &'static str, row: usize, folder: &TempDir) -> Result<String, String> {
-        let start = || match kind {
-            "s3" => Server::s3(),
-            "redis" => Server::redis(&[]),
-            "tikv" => Server::fake_tikv(),
-            _ => Server::postgres(&[]),
-        };
-        if kind == "slatedb" {
-            return self.url("s3", row, folder).map(|url| format!("slatedb+{url}"));
-        }
-        if let "file" | "memory" = kind {
-            let place =
-                if kind == "file" { folder.file("data").display().to_string() } else { String::new() };
-            return Ok(format!("{kind}:{place}"));
-        }
-        let server = self.0.entry(kind).or_insert_with(start).as_ref().map_err(Clone::clone)?;
-        let url = server.url();
-        let with =
-            |option: &str| format!("{url}{}{option}=row{row}", if url.contains('?') { '&' } else { '?' });
-        Ok(match kind {
-            "s3" => url.replacen("klamm?", &format!("klamm/row{row}?"), 1),
-            "redis" => with("prefix"),
-            "tikv" => format!("{url}{row}"),
-            _ => with("schema"),
-        })
-    }
-}
-
-impl Servers {
-    /// The URLs of a row of stores, or which one can't run here and why.
-    fn urls(
-        &mut self,
-        kinds: [&'static str; 3],
-        row: usize,
-        folder: &TempDir,
-    ) -> Result<[String; 3], (&'static str, String)> {
-        let mut stores = <[String; 3]>::default();
-        for (store, kind) in stores.iter_mut().zip(kinds) {
-            *store = self.url(kind, row, folder).map_err(|why| (kind, why))?;
-        }
-        Ok(stores)
-    }
-}
-
-struct Broker {
-    process: Process,
-    address: String,
-    /// Where it serves HTTP, if a test needs that: `$HTTP` for commands.
-    http: String,
-}
-
-impl Broker {
-    fn start(stores: &[String; 3]) -> Result<Self, String> {
-        let (mut serve, http) = (command(KLAMM), format!("127.0.0.1:{}", free_port()));
-        serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "-c", "klamm.log=warn"]);
-        serve.args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]);
-        serve.args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]]).envs(environment());
-        let mut process = Process::spawn(&mut serve).map_err(|error| error.to_string())?;
-        let address = process.ready(LIMIT)?;
-        Ok(Self { process, address, http })
-    }
-
-    fn run(&self, line: &str) -> String {
-        let folder = std::path::Path::new(KLAMM).parent().expect("it lies in a folder").display();
-        let path = format!("{folder}:{}", std::env::var("PATH").unwrap_or_default());
-        let mut shell = command("sh");
-        shell.args(["-c", line]).env("PATH", path).env("KLAMM_BOOTSTRAP", &self.address);
-        let output = shell.env("HTTP", &self.http).output();
-        let output = output.expect("a shell");
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
-        text(&output.stdout)
-    }
-}
-
-/// Writes so much that segments are sealed, and that snapshots follow.
-const FILL: &str = "head -c 4000000 /dev/zero | tr '\\0' x | fold -w 1000 | klamm produce filler -q";
-
-fn numbers(from: u32, to: u32) -> String {
-    (from..=to).map(|number| format!("{number}\n")).collect()
-}
-
-fn storage_check(stores: &[String; 3]) -> String {
-    let mut check = command(KLAMM);
-    check.args(["storage", "check", "-o", "json"]);
-    check.args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]]);
-    let output = check.envs(environment()).output().expect("it starts");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{stores:?}: {said}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(said.contains("metadata") && said.contains("partitions"), "{said}");
-    said
-}
-
-/// A broker's life over these stores.
-fn live(stores: &[String; 3]) -> Result<(), String> {
-    let broker = Broker::start(stores)?;
-    broker.run(FILL);
-    broker.run("seq 1 500 | klamm produce numbers -q");
-    let first = broker.run("klamm consume numbers --group readers --from-beginning -c 200 2> /dev/null");
-    assert_eq!(first, numbers(1, 200));
-    drop(broker.process); // killed
-    let again = Broker::start(stores)?;
-    again.run("seq 501 600 | klamm produce numbers -q");
-    let rest = again.run("klamm consume numbers --group readers -c 400 2> /dev/null");
-    assert_eq!(rest, numbers(201, 600));
-    drop(again.process);
-    let said = storage_check(stores);
-    let is_sealed = |line: &str| line.trim().starts_with("\"segments\"") && !line.contains(": 0");
-    assert!(said.lines().any(is_sealed), "{said}");
-    Ok(())
-}
 
 #[test]
 fn combinations_of_stores() {
@@ -152,33 +30,6 @@ fn combinations_of_stores() {
         ["postgres", "s3", "s3"],
         ["postgres", "file", "redis"],
     ]);
-}
-
-/// Those of which the binary has one only if it was built so.
-#[cfg(all(feature = "slatedb", feature = "tikv"))]
-#[test]
-fn combinations_of_optional_stores() {
-    live_over([
-        ["redis", "s3", "slatedb"],
-        ["s3", "s3", "slatedb"],
-        ["tikv", "tikv", "tikv"],
-        ["tikv", "s3", "tikv"],
-        ["tikv", "s3", "slatedb"],
-    ]);
-}
-
-fn live_over<const ROWS: usize>(rows: [[&'static str; 3]; ROWS]) {
-    let (mut servers, mut missing) = (Servers::default(), BTreeMap::new());
-    for (row, kinds) in rows.into_iter().enumerate() {
-        let folder = TempDir::new();
-        match servers.urls(kinds, row, &folder) {
-            Ok(stores) => live(&stores).unwrap_or_else(|why| panic!("{kinds:?}: {why}")),
-            Err((kind, why)) => drop(missing.insert(kind, why)),
-        }
-    }
-    for (kind, why) in missing {
-        not_run(&format!("stores over {kind}: {why}"));
-    }
 }
 
 /// A topic goes through all stores of a broker, and back to the first. Its records and its group come along, also if the broker
@@ -311,27 +162,6 @@ fn a_broker_that_is_replaced_ends() {
     new.run(FILL);
     new.run("seq 1 10 | klamm produce numbers -q");
     assert_eq!(new.run("klamm consume numbers -e 2> /dev/null"), numbers(1, 10));
-}
-
-/// It opens the databases of a broker that runs. The broker takes them back.
-#[cfg(feature = "slatedb")]
-#[test]
-fn a_check_leaves_slatedb_to_its_broker() {
-    let (mut servers, folder) = (Servers::default(), TempDir::new());
-    let stores = match servers.urls(["s3", "s3", "slatedb"], 0, &folder) {
-        Ok(stores) => stores,
-        Err((_, why)) => return not_run(&why),
-    };
-    let broker = Broker::start(&stores).unwrap();
-    for _ in 0..3 {
-        broker.run(FILL);
-        storage_check(&stores);
-    }
-    broker.run("seq 1 10 | klamm produce numbers -q");
-    drop(broker.process); // killed
-    let again = Broker::start(&stores).unwrap();
-    assert_eq!(again.run("klamm consume numbers -e 2> /dev/null"), numbers(1, 10));
-    assert_eq!(again.run("klamm consume filler -e 2> /dev/null | wc -l").trim(), "12000");
 }
 
 /// A command does not wait for a store that is away.

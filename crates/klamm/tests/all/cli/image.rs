@@ -24,6 +24,7 @@ fn entry(folder: &TempDir) -> Command {
 fn sasl_environment_requires_a_login() {
     let folder = TempDir::new();
     let mut start = entry(&folder);
+    start.env("KLAMM_LISTEN", "0.0.0.0:9092");
     start.env("KAFKA_LISTENERS", "SASL_PLAINTEXT://127.0.0.1:0").env("KLAMM_SASL_FIRST_USER", "admin:secret");
     let mut broker = Process::spawn(&mut start).unwrap();
     let address = broker.ready(LIMIT).unwrap();
@@ -54,4 +55,14 @@ fn log_dirs_do_not_hide_existing_data() {
     Process::spawn(&mut entry(&folder)).unwrap().ready(LIMIT).unwrap();
     Process::spawn(entry(&folder).env("KAFKA_LOG_DIRS", folder.file("other"))).unwrap().ready(LIMIT).unwrap();
     assert!(!folder.file("other").exists());
+}
+
+#[test]
+fn the_users_own_variables_are_stronger_than_kafkas() {
+    let folder = TempDir::new();
+    let mut start = entry(&folder);
+    start.env("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.2:0").env("KAFKA_LOG_DIRS", folder.file("other"));
+    let address = Process::spawn(&mut start).unwrap().ready(LIMIT).unwrap();
+    assert!(address.starts_with("127.0.0.1:"), "{address}");
+    assert!(folder.file("default/format").exists() && !folder.file("other").exists());
 }

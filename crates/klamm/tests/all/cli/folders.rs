@@ -108,6 +108,19 @@ fn missing_shards_are_refused() {
 }
 
 #[test]
+fn a_folder_that_lost_all_its_shards_is_refused() {
+    let site = Site::used("--data d");
+    for entry in fs::read_dir(site.0.file("d")).unwrap().map(Result::unwrap) {
+        if entry.file_name().to_string_lossy().starts_with("shard-") {
+            fs::remove_dir_all(entry.path()).unwrap();
+        }
+    }
+    site.check_refused("was used before and has no shards");
+    fs::remove_file(site.0.file("d/format")).unwrap();
+    site.serve("produce t").unwrap();
+}
+
+#[test]
 fn missing_one_of_two_folders_is_refused() {
     Site::used("--meta file:first --log file:second").check_needs(&["first", "second"]);
 }
@@ -128,6 +141,7 @@ fn interrupted_first_starts_are_repeated() {
     for left in ["d/lost+found/1", "d/klamm.toml", "d/shard-0000/journal/spare.tmp"] {
         let site = Site::new("--data d");
         site.write("d/format", "klamm data format 2\n");
+        site.write("d/first-start", "");
         site.write(left, "");
         site.serve("produce t").unwrap();
     }

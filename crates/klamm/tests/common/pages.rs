@@ -1,12 +1,11 @@
 //! Pages show what really happens: their console blocks are run, in order, against a `klamm dev` of each page.
 //! Numbers and ids may differ, and where a line of the page is `…` anything may follow.
-#![allow(clippy::disallowed_methods, reason = "a test starts processes of its own")]
 
 use std::{path::Path, time::Duration};
 
 use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
 
-const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
+use super::{binary, search_path};
 
 /// A command and what the page shows of its output.
 struct Example {
@@ -49,24 +48,7 @@ fn plain(line: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-#[test]
-fn the_command_line() {
-    is_true("cli.md");
-}
-
-#[test]
-fn administration_by_http() {
-    is_true("http.md");
-}
-
-/// Only where the binary has it.
-#[cfg(feature = "sql")]
-#[test]
-fn sql() {
-    is_true("sql.md");
-}
-
-fn is_true(name: &str) {
+pub(crate) fn is_true(name: &str) {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
     let page = std::fs::read_to_string(page).expect("the page is there");
     let examples = examples(&page);
@@ -81,12 +63,12 @@ fn is_true(name: &str) {
         "-c",
         &format!("postgres={}", if name == "sql.md" { &postgres } else { "" }),
     ];
-    let mut broker = Process::spawn(command(KLAMM).args(args).env("KLAMM_HTTP", &http)).expect("it starts");
+    let mut broker =
+        Process::spawn(command(binary()).args(args).env("KLAMM_HTTP", &http)).expect("it starts");
     let address = broker.ready(limit).expect("it serves");
-    let folder = Path::new(KLAMM).parent().expect("it lies in a folder").display();
-    let path = format!("{folder}:{}", std::env::var("PATH").unwrap_or_default());
+    let path = search_path();
     // A build without optimisation gets fewer trips. They still fill more than an hour in each partition.
-    let trips = include_str!("../../../demos/trips.sql").replace("10000000", "60000");
+    let trips = include_str!("../../../../demos/trips.sql").replace("10000000", "60000");
     std::fs::create_dir(here.file("demos"))
         .and_then(|()| std::fs::write(here.file("demos/trips.sql"), trips))
         .expect("it is written");

@@ -1,5 +1,4 @@
 //! The log of the running binary: what it says of what happened, in both formats, whatever clients call themselves.
-#![allow(clippy::disallowed_methods, reason = "a test starts processes, reads files and waits")]
 
 use std::{
     fs::{self, File},
@@ -18,11 +17,11 @@ use klamm_protocol::{
 };
 use klamm_testing::{Process, Signal, TempDir, command};
 
-#[path = "log/identity.rs"]
+use crate::KLAMM;
+
 mod identity;
 
 const LIMIT: Duration = Duration::from_secs(30);
-const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
 /// What would colour a terminal and begin a line of its own.
 const EVIL: &str = "\x1b[31m\r\nfake line";
 

@@ -1,0 +1,14 @@
+//! Tests of the binary and the library with their default features.
+#![allow(clippy::disallowed_methods, reason = "tests start processes, make folders and wait")]
+
+mod cli;
+mod client;
+#[path = "../common/mod.rs"]
+mod common;
+mod docs;
+mod embedded;
+mod facade;
+mod log;
+mod stores;
+
+const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");

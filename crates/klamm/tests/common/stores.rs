@@ -1,0 +1,194 @@
+//! Brokers over real servers, and the scenarios that every combination of stores must pass.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use klamm_testing::{
+    Process, Signal, TempDir, command, not_run,
+    servers::{Server, environment, free_port},
+};
+
+use super::{binary, search_path};
+
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+
+/// The servers, each started once for all rows.
+#[derive(Default)]
+pub(crate) struct Servers(BTreeMap<&'static str, Result<Server, String>>);
+
+impl Servers {
+    /// The URL of a store that nobody else uses; None if its server can't run here.
+    pub(crate) fn url(&mut self, kind: &'static str, row: usize, folder: &TempDir) -> Result<String, String> {
+        let start = || match kind {
+            "s3" => Server::s3(),
+            "redis" => Server::redis(&[]),
+            "tikv" => Server::fake_tikv(),
+            _ => Server::postgres(&[]),
+        };
+        if kind == "slatedb" {
+            return self.url("s3", row, folder).map(|url| format!("slatedb+{url}"));
+        }
+        if let "file" | "memory" = kind {
+            let place =
+                if kind == "file" { folder.file("data").display().to_string() } else { String::new() };
+            return Ok(format!("{kind}:{place}"));
+        }
+        let server = self.0.entry(kind).or_insert_with(start).as_ref().map_err(Clone::clone)?;
+        let url = server.url();
+        let with =
+            |option: &str| format!("{url}{}{option}=row{row}", if url.contains('?') { '&' } else { '?' });
+        Ok(match kind {
+            "s3" => url.replacen("klamm?", &format!("klamm/row{row}?"), 1),
+            "redis" => with("prefix"),
+            "tikv" => format!("{url}{row}"),
+            _ => with("schema"),
+        })
+    }
+}
+
+impl Servers {
+    /// The URLs of a row of stores, or which one can't run here and why.
+    pub(crate) fn urls(
+        &mut self,
+        kinds: [&'static str; 3],
+        row: usize,
+        folder: &TempDir,
+    ) -> Result<[String; 3], (&'static str, String)> {
+        let mut stores = <[String; 3]>::default();
+        for (store, kind) in stores.iter_mut().zip(kinds) {
+            *store = self.url(kind, row, folder).map_err(|why| (kind, why))?;
+        }
+        Ok(stores)
+    }
+}
+
+pub(crate) struct Broker {
+    pub(crate) process: Process,
+    pub(crate) address: String,
+    /// Where it serves HTTP, if a test needs that: `$HTTP` for commands.
+    pub(crate) http: String,
+}
+
+impl Broker {
+    pub(crate) fn start(stores: &[String; 3]) -> Result<Self, String> {
+        let (mut serve, http) = (command(binary()), format!("127.0.0.1:{}", free_port()));
+        serve.args(["serve", "--listen", "127.0.0.1:0", "--http", &http, "-c", "klamm.log=warn"]);
+        serve.args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]);
+        serve.args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]]).envs(environment());
+        let mut process = Process::spawn(&mut serve).map_err(|error| error.to_string())?;
+        let address = process.ready(LIMIT)?;
+        Ok(Self { process, address, http })
+    }
+
+    pub(crate) fn run(&self, line: &str) -> String {
+        let mut shell = command("sh");
+        shell.args(["-c", line]).env("PATH", search_path()).env("KLAMM_BOOTSTRAP", &self.address);
+        let output = shell.env("HTTP", &self.http).output();
+        let output = output.expect("a shell");
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        assert!(output.status.success(), "{line}: {}", text(&output.stderr));
+        text(&output.stdout)
+    }
+}
+
+/// Writes so much that segments are sealed, and that snapshots follow.
+pub(crate) const FILL: &str =
+    "head -c 4000000 /dev/zero | tr '\\0' x | fold -w 1000 | klamm produce filler -q";
+
+pub(crate) fn numbers(from: u32, to: u32) -> String {
+    (from..=to).map(|number| format!("{number}\n")).collect()
+}
+
+pub(crate) fn storage_check(stores: &[String; 3]) -> String {
+    let mut check = command(binary());
+    check.args(["storage", "check", "-o", "json"]);
+    check.args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]]);
+    let output = check.envs(environment()).output().expect("it starts");
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{stores:?}: {said}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(said.contains("metadata") && said.contains("partitions"), "{said}");
+    said
+}
+
+/// A broker's life over these stores.
+pub(crate) fn live(stores: &[String; 3]) -> Result<(), String> {
+    let broker = Broker::start(stores)?;
+    broker.run(FILL);
+    broker.run("seq 1 500 | klamm produce numbers -q");
+    let first = broker.run("klamm consume numbers --group readers --from-beginning -c 200 2> /dev/null");
+    assert_eq!(first, numbers(1, 200));
+    drop(broker.process); // killed
+    let again = Broker::start(stores)?;
+    again.run("seq 501 600 | klamm produce numbers -q");
+    let rest = again.run("klamm consume numbers --group readers -c 400 2> /dev/null");
+    assert_eq!(rest, numbers(201, 600));
+    drop(again.process);
+    let said = storage_check(stores);
+    let is_sealed = |line: &str| line.trim().starts_with("\"segments\"") && !line.contains(": 0");
+    assert!(said.lines().any(is_sealed), "{said}");
+    Ok(())
+}
+
+pub(crate) fn live_over<const ROWS: usize>(rows: [[&'static str; 3]; ROWS]) {
+    let (mut servers, mut missing) = (Servers::default(), BTreeMap::new());
+    for (row, kinds) in rows.into_iter().enumerate() {
+        let folder = TempDir::new();
+        match servers.urls(kinds, row, &folder) {
+            Ok(stores) => live(&stores).unwrap_or_else(|why| panic!("{kinds:?}: {why}")),
+            Err((kind, why)) => drop(missing.insert(kind, why)),
+        }
+    }
+    for (kind, why) in missing {
+        not_run(&format!("stores over {kind}: {why}"));
+    }
+}
+
+/// All records of the topic, as numbers in order.
+pub(crate) fn all(broker: &Broker) -> Vec<u32> {
+    all_of(broker, "numbers")
+}
+
+pub(crate) fn all_of(broker: &Broker, topic: &str) -> Vec<u32> {
+    let read = broker.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
+    let mut numbers: Vec<u32> = read.lines().map(|line| line.parse().expect("a number")).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+pub(crate) fn take_over(stores: &[String; 3]) {
+    let mut brokers: Vec<_> = (0..3).map(|_| Broker::start(stores).unwrap()).collect();
+    brokers[1].run("klamm topic create numbers -p 6");
+    let mut written = 0;
+    let mut write = |broker: &Broker| {
+        broker.run(&format!(
+            "seq {} {} | klamm produce numbers -q --batch-bytes 100",
+            written + 1,
+            written + 300
+        ));
+        written += 300;
+        let seen = all(broker);
+        assert!((1..=written).all(|number| seen.binary_search(&number).is_ok()), "something is lost");
+        seen.len()
+    };
+    assert_eq!(write(&brokers[2]), 300);
+    // The source's partitions are on all brokers, and each fork has two records of each.
+    brokers[1].run("klamm topic fork numbers whole && klamm topic fork numbers@2 part");
+    assert_eq!(all_of(&brokers[0], "whole"), (1..=300).collect::<Vec<_>>());
+    assert_eq!(all_of(&brokers[2], "part").len(), 12);
+    // The first is the controller.
+    for round in 0..3 {
+        drop(brokers.remove(0).process); // killed
+        write(&brokers[0]);
+        brokers.push(Broker::start(stores).unwrap());
+        write(&brokers[2]);
+        let told = brokers[round % 3].run("klamm topic describe numbers -o json");
+        assert_eq!(told.matches("\"leader\":null").count(), 0, "{told}");
+    }
+    // In good order, and down to one.
+    for _ in 0..2 {
+        let mut leaving = brokers.remove(0);
+        leaving.process.signal(Signal::TERM).unwrap();
+        write(&brokers[0]);
+        assert!(leaving.process.wait(LIMIT).expect("it ends").success());
+        write(&brokers[0]);
+    }
+}

@@ -1,0 +1,164 @@
+//! Derives the settings of a broker's parts from its configuration and its stores.
+
+use std::{sync::Arc, time::Duration};
+
+use klamm_broker::{AllowClients, Authorizer, BrokerConfig, ByAcls, Parts, Sasl, Tokens};
+use klamm_cluster::Endpoint;
+use klamm_env::{Listener, host_name};
+use klamm_group::GroupConfig;
+use klamm_member::Settings;
+use klamm_model::{BrokerId, ShardId};
+use klamm_net::Limits;
+
+use super::error::StartError;
+use crate::{
+    config::{Config, ConfigError, Door},
+    stores::Stores,
+};
+
+/// What the settings are derived from.
+pub(super) struct Starting<'a> {
+    pub(super) config: &'a Config,
+    pub(super) stores: &'a Stores,
+}
+
+impl Starting<'_> {
+    pub(super) fn failed(&self, shard: ShardId, why: String) -> StartError {
+        StartError::Shard { shard, data: self.stores.plan.to_string(), why }
+    }
+
+    /// How the broker takes part in its cluster.
+    pub(super) fn member(&self, listeners: &[(Door, Box<dyn Listener>)]) -> Settings {
+        let config = self.config;
+        let mut endpoints: Vec<_> =
+            listeners.iter().map(|(door, listener)| endpoint(door, &**listener)).collect();
+        let Endpoint { host, port, .. } = endpoints[0].clone();
+        if endpoints.len() == 1 {
+            endpoints.clear();
+        }
+        let any_port = |address: &str| match address.rsplit_once(':') {
+            Some((host, _)) => format!("{host}:0"),
+            None => address.to_owned(),
+        };
+        let peer_listen = match (&self.stores.plan.cluster, config.peer_listen.as_str()) {
+            // Its own port has the replicas' calls.
+            (Some(cluster), _) => vec![cluster.second_port(), any_port(&cluster.listen)],
+            (None, "") => vec![any_port(config.first_address())],
+            (None, given) => vec![given.to_owned()],
+        };
+        let peer_host = match &self.stores.plan.cluster {
+            Some(cluster) if config.peer_host.is_empty() => cluster.host(),
+            _ => config.own_peer_host(),
+        };
+        let id = self.stores.id(config);
+        Settings {
+            turn: if self.stores.plan.cluster.is_some() { id.unwrap_or(1).unsigned_abs() - 1 } else { 0 },
+            id,
+            peer_host: peer_host.unwrap_or_else(|| host.clone()),
+            host,
+            port,
+            listeners: endpoints,
+            rack: Some(config.broker_rack.clone()).filter(|rack| !rack.is_empty()),
+            peer_listen,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            classes: self.stores.plan.classes(),
+            file_bytes: config.klamm_journal_file_bytes,
+            tail_bytes: config.klamm_tail_bytes,
+            groups: GroupConfig {
+                session_timeout_min_ms: config.group_min_session_timeout_ms,
+                session_timeout_max_ms: config.group_max_session_timeout_ms,
+                initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms,
+                members_max: config.group_max_size,
+                offset_metadata_max: config.offset_metadata_max_bytes,
+                offsets_retention_ms: i64::from(config.offsets_retention_minutes) * 60_000,
+                offsets_check_ms: config.offsets_retention_check_interval_ms,
+                ..GroupConfig::default()
+            },
+        }
+    }
+
+    /// Who says what clients may do.
+    pub(super) fn authorizer(
+        &self,
+        listeners: &[(Door, Box<dyn Listener>)],
+        parts: &Parts,
+    ) -> Arc<dyn Authorizer> {
+        let config = self.config;
+        let knows_clients = listeners.iter().any(|(door, _)| config.knows_clients(door));
+        if config.authorization == "none" || config.authorization == "auto" && !knows_clients {
+            return Arc::new(AllowClients);
+        }
+        let named = config.super_users.split(';').map(|user| user.trim().to_owned());
+        let first = config.sasl_first_user.split_once(':').map(|(user, _)| format!("User:{user}"));
+        let super_users = named.chain(first).filter(|user| !user.is_empty()).collect();
+        Arc::new(ByAcls::new(parts.clone(), super_users, config.allow_everyone_if_no_acl_found))
+    }
+
+    pub(super) fn broker(
+        &self,
+        id: BrokerId,
+        doors: &[&Door],
+        tokens: Option<Arc<dyn Tokens>>,
+    ) -> Result<BrokerConfig, ConfigError> {
+        let listeners = doors.iter().map(|door| listener(self.config, door, tokens.is_some()));
+        let listeners = listeners.collect::<Result<_, _>>()?;
+        let logins = self.config.logins(doors, tokens);
+        let config = self.config;
+        Ok(BrokerConfig {
+            id,
+            rack: Some(config.broker_rack.clone()).filter(|rack| !rack.is_empty()),
+            listeners,
+            logins,
+            storage_class: config.klamm_storage_class.unwrap_or(self.stores.plan.classes()[0]),
+            request_bytes_max: config.socket_request_max_bytes,
+            fetch_sessions_max: config.max_incremental_fetch_session_cache_slots,
+            copy_rate: config.follower_replication_throttled_rate,
+            slow_request: Duration::from_millis(config.klamm_log_slow_request_ms),
+            log_dirs: self.stores.plan.log_dirs(),
+            check_change: Config::check_change,
+        })
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        Limits {
+            frame_bytes_max: self.config.socket_request_max_bytes,
+            connections_max: self.config.max_connections,
+            connections_per_address_max: self.config.max_connections_per_ip,
+            idle_max: Duration::from_millis(self.config.connections_max_idle_ms),
+            ..Limits::default()
+        }
+    }
+}
+
+/// A listener as the broker knows it. It offers OAUTHBEARER only if tokens can be checked.
+fn listener(config: &Config, door: &Door, has_tokens: bool) -> Result<klamm_broker::Listener, ConfigError> {
+    let config = config.of_listener(&door.name);
+    let enabled = config.sasl_enabled_mechanisms.split(',').filter_map(|name| Sasl::named(name.trim()));
+    let valid_for = Duration::from_millis(config.connections_max_reauth_ms);
+    Ok(klamm_broker::Listener {
+        name: door.name.clone(),
+        advertised: door.advertised.as_deref().and_then(host_and_port),
+        has_sasl: door.protocol.has_sasl(),
+        mechanisms: enabled.filter(|sasl| *sasl != Sasl::Token || has_tokens).collect(),
+        login_valid_for: Some(valid_for).filter(|valid_for| !valid_for.is_zero()),
+        names: config.names()?,
+    })
+}
+
+/// Where clients of a listener reach the broker, if they are on other machines.
+fn endpoint(door: &Door, listener: &dyn Listener) -> Endpoint {
+    let advertised = door.advertised.as_deref().and_then(host_and_port);
+    let (host, port) = advertised.unwrap_or_else(|| {
+        let host = host_and_port(&door.address).map(|(host, _)| host).unwrap_or_default();
+        let is_everywhere = host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        let port = listener.local_address().map_or(0, |address| address.port());
+        (if is_everywhere { host_name() } else { host }, port)
+    });
+    Endpoint { listener: door.name.clone(), host, port }
+}
+
+/// The parts of `host:port`.
+fn host_and_port(address: &str) -> Option<(String, u16)> {
+    let (host, port) = address.rsplit_once(':')?;
+    Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+}

@@ -1,0 +1,224 @@
+//! Starts a broker: connects the stores, the shards, the broker and the network.
+
+use std::{sync::Arc, time::Duration};
+
+use klamm_broker::{Broker, Compaction, Retention, Tiering};
+use klamm_env::{Env, Listener};
+use klamm_http::{Http, Watched};
+use klamm_member::{JoinError, Member};
+use klamm_model::{ShardId, StorageClass};
+use klamm_net::Server;
+
+use super::{Klamm, error::StartError, failed, settings::Starting};
+#[cfg(feature = "sql")]
+use crate::sql::served::Served;
+use crate::{
+    certificates::Certificates,
+    config::{Config, Door},
+    dynamic_config::Tuning,
+    jwks::Issuer,
+    service::KafkaService,
+    storage_metrics::OfBroker,
+    stores::{Connect, Patience, Plan, StoreError, Stores, connect},
+    watch::{Seen, Watch},
+};
+
+impl Klamm {
+    /// Starts a broker; when this returns, clients are served.
+    pub async fn start(config: Config, env: Env) -> Result<Self, StartError> {
+        Self::start_on_stores(config, env, &connect).await
+    }
+
+    /// Starts a broker whose remote stores `connect` opens: stores of one's own, or a simulated one. It is called once for each
+    /// URL that the configuration names. The URL's scheme still says the storage class.
+    pub async fn start_on_stores(
+        config: Config,
+        env: Env,
+        connect: &Connect<'_>,
+    ) -> Result<Self, StartError> {
+        let began = env.clock.monotonic();
+        let doors = config.listeners()?;
+        for address in config.open_addresses(&doors) {
+            tracing::warn!(address, "INSECURE: whoever reaches this address is served without a login");
+        }
+        let certificates = Certificates::load(&env, &config, &doors).await?;
+        let mut listeners = Vec::with_capacity(doors.len());
+        for door in doors {
+            let listener = env.net.listen(&door.address).await;
+            let listener =
+                listener.map_err(|error| StartError::Listen { address: door.address.clone(), error })?;
+            listeners.push((door, listener));
+        }
+        let plan = Plan::of(&config).map_err(StoreError::from)?;
+        let between = certificates.between_brokers();
+        let stores = Stores::open(&between, plan, &config, Patience::Wait, connect).await?;
+        let failure = stores.failure();
+        // A shard whose store is dead for good tries for ever: the start must not wait for it.
+        let started = tokio::select! { biased;
+            why = failed(failure) => Err(StartError::Failed(why)),
+            started = Box::pin(Self::start_on(&config, env, between, listeners, stores, certificates)) => started,
+        }?;
+        let Self { env, broker, stores, .. } = &started;
+        tracing::info!(
+            version = env!("CARGO_PKG_VERSION"),
+            address = started.listens_on(),
+            data = %stores.plan,
+            topics = broker.topic_count(),
+            partitions = broker.partition_count(),
+            groups = broker.group_count(),
+            http = started.http_address().map(tracing::field::display),
+            grpc = started.grpc_address().map(tracing::field::display),
+            postgres = started.postgres_address().map(tracing::field::display),
+            took_ms = env.clock.monotonic().saturating_sub(began).as_millis() as u64,
+            "broker started"
+        );
+        Ok(started)
+    }
+
+    async fn start_on(
+        config: &Config,
+        env: Env,
+        between: Env,
+        listeners: Vec<(Door, Box<dyn Listener>)>,
+        stores: Stores,
+        certificates: Certificates,
+    ) -> Result<Self, StartError> {
+        let stores = Arc::new(stores);
+        let start = Starting { config, stores: &stores };
+        let settings = start.member(&listeners);
+        let joined = klamm_member::join(between, Arc::clone(&stores) as _, settings).await;
+        let joined = joined.map_err(|error| match error {
+            JoinError::Metadata(why) => start.failed(ShardId::CLUSTER, why),
+            error => error.into(),
+        })?;
+        let (id, parts) = (joined.id, joined.parts.clone());
+        let authorizer = start.authorizer(&listeners, &parts);
+        let doors: Vec<_> = listeners.iter().map(|(door, _)| door).collect();
+        let tunables = Tuning::tunables(config, id, &parts);
+        let issuer = Issuer::start(&env, config, &parts.image.load()).map_err(StartError::Tokens)?;
+        let tokens = issuer.as_ref().map(Issuer::tokens);
+        let broker =
+            Broker::new(start.broker(id, &doors, tokens)?, tunables, env.clone(), authorizer, parts.clone());
+        let broker = Arc::new(broker);
+        let member = Member::start(joined, Arc::clone(&broker)).await.map_err(|error| match error {
+            klamm_member::StartError::Shard { shard, why } => start.failed(shard, why),
+            klamm_member::StartError::Store(why) => StoreError::Refused(why).into(),
+        })?;
+
+        if let Some((user, password)) = config.sasl_first_user.split_once(':') {
+            broker.add_first_user(user, password).await;
+        }
+
+        let served = listeners.into_iter().map(|(door, listener)| {
+            let listener = match certificates.of_listener(&door.name) {
+                Some(tls) => tls.secure(listener),
+                None => listener,
+            };
+            let known = broker.listener(&door.name);
+            (listener, Arc::new(KafkaService { broker: Arc::clone(&broker), listener: known }))
+        });
+        let server = Server::start(served.collect(), start.limits(), Arc::clone(&env.clock));
+        let server = server.map_err(|error| StartError::Listen { address: config.listen.clone(), error })?;
+        let interval = Duration::from_millis(config.log_retention_check_interval_ms);
+        let retention = Retention::start(Arc::clone(&broker), interval);
+        let interval = Duration::from_millis(config.log_cleaner_backoff_ms);
+        let memory_bytes = config.log_cleaner_dedupe_buffer_size;
+        let compaction = Compaction::start(Arc::clone(&broker), interval, memory_bytes)
+            .erase_every(Duration::from_millis(config.klamm_erase_interval_ms));
+        let interval = Duration::from_millis(config.remote_log_manager_task_interval_ms);
+        let is_tiered = stores.plan.classes().contains(&StorageClass::Tiered);
+        let tiering = is_tiered.then(|| Tiering::start(Arc::clone(&broker), interval));
+        let server = Arc::new(server);
+        let tuning = Tuning::start(config.clone(), id, parts, &broker, &server);
+        let seen = Seen::default();
+        let below = Arc::new(OfBroker {
+            stores: Arc::clone(&stores),
+            seen: Arc::clone(&seen),
+            refused_certificates: certificates.refused(),
+        });
+        #[cfg(feature = "sql")]
+        let sql = Served::start(config, &stores.plan, &env, &broker, &certificates).await?;
+        let watched = Watched {
+            broker: Arc::clone(&broker),
+            server: Arc::clone(&server),
+            below,
+            allowed_hosts: config.allowed_hosts(),
+            env: env.clone(),
+            #[cfg(feature = "sql")]
+            sql: sql.as_ref().map(|sql| sql.http.clone()),
+        };
+        let http = start.http(watched, &certificates).await?;
+        #[cfg(feature = "grpc")]
+        let grpc = start.grpc(&env, &broker, &certificates).await?;
+        let (weak_server, weak_broker) = (Arc::downgrade(&server), Arc::downgrade(&broker));
+        let folder = stores.plan.folder();
+        let watch = Watch::start(env.clone(), folder, weak_server, weak_broker, seen);
+        let failure = stores.failure();
+        Ok(Self {
+            env,
+            server,
+            http,
+            #[cfg(feature = "grpc")]
+            grpc,
+            #[cfg(feature = "sql")]
+            sql,
+            certificates,
+            broker,
+            member,
+            retention,
+            compaction,
+            tiering,
+            issuer,
+            tuning,
+            watch,
+            failure,
+            stores,
+        })
+    }
+}
+
+impl Starting<'_> {
+    /// Serves health and metrics. Several brokers of a machine need not choose addresses: the default is the first one's.
+    async fn http(&self, watched: Watched, certificates: &Certificates) -> Result<Option<Http>, StartError> {
+        let address = &self.config.http;
+        if address.is_empty() {
+            return Ok(None);
+        }
+        let refused = |error| StartError::Listen { address: address.clone(), error };
+        let listener = match watched.env.net.listen(address).await {
+            Err(error) if !self.config.sources.of("http").is_set() => {
+                tracing::info!(%address, %error, "nothing is served by HTTP; --http chooses another address");
+                return Ok(None);
+            }
+            listener => listener.map_err(refused)?,
+        };
+        let listener = match certificates.of_http() {
+            Some(tls) => tls.secure(listener),
+            None => listener,
+        };
+        Http::start(listener, watched).map(Some).map_err(refused)
+    }
+
+    /// Serves gRPC, if that is wanted.
+    #[cfg(feature = "grpc")]
+    async fn grpc(
+        &self,
+        env: &Env,
+        broker: &Arc<Broker>,
+        certificates: &Certificates,
+    ) -> Result<Option<klamm_grpc::Grpc>, StartError> {
+        let address = &self.config.grpc;
+        if address.is_empty() {
+            return Ok(None);
+        }
+        let refused = |error| StartError::Listen { address: address.clone(), error };
+        let listener = env.net.listen(address).await.map_err(refused)?;
+        let listener = match certificates.of_http() {
+            Some(tls) => tls.secure_http2(listener),
+            None => listener,
+        };
+        klamm_grpc::Grpc::start(listener, Arc::clone(broker), Arc::clone(&env.clock))
+            .map(Some)
+            .map_err(refused)
+    }
+}
