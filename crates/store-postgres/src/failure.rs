@@ -18,6 +18,8 @@ const STATES: &[(&str, bool, &str)] = &[
     ("42", true, ""),
     ("22", true, ""),
     ("54", true, ""),
+    // Raised by our own checks.
+    ("P0001", true, ""),
     ("53100", false, "free space on the server's disk"),
     ("53300", false, "raise max_connections of the server, or lower connections in the URL"),
 ];

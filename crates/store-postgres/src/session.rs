@@ -34,6 +34,10 @@ const QUESTION: &str = "SELECT current_setting('server_version_num')::int / 1000
     (SELECT reset_val FROM pg_settings WHERE name = 'synchronous_commit'), \
     (SELECT reset_val FROM pg_settings WHERE name = 'application_name')";
 
+/// A connection to a pooler outlives the server's restarts and failovers, so each of its transactions asks again.
+const REQUIRE_FSYNC: &str = "DO $$BEGIN IF current_setting('fsync') <> 'on' THEN RAISE EXCEPTION \
+    'fsync is off, so the server may lose acknowledged records; run ALTER SYSTEM SET fsync = on and SELECT pg_reload_conf()'; END IF; END$$";
+
 /// The parameters of a statement, with their types.
 pub(crate) type Arguments<'a> = [(&'a (dyn ToSql + Sync), Type)];
 
@@ -65,7 +69,8 @@ impl Session {
         }
         let is_direct = address.hosts[0].get_application_name() == Some(value(3));
         if address.is_pooled.unwrap_or(!is_direct) {
-            let pooled = Pooled { settings: settings("LOCAL", &address.schema), lock: Mutex::new(()) };
+            let settings = format!("{}; {REQUIRE_FSYNC}", settings("LOCAL", &address.schema));
+            let pooled = Pooled { settings, lock: Mutex::new(()) };
             return Ok(Self { client, pooled: Some(pooled) });
         }
         client.batch_execute(&settings("SESSION", &address.schema)).await.map_err(failed)?;

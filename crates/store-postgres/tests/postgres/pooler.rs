@@ -60,3 +60,25 @@ async fn session_mode_works_and_statement_mode_is_refused() {
     let store = open_ready(&pooler.url()).await;
     suite::appends_during(&Arc::new(store.driver(suite::SHARD)), async {}).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_stops_syncing_behind_the_pooler_gets_no_entries() {
+    let Some((server, pooler)) = pooled("transaction") else { return };
+    let store = open_ready(&pooler.url()).await;
+    let driver = store.driver(ShardId(0));
+    let put = |slot| {
+        let name = Name::Entry(Key { epoch: Epoch(1), slot: Slot(slot) });
+        driver.put(name, vec!["entry".into()], Written::ignore())
+    };
+    put(0).await.unwrap();
+    server.sql("ALTER SYSTEM SET fsync = off").unwrap();
+    server.sql("SELECT pg_reload_conf()").unwrap();
+    // Each of the server's processes takes the change up by itself.
+    let mut slots = 1..10_000;
+    let refused = loop {
+        if let Err(error) = put(slots.next().expect("entries are still taken")).await {
+            break format!("{error:?}");
+        }
+    };
+    assert!(refused.contains("fsync is off"), "{refused}");
+}
