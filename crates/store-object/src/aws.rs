@@ -1,6 +1,6 @@
 //! Where credentials for S3 come from. In order: keys in the environment, a web identity, the profile `AWS_PROFILE`, the container's
 //! endpoint, the default profile, the instance's metadata service.
-//! Invariant: a source that is configured and can't be used is an error. The next source would be another identity.
+//! Invariant: a source that the environment names and can't be used is an error. The next source would be another identity.
 
 mod profile;
 mod temporary;
@@ -58,14 +58,21 @@ pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), String> {
         return Ok((profiles.source(name)?.unwrap_or(machine), profiles.get(name)?.clone()));
     }
     if matches!(machine, Source::Instance) {
-        let profiles = Profiles::load(options)?;
-        if let Ok(profile) = profiles.get("default")
-            && let Some(source) = profiles.source("default")?
-        {
-            return Ok((source, profile.clone()));
+        match default_profile(options) {
+            Ok(Some(found)) => return Ok(found),
+            Ok(None) => {}
+            // Nobody chose it for Klamm: it may be that of a person who logs in to this instance.
+            Err(why) => tracing::warn!(why, "the default AWS profile can't be used; trying the instance's role"),
         }
     }
     Ok((machine, Profile::default()))
+}
+
+/// None if there is none, or it has no credentials.
+fn default_profile(options: &Options) -> Result<Option<(Source, Profile)>, String> {
+    let profiles = Profiles::load(options)?;
+    let Ok(profile) = profiles.get("default") else { return Ok(None) };
+    Ok(profiles.source("default")?.map(|source| (source, profile.clone())))
 }
 
 fn from_environment(options: &Options) -> Result<Option<Source>, String> {

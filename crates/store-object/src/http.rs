@@ -70,7 +70,7 @@ impl Connections {
             .with_tls_config(tls)
             .https_or_http()
             .enable_http1()
-            .wrap_connector(ProxyConnector::new(tcp, options)?);
+            .wrap_connector(ProxyConnector::new(tcp, options));
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)

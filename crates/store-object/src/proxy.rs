@@ -27,7 +27,7 @@ pub(crate) struct ProxyConnector {
 }
 
 impl ProxyConnector {
-    pub(crate) fn new(tcp: HttpConnector, options: &Options) -> Result<Self, String> {
+    pub(crate) fn new(tcp: HttpConnector, options: &Options) -> Self {
         let exempt = variable(options, &["no_proxy", "NO_PROXY"]).unwrap_or_default();
         // The matcher applies `*` to names only, not to addresses.
         let proxy = variable(options, &["https_proxy", "HTTPS_PROXY"]).filter(|_| exempt.trim() != "*");
@@ -35,12 +35,11 @@ impl ProxyConnector {
         // The matcher drops a URL that it can't parse.
         let parsed = builder().build().intercept(&Uri::from_static("https://store.invalid"));
         if proxy.is_some() && parsed.is_none_or(|parsed| parsed.uri().scheme_str() != Some("http")) {
-            return Err(
-                "HTTPS_PROXY must be http://[user:password@]host:port: correct it, or set NO_PROXY=*"
-                    .to_owned(),
-            );
+            // It may be meant for other programs. The value may have a password.
+            tracing::warn!("HTTPS_PROXY is not http://[user:password@]host:port; connecting without a proxy");
+            return Self { tcp, matcher: Arc::new(Matcher::builder().build()) };
         }
-        Ok(Self { tcp, matcher: Arc::new(builder().no(exempt).build()) })
+        Self { tcp, matcher: Arc::new(builder().no(exempt).build()) }
     }
 }
 

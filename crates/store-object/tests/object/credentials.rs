@@ -165,6 +165,16 @@ async fn profiles_select_keys_and_region() {
 }
 
 #[tokio::test]
+async fn an_unusable_default_profile_leaves_the_instances_role() {
+    for config in ["[default]\nsso_session = company", "[default]\nS3CRET"] {
+        let (folder, home) = home(config);
+        fs::remove_file(folder.file(".aws/credentials")).unwrap();
+        let login = Cloud::new().login("s3://klamm", &[("HOME", home.as_str())]).await.unwrap();
+        assert!(login.contains("=INSTANCE/"), "{config}: {login}");
+    }
+}
+
+#[tokio::test]
 async fn unusable_profiles_are_errors() {
     let cloud = Cloud::new();
     for (config, profile, cause) in [
@@ -173,7 +183,7 @@ async fn unusable_profiles_are_errors() {
         (CONFIG, "sso", "aws configure export-credentials --profile sso"),
         (CONFIG, "cycle", "cycle of source_profile"),
         (CONFIG, "half", "needs both"),
-        ("[default]\nS3CRET", "", "config, line 2"),
+        ("[default]\nS3CRET", "default", "config, line 2"),
     ] {
         let (_folder, home) = home(config);
         let error = cloud
@@ -276,7 +286,7 @@ async fn https_goes_through_the_proxy() {
         ("http://user:S3CRET@", "", "(HTTPS_PROXY): tunnel error: proxy authorization required"),
         ("", "localhost, 127.0.0.0/8", "Ok"),
         ("", "*", "Ok"),
-        ("socks5://user:S3CRET@", "", "HTTPS_PROXY must be"),
+        ("socks5://user:S3CRET@", "", "Ok"),
     ] {
         let mut options = environment();
         options.insert("AWS_CA_BUNDLE".to_owned(), certificate.display().to_string());
