@@ -87,12 +87,15 @@ pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<
             trial.live(bench.millis(100..500))?;
             trial.kill()?;
             trial.counts.faults += 1;
-            trial.restart()?;
             lock(&injector).limit.get_or_insert_default();
+            trial.restart()?;
         }
-        trial.finish()?;
+        let (broker, _) = trial.finish()?;
         let Injector { requests, conflicts, throttled, .. } = *lock(&injector);
         println!("  of {requests} requests, {conflicts} got 409 and {throttled} got 429");
+        if conflicts == 0 || throttled == 0 {
+            return Err(broker.wrong("did not meet both errors, so the row shows nothing"));
+        }
         Ok(())
     })
 }

@@ -27,6 +27,9 @@ const STEP: Duration = Duration::from_millis(50);
 /// The short form checks that writes resume; how soon depends on the machine, and only longer runs judge it.
 const SHORT_LIMIT: Duration = Duration::from_secs(60);
 pub(super) const SHORT: u32 = 4;
+/// After these restarts the cluster runs for longer than a pause may be: its shards are spread again meanwhile.
+const WATCHED_ONE_IN: u32 = 5;
+const WATCHED_FOR: Duration = Duration::from_secs(12);
 
 /// Keeps every core busy until the result is dropped.
 fn busy_cores() -> Arc<()> {
@@ -62,17 +65,21 @@ pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<
         let mut trial = Trial::at_pace(bench, folder, first, &addresses, PACE, counts)?;
         let before = ids(&mut trial)?;
         let (busy, mut pauses) = (busy_cores(), Vec::new());
-        for _ in 0..now {
+        for restart in 1..=now {
             trial.live(bench.millis(200..2000))?;
             others.iter_mut().for_each(Broker::kill);
             trial.kill()?;
             trial.live(bench.millis(0..500))?;
             Broker::start_all(others.iter_mut().chain([&mut trial.broker]))?;
-            pauses.push(pause(&mut trial, limit)?);
+            let mut longest = pause(&mut trial, limit)?;
+            if count > SHORT && restart % WATCHED_ONE_IN == 0 {
+                longest = longest.max(later_pause(&mut trial)?);
+            }
+            pauses.push(longest);
             trial.counts.faults += 1;
         }
         drop(busy);
-        println!("  over {what}, all partitions took records again after {pauses:.1?}");
+        println!("  over {what}, the longest pauses of a partition were {pauses:.1?}");
         let after = ids(&mut trial)?;
         let (broker, _) = trial.finish()?;
         if after != before {
@@ -98,6 +105,22 @@ fn pause(trial: &mut Trial<'_>, limit: Duration) -> Result<Duration, Stop> {
     }
     trial.counts.resumed = trial.counts.resumed.max(back.elapsed());
     Ok(back.elapsed())
+}
+
+/// The longest time for which a partition takes no record, once all have taken one.
+fn later_pause(trial: &mut Trial<'_>) -> Result<Duration, Stop> {
+    trial.take_silence();
+    trial.live(WATCHED_FOR)?;
+    // A silence counts when it ends.
+    pause(trial, RESUME_LIMIT)?;
+    let silence = trial.take_silence();
+    if silence > RESUME_LIMIT {
+        return Err(trial
+            .broker
+            .late(&format!("has a partition that paused for {silence:.1?} after it was back")));
+    }
+    trial.counts.resumed = trial.counts.resumed.max(silence);
+    Ok(silence)
 }
 
 /// The id at each address, once all brokers are listed.
