@@ -5,8 +5,8 @@
 use bytes::Bytes;
 use klamm_records::*;
 
-const JAVA: &str = include_str!("golden/java-kafka-clients-4.1.0.txt");
-const PYTHON: &str = include_str!("golden/kafka-python-3.0.12.txt");
+const JAVA: &str = include_str!("../golden/java-kafka-clients-4.1.0.txt");
+const PYTHON: &str = include_str!("../golden/kafka-python-3.0.12.txt");
 const T: i64 = 1_700_000_000_000;
 
 type Row = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(Vec<u8>, Option<Vec<u8>>)>);

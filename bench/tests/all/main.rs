@@ -1,0 +1,4 @@
+//! What the hot paths copy, and how they wait.
+
+mod copies;
+mod waiting;

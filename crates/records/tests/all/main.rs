@@ -1,0 +1,4 @@
+//! Batches against fixed bytes, and by their properties.
+
+mod golden;
+mod properties;

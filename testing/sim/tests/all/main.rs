@@ -1,0 +1,6 @@
+//! Scenarios in the simulator.
+
+mod full;
+mod memory;
+mod seeds;
+mod start;
