@@ -2,8 +2,9 @@
 //!
 //! Contract: each record counts exactly once. One Kafka transaction has a step's results, its changes of the state, and its source offsets.
 //!
-//! Code map: here, what a view is. `supervisor` starts the views of this process. `runner` is one view's loop. `pipeline` splits its query into `stage`s, and
-//! `grouping` keeps its groups with the help of `folding`. `watermark` says which windows are complete, and `emit` what goes out.
+//! Code map: here, how a view is created and inspected. `supervisor` starts the views of this process. `runner` is one view's loop.
+//! `pipeline` splits its query into `stage`s, and `grouping` keeps its groups with the help of `folding`.
+//! `watermark` says which windows are complete, and `emit` what goes out.
 //! `checkpoint` has the form of the state's topic, `outbox` the results that wait, and `results` the view's table.
 
 mod checkpoint;
@@ -21,20 +22,19 @@ mod watermark;
 use std::{sync::Arc, time::Duration};
 
 use datafusion::{catalog::TableProvider, common::plan_err, error::Result};
-use klamm_client::{At, ErrorCode, NewTopic};
-use serde::{Deserialize, Serialize};
+use klamm_client::{At, NewTopic};
 use serde_json::{Value, json};
 
 use self::pipeline::Pipeline;
 pub(crate) use self::supervisor::supervise;
 use crate::{
-    Access, Caller, Error,
-    database::Shared,
+    Access, Error,
+    entry::{Emit, VIEW_PREFIX, View},
     error::of_broker,
     gc::{Data, Staged},
     options::Options,
     scope::Scope,
-    topic::Layout,
+    shared::Shared,
 };
 
 /// What `WITH (…)` may have.
@@ -47,44 +47,6 @@ pub(crate) const OPTIONS: &[&str] = &[
     "dead_letter_topic",
     "commit_interval",
 ];
-/// A view's state topic, group and transactional id have this before the view's id.
-const PREFIX: &str = "__sql-";
-
-/// What the catalog knows of a materialized view.
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct View {
-    /// Also the folder of its table.
-    pub(crate) id: String,
-    pub(crate) is_paused: bool,
-    query: String,
-    owner: Caller,
-    source: Source,
-    topic: String,
-    emit: Emit,
-    watermark_delay_ms: i64,
-    idle_timeout_ms: i64,
-    commit_interval_ms: i64,
-    dead_letter_topic: Option<String>,
-}
-
-/// The topic that a view follows. It keeps the columns that it had when the view was created.
-#[derive(Clone, Serialize, Deserialize)]
-struct Source {
-    /// Its name in the query.
-    table: String,
-    topic: String,
-    layout: Layout,
-}
-
-/// When a result goes out.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Emit {
-    /// Once, when it can't change any more.
-    Final,
-    /// Whenever it changes.
-    Changes,
-}
 
 impl View {
     /// Checks the query, and makes the topics and the table. The view runs once the catalog has it.
@@ -158,7 +120,7 @@ impl View {
     }
 
     fn state_name(&self) -> String {
-        format!("{PREFIX}{}", self.id)
+        format!("{VIEW_PREFIX}{}", self.id)
     }
 
     fn idle_timeout(&self) -> Duration {
@@ -183,23 +145,6 @@ impl View {
     /// Whoever runs the view commits nothing more, and has to look at the catalog again.
     pub(crate) async fn fence(&self, shared: &Shared) -> Result<()> {
         shared.own_client()?.abort_transaction(&self.state_name()).await.map_err(of_broker)
-    }
-
-    /// Fences the view with this id, and deletes its state, if there is any. The topic with the results stays.
-    pub(crate) async fn delete_state(shared: &Shared, id: &str) -> Result<()> {
-        let (client, name) = (shared.own_client()?, format!("{PREFIX}{id}"));
-        client.abort_transaction(&name).await.map_err(of_broker)?;
-        for (_, deleted) in client.delete_topics(std::slice::from_ref(&name)).await.map_err(of_broker)? {
-            if let Err(error) = deleted
-                && error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-            {
-                return Err(of_broker(error));
-            }
-        }
-        shared.views_changed.notify_one();
-        // A view that has never committed has no group.
-        let _ = client.delete_group(&name).await;
-        Ok(())
     }
 
     /// A row of `SHOW QUERIES`. It is read from the state's topic, so every broker can tell it.

@@ -1,27 +1,23 @@
-//! What all sessions share: threads, memory, the store, and the views that run.
+//! Opens a database: its threads, its memory pools, its store, and the views that run.
 //!
 //! Invariant: all work on SQL happens on the database's own threads. Views have others than statements.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use datafusion::{
-    common::plan_datafusion_err,
-    error::Result,
-    execution::{
-        cache::cache_manager::CacheManagerConfig,
-        memory_pool::{FairSpillPool, GreedyMemoryPool, MemoryPool},
-        runtime_env::{RuntimeEnv, RuntimeEnvBuilder},
-    },
+use datafusion::execution::{
+    cache::cache_manager::CacheManagerConfig,
+    memory_pool::{FairSpillPool, GreedyMemoryPool, MemoryPool},
+    runtime_env::{RuntimeEnv, RuntimeEnvBuilder},
 };
-use klamm_client::Client;
 use klamm_env::Env;
-use tokio::{
-    runtime::Handle,
-    sync::{Notify, Semaphore},
-};
+use tokio::sync::{Notify, Semaphore};
 
 use crate::{
-    Caller, Dialect, Error, FileAccess, Host, OpenStore, Session, continuous, files::Files, gc, store::Store,
+    Caller, Dialect, Error, FileAccess, Host, OpenStore, Session, continuous,
+    file_access::Files,
+    gc,
+    shared::{Limits, Shared},
+    store::Store,
     threads::Threads,
 };
 
@@ -39,47 +35,10 @@ pub struct Settings {
     pub limits: Limits,
 }
 
-/// What statements may use.
-#[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// For all statements together. Sorts and groups that need more use temporary files, and joins fail. All views have as much again.
-    pub memory_bytes: usize,
-    /// So many statements run at a time, and the others wait.
-    pub running: usize,
-    /// From a statement's arrival to its last row.
-    pub time: Duration,
-    /// Whether statements get only the processor time that no other thread wants. Only on Linux.
-    pub gives_way: bool,
-}
-
-impl Default for Limits {
-    /// For a program that has the database to itself.
-    fn default() -> Self {
-        Self { memory_bytes: 1 << 30, running: 64, time: Duration::MAX, gives_way: false }
-    }
-}
-
 /// Topics, tables and views. Dropping it ends its statements and stops its views.
 pub struct Database {
     shared: Arc<Shared>,
     _threads: [Threads; 2],
-}
-
-pub(crate) struct Shared {
-    pub(crate) env: Env,
-    pub(crate) host: Box<dyn Host>,
-    pub(crate) threads: Handle,
-    pub(crate) limits: Limits,
-    pub(crate) running: Arc<Semaphore>,
-    /// Places for statements that wait for their readers, and have let others run meanwhile.
-    pub(crate) stalled: Semaphore,
-    pub(crate) for_statements: Arc<RuntimeEnv>,
-    /// With memory of its own: a greedy statement must not make views fail.
-    pub(crate) for_views: Arc<RuntimeEnv>,
-    pub(crate) store: Option<Store>,
-    pub(crate) files: Files,
-    pub(crate) runs_views: bool,
-    pub(crate) views_changed: Notify,
 }
 
 impl Database {
@@ -126,21 +85,5 @@ impl Database {
     /// A session of the caller. `dialect` adds the habits of another database.
     pub fn session(&self, caller: Caller, dialect: Option<Arc<dyn Dialect>>) -> Session {
         Session::new(Arc::clone(&self.shared), caller, dialect)
-    }
-}
-
-impl Shared {
-    pub(crate) fn store(&self) -> Result<&Store> {
-        self.store.as_ref().ok_or_else(|| plan_datafusion_err!("tables and views need a store that all brokers reach: set sql.store, such as s3://BUCKET/PREFIX"))
-    }
-
-    /// A client with the rights of the program.
-    pub(crate) fn own_client(&self) -> Result<Client> {
-        self.host.client(&Caller::PROGRAM).ok_or_else(|| plan_datafusion_err!("this database has no broker"))
-    }
-
-    /// An id that no table or view had before.
-    pub(crate) fn new_id(&self, name: &str) -> String {
-        format!("{name}-{:012x}", self.env.entropy.u64() >> 16)
     }
 }

@@ -10,15 +10,15 @@ use klamm_client::{ErrorCode, NewTopic};
 
 use crate::{
     Access, Caller, ErrorKind,
-    continuous::View,
-    database::Shared,
+    entry::{Entry, Layout, View},
     error::of_broker,
     gc::{self, Data, Staged},
+    lock::with_lock,
     plan::{IfExists, New},
     scope::Scope,
-    store::{Entry, is_name, with_lock},
+    shared::Shared,
+    store::is_name,
     table,
-    topic::Layout,
 };
 
 /// An id, and the topic with a view's state, are longer than the name.

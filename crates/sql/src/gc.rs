@@ -14,12 +14,14 @@
 use std::{sync::Arc, time::Duration};
 
 use datafusion::{error::Result, object_store::path::Path};
+use klamm_client::ErrorCode;
 
 use crate::{
     ErrorKind,
-    continuous::View,
-    database::Shared,
-    store::{Entry, is_name},
+    entry::{Entry, VIEW_PREFIX},
+    error::of_broker,
+    shared::Shared,
+    store::is_name,
 };
 
 const MARKERS: &str = "_gc";
@@ -69,7 +71,7 @@ impl Data {
     /// Idempotent.
     pub(crate) async fn delete(&self, shared: &Shared) -> Result<()> {
         if self.is_view {
-            Box::pin(View::delete_state(shared, &self.id)).await?;
+            Box::pin(delete_view_state(shared, &self.id)).await?;
         }
         shared.store()?.remove_table(&self.id).await
     }
@@ -89,6 +91,23 @@ impl Data {
         }
         store.delete(&self.marker(state)).await
     }
+}
+
+/// Fences the view with this id, and deletes its state, if there is any. The topic with the results stays.
+async fn delete_view_state(shared: &Shared, id: &str) -> Result<()> {
+    let (client, name) = (shared.own_client()?, format!("{VIEW_PREFIX}{id}"));
+    client.abort_transaction(&name).await.map_err(of_broker)?;
+    for (_, deleted) in client.delete_topics(std::slice::from_ref(&name)).await.map_err(of_broker)? {
+        if let Err(error) = deleted
+            && error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+        {
+            return Err(of_broker(error));
+        }
+    }
+    shared.views_changed.notify_one();
+    // A view that has never committed has no group.
+    let _ = client.delete_group(&name).await;
+    Ok(())
 }
 
 /// Data that the catalog does not have yet. They are deleted if their statement fails or is cancelled.

@@ -4,22 +4,31 @@
 //! not at all. Nobody reads or writes more than the access control lists allow for the topic of that name. Topics are reached through a Kafka
 //! client only, so the broker may be Apache Kafka.
 //!
-//! Code map: a [`Database`] has the threads, the memory and the `store`. A [`Session`] runs a caller's statements within the limits.
-//! `scope` finds what a name means, `plan` turns text into an action, and `execute` carries it out; `define` and `show` help it.
-//! `topic`, `table` and `files` are the kinds of tables. `continuous` runs materialized views.
+//! Code map: a [`Database`] has the threads, the memory and the `store`, all in `shared`. The store keeps each `entry` of the catalog,
+//! which changes under a `lock`, and the `delta` tables. A [`Session`] runs a caller's statements within the limits, in its `scope`.
+//! `resolve` finds what a name means, `plan` turns text into an action, and `execute` carries it out; `define` and `show` help it.
+//! `topic`, `table` and `files` are the kinds of tables; `file_access` says which files are allowed. `continuous` runs materialized views.
 
 mod continuous;
 mod database;
 mod define;
+mod delta;
+mod dialect;
+mod entry;
 mod error;
 mod execute;
+mod file_access;
 mod files;
 mod gc;
 mod host;
+mod lock;
 mod options;
 mod plan;
+mod progress;
+mod resolve;
 mod scope;
 mod session;
+mod shared;
 mod show;
 mod size;
 mod store;
@@ -27,14 +36,15 @@ mod table;
 mod threads;
 mod topic;
 
-pub use database::{Database, Limits, Settings};
+pub use database::{Database, Settings};
 pub use datafusion::arrow;
+pub use dialect::Dialect;
 pub use error::{Error, ErrorKind};
-pub use files::FileAccess;
+pub use file_access::FileAccess;
 pub use host::{Access, Caller, Host, OverClient};
 pub use klamm_sql_core::{ColumnSchema, Form, Renderer, Statement, TableSchema, as_text, quoted};
-pub use plan::Dialect;
+pub use progress::Progress;
 pub use scope::CATALOG;
 pub use session::{Answer, Description, Session, parameter};
+pub use shared::Limits;
 pub use store::OpenStore;
-pub use topic::Progress;

@@ -10,7 +10,7 @@ use datafusion::{
     error::Result,
     logical_expr::{CreateMemoryTable, DdlStatement, DmlStatement, LogicalPlan, LogicalPlanBuilder, WriteOp},
     optimizer::Analyzer,
-    prelude::{SessionContext, cast, ident},
+    prelude::{cast, ident},
     sql::{
         parser::Statement as Parsed,
         planner::object_name_to_table_reference,
@@ -24,26 +24,14 @@ use klamm_sql_core::{
 use serde_json::Value;
 
 use crate::{
-    Caller, Description, Statement, continuous,
+    Description, Statement, continuous,
+    entry::Entry,
     options::Options,
     scope::{Scope, own_name},
     show::Show,
     size::{check_plan, check_statement},
-    store::Entry,
     topic::{TopicTable, hidden},
 };
-
-/// The habits of another database, whose clients connect.
-pub trait Dialect: Send + Sync {
-    /// Adds schemas and functions to a new session.
-    ///
-    /// # Errors
-    /// If the session can't take them.
-    fn prepare(&self, context: &SessionContext, caller: &Caller) -> Result<()>;
-
-    /// Parses a statement. None leaves it to Klamm.
-    fn parse(&self, statement: &Statement) -> Option<Ansi>;
-}
 
 /// What a statement asks for.
 pub(crate) enum Action {

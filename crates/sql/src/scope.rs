@@ -1,6 +1,4 @@
-//! What names mean for one caller: an entry of the catalog, else a topic, else a file.
-//!
-//! Invariant: within a statement, a name is looked up once. So a statement sees one snapshot of each table.
+//! One caller's scope: its rights, its DataFusion session, and the tables that `resolve` has found for the current statement.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,30 +9,22 @@ use async_trait::async_trait;
 use datafusion::{
     catalog::{MemoryCatalogProvider, SchemaProvider, TableProvider},
     common::{TableReference, plan_datafusion_err, plan_err},
-    datasource::ViewTable,
     error::{DataFusionError, Result},
     execution::{SessionStateBuilder, runtime_env::RuntimeEnv},
     prelude::{SessionConfig, SessionContext},
 };
 use deltalake_core::delta_datafusion::planner::DeltaPlanner;
-use futures_util::{FutureExt as _, future::BoxFuture};
 use klamm_client::{Client, ErrorCode};
 use parking_lot::Mutex;
 
 use crate::{
-    Access, Caller, Dialect, ErrorKind, Progress,
-    database::Shared,
-    error::of_broker,
-    store::{Entry, is_name},
-    table::Stored,
-    topic::{Layout, TopicTable},
+    Access, Caller, Dialect, ErrorKind, Progress, entry::Entry, error::of_broker, shared::Shared,
+    store::is_name,
 };
 
 /// The name of the only database.
 pub const CATALOG: &str = "klamm";
 const SCHEMA: &str = "public";
-/// Views may be built on views so deep.
-const DEPTH_MAX: usize = 16;
 
 pub(crate) struct Scope {
     pub(crate) shared: Arc<Shared>,
@@ -43,14 +33,14 @@ pub(crate) struct Scope {
     pub(crate) dialect: Option<Arc<dyn Dialect>>,
     pub(crate) progress: Arc<Progress>,
     client: Option<Client>,
-    found: Arc<Mutex<Found>>,
+    pub(crate) found: Arc<Mutex<Found>>,
 }
 
 /// What the current statement has looked up.
 #[derive(Default)]
-struct Found {
-    tables: BTreeMap<String, Arc<dyn TableProvider>>,
-    depth: usize,
+pub(crate) struct Found {
+    pub(crate) tables: BTreeMap<String, Arc<dyn TableProvider>>,
+    pub(crate) depth: usize,
 }
 
 impl Scope {
@@ -77,7 +67,7 @@ impl Scope {
             ["arrow_cast", "arrow_try_cast"].into_iter().for_each(|name| context.deregister_udf(name));
         }
         #[cfg(feature = "onnx")]
-        context.register_udf(crate::files::onnx_predictor(Arc::clone(shared), caller.clone()));
+        context.register_udf(onnx_predictor(Arc::clone(shared), caller.clone()));
         let found = Arc::default();
         let catalog = context.catalog(CATALOG).expect("it was just made");
         catalog.register_schema(SCHEMA, Arc::new(FoundSchema(Arc::downgrade(&found))))?;
@@ -158,36 +148,8 @@ impl Scope {
         }
     }
 
-    async fn names(&self) -> Result<BTreeSet<String>> {
+    pub(crate) async fn names(&self) -> Result<BTreeSet<String>> {
         Ok(self.entries().await?.into_keys().chain(self.topics().await?).collect())
-    }
-
-    /// Looks up every table, for a statement about the catalog itself. One that can't be read hides no other.
-    pub(crate) async fn find_all(&self) -> Result<()> {
-        for name in self.names().await? {
-            let _ = self.find(&name).await;
-        }
-        Ok(())
-    }
-
-    /// Makes the table of this name known to the planner.
-    pub(crate) fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Arc<dyn TableProvider>>>> {
-        async move {
-            if let Some(known) = self.found(name) {
-                return Ok(Some(known));
-            }
-            if self.found.lock().depth == DEPTH_MAX {
-                return plan_err!(
-                    "the view {name} is built on itself, or on more than {DEPTH_MAX} other views"
-                );
-            }
-            self.found.lock().depth += 1;
-            let table = self.look_up(name).await;
-            let mut found = self.found.lock();
-            found.depth = found.depth.saturating_sub(1);
-            Ok(table?.inspect(|table| _ = found.tables.insert(name.to_owned(), Arc::clone(table))))
-        }
-        .boxed()
     }
 
     pub(crate) fn found(&self, name: &str) -> Option<Arc<dyn TableProvider>> {
@@ -197,29 +159,6 @@ impl Scope {
     /// Lets a name mean this table in the current statement.
     pub(crate) fn pin(&self, name: &str, table: Arc<dyn TableProvider>) {
         self.found.lock().tables.insert(name.to_owned(), table);
-    }
-
-    async fn look_up(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
-        let entry = self.entry(name).await?;
-        // Tables and topics check this when they are read: whoever only inserts needs their columns, too.
-        if matches!(entry, Some(Entry::View { .. } | Entry::External { .. } | Entry::Materialized(_))) {
-            self.check(Access::Read, name)?;
-        }
-        Ok(Some(match entry {
-            Some(Entry::Table(definition)) => Arc::new(Stored::open(self, name, definition).await?),
-            Some(Entry::Topic { topic, layout }) => Arc::new(TopicTable::new(self, &topic, layout)?),
-            Some(Entry::View { query }) => {
-                Arc::new(ViewTable::new(self.plan_text(&query).await?, Some(query)))
-            }
-            Some(Entry::External { statement }) => {
-                self.external_table(&self.plan_text(&statement).await?).await?
-            }
-            Some(Entry::Materialized(view)) => view.table(self).await?,
-            None if self.has_topic(name).await? => {
-                Arc::new(TopicTable::new(self, name, Layout::of_topic(self, name).await?)?)
-            }
-            None => return self.file_table(name).await,
-        }))
     }
 
     /// The error for a name that means nothing.
@@ -253,6 +192,18 @@ pub(crate) fn own_name(name: &TableReference) -> Result<&str> {
         true => Ok(name.table()),
         false => plan_err!("there is only the schema {SCHEMA}; a name with dots needs quotes: \"{name}\""),
     }
+}
+
+/// The function `onnx_predict`, which reads its models as statements read files.
+#[cfg(feature = "onnx")]
+fn onnx_predictor(shared: Arc<Shared>, caller: Caller) -> datafusion::logical_expr::ScalarUDF {
+    use datafusion::object_store::ObjectStoreExt as _;
+    klamm_sql_core::functions::onnx::predictor(move |file| {
+        let url = shared.admit_file(&caller, Access::Read, file)?;
+        let store = shared.files.runtime.object_store(&url)?;
+        let read = async { store.get(url.prefix()).await?.bytes().await };
+        Ok(klamm_env::busy(|| shared.threads.block_on(read))?.into())
+    })
 }
 
 /// Shows DataFusion what was looked up.

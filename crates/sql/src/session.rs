@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use crate::{
-    Caller, Dialect, Error, ErrorKind, Progress, Statement, database::Shared, plan::Action, scope::Scope,
+    Caller, Dialect, Error, ErrorKind, Progress, Statement, plan::Action, scope::Scope, shared::Shared,
 };
 
 /// A statement whose reader takes no rows for so long lets another run.

@@ -16,7 +16,7 @@ use klamm_client::Lag;
 use klamm_sql_core::functions::time_type;
 use serde_json::{Value, json};
 
-use crate::{error::of_broker, scope::Scope, store::Entry};
+use crate::{entry::Entry, error::of_broker, scope::Scope};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Show {

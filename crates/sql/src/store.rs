@@ -3,13 +3,12 @@
 //! ```text
 //! _catalog/NAME.json      what the name means: an Entry
 //! NAME-ID/                a Delta table
-//! _locks/, _gc/           empty objects of statements in progress: see `lock` and `crate::gc`
+//! _locks/, _gc/           empty objects of statements in progress: see `crate::lock` and `crate::gc`
 //! ```
 //!
 //! Contract: any number of processes may use one store. A name is taken by a put that succeeds only if its object is absent.
 
 mod bridge;
-mod lock;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -27,16 +26,10 @@ use deltalake_core::{
 };
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use url::Url;
 
-pub(crate) use self::{bridge::Bridge, lock::with_lock};
-use crate::{
-    ErrorKind,
-    continuous::View,
-    table::{Definition, Delta},
-    topic::Layout,
-};
+pub(crate) use self::bridge::Bridge;
+use crate::{ErrorKind, delta::Delta, entry::Entry};
 
 /// Opens the bucket that a URL such as `s3://bucket/prefix` names, and tells the prefix. The error is for people.
 pub type OpenStore = dyn Fn(&str) -> Result<(Arc<dyn object_store::ObjectStore>, object_store::path::Path), String>
@@ -46,33 +39,6 @@ pub type OpenStore = dyn Fn(&str) -> Result<(Arc<dyn object_store::ObjectStore>,
 /// How DataFusion and delta-rs name the store. Delta logs have relative paths only.
 const ROOT: &str = "klamm://tables/";
 const CATALOG: &str = "_catalog";
-
-/// What a name means. This is a persisted format: new fields need defaults.
-#[derive(Serialize, Deserialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
-pub(crate) enum Entry {
-    Table(Definition),
-    Topic { topic: String, layout: Layout },
-    View { query: String },
-    External { statement: String },
-    Materialized(Box<View>),
-}
-
-impl Entry {
-    pub(crate) fn kind(&self) -> &'static str {
-        match self {
-            Self::Table(_) => "table",
-            Self::Topic { .. } => "topic",
-            Self::View { .. } => "view",
-            Self::External { .. } => "table of files",
-            Self::Materialized(_) => "materialized view",
-        }
-    }
-
-    fn bytes(&self) -> PutPayload {
-        serde_json::to_vec_pretty(self).expect("all keys are texts").into()
-    }
-}
 
 /// Whether a topic could have this name. Tables have the same names, because the same access control lists hold for them.
 pub(crate) fn is_name(name: &str) -> bool {
@@ -229,16 +195,4 @@ fn without_dots(path: &std::path::Path) -> std::path::PathBuf {
     let mut plain = std::path::PathBuf::new();
     path.iter().for_each(|part| if part == ".." { _ = plain.pop() } else { plain.push(part) });
     plain
-}
-
-#[cfg(test)]
-#[test]
-fn entries_keep_their_form() {
-    for text in [
-        r#"{"kind":"table","id":"t-1","primary_key":["a"],"defaults":{"b":"now()"}}"#,
-        r#"{"kind":"topic","topic":"t","layout":{"format":"csv","columns":[["a","List(Int64)"]]}}"#,
-        r#"{"kind":"view","query":"SELECT 1"}"#,
-    ] {
-        assert_eq!(serde_json::to_string(&serde_json::from_str::<Entry>(text).unwrap()).unwrap(), text);
-    }
 }

@@ -1,6 +1,5 @@
 //! A table of one's own: a Delta table with a primary key and defaults. `write` changes its rows.
 
-pub(crate) mod delta;
 mod write;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -15,27 +14,18 @@ use datafusion::{
     physical_plan::ExecutionPlan,
     prelude::{DataFrame, Expr},
 };
-use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{delta::Delta, write::held};
+pub(crate) use self::write::held;
 use crate::{
     Access, Error,
+    delta::{self, Delta},
+    entry::Definition,
     gc::{Data, Staged},
     scope::Scope,
 };
 
 /// Old versions can be read for so long.
 const HISTORY: Duration = Duration::from_hours(24);
-
-/// What the catalog knows of a table. The columns are in the Delta log.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Definition {
-    /// The name of its folder.
-    pub(crate) id: String,
-    primary_key: Vec<String>,
-    /// SQL, by column.
-    defaults: BTreeMap<String, String>,
-}
 
 /// Writes a new table with its first rows. The catalog does not have it yet.
 pub(crate) async fn create(

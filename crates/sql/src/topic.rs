@@ -25,7 +25,6 @@ use datafusion::{
 use klamm_client::{At, Client, TopicPartition};
 use tokio::sync::OnceCell;
 
-pub use self::scan::Progress;
 use self::{
     bounds::Bounds,
     decode::hidden_fields,
@@ -34,10 +33,10 @@ use self::{
 };
 pub(crate) use self::{
     decode::Decoder,
-    format::{Format, Layout, bytes_of, texts},
+    format::{bytes_of, texts},
     insert::{FirstError, producer},
 };
-use crate::{error::of_broker, scope::Scope};
+use crate::{entry::Layout, error::of_broker, progress::Progress, scope::Scope};
 
 /// One decodes while another waits for the broker.
 const READERS_PER_CORE: usize = 2;

@@ -22,7 +22,10 @@ use super::{
     pipeline::Grouped,
     results,
 };
-use crate::topic::{Format, bytes_of, hidden};
+use crate::{
+    entry::Format,
+    topic::{bytes_of, hidden},
+};
 
 #[derive(Default)]
 pub(super) struct Output {

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use datafusion::{arrow::array::RecordBatch, common::runtime::JoinSet, error::Result};
 
 use super::{Emit, View, checkpoint::results_record, emit::Output, results};
-use crate::{ErrorKind, scope::Scope, table::Delta};
+use crate::{ErrorKind, delta::Delta, scope::Scope};
 
 /// After a write, the table rests so long, or four times as long as the write took.
 const PAUSE_MIN: Duration = Duration::from_secs(1);

@@ -27,14 +27,14 @@ use klamm_sql_core::{
 };
 
 use super::{
-    Source,
     folding::{Folding, Role},
     stage::{Stage, replace_scans, scans},
 };
 use crate::{
     Statement,
+    delta::storable,
+    entry::Source,
     scope::Scope,
-    table::delta::storable,
     topic::{Decoder, TopicTable},
 };
 

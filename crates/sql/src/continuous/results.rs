@@ -24,11 +24,8 @@ use klamm_client::Record;
 
 use super::Emit;
 use crate::{
+    delta::{Delta, append, new, old, on_this_version, provider, upsert},
     scope::Scope,
-    table::{
-        Delta,
-        delta::{append, new, old, on_this_version, provider, upsert},
-    },
     topic::texts,
 };
 

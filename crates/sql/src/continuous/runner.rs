@@ -26,12 +26,12 @@ use super::{
     grouping::is_late,
     outbox::Outbox,
     pipeline::Pipeline,
-    supervisor::runnable,
 };
 use crate::{
-    database::Shared,
+    entry::Entry,
     error::of_broker,
     scope::Scope,
+    shared::Shared,
     topic::{FirstError, TopicTable, producer},
 };
 
@@ -40,6 +40,15 @@ const STEP_BYTES: usize = 16 << 20;
 const FETCH_BYTES: usize = 4 << 20;
 /// How often new partitions are looked for, and joined tables are read again.
 const REFRESH: Duration = Duration::from_secs(10);
+
+/// The view with this id, if the catalog has it and it is not paused.
+pub(super) async fn runnable(shared: &Shared, id: &str) -> Result<Option<View>> {
+    let (name, _) = id.rsplit_once('-').unwrap_or_default();
+    Ok(match shared.store()?.entry(name).await? {
+        Some(Entry::Materialized(view)) if view.id == id && !view.is_paused => Some(*view),
+        _ => None,
+    })
+}
 
 pub(super) struct Runner {
     scope: Arc<Scope>,

@@ -8,12 +8,15 @@ use std::{
     time::Duration,
 };
 
-use datafusion::{common::runtime::SpawnedTask, error::Result};
+use datafusion::common::runtime::SpawnedTask;
 use klamm_client::Client;
 use tokio::time::{sleep, timeout};
 
-use super::{PREFIX, View, checkpoint, runner::Runner};
-use crate::{Error, ErrorKind, database::Shared, store::Entry};
+use super::{
+    checkpoint,
+    runner::{Runner, runnable},
+};
+use crate::{Error, ErrorKind, entry::VIEW_PREFIX, shared::Shared};
 
 /// How often the leaders are looked at, if there are views and if there are none.
 const LOOK: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
@@ -27,7 +30,7 @@ pub(crate) async fn supervise(shared: Arc<Shared>, client: Client) {
         let mut has_none = false;
         if let Ok(topics) = client.topics().await {
             let views = topics.iter().filter_map(|topic| {
-                Some((topic.name.strip_prefix(PREFIX)?, topic.partitions.first()?.leader))
+                Some((topic.name.strip_prefix(VIEW_PREFIX)?, topic.partitions.first()?.leader))
             });
             has_none = views.clone().next().is_none();
             let own: BTreeSet<_> = views
@@ -66,18 +69,9 @@ async fn keep_running(shared: Arc<Shared>, client: Client, id: String) {
                     "a materialized view failed; it goes on from its last commit"
                 );
             }
-            checkpoint::note_error(&client, &format!("{PREFIX}{id}"), error).await;
+            checkpoint::note_error(&client, &format!("{VIEW_PREFIX}{id}"), error).await;
         }
         sleep(pause).await;
         pause = PAUSE_MAX.min(pause * 2);
     }
-}
-
-/// The view with this id, if the catalog has it and it is not paused.
-pub(super) async fn runnable(shared: &Shared, id: &str) -> Result<Option<View>> {
-    let (name, _) = id.rsplit_once('-').unwrap_or_default();
-    Ok(match shared.store()?.entry(name).await? {
-        Some(Entry::Materialized(view)) if view.id == id && !view.is_paused => Some(*view),
-        _ => None,
-    })
 }

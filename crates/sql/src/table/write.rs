@@ -22,11 +22,12 @@ use futures_util::{FutureExt as _, TryStreamExt as _};
 use klamm_sql_core::Change;
 use serde_json::Value;
 
-use super::{
-    Stored,
+use super::Stored;
+use crate::{
+    Access, ErrorKind,
     delta::{append, new, old, on_this_version, provider, upsert},
+    scope::Scope,
 };
-use crate::{Access, ErrorKind, scope::Scope};
 
 /// One statement.
 struct Writing<'a> {

@@ -17,10 +17,8 @@ use datafusion::{
 use klamm_client::{Record, TopicPartition};
 use klamm_sql_core::json::Decoded;
 
-use super::{
-    format::{Format, texts},
-    hidden,
-};
+use super::{format::texts, hidden};
+use crate::entry::Format;
 
 /// Makes the wanted columns.
 #[derive(Debug)]

@@ -17,40 +17,20 @@ use datafusion::{
 };
 use klamm_client::{ConfigOwner, ErrorCode, Isolation, Record};
 use klamm_sql_core::json::{self, Decoded};
-use serde::{Deserialize, Serialize};
 
 use super::hidden;
-use crate::{Access, Statement, error::of_broker, scope::Scope, size::check_types};
+use crate::{
+    Access, Statement,
+    entry::{Format, Layout},
+    error::of_broker,
+    scope::Scope,
+    size::check_types,
+};
 
 /// About so many of the newest records are looked at.
 const SAMPLE_RECORDS: usize = 1000;
 const SAMPLE_PARTITIONS_MAX: usize = 50;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Format {
-    /// Each value is an object.
-    Json,
-    /// Each value is one line.
-    Csv,
-    /// Each value is a record of this schema.
-    Avro(String),
-    /// The same behind the five bytes that a schema registry's serializers write.
-    AvroConfluent(String),
-    /// The columns are `key` and `value`.
-    Text,
-    /// The same as bytes.
-    Bytes,
-}
-
-/// A format and its columns. The catalog keeps it.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Layout {
-    pub(super) format: Format,
-    /// Names, and Arrow's names of types. Only JSON and CSV have them.
-    columns: Vec<(String, String)>,
-}
 
 impl Layout {
     fn new(format: Format, fields: &Fields) -> Self {

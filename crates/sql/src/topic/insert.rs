@@ -21,11 +21,8 @@ use futures_util::StreamExt as _;
 use klamm_client::{Client, Delivery, Origin, Producer, ProducerOptions, Record};
 use parking_lot::Mutex;
 
-use super::{
-    format::{Format, bytes_of},
-    hidden,
-};
-use crate::error::of_broker;
+use super::{format::bytes_of, hidden};
+use crate::{entry::Format, error::of_broker};
 
 pub(super) struct TopicSink {
     pub(super) client: Client,

@@ -3,10 +3,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt,
-    sync::{
-        Arc,
-        atomic::{AtomicI64, Ordering::Relaxed},
-    },
+    sync::{Arc, atomic::Ordering::Relaxed},
 };
 
 use datafusion::{
@@ -22,7 +19,7 @@ use futures_util::stream::unfold;
 use klamm_client::{At, Client, Error, Fetched, Fetcher, Filter, Isolation, TopicPartition};
 
 use super::Decoder;
-use crate::error::of_broker;
+use crate::{error::of_broker, progress::Progress};
 
 /// A larger response would hold up the broker's other clients for longer.
 const RESPONSE_BYTES: i32 = 1 << 20;
@@ -31,25 +28,6 @@ const FETCH_BYTES: usize = 4 << 20;
 
 /// A partition, and a half-open range of its offsets.
 pub(crate) type Range = (TopicPartition, i64, i64);
-
-/// How far a statement has read its topics.
-#[derive(Debug, Default)]
-pub struct Progress {
-    read: AtomicI64,
-    total: AtomicI64,
-}
-
-impl Progress {
-    /// The offsets that were read, and those that are to be read in all.
-    pub fn offsets(&self) -> (i64, i64) {
-        (self.read.load(Relaxed), self.total.load(Relaxed))
-    }
-
-    pub(crate) fn reset(&self) {
-        self.read.store(0, Relaxed);
-        self.total.store(0, Relaxed);
-    }
-}
 
 /// What a query reads of a topic.
 #[derive(Clone)]

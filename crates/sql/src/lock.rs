@@ -12,7 +12,7 @@ use datafusion::{
 };
 use tokio::time::{sleep, timeout};
 
-use crate::{ErrorKind, database::Shared};
+use crate::{ErrorKind, shared::Shared};
 
 const LOCKS: &str = "_locks";
 /// How long the ticket of a killed process blocks its name.

@@ -1,0 +1,72 @@
+//! Name resolution: a name means an entry of the catalog, else a topic, else a file.
+//!
+//! Invariant: within a statement, a name is looked up once. So a statement sees one snapshot of each table.
+
+use std::sync::Arc;
+
+use datafusion::{catalog::TableProvider, common::plan_err, datasource::ViewTable, error::Result};
+use futures_util::{FutureExt as _, future::BoxFuture};
+
+use crate::{
+    Access,
+    entry::{Entry, Layout},
+    scope::Scope,
+    table::Stored,
+    topic::TopicTable,
+};
+
+/// Views may be built on views so deep.
+const DEPTH_MAX: usize = 16;
+
+impl Scope {
+    /// Looks up every table, for a statement about the catalog itself. One that can't be read hides no other.
+    pub(crate) async fn find_all(&self) -> Result<()> {
+        for name in self.names().await? {
+            let _ = self.find(&name).await;
+        }
+        Ok(())
+    }
+
+    /// Makes the table of this name known to the planner.
+    pub(crate) fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Arc<dyn TableProvider>>>> {
+        async move {
+            if let Some(known) = self.found(name) {
+                return Ok(Some(known));
+            }
+            if self.found.lock().depth == DEPTH_MAX {
+                return plan_err!(
+                    "the view {name} is built on itself, or on more than {DEPTH_MAX} other views"
+                );
+            }
+            self.found.lock().depth += 1;
+            let table = self.look_up(name).await;
+            let mut found = self.found.lock();
+            found.depth = found.depth.saturating_sub(1);
+            Ok(table?.inspect(|table| _ = found.tables.insert(name.to_owned(), Arc::clone(table))))
+        }
+        .boxed()
+    }
+
+    async fn look_up(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
+        let entry = self.entry(name).await?;
+        // Tables and topics check this when they are read: whoever only inserts needs their columns, too.
+        if matches!(entry, Some(Entry::View { .. } | Entry::External { .. } | Entry::Materialized(_))) {
+            self.check(Access::Read, name)?;
+        }
+        Ok(Some(match entry {
+            Some(Entry::Table(definition)) => Arc::new(Stored::open(self, name, definition).await?),
+            Some(Entry::Topic { topic, layout }) => Arc::new(TopicTable::new(self, &topic, layout)?),
+            Some(Entry::View { query }) => {
+                Arc::new(ViewTable::new(self.plan_text(&query).await?, Some(query)))
+            }
+            Some(Entry::External { statement }) => {
+                self.external_table(&self.plan_text(&statement).await?).await?
+            }
+            Some(Entry::Materialized(view)) => view.table(self).await?,
+            None if self.has_topic(name).await? => {
+                Arc::new(TopicTable::new(self, name, Layout::of_topic(self, name).await?)?)
+            }
+            None => return self.file_table(name).await,
+        }))
+    }
+}
