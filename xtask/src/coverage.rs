@@ -32,7 +32,7 @@ const RECOVERY: &[(&str, &[&str])] = &[
             "merge",
             "snapshots",
             "writer",
-            "writer/placing",
+            "placing",
             "flush",
             "staged",
             "preallocation",

@@ -53,6 +53,7 @@ mod metadata;
 mod offsets;
 pub mod partitioner;
 mod producer;
+mod producer_id;
 mod record;
 mod refused;
 mod sender;

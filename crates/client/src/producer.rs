@@ -20,7 +20,8 @@ use crate::{
     Client, Error, GroupMetadata, Origin, Record, Result, TopicPartition,
     accumulator::Accumulator,
     partitioner::{self, Sticky},
-    sender::{ProducerId, Report, Sender, Work},
+    producer_id::ProducerId,
+    sender::{Report, Sender, Work},
     transaction::Transaction,
 };
 

@@ -28,6 +28,7 @@ use crate::{
     Acks, Client, Delivery, Error, GroupMetadata, Origin, ProducerOptions, Result, Summary, TopicPartition,
     accumulator::{Batch, Ready},
     backoff::Backoff,
+    producer_id::ProducerId,
     refused::{Named, is_for_records, named, take_apart},
     transaction::{self, Transaction},
 };
@@ -42,13 +43,6 @@ pub(crate) enum Work {
     Offsets(GroupMetadata, BTreeMap<TopicPartition, i64>, oneshot::Sender<Result<()>>),
     /// To commit the transaction, or to abort it.
     End(bool, oneshot::Sender<Result<()>>),
-}
-
-/// Who produces, for the broker to recognise repeated batches.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ProducerId {
-    pub(crate) id: i64,
-    pub(crate) epoch: i16,
 }
 
 /// Batches of one round's request, at most; above it they wait for the next round.

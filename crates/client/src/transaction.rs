@@ -13,7 +13,7 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Client, Error, GroupMetadata, Result, TopicPartition, coordinator::Coordinated, sender::ProducerId,
+    Client, Error, GroupMetadata, Result, TopicPartition, coordinator::Coordinated, producer_id::ProducerId,
 };
 
 /// The last versions for clients that add partitions and groups themselves.

@@ -2,7 +2,7 @@
 
 use klamm_records::Record;
 
-use crate::test::Test;
+use crate::{field::Field, predicate::Predicate};
 
 /// What is true of a record, or not.
 #[derive(Debug, Clone)]
@@ -12,15 +12,7 @@ pub(crate) enum Condition {
     /// One of these.
     Any(Vec<Condition>),
     Not(Box<Condition>),
-    Is(Field, Box<Test>),
-}
-
-/// A part of a record.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Field {
-    Key,
-    Value,
-    Header(String),
+    Is(Field, Box<Predicate>),
 }
 
 impl Condition {
@@ -29,11 +21,11 @@ impl Condition {
             Self::All(all) => decide(all.iter().map(|one| one.holds(record)), false),
             Self::Any(any) => decide(any.iter().map(|one| one.holds(record)), true),
             Self::Not(not) => not.holds(record).map(|holds| !holds),
-            Self::Is(Field::Key, test) => test.of(record.key.into_iter()),
-            Self::Is(Field::Value, test) => test.of(record.value.into_iter()),
-            Self::Is(Field::Header(name), test) => {
+            Self::Is(Field::Key, predicate) => predicate.of(record.key.into_iter()),
+            Self::Is(Field::Value, predicate) => predicate.of(record.value.into_iter()),
+            Self::Is(Field::Header(name), predicate) => {
                 let named = record.headers.filter(|(key, _)| *key == name.as_bytes());
-                test.of(named.filter_map(|(_, value)| value))
+                predicate.of(named.filter_map(|(_, value)| value))
             }
         }
     }
@@ -44,7 +36,7 @@ impl Condition {
             Self::All(all) => all.iter().all(|one| one.may_hold_in(payload)),
             Self::Any(any) => any.iter().any(|one| one.may_hold_in(payload)),
             Self::Not(_) => true,
-            Self::Is(_, test) => test.may_pass_in(payload),
+            Self::Is(_, predicate) => predicate.may_pass_in(payload),
         }
     }
 }

@@ -4,12 +4,13 @@
 //! headers of a name, it is enough that one of them fits. A batch of which nothing is wanted is mostly recognised without a look at its records:
 //! in an uncompressed payload, the bytes that a wanted record must have are searched for.
 //!
-//! Code map: `parse` reads conditions, `condition` decides, `test` compares a field with text, `like` with a pattern.
+//! Code map: `parse` reads conditions, `condition` decides, `predicate` compares a `field` with text, `like` with a pattern.
 
 mod condition;
+mod field;
 mod like;
 mod parse;
-mod test;
+mod predicate;
 
 use std::{fmt, str::FromStr};
 

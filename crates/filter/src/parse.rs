@@ -9,9 +9,10 @@ use sqlparser::{
 
 use crate::{
     FilterError, TEXT_BYTES_MAX,
-    condition::{Condition, Field},
+    condition::Condition,
+    field::Field,
     like::PARTS_MAX,
-    test::{Exact, Test},
+    predicate::{Exact, Predicate},
 };
 
 /// Words and signs: `a = b = c` is as deep as it is long, and is read and dropped part by part.
@@ -57,11 +58,11 @@ fn read(expression: &Expr) -> Result<Condition, FilterError> {
         Expr::InList { expr, list, negated } => not(*negated, one_of(expr, list)?),
         Expr::Like { negated, any: false, expr, pattern, escape_char: None } => {
             let too_long = || FilterError(format!("a pattern has more than {PARTS_MAX} characters"));
-            let test = Test::like(text(pattern)?).ok_or_else(too_long)?;
-            not(*negated, Condition::Is(field(expr)?, test.into()))
+            let predicate = Predicate::like(text(pattern)?).ok_or_else(too_long)?;
+            not(*negated, Condition::Is(field(expr)?, predicate.into()))
         }
-        Expr::IsNull(of) => Condition::Is(field(of)?, Test::Null.into()),
-        Expr::IsNotNull(of) => not(true, Condition::Is(field(of)?, Test::Null.into())),
+        Expr::IsNull(of) => Condition::Is(field(of)?, Predicate::Null.into()),
+        Expr::IsNotNull(of) => not(true, Condition::Is(field(of)?, Predicate::Null.into())),
         other => {
             return Err(FilterError(format!(
                 "{other} has no meaning here: there are =, <>, in, like, is null, and, or, not"
@@ -88,7 +89,7 @@ fn one_of<'a>(of: &Expr, texts: impl IntoIterator<Item = &'a Expr>) -> Result<Co
     let field = field(of)?;
     let exact = |one| Ok(Exact::new(&field, text(one)?));
     let texts = texts.into_iter().map(exact).collect::<Result<_, FilterError>>()?;
-    Ok(Condition::Is(field, Test::OneOf(texts).into()))
+    Ok(Condition::Is(field, Predicate::OneOf(texts).into()))
 }
 
 fn field(expression: &Expr) -> Result<Field, FilterError> {

@@ -16,6 +16,7 @@ mod api;
 mod caller;
 mod cross_site;
 mod machine;
+mod metric_families;
 mod metrics;
 mod problem;
 

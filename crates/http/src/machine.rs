@@ -6,7 +6,7 @@ use klamm_env::{Space, process};
 use klamm_store::{Request, Usage};
 use prometheus_client::{encoding::DescriptorEncoder, metrics::MetricType};
 
-use crate::metrics::{counters, gauges, one, wide};
+use crate::metric_families::{counters, gauges, one, wide};
 
 /// What is below the broker.
 pub trait Below: Send + Sync {

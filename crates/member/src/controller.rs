@@ -18,8 +18,8 @@ use crate::{
     calls::{
         Heard, Heartbeat, PREPARE, RELEASE, STORES, Served, decode_answer, encode_registered, encode_shards,
     },
+    common::Common,
     fenced::{ABSENT, Fenced},
-    member::Common,
 };
 
 /// The interval of heartbeats without news, their round trip included. A healthy broker seems silent for up to two of them.

@@ -11,9 +11,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     calls::{HEARTBEAT, Heard, Heartbeat, REGISTER, decode_registered},
+    common::Common,
     fenced::ABSENT,
     joining::{backoff, lead},
-    member::Common,
 };
 
 /// How long a heartbeat may take: it is answered after half a second at the latest.

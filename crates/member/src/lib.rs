@@ -5,9 +5,11 @@
 //! who should try, and how soon.
 //!
 //! Code map: [`join`] finds the controller or becomes it. `host` starts and stops shards as the cluster's state says. `controller`
-//! and `follower` are the two roles, and `member` changes between them. `calls` has what the brokers say to each other.
+//! and `follower` are the two roles, and `member` changes between them. `common` is the state that both use. `calls` has what
+//! the brokers say to each other.
 
 mod calls;
+mod common;
 mod controller;
 mod fenced;
 mod follower;

@@ -1,7 +1,6 @@
 //! A running member: its role, its shards, and its answers to other brokers.
 
 use std::{
-    io::ErrorKind,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -11,11 +10,10 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use klamm_broker::{Broker, KINDS_FROM, Others, Parts};
-use klamm_cluster::{Cluster, Command, Registration, Standing};
-use klamm_env::Env;
+use klamm_broker::{Broker, KINDS_FROM, Others};
+use klamm_cluster::{Cluster, Command, Standing};
 use klamm_model::{BrokerId, ShardId};
-use klamm_peer::{PeerAddress, PeerError, PeerHandler, PeerServer, Peers};
+use klamm_peer::{PeerError, PeerHandler, PeerServer, Peers};
 use klamm_shard::{Follower, Shard, ShardState};
 use klamm_store::Replication;
 use parking_lot::Mutex;
@@ -26,12 +24,13 @@ use tokio::{
 };
 
 use crate::{
-    Joined, Settings, Stores,
+    Joined,
     calls::{
         ENDS, HEARTBEAT, Heartbeat, LEAVE, NOT_CONTROLLER, PREPARE, REGISTER, RELEASE, REPLICAS, SERVING,
         STORES, SUCCEED, Served, decode_registration, decode_replicas, decode_served, decode_shards,
         encode_answer, encode_replicas, encode_served,
     },
+    common::Common,
     controller::{BEAT, Controller},
     follower,
     host::{Host, HostError},
@@ -47,94 +46,23 @@ const LOAD_MAX: Duration = Duration::from_secs(3);
 const CALL_MAX: Duration = Duration::from_secs(4);
 /// How long a broker that ends waits for the controller to give its shards away.
 const LEAVE_MAX: Duration = Duration::from_secs(12);
-/// How long a connection takes at most that only shows whether somebody listens.
-const CONNECT_MAX: Duration = Duration::from_millis(200);
 /// Between two questions whether the next controller leads.
 const LEAVE_RETRY: Duration = Duration::from_millis(50);
 
 /// What the tasks of a member share.
-pub(crate) struct Common {
-    pub(crate) id: BrokerId,
-    pub(crate) env: Env,
-    pub(crate) stores: Arc<dyn Stores>,
-    pub(crate) settings: Settings,
-    pub(crate) registration: Registration,
-    pub(crate) parts: Parts,
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) host: Host,
-    pub(crate) peers: Arc<Peers>,
+struct State {
+    common: Common,
     /// The copies of shard 0.
     metadata: Option<Arc<dyn Replication>>,
-    /// This broker is to be the next controller, at once.
-    pub(crate) succeed: Notify,
-    /// This broker gave its shards to others, and is about to end.
-    has_left: AtomicBool,
-    /// When this broker last knew that it is not fenced (monotonic).
-    confirmed: Mutex<Duration>,
     /// There, while this broker is the controller.
     leading: Mutex<Option<Arc<Controller>>>,
     /// Why this broker can't go on.
     failure: watch::Sender<Option<String>>,
 }
 
-impl Common {
-    /// Calls another broker.
-    pub(crate) async fn call(
-        &self,
-        to: BrokerId,
-        kind: u16,
-        body: Bytes,
-        within: Duration,
-    ) -> Result<Bytes, PeerError> {
-        let image = self.parts.image.load();
-        let Some(known) = image.broker(to).map(|broker| &broker.registration) else {
-            return Err(PeerError::NotSent(format!("broker {to}: nobody knows it")));
-        };
-        let address = PeerAddress { id: to, address: known.peer.clone() };
-        self.peers.call(&address, kind, body, within).await
-    }
-
-    /// Whether nobody listens for peers where a broker did. It has ended, or is about to start again.
-    pub(crate) async fn is_closed(&self, known: &Registration) -> bool {
-        let connected = timeout(CONNECT_MAX, self.env.net.connect(&known.peer)).await;
-        connected
-            .is_ok_and(|connected| connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused))
-    }
-
-    /// Gets ready for shards that another broker still serves.
-    pub(crate) async fn prepare(&self, shards: &[ShardId]) {
-        self.host.prepare(&self.parts.image.load(), shards).await;
-    }
-
-    /// For how long one of this broker's shards has waited for its store.
-    pub(crate) fn waited(&self) -> Duration {
-        let since = self.host.waits_since();
-        since.map_or(Duration::ZERO, |since| self.env.clock.monotonic().saturating_sub(since))
-    }
-
-    /// This broker was not fenced at that time.
-    pub(crate) fn confirm_membership(&self, at: Duration) {
-        *self.confirmed.lock() = at;
-    }
-
-    /// For how long this broker may have been fenced.
-    pub(crate) fn unconfirmed(&self) -> Duration {
-        self.env.clock.monotonic().saturating_sub(*self.confirmed.lock())
-    }
-
-    pub(crate) fn has_left(&self) -> bool {
-        self.has_left.load(Ordering::Relaxed)
-    }
-
+impl State {
     fn controller(&self) -> Option<Arc<Controller>> {
         self.leading.lock().clone()
-    }
-
-    /// This broker is in touch with its cluster again. What it served before may be another's, or old.
-    pub(crate) async fn sees_again(&self) {
-        self.host.reopen().await;
-        self.host.reconcile(&self.parts.image.load()).await;
-        self.parts.set_cut_off(false);
     }
 
     /// Takes up the controller's part.
@@ -143,24 +71,24 @@ impl Common {
         let controller = self.controller().unwrap_or_else(|| Arc::new(Controller::new(cluster.clone())));
         *self.leading.lock() = Some(Arc::clone(&controller));
         // Another one may have asked for what has happened already.
-        let _ = self.succeed.notified().now_or_never();
-        self.parts.set_lost(None);
-        self.sees_again().await;
-        self.parts.set_cluster(Some(cluster));
-        self.broker.lead().await;
+        let _ = self.common.succeed.notified().now_or_never();
+        self.common.parts.set_lost(None);
+        self.common.sees_again().await;
+        self.common.parts.set_cluster(Some(cluster));
+        self.common.broker.lead().await;
         controller
     }
 
     fn resign(&self) {
         *self.leading.lock() = None;
-        self.parts.set_cluster(None);
-        self.broker.follow();
+        self.common.parts.set_cluster(None);
+        self.common.broker.follow();
     }
 
     /// Tells the controller where the copies of this broker's shards are, if that has changed.
     async fn tell_replicas(&self) {
-        let image = self.parts.image.load();
-        let mut replicas = self.host.replicas().await;
+        let image = self.common.parts.image.load();
+        let mut replicas = self.common.host.replicas().await;
         if self.controller().is_some() {
             replicas
                 .extend(self.metadata.as_ref().and_then(|m| m.replicas()).map(|all| (ShardId::CLUSTER, all)));
@@ -173,22 +101,22 @@ impl Common {
         if let Some(controller) = self.controller() {
             let _ = controller.cluster.ask(Command::SetReplicas(replicas)).await;
         } else if let Some(id) = image.controller() {
-            let _ = self.call(id, REPLICAS, encode_replicas(&replicas), CALL_MAX).await;
+            let _ = self.common.call(id, REPLICAS, encode_replicas(&replicas), CALL_MAX).await;
         }
     }
 
     /// Looks after this broker's shards once. Whether some are still loading.
     async fn look_after_shards(&self) -> Result<bool, (ShardId, HostError)> {
-        let image = self.parts.image.load();
-        let hosted = self.host.reconcile(&image).await;
+        let image = self.common.parts.image.load();
+        let hosted = self.common.host.reconcile(&image).await;
         // The cluster's state may not say yet that they are served.
-        let news = |served: &Served| image.owner(served.shard) != Some((self.id, served.epoch));
+        let news = |served: &Served| image.owner(served.shard) != Some((self.common.id, served.epoch));
         let news: Vec<_> = hosted.serving.into_iter().filter(news).collect();
         if !news.is_empty() {
             let told = match (self.controller(), image.controller()) {
-                (Some(controller), _) => controller.serving(self, self.id, news).await,
+                (Some(controller), _) => controller.serving(&self.common, self.common.id, news).await,
                 (None, Some(id)) => {
-                    let call = self.call(id, SERVING, encode_served(&news), CALL_MAX).await;
+                    let call = self.common.call(id, SERVING, encode_served(&news), CALL_MAX).await;
                     call.map(drop).map_err(|error| error.to_string())
                 }
                 (None, None) => Ok(()),
@@ -206,7 +134,7 @@ impl Common {
 
 /// A broker in its cluster. Dropping this ends its part at once; [`Member::leave`] ends it in good order.
 pub struct Member {
-    common: Arc<Common>,
+    state: Arc<State>,
     tasks: Vec<JoinHandle<()>>,
     server: Option<PeerServer>,
 }
@@ -245,7 +173,7 @@ impl Member {
             true => stores.meta(ShardId::CLUSTER).await.ok().and_then(|store| store.replication),
             false => None,
         };
-        let common = Arc::new(Common {
+        let common = Common {
             id,
             env: env.clone(),
             stores,
@@ -255,40 +183,43 @@ impl Member {
             broker,
             host,
             peers,
-            metadata,
             succeed: Notify::new(),
             has_left: AtomicBool::new(false),
             confirmed: Mutex::new(env.clock.monotonic()),
+        };
+        let state = Arc::new(State {
+            common,
+            metadata,
             leading: Mutex::default(),
             failure: watch::Sender::new(None),
         });
         if let Role::Controller(cluster) = &role {
-            common.parts.set_cluster(Some(cluster.clone()));
-            *common.leading.lock() = Some(Arc::new(Controller::new(cluster.clone())));
+            state.common.parts.set_cluster(Some(cluster.clone()));
+            *state.leading.lock() = Some(Arc::new(Controller::new(cluster.clone())));
         }
         // Before the shards load: brokers that can't register would depose this controller.
         let server = listener
-            .and_then(|listener| PeerServer::start(&env, listener, me, Answers(Arc::clone(&common))).ok());
+            .and_then(|listener| PeerServer::start(&env, listener, me, Answers(Arc::clone(&state))).ok());
         let first = match &role {
             Role::Controller(cluster) => {
-                load_shards(&common, cluster).await?;
-                Some(common.lead(cluster.clone()).await)
+                load_shards(&state, cluster).await?;
+                Some(state.lead(cluster.clone()).await)
             }
             Role::Follower(_) => None,
         };
         let mut tasks = vec![
-            tokio::spawn(look_after_shards(Arc::clone(&common))),
-            tokio::spawn(play(Arc::clone(&common), role, first)),
+            tokio::spawn(look_after_shards(Arc::clone(&state))),
+            tokio::spawn(play(Arc::clone(&state), role, first)),
         ];
-        if common.metadata.is_some() {
-            tasks.push(tokio::spawn(tell_replicas(Arc::clone(&common))));
+        if state.metadata.is_some() {
+            tasks.push(tokio::spawn(tell_replicas(Arc::clone(&state))));
         }
-        Ok(Self { common, tasks, server })
+        Ok(Self { state, tasks, server })
     }
 
     /// Waits until this broker can't go on, and says why.
     pub async fn failed(&self) -> String {
-        let mut failure = self.common.failure.subscribe();
+        let mut failure = self.state.failure.subscribe();
         match failure.wait_for(Option::is_some).await.as_deref() {
             Ok(Some(why)) => why.clone(),
             _ => std::future::pending().await,
@@ -297,7 +228,7 @@ impl Member {
 
     /// Gives this broker's shards to others while clients are still served. Without other brokers this does nothing.
     pub async fn leave(&self) {
-        let common = &self.common;
+        let (state, common) = (&*self.state, &self.state.common);
         let image = common.parts.image.load();
         let others = image.brokers().filter(|broker| broker.is_live() && broker.registration.id != common.id);
         // Those that stay before those that end, too.
@@ -308,9 +239,9 @@ impl Member {
         }
         others.sort_unstable();
         common.has_left.store(true, Ordering::Relaxed);
-        if let Some(controller) = common.controller() {
+        if let Some(controller) = state.controller() {
             let _ = controller.leave(common, common.id).await;
-            common.resign();
+            state.resign();
             controller.cluster.stop().await;
             for (_, next) in others {
                 if common.call(next, SUCCEED, Bytes::new(), CALL_MAX).await.is_ok() {
@@ -354,9 +285,9 @@ impl Member {
     /// Stops all shards in good order.
     pub async fn stop(mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
-        self.common.host.close().await;
-        if let Some(controller) = self.common.controller() {
-            self.common.broker.follow();
+        self.state.common.host.close().await;
+        if let Some(controller) = self.state.controller() {
+            self.state.common.broker.follow();
             controller.cluster.stop().await;
         }
         if let Some(server) = self.server.take() {
@@ -372,19 +303,19 @@ impl Drop for Member {
 }
 
 /// Loads the shards that a controller starts with, unless it is deposed meanwhile, or other brokers wait too long for its work.
-async fn load_shards(common: &Common, cluster: &Shard<Cluster>) -> Result<(), StartError> {
+async fn load_shards(state: &State, cluster: &Shard<Cluster>) -> Result<(), StartError> {
+    let common = &state.common;
     let began = common.env.clock.monotonic();
     let mut beat = began;
     while cluster.state() != ShardState::Replaced {
-        match common.look_after_shards().await {
+        match state.look_after_shards().await {
             Ok(false) => break,
             Ok(true) => sleep(LOADING_LOOK).await,
             Err((shard, HostError::Halted(why))) => return Err(StartError::Shard { shard, why }),
             Err((_, error)) => return Err(StartError::Store(error.to_string())),
         }
         let now = common.env.clock.monotonic();
-        if now > began + LOAD_MAX && common.controller().is_some_and(|controller| controller.has_followers())
-        {
+        if now > began + LOAD_MAX && state.controller().is_some_and(|controller| controller.has_followers()) {
             break;
         }
         // Only a write shows whether another broker has taken shard 0.
@@ -397,24 +328,25 @@ async fn load_shards(common: &Common, cluster: &Shard<Cluster>) -> Result<(), St
 }
 
 /// Tells where copies are for as long as the member lives. A controller that does not answer must not hold shards up.
-async fn tell_replicas(common: Arc<Common>) {
+async fn tell_replicas(state: Arc<State>) {
     loop {
-        common.tell_replicas().await;
+        state.tell_replicas().await;
         sleep(LOOK).await;
     }
 }
 
 /// Starts and stops shards for as long as the member lives.
-async fn look_after_shards(common: Arc<Common>) {
+async fn look_after_shards(state: Arc<State>) {
+    let common = &state.common;
     let mut changes = common.parts.image.changes();
     loop {
-        let pause = match common.look_after_shards().await {
+        let pause = match state.look_after_shards().await {
             Ok(true) => LOADING_LOOK,
             Ok(false) => LOOK,
             Err((shard, why)) => {
                 let why = format!("shard {shard} can't be served: {why}");
                 if !common.stores.are_shared() {
-                    common.failure.send_replace(Some(why));
+                    state.failure.send_replace(Some(why));
                     return;
                 }
                 tracing::error!("{why}");
@@ -426,16 +358,17 @@ async fn look_after_shards(common: Arc<Common>) {
 }
 
 /// Plays one role after the other.
-async fn play(common: Arc<Common>, mut role: Role, mut first: Option<Arc<Controller>>) {
+async fn play(state: Arc<State>, mut role: Role, mut first: Option<Arc<Controller>>) {
+    let common = &state.common;
     loop {
         role = match role {
             Role::Controller(cluster) => {
                 let controller = match first.take() {
                     Some(controller) => controller,
-                    None => common.lead(cluster).await,
+                    None => state.lead(cluster).await,
                 };
-                let next = controller.run(&common).await;
-                common.resign();
+                let next = controller.run(common).await;
+                state.resign();
                 // What it serves may be old until it has heard of the next controller.
                 common.parts.set_cut_off(common.stores.are_shared());
                 if let Some(next) = next {
@@ -443,25 +376,25 @@ async fn play(common: Arc<Common>, mut role: Role, mut first: Option<Arc<Control
                     tokio::join!(common.host.close(), controller.cluster.stop());
                 }
                 if let ShardState::Halted(why) = controller.cluster.state() {
-                    common.failure.send_replace(Some(format!("shard {} halted: {why}", ShardId::CLUSTER)));
+                    state.failure.send_replace(Some(format!("shard {} halted: {why}", ShardId::CLUSTER)));
                     return;
                 }
                 if !common.stores.are_shared() {
                     let why = "another broker took the metadata over; brokers can share a cluster only if all their \
                                stores are remote";
-                    common.failure.send_replace(Some(why.to_owned()));
+                    state.failure.send_replace(Some(why.to_owned()));
                     return;
                 }
                 tracing::info!("another broker is the controller");
-                match load(&common).await {
+                match load(common).await {
                     Some(follower) => Role::Follower(Box::new(follower)),
                     None => return,
                 }
             }
-            Role::Follower(follower) => match follower::run(&common, *follower).await {
+            Role::Follower(follower) => match follower::run(common, *follower).await {
                 Ok(cluster) => Role::Controller(cluster),
                 Err(why) => {
-                    common.failure.send_replace(Some(why));
+                    state.failure.send_replace(Some(why));
                     return;
                 }
             },
@@ -482,19 +415,19 @@ async fn load(common: &Common) -> Option<Follower<Cluster>> {
 }
 
 /// Answers other brokers.
-struct Answers(Arc<Common>);
+struct Answers(Arc<State>);
 
 impl PeerHandler for Answers {
     async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, String> {
-        let common = &*self.0;
+        let (state, common) = (&*self.0, &self.0.common);
         if kind >= KINDS_FROM {
             return common.broker.answer_peer(kind, body).await;
         }
         match kind {
             RELEASE => {
-                let (common, shards) = (Arc::clone(&self.0), decode_shards(body)?);
+                let (state, shards) = (Arc::clone(&self.0), decode_shards(body)?);
                 // It ends, even if the caller waits no longer.
-                let released = tokio::spawn(async move { common.host.release(&shards).await });
+                let released = tokio::spawn(async move { state.common.host.release(&shards).await });
                 return released.await.map(|()| Bytes::new()).map_err(|panic| panic.to_string());
             }
             PREPARE => {
@@ -503,7 +436,7 @@ impl PeerHandler for Answers {
             }
             STORES => return Ok(encode_answer(common.stores.answer().await)),
             SUCCEED => {
-                return match common.controller() {
+                return match state.controller() {
                     Some(_) => Ok(Bytes::new()),
                     None if common.has_left() => Err(ENDS.to_owned()),
                     None => {
@@ -515,7 +448,7 @@ impl PeerHandler for Answers {
             _ => {}
         }
         let no_controller = || if common.has_left() { ENDS } else { NOT_CONTROLLER }.to_owned();
-        let controller = common.controller().ok_or_else(no_controller)?;
+        let controller = state.controller().ok_or_else(no_controller)?;
         match kind {
             HEARTBEAT => Ok(controller.heartbeat(common, from, &Heartbeat::decode(body)?).await.encode()),
             REGISTER => controller.register(common, decode_registration(body)?).await,

@@ -8,6 +8,7 @@
 
 mod error;
 mod frame;
+mod handler;
 mod handshake;
 mod limits;
 mod line;
@@ -22,8 +23,9 @@ mod stream;
 mod tests;
 
 pub use error::PeerError;
+pub use handler::PeerHandler;
 pub use limits::Limits;
 pub use member::{Member, NOBODY, PeerAddress};
 pub use peers::Peers;
 pub use secret::Secret;
-pub use server::{PeerHandler, PeerServer};
+pub use server::PeerServer;

@@ -1,10 +1,8 @@
 //! Accepts connections of other brokers.
 
-use std::{future::Future, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use klamm_env::{Clock, Connection, Entropy, Env, Listener, LogLimit};
-use klamm_model::BrokerId;
+use klamm_env::{Connection, Env, Listener, LogLimit};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::{JoinHandle, JoinSet},
@@ -14,6 +12,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::{
     Member,
+    handler::{PeerHandler, Shared},
     handshake::{VERSIONS, admit},
     serving,
 };
@@ -23,38 +22,10 @@ const STRANGERS_MAX: usize = 256;
 /// The pause after an error of accepting.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What answers calls of other brokers.
-pub trait PeerHandler: Send + Sync + 'static {
-    /// Answers a call of broker `from`; an error is a reason that the caller is told.
-    ///
-    /// Calls run at the same time, in no order. The future is dropped when the caller's time is over, and when the connection
-    /// is lost: what must not end half-way belongs in a task of its own. A handler that waits for news should answer "none"
-    /// before that, so that the caller can tell a quiet peer from a lost one.
-    fn handle(
-        &self,
-        from: BrokerId,
-        kind: u16,
-        body: Bytes,
-    ) -> impl Future<Output = Result<Bytes, String>> + Send;
-
-    /// Sees each call before it is handled, with the caller's address.
-    fn audit(&self, _address: &str, _kind: u16, _body: &Bytes) {}
-}
-
 /// Answers calls of other brokers. Dropping it closes its listener and all connections.
 pub struct PeerServer {
     accepting: JoinHandle<()>,
     local: SocketAddr,
-}
-
-/// What the connections of a server share.
-pub(crate) struct Shared<H> {
-    pub(crate) me: Member,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) handler: H,
-    entropy: Arc<dyn Entropy>,
-    /// Limits the log's lines about connections that are refused.
-    refused_lines: LogLimit,
 }
 
 impl PeerServer {

@@ -11,9 +11,8 @@ use tokio::{
 };
 
 use crate::{
-    PeerHandler,
     frame::{Answer, Outcome, Request},
-    server::Shared,
+    handler::{PeerHandler, Shared},
     stream::{FrameReader, FrameWriter},
 };
 

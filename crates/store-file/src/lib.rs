@@ -3,8 +3,8 @@
 //! old segments.
 //!
 //! Code map: [`DataFolder`] is a broker's folder with its lock and its format; [`FileStore`] is a shard's folder.
-//! `format/` has the formats on disk, one file each. `open` and `scan` find what a folder holds. `writer` takes puts
-//! and stages them. `flush` writes what is `staged` and makes it durable, many entries with one `fdatasync`.
+//! `format/` has the formats on disk, one file each. `open` and `scan` find what a folder holds. `placing` takes puts
+//! and stages them in the `writer`. `flush` writes what is `staged` and makes it durable, many entries with one `fdatasync`.
 //! `preallocation` keeps as much space ahead of the writer as `ahead` says. `catalog` and `keys` are the index in
 //! memory, which can be rebuilt. `driver`, `segments` and `snapshots` implement the three traits of `klamm-store`.
 //! `merge` writes what is needed of several segments into one. `read` fetches bytes.
@@ -28,6 +28,7 @@ mod look;
 mod merge;
 mod open;
 mod open_merged;
+mod placing;
 mod preallocation;
 mod read;
 mod scan;

@@ -5,8 +5,6 @@
 //! Invariants: Entries lie back to back. The last [`TRAILER_BYTES`] of an unsealed file stay zero, so that no payload
 //! is mistaken for a trailer.
 
-mod placing;
-
 use std::{collections::VecDeque, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
@@ -176,7 +174,7 @@ impl Writer {
     }
 
     /// What the queue's first puts need.
-    fn need_of_puts(&self) -> Need {
+    pub(crate) fn need_of_puts(&self) -> Need {
         let mut bytes = self.queue.iter().map_while(|waiting| match waiting {
             Waiting::Put(put) => Some(u64::from(put.bytes)),
             _ => None,
@@ -232,18 +230,18 @@ impl Writer {
 
     /// Refuses the queue. What waits behind a put that is refused counts on its slot: a roll after it would begin the
     /// next file in front of the entry that fills the slot later.
-    fn refuse_queue(&mut self, why: &str) {
+    pub(crate) fn refuse_queue(&mut self, why: &str) {
         self.queue.drain(..).for_each(|waiting| waiting.refuse(why));
     }
 
     /// Puts were refused, or taken back.
-    fn note_refused(&mut self, slots: impl Iterator<Item = Slot>) {
+    pub(crate) fn note_refused(&mut self, slots: impl Iterator<Item = Slot>) {
         self.refused = self.refused.into_iter().chain(slots).min();
     }
 }
 
 impl Waiting {
-    fn refuse(self, why: &str) {
+    pub(crate) fn refuse(self, why: &str) {
         match self {
             Self::Put(put) => drop(put.done.send(Err(PutError::Refused(why.to_owned())))),
             Self::Roll { done, .. } => drop(done.send(Err(SegmentError::Io(why.to_owned())))),

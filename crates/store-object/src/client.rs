@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::{
     failure::{Failure, absent, reclassify_conflict, refused},
     hedge::Hedge,
-    parts::WHOLE_BYTES_MAX,
+    parts::{PART_BYTES, WHOLE_BYTES_MAX, parts},
 };
 
 /// How long a call may take, apart from the time that its bytes need.
@@ -31,6 +31,8 @@ const PAUSE: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// GCS and R2 take one write of a name in this time, and respond to others with 429. GCS counts deletes, too.
 pub(crate) const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// How many parts of a value are sent at a time.
+const PARTS_AT_A_TIME: usize = 4;
 
 /// A client of one object store. Clones share what is known of its times.
 #[derive(Clone)]
@@ -169,6 +171,42 @@ impl Client {
                 again(put).await
             }
         }
+    }
+
+    /// Puts a value that is worth more than one request.
+    async fn put_parts(&self, store: &dyn MultipartStore, path: &Path, value: Value) -> Result<(), Failure> {
+        let bytes = value_bytes(&value) as u64;
+        let begin =
+            async || self.within("put", 0, store.create_multipart(path)).await?.map_err(failed("put"));
+        let id = again(begin).await?;
+        let sent = stream::iter(parts(value).into_iter().enumerate()).map(|(number, part)| {
+            let id = &id;
+            async move {
+                let send = async || {
+                    let put = store.put_part(path, id, number, part.clone());
+                    self.within("put", PART_BYTES as u64, put).await?.map_err(failed("put a part"))
+                };
+                again(send).await
+            }
+        });
+        let ended = async {
+            let ids: Vec<_> = sent.buffered(PARTS_AT_A_TIME).try_collect().await?;
+            let end = async || {
+                let end = self.within("put", 0, store.complete_multipart(path, &id, ids.clone())).await;
+                match end.and_then(|end| end.map(drop).map_err(failed("put together"))) {
+                    // Only the answer was lost, and an upload ends once.
+                    Err(_) if self.size(path).await.is_ok_and(|size| size == Some(bytes)) => Ok(()),
+                    ended => ended,
+                }
+            };
+            again(end).await
+        };
+        let ended = ended.await;
+        if ended.is_err() {
+            // Parts without an end cost money until a lifecycle rule removes them.
+            let _ = self.within("put", 0, store.abort_multipart(path, &id)).await;
+        }
+        ended
     }
 
     /// The bytes of an object; None if there is none.

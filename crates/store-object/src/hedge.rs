@@ -11,12 +11,12 @@ use object_store::{Error, Result};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use crate::{failure::refused, usual::Usual};
+use crate::{failure::refused, latency_estimator::LatencyEstimator};
 
 /// Calls of one kind to one store.
 pub(crate) struct Hedge {
     clock: Arc<dyn Clock>,
-    usual: Mutex<Usual>,
+    latency: Mutex<LatencyEstimator>,
 }
 
 /// Whether an answer settles the call. After any other failure, an answer that is still under way may be better.
@@ -29,7 +29,7 @@ fn settles<T>(answer: &Result<T>) -> bool {
 
 impl Hedge {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, usual: Mutex::default() }
+        Self { clock, latency: Mutex::default() }
     }
 
     /// The first answer to a call that moves so many bytes.
@@ -40,7 +40,7 @@ impl Hedge {
         let start = self.clock.monotonic();
         let answer = self.race(bytes, call).await;
         if settles(&answer) {
-            self.usual.lock().answered(bytes, self.clock.monotonic().saturating_sub(start));
+            self.latency.lock().answered(bytes, self.clock.monotonic().saturating_sub(start));
         }
         answer
     }
@@ -50,12 +50,12 @@ impl Hedge {
         F: Future<Output = Result<T>>,
     {
         let mut first = pin!(call());
-        let long = self.usual.lock().long(bytes);
+        let long = self.latency.lock().long(bytes);
         let Some(long) = long else { return first.await };
         if let Ok(answer) = timeout(long, &mut first).await {
             return answer;
         }
-        let again = self.usual.lock().send_again();
+        let again = self.latency.lock().send_again();
         if !again {
             return first.await;
         }

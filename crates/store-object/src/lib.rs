@@ -44,13 +44,13 @@ mod environment;
 mod failure;
 mod hedge;
 mod http;
+mod latency_estimator;
 mod library;
 mod names;
 mod parts;
 mod proxy;
 mod refresh;
 mod simulated;
-mod usual;
 
 pub use backend::{Objects, objects, open, remove, simulated};
 pub use blobs::ObjectBlobs;

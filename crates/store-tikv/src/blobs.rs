@@ -13,8 +13,8 @@ use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
 use klamm_store_remote::{Failure, again};
 
 use crate::{
-    keys::below,
-    parts::{self, PART_BYTES},
+    keys::{PART_BYTES, below},
+    parts,
     server::Server,
 };
 

@@ -15,6 +15,9 @@ use std::ops::Range;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Key, Name};
 
+/// The size of each part but the last. Blocks of the cache have the same.
+pub(crate) const PART_BYTES: u64 = 1 << 20;
+
 /// The keys that begin with a folder and `/`.
 pub(crate) fn below(folder: &str) -> Range<String> {
     // '0' is the character after '/'.

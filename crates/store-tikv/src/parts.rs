@@ -7,10 +7,11 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use klamm_store_remote::{Failure, again};
 
-use crate::{keys::part, server::Server};
+use crate::{
+    keys::{PART_BYTES, part},
+    server::Server,
+};
 
-/// The size of each part but the last. Blocks of the cache have the same.
-pub(crate) const PART_BYTES: u64 = 1 << 20;
 /// How many parts of a value are under way at a time.
 const AT_ONCE: usize = 4;
 

@@ -8,7 +8,7 @@ use tikv_client::{Config, Error, KvPair, ProtoRegionError, RawClient};
 
 use crate::{
     address::{Address, Tls},
-    parts::PART_BYTES,
+    keys::PART_BYTES,
 };
 
 /// How long one store may take, before the client asks PD whether another one leads.

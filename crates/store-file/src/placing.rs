@@ -10,7 +10,6 @@ use klamm_model::Slot;
 use klamm_store::{PutError, SegmentError};
 use tokio::sync::oneshot;
 
-use super::{After, Need, Put, Spare, Waiter, Waiting, Writer};
 use crate::{
     catalog::JournalFile,
     format::{
@@ -20,6 +19,7 @@ use crate::{
     keys::Keys,
     shared::Shared,
     staged::Staged,
+    writer::{After, Need, Put, Spare, Waiter, Waiting, Writer},
 };
 
 /// Why a roll must wait.

@@ -3,11 +3,11 @@
 use klamm_records::put_varint;
 use memchr::memmem::Finder;
 
-use crate::{condition::Field, like::Like};
+use crate::{field::Field, like::Like};
 
 /// What a field must be.
 #[derive(Debug, Clone)]
-pub(crate) enum Test {
+pub(crate) enum Predicate {
     /// Not there.
     Null,
     /// One of these texts.
@@ -39,7 +39,7 @@ impl Exact {
     }
 }
 
-impl Test {
+impl Predicate {
     /// Of SQL's pattern. None if that is too long.
     pub(crate) fn like(pattern: &str) -> Option<Self> {
         let (like, literal) = Like::new(pattern)?;

@@ -24,7 +24,7 @@ const AT_ONCE: f64 = 4.0;
 
 /// The times of one kind of call.
 #[derive(Debug, Clone)]
-pub(crate) struct Usual {
+pub(crate) struct LatencyEstimator {
     sizes: [Times; SIZES],
     /// How many calls may be sent again now.
     spare: f64,
@@ -37,7 +37,7 @@ struct Times {
     deviation: f64,
 }
 
-impl Default for Usual {
+impl Default for LatencyEstimator {
     fn default() -> Self {
         Self { sizes: Default::default(), spare: AT_ONCE }
     }
@@ -48,7 +48,7 @@ fn size_class(bytes: u64) -> usize {
     (above.div_ceil(2) as usize).min(SIZES - 1)
 }
 
-impl Usual {
+impl LatencyEstimator {
     /// After how long a call with so many bytes takes much longer than usual. None while too little is known.
     pub(crate) fn long(&self, bytes: u64) -> Option<Duration> {
         let times = &self.sizes[size_class(bytes)];
@@ -90,9 +90,13 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    fn after(usual: &mut Usual, bytes: u64, times: impl IntoIterator<Item = u64>) -> Option<u128> {
-        times.into_iter().for_each(|time| usual.answered(bytes, ms(time)));
-        usual.long(bytes).map(|long| long.as_millis())
+    fn after(
+        estimator: &mut LatencyEstimator,
+        bytes: u64,
+        times: impl IntoIterator<Item = u64>,
+    ) -> Option<u128> {
+        times.into_iter().for_each(|time| estimator.answered(bytes, ms(time)));
+        estimator.long(bytes).map(|long| long.as_millis())
     }
 
     #[test]
@@ -104,42 +108,42 @@ mod tests {
 
     #[test]
     fn nothing_is_long_while_little_is_known() {
-        let mut usual = Usual::default();
-        assert_eq!(after(&mut usual, 1, [100; 15]), None);
-        assert_eq!(after(&mut usual, 1, [100; 1]), Some(150));
-        assert_eq!(usual.long(1 << 20), None, "of another size nothing is known");
+        let mut estimator = LatencyEstimator::default();
+        assert_eq!(after(&mut estimator, 1, [100; 15]), None);
+        assert_eq!(after(&mut estimator, 1, [100; 1]), Some(150));
+        assert_eq!(estimator.long(1 << 20), None, "of another size nothing is known");
     }
 
     #[test]
     fn a_fast_store_has_the_floor() {
-        assert_eq!(after(&mut Usual::default(), 1, [1; 100]), Some(50));
+        assert_eq!(after(&mut LatencyEstimator::default(), 1, [1; 100]), Some(50));
     }
 
     #[test]
     fn scattered_times_make_it_longer() {
-        let long = after(&mut Usual::default(), 1, [60, 100].repeat(100)).unwrap();
+        let long = after(&mut LatencyEstimator::default(), 1, [60, 100].repeat(100)).unwrap();
         assert!((155..=165).contains(&long), "80 and 4 times 20: {long}");
     }
 
     #[test]
     fn what_was_usual_is_forgotten() {
-        let mut usual = Usual::default();
-        after(&mut usual, 1, [60; 1000]);
-        let one = after(&mut usual, 1, [1000]).unwrap();
+        let mut estimator = LatencyEstimator::default();
+        after(&mut estimator, 1, [60; 1000]);
+        let one = after(&mut estimator, 1, [1000]).unwrap();
         assert!(one < 150, "one slow call changes little: {one}");
-        let slower = after(&mut usual, 1, [300; 500]).unwrap();
+        let slower = after(&mut estimator, 1, [300; 500]).unwrap();
         assert!((445..=460).contains(&slower), "{slower}");
-        let faster = after(&mut usual, 1, [60; 500]).unwrap();
+        let faster = after(&mut estimator, 1, [60; 500]).unwrap();
         assert!((90..=100).contains(&faster), "{faster}");
     }
 
     #[test]
     fn few_are_sent_again() {
-        let mut usual = Usual::default();
+        let mut estimator = LatencyEstimator::default();
         let mut again = 0;
         for _ in 0..1000 {
-            usual.answered(1, ms(60));
-            again += u32::from(usual.send_again());
+            estimator.answered(1, ms(60));
+            again += u32::from(estimator.send_again());
         }
         assert!((50..=54).contains(&again), "one in twenty, and four at once: {again}");
     }
