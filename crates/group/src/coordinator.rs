@@ -6,8 +6,8 @@
 //! answered with REBALANCE_IN_PROGRESS.
 
 mod config;
+mod context;
 mod describe;
-mod desk;
 mod event;
 mod group;
 mod join;
@@ -28,7 +28,7 @@ use std::collections::BTreeMap;
 use klamm_model::Epoch;
 
 use crate::{GroupError, GroupId, Groups, MemberId};
-use desk::{Desk, Turn};
+use context::{Context, Turn};
 use group::Group;
 use timers::Timer;
 
@@ -45,7 +45,7 @@ pub use output::{Answer, JoinRefused, Joined, JoinedMember, Left, Output, Synced
 #[derive(Debug)]
 pub struct Coordinator {
     groups: BTreeMap<GroupId, Group>,
-    desk: Desk,
+    context: Context,
     /// Where looking for offsets to expire goes on; None between the rounds.
     expiring: Option<GroupId>,
 }
@@ -54,37 +54,38 @@ impl Coordinator {
     /// The coordinator of an epoch, from the groups as of the epoch's beginning. Members get new session timers.
     pub fn load(epoch: Epoch, config: GroupConfig, groups: &Groups, now_ms: u64) -> (Self, Vec<Output>) {
         let soft = groups.iter().map(|(id, group)| (id.clone(), Group::of(group))).collect();
-        let mut coordinator = Self { groups: soft, desk: Desk::new(epoch, config, now_ms), expiring: None };
+        let mut coordinator =
+            Self { groups: soft, context: Context::new(epoch, config, now_ms), expiring: None };
         // A group whose only offsets are pending must be listed, deleted and expired like any other.
         for id in groups.transactional.open_groups() {
             coordinator.groups.entry(id.clone()).or_default();
         }
-        let Self { groups, desk, .. } = &mut coordinator;
+        let Self { groups, context, .. } = &mut coordinator;
         for (id, group) in groups {
-            let mut turn = Turn { id, group, desk };
+            let mut turn = Turn { id, group, context };
             let members: Vec<MemberId> = turn.group.members.keys().cloned().collect();
             members.iter().for_each(|member| turn.expect_heartbeat(member));
-            if members.len() > turn.desk.config.members_max {
+            if members.len() > turn.context.config.members_max {
                 turn.prepare_rebalance(); // some must go; give all the chance to commit first
             }
         }
         coordinator.schedule_expiry();
-        let outputs = coordinator.desk.take();
+        let outputs = coordinator.context.take();
         (coordinator, outputs)
     }
 
     /// Takes an event in; `now_ms` is monotonic.
     pub fn step(&mut self, event: Event, now_ms: u64) -> Vec<Output> {
-        self.desk.now_ms = self.desk.now_ms.max(now_ms);
+        self.context.now_ms = self.context.now_ms.max(now_ms);
         match event {
             Event::Join(token, join) => self.join(token, join),
             Event::Sync(token, sync) => match self.turn_of(&sync.group) {
-                Err(error) => self.desk.answer(token, Answer::Sync(Err(error))),
+                Err(error) => self.context.answer(token, Answer::Sync(Err(error))),
                 Ok(mut turn) => turn.sync(token, sync),
             },
             Event::Heartbeat(token, heartbeat) => {
                 let result = self.turn_of(&heartbeat.group).and_then(|mut turn| turn.heartbeat(&heartbeat));
-                self.desk.answer(token, Answer::Heartbeat(result));
+                self.context.answer(token, Answer::Heartbeat(result));
             }
             Event::Leave(token, leave) => {
                 let result = match self.turn_of(&leave.group) {
@@ -95,7 +96,7 @@ impl Coordinator {
                     }
                     Err(error) => Err(error),
                 };
-                self.desk.answer(token, Answer::Leave(result));
+                self.context.answer(token, Answer::Leave(result));
             }
             Event::Commit(token, commit) => self.commit(token, commit),
             Event::DeleteOffsets(token, delete) => self.delete_offsets(token, delete),
@@ -103,24 +104,24 @@ impl Coordinator {
             Event::Written(ticket, reply) => self.written(ticket, reply),
             Event::Tick => self.tick(),
         }
-        self.desk.take()
+        self.context.take()
     }
 
     /// When [`Event::Tick`] is due next, on the clock of [`Coordinator::step`].
     pub fn deadline_ms(&self) -> Option<u64> {
-        self.desk.timers.next()
+        self.context.timers.next()
     }
 
     /// The epoch is over: answers all who wait.
     pub fn unload(mut self) -> Vec<Output> {
-        let Self { groups, desk, .. } = &mut self;
+        let Self { groups, context, .. } = &mut self;
         for (id, group) in groups {
             let members: Vec<MemberId> = group.members.keys().cloned().collect();
-            let mut turn = Turn { id, group, desk };
+            let mut turn = Turn { id, group, context };
             members.iter().for_each(|member| turn.release(member, GroupError::NotCoordinator));
         }
-        self.desk.abandon_writes();
-        self.desk.take()
+        self.context.abandon_writes();
+        self.context.take()
     }
 
     /// A group's turn; the errors are those of a member's request.
@@ -132,11 +133,11 @@ impl Coordinator {
             Some(known) => known,
             None => return Err(GroupError::UnknownMemberId),
         };
-        Ok(Turn { id, group, desk: &mut self.desk })
+        Ok(Turn { id, group, context: &mut self.context })
     }
 
     fn tick(&mut self) {
-        while let Some(timer) = self.desk.timers.pop(self.desk.now_ms) {
+        while let Some(timer) = self.context.timers.pop(self.context.now_ms) {
             match &timer {
                 Timer::Session(group, member) => {
                     if let Ok(mut turn) = self.turn_of(group) {
@@ -172,8 +173,8 @@ impl Coordinator {
     }
 
     fn schedule_expiry(&mut self) {
-        let every_ms = self.desk.config.offsets_check_ms;
-        self.desk.set_timer(Timer::Expire, every_ms);
+        let every_ms = self.context.config.offsets_check_ms;
+        self.context.set_timer(Timer::Expire, every_ms);
     }
 
     /// Forgets a group that nobody is in and of which nothing was ever written.

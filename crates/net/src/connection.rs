@@ -25,8 +25,8 @@ use tracing::{debug, info, warn};
 
 use crate::{
     calls::Calls,
+    close_reason::CloseReason,
     connection::deadline::Timer,
-    ending::Ending,
     framer::Framer,
     limits::{DRAIN_MAX, LINGER_MAX, PARKED_AFTER_CLOSE_MAX},
     outgoing::Outgoing,
@@ -69,7 +69,7 @@ pub(crate) struct Driver<S> {
     /// The peer receives nothing more.
     broken: bool,
     /// Why no more calls start.
-    ending: Option<Ending>,
+    close_reason: Option<CloseReason>,
     /// When a connection that ends is dropped at the latest.
     until: Option<Duration>,
     admitted: Admitted,
@@ -97,7 +97,7 @@ impl<S: Session> Driver<S> {
             unflushed: false,
             ended: false,
             broken: false,
-            ending: None,
+            close_reason: None,
             until: None,
             admitted,
         }
@@ -109,30 +109,30 @@ impl<S: Session> Driver<S> {
 
     /// Serves the connection to its end.
     pub(crate) async fn run(mut self) {
-        let ending = poll_fn(|cx| self.step(cx)).await;
-        ending.count(&self.shared().counters);
-        self.log(&ending);
+        let reason = poll_fn(|cx| self.step(cx)).await;
+        reason.count(&self.shared().counters);
+        self.log(&reason);
         if !self.has_answered {
-            if matches!(ending, Ending::Shutdown) {
+            if matches!(reason, CloseReason::Shutdown) {
                 return;
             }
             self.stream.reset_at_end(false);
         }
-        if ending.lingers() && !self.broken {
+        if reason.lingers() && !self.broken {
             Box::pin(self.linger()).await;
         }
     }
 
     /// What the peer did wrong is told to whoever runs the server. The service tells itself what it refused.
-    fn log(&self, ending: &Ending) {
+    fn log(&self, reason: &CloseReason) {
         let (connection, address) = (self.admitted.id, self.peer);
         let may_log = || self.shared().closed_lines.allows(self.now);
-        match ending {
-            Ending::BadLength(_) if may_log() => warn!(why = %ending, %address, "connection closed"),
-            Ending::Slow | Ending::Stalled if may_log() => {
-                info!(why = %ending, %address, "connection closed")
+        match reason {
+            CloseReason::BadLength(_) if may_log() => warn!(why = %reason, %address, "connection closed"),
+            CloseReason::Slow | CloseReason::Stalled if may_log() => {
+                info!(why = %reason, %address, "connection closed")
             }
-            _ => debug!(connection, why = %ending, %address, "connection closed"),
+            _ => debug!(connection, why = %reason, %address, "connection closed"),
         }
     }
 
@@ -150,13 +150,13 @@ impl<S: Session> Driver<S> {
     }
 
     /// One wake-up.
-    fn step(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
+    fn step(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.admitted.signals.register(cx.waker());
         self.now = self.shared().clock.monotonic();
         match self.admitted.signals.order() {
             Order::Serve => {}
-            Order::Drain => self.end(Ending::Shutdown, None),
-            Order::Kill => return Poll::Ready(Ending::Shutdown),
+            Order::Drain => self.end(CloseReason::Shutdown, None),
+            Order::Kill => return Poll::Ready(CloseReason::Shutdown),
         }
         let mut rounds = 0;
         loop {
@@ -166,7 +166,7 @@ impl<S: Session> Driver<S> {
                 progress |= self.write(cx);
             }
             if self.is_over() {
-                return Poll::Ready(self.ending.take().unwrap_or(Ending::PeerClosed));
+                return Poll::Ready(self.close_reason.take().unwrap_or(CloseReason::PeerClosed));
             }
             if !progress {
                 break;
@@ -195,9 +195,9 @@ impl<S: Session> Driver<S> {
     }
 
     /// Starts no more calls, and closes when those under way are answered or `grace` is over.
-    fn end(&mut self, ending: Ending, grace: Option<Duration>) {
-        if self.ending.is_none() {
-            self.ending = Some(ending);
+    fn end(&mut self, reason: CloseReason, grace: Option<Duration>) {
+        if self.close_reason.is_none() {
+            self.close_reason = Some(reason);
             self.last_until(grace);
         }
     }
@@ -210,6 +210,6 @@ impl<S: Session> Driver<S> {
     /// Whether all that can be done is done, and nothing more will come.
     fn is_over(&self) -> bool {
         let answered = self.calls.is_empty() && self.outgoing.is_empty();
-        answered && (self.ending.is_some() || self.ended && !self.framer.frame_waits())
+        answered && (self.close_reason.is_some() || self.ended && !self.framer.frame_waits())
     }
 }

@@ -6,11 +6,11 @@
 //! alone. [`Limits`] bounds every wait and every buffer. Nothing is allocated for data that a peer has only
 //! announced.
 
+mod accept_loop;
 mod calls;
+mod close_reason;
 mod connection;
 mod counters;
-mod each;
-mod ending;
 mod framer;
 mod limits;
 mod outgoing;
@@ -19,8 +19,8 @@ mod server;
 mod service;
 mod signals;
 
+pub use accept_loop::serve_each;
 pub use counters::Counts;
-pub use each::serve_each;
 #[cfg(feature = "pieces")]
 pub use framer::pieces::frames;
 pub use limits::Limits;

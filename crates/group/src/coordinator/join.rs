@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{
     Coordinator,
-    desk::Turn,
+    context::Turn,
     event::{Join, Token},
     group::{Group, GroupState, Member},
     output::{Answer, Joined, JoinedMember},
@@ -14,12 +14,13 @@ use crate::{GroupError, MemberId};
 
 impl Coordinator {
     pub(crate) fn join(&mut self, token: Token, mut join: Join) {
-        let sessions = self.desk.config.session_timeout_min_ms..=self.desk.config.session_timeout_max_ms;
+        let sessions =
+            self.context.config.session_timeout_min_ms..=self.context.config.session_timeout_max_ms;
         if join.group.is_empty() {
-            return self.desk.refuse_join(token, GroupError::InvalidGroupId, &join.member);
+            return self.context.refuse_join(token, GroupError::InvalidGroupId, &join.member);
         }
         if !sessions.contains(&join.session_timeout_ms) {
-            return self.desk.refuse_join(token, GroupError::InvalidSessionTimeout, &join.member);
+            return self.context.refuse_join(token, GroupError::InvalidSessionTimeout, &join.member);
         }
         let mut named = std::collections::BTreeSet::<Arc<str>>::new();
         join.protocols.retain(|protocol| named.insert(Arc::clone(&protocol.name)));
@@ -28,7 +29,7 @@ impl Coordinator {
         }
         let id = join.group.clone();
         match self.turn_of(&id) {
-            Err(error) => self.desk.refuse_join(token, error, &join.member),
+            Err(error) => self.context.refuse_join(token, error, &join.member),
             Ok(mut turn) => turn.join(token, join),
         }
         self.forget_if_new(&id);
@@ -73,7 +74,7 @@ impl Group {
 
 impl Turn<'_> {
     fn join(&mut self, token: Token, join: Join) {
-        let refuse = if !self.group.has_room(&join.member, self.desk.config.members_max) {
+        let refuse = if !self.group.has_room(&join.member, self.context.config.members_max) {
             self.remove(&join.member);
             GroupError::GroupMaxSizeReached
         } else if !self.group.supports(&join) {
@@ -88,7 +89,7 @@ impl Turn<'_> {
             return self.rejoin(token, &join);
         };
         let named = if refuse == GroupError::GroupMaxSizeReached { "".into() } else { join.member };
-        self.desk.refuse_join(token, refuse, &named);
+        self.context.refuse_join(token, refuse, &named);
     }
 
     /// One that has no member id yet.
@@ -100,8 +101,8 @@ impl Turn<'_> {
             self.rename(token, &before, member, join);
         } else if join.instance.is_none() && join.needs_member_id {
             let session_ms = u64::try_from(join.session_timeout_ms).unwrap_or(0);
-            self.desk.set_timer(Timer::Session(self.id.clone(), member.clone()), session_ms);
-            self.desk.refuse_join(token, GroupError::MemberIdRequired, &member);
+            self.context.set_timer(Timer::Session(self.id.clone(), member.clone()), session_ms);
+            self.context.refuse_join(token, GroupError::MemberIdRequired, &member);
             self.group.pending_join.insert(member);
         } else {
             self.add(token, member, join);
@@ -118,8 +119,8 @@ impl Turn<'_> {
         self.group.insert(Member::new(member.clone(), join));
         self.group.park_join(&member, token);
         // It can't heartbeat without its id; but if its client is gone for good, it must not stay.
-        let timeout_ms = self.desk.config.new_member_join_timeout_ms;
-        self.desk.set_timer(Timer::Session(self.id.clone(), member), timeout_ms);
+        let timeout_ms = self.context.config.new_member_join_timeout_ms;
+        self.context.set_timer(Timer::Session(self.id.clone(), member), timeout_ms);
         self.rebalance_or_complete();
     }
 
@@ -131,14 +132,14 @@ impl Turn<'_> {
             GroupState::Stable if !unchanged || self.group.is_leader(&join.member) => {}
             // It missed its answer, or only wants to know.
             GroupState::CompletingRebalance | GroupState::Stable if unchanged => {
-                return self.desk.answer(token, Answer::Join(Ok(self.group.joined(&join.member))));
+                return self.context.answer(token, Answer::Join(Ok(self.group.joined(&join.member))));
             }
             GroupState::Empty => unreachable!("an empty group has no members"),
             _ => {}
         }
         self.group.update(&join.member, join);
         if let Some(superseded) = self.group.park_join(&join.member, token) {
-            self.desk.refuse_join(superseded, GroupError::RebalanceInProgress, &join.member);
+            self.context.refuse_join(superseded, GroupError::RebalanceInProgress, &join.member);
         }
         self.rebalance_or_complete();
     }

@@ -1,7 +1,7 @@
 //! Heartbeats, members that leave, members that are silent.
 
 use super::{
-    desk::Turn,
+    context::Turn,
     event::{Heartbeat, Leaving},
     group::GroupState,
     output::Left,

@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use super::desk::Turn;
+use super::context::Turn;
 use crate::{GroupId, MemberId, Output};
 
 /// A line for the log.
@@ -75,6 +75,6 @@ impl Turn<'_> {
         let (client_id, client_host) = (Arc::clone(&known.client_id), Arc::clone(&known.client_host));
         let (group, member) = (self.id.clone(), member.clone());
         let notice = Notice::MemberRemoved { group, member, client_id, client_host, why };
-        self.desk.give(Output::Notice(notice));
+        self.context.give(Output::Notice(notice));
     }
 }

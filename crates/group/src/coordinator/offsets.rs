@@ -4,7 +4,7 @@ use std::{ops::Bound, sync::Arc};
 
 use super::{
     Coordinator,
-    desk::{Pending, Turn},
+    context::{Pending, Turn},
     event::{Commit, DeleteOffsets, Token},
     group::{CONSUMER, Group, GroupState},
     output::Answer,
@@ -60,9 +60,9 @@ impl Coordinator {
         };
         let committer = match committer {
             Ok(committer) => committer,
-            Err(error) => return self.desk.answer(token, Answer::Offsets(Err(error))),
+            Err(error) => return self.context.answer(token, Answer::Offsets(Err(error))),
         };
-        let longest = self.desk.config.offset_metadata_max;
+        let longest = self.context.config.offset_metadata_max;
         let (mut offsets, mut results) = (Vec::new(), Vec::new());
         for offset in commit.offsets {
             let fits = offset.metadata.encode_utf16().count() <= longest;
@@ -70,17 +70,17 @@ impl Coordinator {
             offsets.extend(fits.then_some(offset));
         }
         if offsets.is_empty() && known.is_none() {
-            return self.desk.answer(token, Answer::Offsets(Ok(results)));
+            return self.context.answer(token, Answer::Offsets(Ok(results)));
         }
         let id = commit.group;
         let group = self.groups.entry(id.clone()).or_default();
-        let mut turn = Turn { id: &id, group, desk: &mut self.desk };
+        let mut turn = Turn { id: &id, group, context: &mut self.context };
         // A commit is a sign of life.
         if matches!(committer, Committer::Member(_)) {
             turn.expect_heartbeat(&commit.member);
         }
         if offsets.is_empty() {
-            return turn.desk.answer(token, Answer::Offsets(Ok(results)));
+            return turn.context.answer(token, Answer::Offsets(Ok(results)));
         }
         let request = Request::Commit {
             group: id.clone(),
@@ -104,7 +104,7 @@ impl Coordinator {
             Some(_) => None,
         };
         if let Some(error) = refused {
-            return self.desk.answer(token, Answer::Offsets(Err(error)));
+            return self.context.answer(token, Answer::Offsets(Err(error)));
         }
         let group = &self.groups[&delete.group];
         let used = |topic: &klamm_model::TopicName| group.uses_topic(topic.as_str());
@@ -112,7 +112,7 @@ impl Coordinator {
         let results = delete.partitions.iter().map(|(topic, _)| result(used(topic))).collect();
         let unused = delete.partitions.into_iter().filter(|(topic, _)| !used(topic)).collect();
         let request = Request::DeleteOffsets { group: delete.group, partitions: unused };
-        self.desk.submit(request, Pending::Offsets(token, results));
+        self.context.submit(request, Pending::Offsets(token, results));
     }
 
     /// Forgets a group that nobody is in. It stays until the machine has forgotten it, which a full disk may refuse.
@@ -122,14 +122,14 @@ impl Coordinator {
             Some(group) if !group.is(GroupState::Empty) => GroupError::NonEmptyGroup,
             Some(group) => {
                 for member in std::mem::take(&mut group.pending_join) {
-                    self.desk.timers.cancel(&super::timers::Timer::Session(id.clone(), member));
+                    self.context.timers.cancel(&super::timers::Timer::Session(id.clone(), member));
                 }
                 let request = Request::DeleteGroup { group: id.clone() };
-                self.desk.submit(request, Pending::DeleteGroup(token, id));
+                self.context.submit(request, Pending::DeleteGroup(token, id));
                 return;
             }
         };
-        self.desk.answer(token, Answer::DeleteGroup(Err(error)));
+        self.context.answer(token, Answer::DeleteGroup(Err(error)));
     }
 
     /// Looks at the offsets of the next groups after one.
@@ -140,8 +140,8 @@ impl Coordinator {
         let groups: Vec<_> = due.take(EXPIRY_GROUPS).collect();
         self.expiring = groups.last().map(|(id, _)| id.clone());
         if !groups.is_empty() {
-            let retention_ms = self.desk.config.offsets_retention_ms;
-            self.desk.submit(Request::Expire { groups, retention_ms }, Pending::Expire);
+            let retention_ms = self.context.config.offsets_retention_ms;
+            self.context.submit(Request::Expire { groups, retention_ms }, Pending::Expire);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The two phases of a rebalance: members join, then the leader assigns.
 
 use super::{
-    desk::{Pending, Turn},
+    context::{Pending, Turn},
     group::{GroupState, JoinTimer},
     output::{Answer, Synced},
     timers::Timer,
@@ -35,11 +35,11 @@ impl Turn<'_> {
         }
         self.group.pending_sync.clear();
         self.group.assigning = None;
-        self.desk.timers.cancel(&Timer::Sync(self.id.clone()));
+        self.context.timers.cancel(&Timer::Sync(self.id.clone()));
         let initial = self.group.is(GroupState::Empty);
         self.group.turn_to(GroupState::PreparingRebalance);
         if initial {
-            let delay_ms = self.desk.config.initial_rebalance_delay_ms;
+            let delay_ms = self.context.config.initial_rebalance_delay_ms;
             let left_ms = self.group.rebalance_timeout_ms().saturating_sub(delay_ms);
             self.group.new_member_added = false;
             self.wait_for_joins(JoinTimer::Initial { delay_ms, left_ms }, delay_ms);
@@ -52,7 +52,7 @@ impl Turn<'_> {
 
     fn wait_for_joins(&mut self, meaning: JoinTimer, in_ms: u64) {
         self.group.join_timer = meaning;
-        self.desk.set_timer(Timer::Join(self.id.clone()), in_ms);
+        self.context.set_timer(Timer::Join(self.id.clone()), in_ms);
     }
 
     /// The members had their time to join.
@@ -61,7 +61,7 @@ impl Turn<'_> {
             // More came meanwhile: wait on, but no longer than they would.
             JoinTimer::Initial { delay_ms, left_ms } if self.group.new_member_added && left_ms > 0 => {
                 self.group.new_member_added = false;
-                let next_ms = self.desk.config.initial_rebalance_delay_ms.min(left_ms);
+                let next_ms = self.context.config.initial_rebalance_delay_ms.min(left_ms);
                 let left_ms = left_ms.saturating_sub(delay_ms);
                 self.wait_for_joins(JoinTimer::Initial { delay_ms: next_ms, left_ms }, next_ms);
             }
@@ -72,7 +72,7 @@ impl Turn<'_> {
     /// Ends the joining: dynamic members that did not join are out, the others are the next generation.
     pub(crate) fn complete_join(&mut self) {
         assert!(self.group.is(GroupState::PreparingRebalance), "joining ends once");
-        self.desk.timers.cancel(&Timer::Join(self.id.clone()));
+        self.context.timers.cancel(&Timer::Join(self.id.clone()));
         let missing = self.group.members.values().filter(|m| m.join.is_none() && m.instance.is_none());
         let missing: Vec<MemberId> = missing.map(|member| member.id.clone()).collect();
         for member in &missing {
@@ -90,19 +90,19 @@ impl Turn<'_> {
         let members: Vec<MemberId> = self.group.members.keys().cloned().collect();
         for member in members {
             if let Some(token) = self.group.take_join(&member) {
-                self.desk.answer(token, Answer::Join(Ok(self.group.joined(&member))));
+                self.context.answer(token, Answer::Join(Ok(self.group.joined(&member))));
             }
             self.group.members.get_mut(&member).expect("listed").is_new = false;
             self.expect_heartbeat(&member);
             self.group.pending_sync.insert(member);
         }
         let timeout_ms = self.group.rebalance_timeout_ms();
-        self.desk.set_timer(Timer::Sync(self.id.clone()), timeout_ms);
+        self.context.set_timer(Timer::Sync(self.id.clone()), timeout_ms);
     }
 
     /// Records that nobody is in the group. Without the record the machine refuses to delete it.
     pub(crate) fn record_empty(&mut self) {
-        self.desk.timers.cancel(&Timer::Emptied(self.id.clone()));
+        self.context.timers.cancel(&Timer::Emptied(self.id.clone()));
         let generation = self.group.record(|member| member.assignment.clone());
         let request = Request::Complete { group: self.id.clone(), generation };
         let pending = Pending::Emptied { group: self.id.clone(), generation: self.group.generation };
@@ -136,7 +136,7 @@ impl Turn<'_> {
             let member = self.group.members.get_mut(&id).expect("listed");
             let Some(token) = member.sync.take() else { continue };
             let answer = result.map(|()| self.group.synced(&id));
-            self.desk.answer(token, Answer::Sync(answer));
+            self.context.answer(token, Answer::Sync(answer));
             self.expect_heartbeat(&id);
         }
     }

@@ -1,7 +1,7 @@
 //! Static members that come again without their member id (KIP-345, KIP-814): the id changes, the rest stays.
 
 use super::{
-    desk::{Pending, Renamed, Turn},
+    context::{Pending, Renamed, Turn},
     event::{Join, Token},
     group::{Group, GroupState},
     output::{Answer, Joined},
@@ -15,7 +15,7 @@ impl Turn<'_> {
         let leader_before = self.group.leader.clone();
         self.note_removal(before, Removal::Fenced);
         self.release(before, GroupError::FencedInstanceId);
-        self.desk.timers.cancel(&Timer::Session(self.id.clone(), before.clone()));
+        self.context.timers.cancel(&Timer::Session(self.id.clone(), before.clone()));
         let before = self.group.rename(before, member.clone(), join);
         self.expect_heartbeat(&member);
         self.group.park_join(&member, token);
@@ -46,20 +46,20 @@ impl Turn<'_> {
         if known.is_none() {
             // Its successor, if it is refused too, gives way to what is recorded.
             return if result.is_err() {
-                self.desk.hand_down(renamed)
+                self.context.hand_down(renamed)
             };
         }
         self.group.take_join(&renamed.member);
         if let Err(error) = result {
-            self.desk.timers.cancel(&Timer::Session(self.id.clone(), renamed.member.clone()));
+            self.context.timers.cancel(&Timer::Session(self.id.clone(), renamed.member.clone()));
             let old = renamed.before.id.clone();
             self.group.rename_back(&renamed.member, renamed.before);
             self.expect_heartbeat(&old);
-            return self.desk.refuse_join(renamed.token, error, &MemberId::from(""));
+            return self.context.refuse_join(renamed.token, error, &MemberId::from(""));
         }
         // Its session may have ended while this was written.
         self.expect_heartbeat(&renamed.member);
-        self.desk.answer(renamed.token, Answer::Join(Ok(self.group.rejoined(&renamed))));
+        self.context.answer(renamed.token, Answer::Join(Ok(self.group.rejoined(&renamed))));
     }
 }
 

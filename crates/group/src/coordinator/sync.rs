@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 
 use super::{
-    desk::{Pending, Turn},
+    context::{Pending, Turn},
     event::{Sync, Token},
     group::GroupState,
     output::{Answer, Output},
@@ -36,18 +36,18 @@ impl Turn<'_> {
 
     pub(crate) fn sync(&mut self, token: Token, sync: Sync) {
         if let Err(error) = self.check_sync(&sync) {
-            return self.desk.answer(token, Answer::Sync(Err(error)));
+            return self.context.answer(token, Answer::Sync(Err(error)));
         }
         self.group.pending_sync.remove(&sync.member);
         if self.group.pending_sync.is_empty() {
-            self.desk.timers.cancel(&Timer::Sync(self.id.clone()));
+            self.context.timers.cancel(&Timer::Sync(self.id.clone()));
         }
         if self.group.is(GroupState::Stable) {
-            return self.desk.answer(token, Answer::Sync(Ok(self.group.synced(&sync.member))));
+            return self.context.answer(token, Answer::Sync(Ok(self.group.synced(&sync.member))));
         }
         let member = self.group.members.get_mut(&sync.member).expect("checked");
         if let Some(superseded) = member.sync.replace(token) {
-            self.desk.answer(superseded, Answer::Sync(Err(GroupError::RebalanceInProgress)));
+            self.context.answer(superseded, Answer::Sync(Err(GroupError::RebalanceInProgress)));
         }
         // A leader that asks again finds its first assignment under way; there is one a generation.
         if self.group.is_leader(&sync.member) && self.group.assigning.is_none() {
@@ -85,6 +85,6 @@ impl Turn<'_> {
         self.group.turn_to(GroupState::Stable);
         self.answer_syncs(Ok(()));
         let (group, members) = (self.id.clone(), self.group.members.len());
-        self.desk.give(Output::Notice(Notice::Rebalanced { group, generation, members }));
+        self.context.give(Output::Notice(Notice::Rebalanced { group, generation, members }));
     }
 }

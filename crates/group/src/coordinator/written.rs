@@ -1,7 +1,7 @@
 //! Replies of the machine: what waited for the journal goes on.
 
 use super::{
-    Coordinator, desk::Pending, event::Ticket, output::Answer, rebalance::EMPTIED_RETRY_MS, timers::Timer,
+    Coordinator, context::Pending, event::Ticket, output::Answer, rebalance::EMPTIED_RETRY_MS, timers::Timer,
 };
 use crate::{GroupError, GroupId, Notice, Output, Reply};
 
@@ -18,14 +18,14 @@ fn result(reply: Option<&Reply>) -> Result<(), GroupError> {
 
 impl Coordinator {
     pub(crate) fn written(&mut self, ticket: Ticket, reply: Option<Reply>) {
-        let Some(pending) = self.desk.take_write(ticket) else { return };
+        let Some(pending) = self.context.take_write(ticket) else { return };
         let result = result(reply.as_ref());
         match pending {
             Pending::Emptied { group, generation } => {
                 if result.is_ok() {
-                    self.desk.give(Output::Notice(Notice::Empty { group, generation }));
+                    self.context.give(Output::Notice(Notice::Empty { group, generation }));
                 } else {
-                    self.desk.set_timer(Timer::Emptied(group), EMPTIED_RETRY_MS);
+                    self.context.set_timer(Timer::Emptied(group), EMPTIED_RETRY_MS);
                 }
             }
             Pending::Assign { group, generation, assignments } => {
@@ -42,7 +42,7 @@ impl Coordinator {
                 }
             }
             Pending::Offsets(token, results) => {
-                self.desk.answer(token, Answer::Offsets(result.map(|()| results)));
+                self.context.answer(token, Answer::Offsets(result.map(|()| results)));
             }
             Pending::DeleteGroup(token, group) => {
                 // Another client may have deleted it first.
@@ -51,7 +51,7 @@ impl Coordinator {
                 if result.is_ok() {
                     self.forget_if_gone(&group, ticket);
                 }
-                self.desk.answer(token, Answer::DeleteGroup(result));
+                self.context.answer(token, Answer::DeleteGroup(result));
             }
             Pending::Expire => {
                 if let Some(Reply::Gone(gone)) = reply {
@@ -70,7 +70,7 @@ impl Coordinator {
         let gone = |group: &super::Group| group.is_deserted() && group.last_write < at;
         if self.groups.get(id).is_some_and(gone) {
             self.groups.remove(id);
-            self.desk.give(Output::Notice(Notice::Dead { group: id.clone() }));
+            self.context.give(Output::Notice(Notice::Dead { group: id.clone() }));
         }
     }
 }

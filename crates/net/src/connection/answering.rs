@@ -11,8 +11,8 @@ use tracing::error;
 use super::Driver;
 use crate::{
     calls::Panic,
+    close_reason::CloseReason,
     counters::add,
-    ending::Ending,
     limits::DRAIN_MAX,
     service::{Answer, Session},
 };
@@ -37,12 +37,12 @@ impl<S: Session> Driver<S> {
                 Answer::Frame(frame) if !self.broken => self.outgoing.push(frame),
                 // Nobody is there to take the answers to what follows. Kafka gives it up here, too.
                 Answer::Frame(_) => {
-                    self.ending.get_or_insert(Ending::PeerClosed);
+                    self.close_reason.get_or_insert(CloseReason::PeerClosed);
                 }
                 Answer::Nothing => {}
                 Answer::Close(reason) => {
                     self.calls.clear();
-                    self.end(Ending::Service(reason), Some(DRAIN_MAX));
+                    self.end(CloseReason::Service(reason), Some(DRAIN_MAX));
                     return true;
                 }
             }

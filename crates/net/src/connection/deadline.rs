@@ -10,7 +10,7 @@ use std::{
 use tokio::time::{Sleep, sleep};
 
 use super::Driver;
-use crate::{ending::Ending, limits::FRAME_BYTES_PER_SECOND_MIN, service::Session};
+use crate::{close_reason::CloseReason, limits::FRAME_BYTES_PER_SECOND_MIN, service::Session};
 
 /// The clock and the timer may disagree by so much without the timer firing in circles.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -44,9 +44,9 @@ impl Timer {
 
 impl<S: Session> Driver<S> {
     /// Ends the connection when its time is over, and sees to being woken then.
-    pub(super) fn check_time(&mut self, cx: &mut Context<'_>) -> Poll<Ending> {
+    pub(super) fn check_time(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         let room = self.room();
-        let waits_for_peer = self.ending.is_none()
+        let waits_for_peer = self.close_reason.is_none()
             && !self.ended
             && match self.framer.is_partial() {
                 true => room.open && !self.framer.waits_for_room(room),
@@ -60,7 +60,7 @@ impl<S: Session> Driver<S> {
         loop {
             let Some((at, why)) = self.deadline() else { return Poll::Pending };
             if at <= self.now {
-                return Poll::Ready(self.ending.take().unwrap_or(why));
+                return Poll::Ready(self.close_reason.take().unwrap_or(why));
             }
             if self.timer.poll(self.now, at, cx).is_pending() {
                 return Poll::Pending;
@@ -70,16 +70,18 @@ impl<S: Session> Driver<S> {
     }
 
     /// When the connection is to be dropped if nothing happens, and why.
-    fn deadline(&self) -> Option<(Duration, Ending)> {
+    fn deadline(&self) -> Option<(Duration, CloseReason)> {
         let limits = &self.shared().limits;
-        let stalled = (!self.outgoing.is_empty()).then(|| (self.active + limits.idle_max, Ending::Stalled));
-        let idle = self.calls.is_empty().then(|| (self.active + limits.idle_max, Ending::Idle));
+        let stalled =
+            (!self.outgoing.is_empty()).then(|| (self.active + limits.idle_max, CloseReason::Stalled));
+        let idle = self.calls.is_empty().then(|| (self.active + limits.idle_max, CloseReason::Idle));
         let slow = self.frame_since.map(|since| {
             let earned = (self.framer.received() / FRAME_BYTES_PER_SECOND_MIN) as u64;
-            (since + limits.first_request_max + Duration::from_secs(earned), Ending::Slow)
+            (since + limits.first_request_max + Duration::from_secs(earned), CloseReason::Slow)
         });
-        let login = self.session.is_before_login().then(|| (self.opened + limits.login_max, Ending::Slow));
-        let until = self.until.map(|until| (until, Ending::PeerClosed));
+        let login =
+            self.session.is_before_login().then(|| (self.opened + limits.login_max, CloseReason::Slow));
+        let until = self.until.map(|until| (until, CloseReason::PeerClosed));
         [stalled, idle, slow, login, until].into_iter().flatten().min_by_key(|(at, _)| *at)
     }
 }

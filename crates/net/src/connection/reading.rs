@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead as _, AsyncReadExt as _, ReadBuf};
 use super::Driver;
 use crate::{
     calls::guard,
+    close_reason::CloseReason,
     counters::add,
-    ending::Ending,
     framer::{PIECE_BYTES, Room},
     limits::{DRAIN_MAX, OUTGOING_BYTES_MAX, OUTGOING_SEGMENTS_MAX},
     service::Session,
@@ -24,7 +24,7 @@ impl<S: Session> Driver<S> {
     /// What may start now.
     pub(super) fn room(&self) -> Room {
         let limits = &self.shared().limits;
-        let open = self.ending.is_none()
+        let open = self.close_reason.is_none()
             && !self.calls.barred()
             && self.calls.len() < limits.in_flight_max
             && self.outgoing.bytes() <= OUTGOING_BYTES_MAX
@@ -41,7 +41,7 @@ impl<S: Session> Driver<S> {
 
     /// Starts the frames that waited, then reads once. Whether anything happened.
     pub(super) fn read(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.ending.is_some() {
+        if self.close_reason.is_some() {
             return false;
         }
         if self.framer.has_waiting() && self.room().open && self.feed(&[]) {
@@ -121,7 +121,7 @@ impl<S: Session> Driver<S> {
                 Ok(Some(frame)) => self.call(frame),
                 Ok(None) => return piece.len() < before,
                 Err(bad) => {
-                    self.end(Ending::BadLength(bad), Some(DRAIN_MAX));
+                    self.end(CloseReason::BadLength(bad), Some(DRAIN_MAX));
                     *piece = &[];
                     return true;
                 }
@@ -134,7 +134,7 @@ impl<S: Session> Driver<S> {
         if let Some(frame) = self.framer.filled() {
             self.call(frame);
             if let Err(bad) = self.framer.start(self.room()) {
-                self.end(Ending::BadLength(bad), Some(DRAIN_MAX));
+                self.end(CloseReason::BadLength(bad), Some(DRAIN_MAX));
             }
         }
     }
@@ -153,7 +153,7 @@ impl<S: Session> Driver<S> {
             Ok(call) => self.calls.push(call, bytes, &mut Context::from_waker(&self.calls_waker)),
             Err(panic) => {
                 self.panicked(&panic);
-                self.end(Ending::Service("a call panicked".into()), Some(DRAIN_MAX));
+                self.end(CloseReason::Service("a call panicked".into()), Some(DRAIN_MAX));
             }
         }
         self.advance_calls();

@@ -2,7 +2,7 @@
 //! other, of their clients and of the store. Clients find the leaders and coordinators from metadata, as client libraries do.
 //!
 //! - `world` is one run; `faults` is what befalls the brokers and the network.
-//! - `admin`, `writer`, `reader` and `committer` are clients, and so are the members of `crate::member`. `fleeting` makes and deletes
+//! - `admin`, `writer`, `reader` and `committer` are clients, and so are the members of `crate::member`. `topic_churn` makes and deletes
 //!   a topic again and again; `reassigner` has partitions move between brokers, `onlooker` looks at offsets,
 //!   and `forker` compares forks with their source. `transactor` writes in transactions, and `auditor` checks what became of them.
 //!   `keeper` has a compacted topic. `operator` gives brokers other disks.
@@ -13,13 +13,13 @@ mod committer;
 #[cfg(test)]
 mod distance;
 mod faults;
-mod fleeting;
 mod forker;
 mod keeper;
 mod onlooker;
 mod operator;
 mod reader;
 mod reassigner;
+mod topic_churn;
 mod transactor;
 mod world;
 mod writer;

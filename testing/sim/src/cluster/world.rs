@@ -10,13 +10,13 @@ use super::{
     auditor::Auditor,
     committer::Committer,
     faults::{self, Faults},
-    fleeting::Fleeting,
     forker::Forker,
     keeper::{Keeper, KeptReader, Table},
     onlooker::Onlooker,
     operator::{Changes, Wipe},
     reader::Reader,
     reassigner::Reassigner,
+    topic_churn::TopicChurn,
     transactor::{self, Transactor},
     writer::{IN_FLIGHT_MAX, Writer},
 };
@@ -234,11 +234,11 @@ impl Clients {
             parts: topics[0].2.clone(),
         };
 
-        let fleeting: Vec<_> = (0..dice.within(0..3))
+        let topic_churn: Vec<_> = (0..dice.within(0..3))
             .map(|number| {
                 let (guide, name) = (self.guide(format!("fleeting{number}")), format!("f{number}"));
                 let (model, until_ms) = (self.model.clone(), self.until_ms);
-                Fleeting { guide, model, name, until_ms, begun: (Rc::clone(&begun), writers.len()) }
+                TopicChurn { guide, model, name, until_ms, begun: (Rc::clone(&begun), writers.len()) }
             })
             .collect();
         let forker = dice.one_in(2).then(|| Forker {
@@ -312,9 +312,9 @@ impl Clients {
                     keeper.run().await;
                 }
             };
-            let fleeting = join_all(fleeting.into_iter().map(Fleeting::run));
+            let topic_churn = join_all(topic_churn.into_iter().map(TopicChurn::run));
             let writing = join_all(writers.into_iter().map(Writer::run));
-            join!(writing, fleeting, reassigner, forker, transacting, keeping);
+            join!(writing, topic_churn, reassigner, forker, transacting, keeping);
             model.borrow_mut().phase = Phase::Produced;
             Ok(())
         });

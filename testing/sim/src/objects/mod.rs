@@ -4,7 +4,7 @@
 //!
 //! - `store` is the simulated store. It lies below the client library that the object carrier uses, so the
 //!   real code of the carrier runs.
-//! - `weather` decides what happens to the calls of the store.
+//! - `fault_profile` decides what happens to the calls of the store.
 //! - `broker` is a process with the real shard runtime, partition machine, journal, segments and snapshots.
 //! - `witness` knows the truth and compares.
 //! - `clients` write and read.
@@ -14,8 +14,8 @@
 
 mod broker;
 mod clients;
+mod fault_profile;
 mod store;
-mod weather;
 mod witness;
 mod world;
 

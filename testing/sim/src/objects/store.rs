@@ -1,4 +1,4 @@
-//! A simulated object store with names and bytes, on virtual time, with the faults of [`Weather`]. It is
+//! A simulated object store with names and bytes, on virtual time, with the faults of [`FaultProfile`]. It is
 //! strongly consistent, like S3: a get or a listing sees every put and delete that took effect before it. A
 //! long listing comes in pages, and each page shows its own moment. `PutMode::Create` has at most one winner.
 //!
@@ -34,7 +34,7 @@ use tokio::sync::oneshot;
 
 use super::{
     DONE,
-    weather::{Answer, Weather},
+    fault_profile::{Answer, FaultProfile},
 };
 use crate::{Dice, Log};
 
@@ -93,7 +93,7 @@ enum Due {
 
 struct State {
     log: Log,
-    weather: Weather,
+    fault_profile: FaultProfile,
     objects: BTreeMap<String, Bytes>,
     /// When each name was last written. None if the store has no rate limit.
     written_ms: Option<BTreeMap<String, u64>>,
@@ -147,23 +147,23 @@ impl Ask {
 }
 
 impl Objects {
-    /// A store for brokers that compete, in rough weather.
+    /// A store for brokers that compete, with frequent faults.
     pub(super) fn new(seed: u64, log: Log) -> Self {
-        let weather = Weather::rough(Dice::new(seed, "weather"), log.clone());
-        let store = Self::with(weather, Dice::new(seed, "order"), log);
+        let fault_profile = FaultProfile::rough(Dice::new(seed, "weather"), log.clone());
+        let store = Self::with(fault_profile, Dice::new(seed, "order"), log);
         store.0.lock().written_ms = Dice::new(seed, "rate limit").one_in(3).then(BTreeMap::new);
         store
     }
 
-    /// The store of one whole broker, in mild weather.
+    /// The store of one whole broker, with rare faults.
     pub(crate) fn mild(seed: u64, number: usize, log: Log) -> Self {
         let dice = |part: &str| Dice::new(seed, &format!("{part} {number}"));
-        Self::with(Weather::mild(dice("weather"), log.clone()), dice("order"), log)
+        Self::with(FaultProfile::mild(dice("weather"), log.clone()), dice("order"), log)
     }
 
-    fn with(weather: Weather, order: Dice, log: Log) -> Self {
+    fn with(fault_profile: FaultProfile, order: Dice, log: Log) -> Self {
         Self(Arc::new(Mutex::new(State {
-            weather,
+            fault_profile,
             log,
             objects: BTreeMap::new(),
             written_ms: None,
@@ -184,19 +184,19 @@ impl Objects {
     /// Whether it answers little or nothing now.
     pub(crate) fn is_out(&self) -> bool {
         let state = self.0.lock();
-        state.weather.is_bad(state.now)
+        state.fault_profile.is_bad(state.now)
     }
 
     /// No more faults. What is on its way still goes its way.
     pub(crate) fn heal(&self) {
-        self.0.lock().weather.clear();
+        self.0.lock().fault_profile.clear();
     }
 
     /// All that is due until now happens.
     pub(crate) fn step(&self, now: u64) {
         let state = &mut *self.0.lock();
         state.now = now;
-        state.weather.step(now);
+        state.fault_profile.step(now);
         while let Some(entry) = state.agenda.first_entry()
             && entry.key().0 <= now
         {
@@ -216,7 +216,7 @@ impl State {
     fn begin(&mut self, client: usize, ask: Ask, reply: oneshot::Sender<Reply>) {
         let what = ask.what();
         self.log.count(&format!("{DONE}calls, {what}"), 1);
-        let fate = self.weather.fate(self.now, what);
+        let fate = self.fault_profile.fate(self.now, what);
         let id = self.next;
         self.next += 1;
         for at in &fate.effects {
@@ -283,7 +283,7 @@ impl State {
             Ask::Put { name, bytes, create } => {
                 if *create && self.is_raced(call.client, name) {
                     self.log.count(&format!("{DONE}races of two owners for a name"), 1);
-                    if self.weather.says_conflict() {
+                    if self.fault_profile.says_conflict() {
                         return Told::Conflict;
                     }
                 }

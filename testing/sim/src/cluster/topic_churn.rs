@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Who makes and deletes the topic.
-pub(super) struct Fleeting {
+pub(super) struct TopicChurn {
     pub(super) guide: Guide,
     pub(super) model: Shared,
     pub(super) name: String,
@@ -27,7 +27,7 @@ pub(super) struct Fleeting {
     pub(super) begun: (Rc<Cell<usize>>, usize),
 }
 
-impl Fleeting {
+impl TopicChurn {
     pub(super) async fn run(mut self) {
         // Producers that are older than a deletion may be judged less strictly where they begin (ADR 0010).
         while self.begun.0.get() < self.begun.1 && !self.is_over() {

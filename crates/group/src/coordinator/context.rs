@@ -1,4 +1,4 @@
-//! The desk: what all groups share (settings, timers, outputs, commands on their way), and a group's turn at it.
+//! The context: what all groups share (settings, timers, outputs, commands on their way), and a group's turn at it.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ pub(crate) struct Renamed {
 }
 
 #[derive(Debug)]
-pub(crate) struct Desk {
+pub(crate) struct Context {
     pub(crate) config: GroupConfig,
     pub(crate) timers: Timers,
     pub(crate) now_ms: u64,
@@ -54,7 +54,7 @@ pub(crate) struct Desk {
     next: Ticket,
 }
 
-impl Desk {
+impl Context {
     pub(crate) fn new(epoch: Epoch, config: GroupConfig, now_ms: u64) -> Self {
         let (timers, outputs, writes) = <_>::default();
         Self { config, timers, now_ms, epoch, outputs, writes, next: Ticket(1) }
@@ -127,13 +127,13 @@ impl Desk {
 pub(crate) struct Turn<'a> {
     pub(crate) id: &'a GroupId,
     pub(crate) group: &'a mut Group,
-    pub(crate) desk: &'a mut Desk,
+    pub(crate) context: &'a mut Context,
 }
 
 impl Turn<'_> {
     /// Submits a command that leaves the group with hard state.
     pub(crate) fn write(&mut self, request: Request, pending: Pending) -> Ticket {
-        self.group.last_write = self.desk.submit(request, pending);
+        self.group.last_write = self.context.submit(request, pending);
         self.group.was_written = true;
         self.group.last_write
     }
@@ -142,24 +142,24 @@ impl Turn<'_> {
     pub(crate) fn expect_heartbeat(&mut self, member: &MemberId) {
         let known = &self.group.members[member];
         let session_ms = u64::try_from(known.session_timeout_ms).unwrap_or(0);
-        self.desk.set_timer(Timer::Session(self.id.clone(), member.clone()), session_ms);
+        self.context.set_timer(Timer::Session(self.id.clone(), member.clone()), session_ms);
     }
 
     /// Answers what a member waits for with an error.
     pub(crate) fn release(&mut self, member: &MemberId, error: GroupError) {
         if let Some(token) = self.group.take_join(member) {
             let named = if error == GroupError::UnknownMemberId { &MemberId::from("") } else { member };
-            self.desk.refuse_join(token, error, named);
+            self.context.refuse_join(token, error, named);
         }
         if let Some(token) = self.group.members.get_mut(member).and_then(|member| member.sync.take()) {
-            self.desk.answer(token, Answer::Sync(Err(error)));
+            self.context.answer(token, Answer::Sync(Err(error)));
         }
     }
 
     /// Removes a member, or one that was to become one.
     pub(crate) fn remove(&mut self, member: &MemberId) {
         self.release(member, GroupError::UnknownMemberId);
-        self.desk.timers.cancel(&Timer::Session(self.id.clone(), member.clone()));
+        self.context.timers.cancel(&Timer::Session(self.id.clone(), member.clone()));
         self.group.remove(member);
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct Fate {
 }
 
 /// The store's mood.
-pub(super) struct Weather {
+pub(super) struct FaultProfile {
     dice: Dice,
     log: Log,
     /// The slowest usual way, one direction.
@@ -45,7 +45,7 @@ pub(super) struct Weather {
 /// Longer than any deadline.
 const LATE_MS: Range<u64> = 500..9000;
 
-impl Weather {
+impl FaultProfile {
     /// As bad as it gets.
     pub(super) fn rough(mut dice: Dice, log: Log) -> Self {
         let (way_ms_max, trouble_one_in) = (*dice.pick(&[2, 8, 8, 40]), *dice.pick(&[6, 12, 20, 60, 400]));

@@ -9,7 +9,7 @@ use crate::{
 
 /// Why a connection ends.
 #[derive(Debug)]
-pub(crate) enum Ending {
+pub(crate) enum CloseReason {
     PeerClosed,
     BadLength(BadLength),
     Slow,
@@ -19,7 +19,7 @@ pub(crate) enum Ending {
     Shutdown,
 }
 
-impl Ending {
+impl CloseReason {
     /// Whether the peer gets the time to read its last answers.
     pub(crate) fn lingers(&self) -> bool {
         matches!(self, Self::Service(_) | Self::Shutdown)
@@ -36,7 +36,7 @@ impl Ending {
     }
 }
 
-impl fmt::Display for Ending {
+impl fmt::Display for CloseReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PeerClosed => write!(f, "the peer closed it"),
