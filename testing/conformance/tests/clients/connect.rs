@@ -64,7 +64,6 @@ fn put_connector(port: u16) -> Option<String> {
 }
 
 #[test]
-#[ignore = "three lives of a worker need both cores: ./test clients runs it alone, behind the others"]
 fn a_source_goes_on() {
     let broker = Broker::start_with(&["-c", "group.initial.rebalance.delay.ms=0"]);
     let mut client = Client::start(Tool::Confluent, broker.addr());
