@@ -172,6 +172,7 @@ impl TableProvider for TopicTable {
             topic: self.name.clone(),
             format: self.layout.format.clone(),
             schema: self.schema(),
+            progress: Arc::clone(&self.progress),
         };
         Ok(Arc::new(DataSinkExec::new(input, Arc::new(sink), None)))
     }

@@ -69,3 +69,19 @@ def test_an_onnx_model_scores_rows(broker):
     for call, why in [("'files/net.onnx', 1", "for 1 features"), ("'/etc/passwd', 1", "403")]:
         with pytest.raises(Refused, match=why):
             broker.sql(f"SELECT onnx_predict({call})")
+
+
+def test_a_copy_keeps_every_byte_or_fails(broker):
+    producer = Producer({"bootstrap.servers": broker.address})
+    for topic, format in [("binary", "bytes"), ("copy", "bytes"), ("text", "text"), ("texts", "text")]:
+        broker.klamm("topic", "create", topic, "-c", f"klamm.sql.format={format}")
+    producer.produce("binary", key=b"\xff", value=b"\xfe", headers=[("h", b"\xfd")])
+    producer.produce("text", key="\ufffd", value="real \ufffd", headers=[("h", b"\xfd")])
+    assert producer.flush(30) == 0
+    for column in ["_key", "_value", "_headers"]:
+        with pytest.raises(Refused, match="not UTF-8"):
+            broker.sql(f"INSERT INTO copy ({column}) SELECT {column} FROM \"binary\"")
+    broker.sql('INSERT INTO copy SELECT * FROM "binary"')
+    assert broker.sql("SELECT encode(key, 'hex'), encode(value, 'hex') FROM copy") == [("ff", "fe")]
+    broker.sql('INSERT INTO texts SELECT * FROM "text"')
+    assert broker.sql("SELECT * FROM texts") == [("\ufffd", "real \ufffd")]

@@ -4,6 +4,7 @@
 
 use std::{iter::repeat_n, sync::Arc};
 
+use bytes::Bytes;
 use datafusion::{
     arrow::{
         array::{
@@ -42,6 +43,23 @@ impl Decoder {
 
     pub(super) fn schema(&self) -> &SchemaRef {
         &self.schema
+    }
+
+    /// Whether the wanted columns show bytes of these records as text that are not UTF-8.
+    pub(super) fn replaces_bytes(&self, records: &[Record]) -> bool {
+        let is_text = |own: &str, hidden: &str| {
+            self.schema.column_with_name(hidden).is_some()
+                || matches!(self.format, Format::Text) && self.schema.column_with_name(own).is_some()
+        };
+        let (keys, values) = (is_text("key", hidden::KEY), is_text("value", hidden::VALUE));
+        let headers = self.schema.column_with_name(hidden::HEADERS).is_some();
+        let is_binary =
+            |part: &Option<Bytes>| part.as_deref().is_some_and(|bytes| str::from_utf8(bytes).is_err());
+        records.iter().any(|record| {
+            keys && is_binary(&record.key)
+                || values && is_binary(&record.value)
+                || headers && record.headers.iter().any(|(_, value)| is_binary(value))
+        })
     }
 
     pub(crate) fn decode(&self, of: &TopicPartition, records: &[Record]) -> Result<RecordBatch> {

@@ -3,7 +3,10 @@
 //! Contract: a row's fields become a value in the topic's format, or a tombstone if all are NULL. `_value` takes their place if it is given.
 //! `_key`, `_headers`, `_partition` and `_timestamp` are the record's. All rows are written once, or the statement fails; then some may be written.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use async_trait::async_trait;
 use datafusion::{
@@ -12,6 +15,7 @@ use datafusion::{
         compute::filter_record_batch,
         datatypes::{Int32Type, SchemaRef, TimestampNanosecondType},
     },
+    common::exec_err,
     datasource::sink::DataSink,
     error::Result,
     execution::{SendableRecordBatchStream, TaskContext},
@@ -22,13 +26,14 @@ use klamm_client::{Client, Delivery, Origin, Producer, ProducerOptions, Record};
 use parking_lot::Mutex;
 
 use super::{format::bytes_of, hidden};
-use crate::{entry::Format, error::of_broker};
+use crate::{entry::Format, error::of_broker, progress::Progress};
 
 pub(super) struct TopicSink {
     pub(super) client: Client,
     pub(super) topic: String,
     pub(super) format: Format,
     pub(super) schema: SchemaRef,
+    pub(super) progress: Arc<Progress>,
 }
 
 impl fmt::Debug for TopicSink {
@@ -76,7 +81,14 @@ impl DataSink for TopicSink {
         while let Some(batch) = rows.next().await {
             let batch = batch?;
             let partitions = batch[hidden::PARTITION].as_primitive::<Int32Type>();
-            for (partition, record) in partitions.iter().zip(records(&batch, &self.format)?) {
+            let records = records(&batch, &self.format)?;
+            if self.progress.has_replaced_bytes.load(Relaxed) && records.iter().any(has_replacement) {
+                return exec_err!(
+                    "a key, value or header is not UTF-8, and would be written with U+FFFD in place of its bytes; \
+                     use the format bytes, or copy the records with klamm consume --json | klamm produce --json"
+                );
+            }
+            for (partition, record) in partitions.iter().zip(records) {
                 producer.send(&self.topic, partition, &record, Origin::default()).await.map_err(of_broker)?;
             }
             failed.check()?;
@@ -84,6 +96,11 @@ impl DataSink for TopicSink {
         let written = producer.finish().await.map_err(of_broker)?.records;
         failed.check().map(|()| written)
     }
+}
+
+fn has_replacement(record: &Record) -> bool {
+    let parts = [&record.key, &record.value].into_iter().chain(record.headers.iter().map(|(_, value)| value));
+    parts.flatten().any(|bytes| bytes.windows(3).any(|three| three == "\u{fffd}".as_bytes()))
 }
 
 fn records(rows: &RecordBatch, format: &Format) -> Result<Vec<Record>> {

@@ -151,6 +151,9 @@ impl State {
                     if self.fetched.iter().all(|other| other.records.is_empty()) {
                         self.fetcher.prefetch().await.map_err(of_broker)?;
                     }
+                    if self.decoder.replaces_bytes(&fetched.records) {
+                        self.progress.has_replaced_bytes.store(true, Relaxed);
+                    }
                     return self.decoder.decode(&fetched.of, &fetched.records).map(Some);
                 }
             } else if self.unread.is_empty() {
