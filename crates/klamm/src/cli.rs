@@ -67,7 +67,7 @@ struct Cli {
 pub(crate) enum Command {
     /// Run a broker
     Serve(ServeArgs),
-    /// Run a broker in memory, for development; nothing is kept
+    /// Run a broker in memory, for development; nothing is persisted
     Dev(dev::DevArgs),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
@@ -76,7 +76,7 @@ pub(crate) enum Command {
     Produce(produce::ProduceArgs),
     /// Read records
     Consume(consume::ConsumeArgs),
-    /// Query topics and files by SQL
+    /// Query topics and files with SQL
     #[cfg(feature = "sql")]
     Sql(sql::SqlArgs),
     /// List, describe, reset and delete consumer groups
@@ -85,44 +85,45 @@ pub(crate) enum Command {
     /// List, describe and abort transactions
     #[command(subcommand)]
     Txn(txn::TxnCommand),
-    /// List, make and delete the users who can log in
+    /// Manage users and their passwords
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Say who may do what
+    /// Manage ACLs
     #[command(subcommand)]
     Acl(acl::AclCommand),
-    /// Limit how much users and clients may do
+    /// Manage client quotas
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Make certificates for development
+    /// Generate certificates for development
     #[command(subcommand)]
     Cert(cert::CertCommand),
-    /// Show the brokers of a cluster, drain, add and remove them
+    /// Inspect a cluster; drain, add and remove brokers
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Show, check or change the configuration of brokers
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Keep how to reach clusters, by name
+    /// Manage contexts: named connection settings for clusters
     #[command(subcommand)]
     Context(context::ContextCommand),
-    /// Look at what the stores hold, and at what they cost
+    /// Check the stores, and measure their cost
     #[command(subcommand)]
     Storage(storage::StorageCommand),
-    /// Show which topics are busy, and which groups are behind
+    /// Show the throughput of topics and the lag of consumer groups
     Top(top::TopArgs),
-    /// Check what a broker needs of this machine: ports, disk, limits, certificates, stores
+    /// Check this machine for running a broker: ports, disk, limits, certificates, stores
     Doctor(Box<doctor::DoctorArgs>),
-    /// Write what a shell needs to complete commands
+    /// Generate shell completions
     Completion(pages::CompletionArgs),
-    /// Write pages for `man`
+    /// Generate man pages
     Man(pages::ManArgs),
 }
 
 const EXAMPLES: &str = "\
 Examples:
   klamm                                       a broker on 127.0.0.1:9092, data in ./klamm-data
-  klamm --listen 0.0.0.0:9092 --data /data    for other machines
+  klamm --data /data                          another data directory
+  klamm --listen 0.0.0.0:9092 --insecure      for other machines, without authentication
   klamm -c num.partitions=6                   any configuration key
   KLAMM_NUM_PARTITIONS=6 klamm                the same from the environment
   klamm --config klamm.toml                   the same from a file: num.partitions = 6
@@ -160,7 +161,7 @@ pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Invocat
     let cli = Cli::from_arg_matches(&matches).map_err(Stop::Clap)?;
     let serves = matches!(cli.command, None | Some(Command::Serve(_)));
     if cli.command.is_some() && cli.serve != ServeArgs::default() {
-        return Err(Stop::failed("flags of a broker (--listen, --data, --config, -c) go behind the command"));
+        return Err(Stop::failed("flags of a broker (--listen, --data, --config, -c) go after the command"));
     }
     if serves && cli.remote.bootstrap.is_some() {
         return Err(Stop::failed(

@@ -62,7 +62,7 @@ impl Issuer {
         let wrong = |why: String| format!("sasl.oauthbearer.jwks.endpoint.url {text}: {why}");
         let url = Url::parse(text).map_err(|error| wrong(error.to_string()))?;
         if !["http", "https", "file"].contains(&url.scheme()) {
-            return Err(wrong("it begins with https://, http:// or file://".to_owned()));
+            return Err(wrong("expected https://, http:// or file://".to_owned()));
         }
         let rules = Rules {
             issuer: Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
@@ -101,7 +101,7 @@ impl fmt::Debug for Known {
 impl Tokens for Known {
     fn check(&self, token: &str) -> Result<Bearer, String> {
         let keys = self.keys.load();
-        let keys = keys.as_ref().ok_or("the keys of whoever issues tokens are not known yet")?;
+        let keys = keys.as_ref().ok_or("the token issuer's keys are not loaded yet")?;
         let checked = keys.check(token, &self.rules, self.env.clock.wall_ms());
         if checked == Err(BadToken::UnknownKey) {
             self.stale.notify_one();
@@ -140,7 +140,7 @@ async fn read_always(known: Arc<Known>, url: Url, refresh: Duration) {
                 refresh
             }
             Err(error) => {
-                tracing::warn!(%url, %error, "can't read the keys of whoever issues tokens; trying again");
+                tracing::warn!(%url, %error, "can't read the token issuer's keys; trying again");
                 PAUSE
             }
         };
@@ -151,7 +151,7 @@ async fn read_always(known: Arc<Known>, url: Url, refresh: Duration) {
 
 async fn fetch(env: &Env, url: &Url) -> io::Result<Bytes> {
     if url.scheme() == "file" {
-        let path = url.to_file_path().map_err(|()| io::Error::other("it is no path"))?;
+        let path = url.to_file_path().map_err(|()| io::Error::other("not a valid file path"))?;
         return env.disk.read(&path).await.map(Bytes::from);
     }
     let mut url = url.clone();
@@ -166,7 +166,7 @@ async fn fetch(env: &Env, url: &Url) -> io::Result<Bytes> {
         url = match next {
             Some(next) if next.scheme() == "https" || next.scheme() == url.scheme() => next,
             Some(next) => return Err(io::Error::other(format!("the redirect to {next} is not to https"))),
-            None => return Err(io::Error::other(format!("the server answers {status}"))),
+            None => return Err(io::Error::other(format!("the server responded with {status}"))),
         };
     }
     Err(io::Error::other("too many redirects; configure the final URL"))

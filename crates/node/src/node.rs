@@ -163,7 +163,7 @@ impl Klamm {
     pub async fn stop(self) {
         let failure = self.failure.clone();
         tokio::select! { biased;
-            why = failed(failure) => tracing::error!("the broker ends before it has stopped: {why}"),
+            why = failed(failure) => tracing::error!("the broker failed during shutdown: {why}"),
             () = self.stop_all() => {}
         }
     }

@@ -63,7 +63,7 @@ pub async fn reach(config: &Config, env: &Env) -> Result<Vec<Reached>, StoreErro
         let took = match timeout(PATIENCE, open(&url)).await {
             Ok(Ok(_)) => Ok(env.clock.monotonic() - began),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("no answer within {} s", PATIENCE.as_secs())),
+            Err(_) => Err(format!("no response within {} s", PATIENCE.as_secs())),
         };
         all.push(Reached { url: without_secrets(&url), took });
     }

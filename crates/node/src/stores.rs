@@ -90,7 +90,7 @@ pub(crate) fn simulated() -> Arc<dyn Backend> {
 /// Opens a remote store for somebody who waits for it.
 pub(crate) async fn open(url: &str) -> Result<Arc<dyn Backend>, StoreError> {
     let Place::Remote(_, url) = Place::parse(url)? else {
-        return Err(StoreError::Refused(format!("{} is no remote store", without_secrets(url))));
+        return Err(StoreError::Refused(format!("{} is not a remote store", without_secrets(url))));
     };
     let backend = connect(&url).map_err(refused)?;
     ready(&url, &*backend, Patience::GiveUp).await?;
@@ -167,7 +167,7 @@ async fn replicas(
     let names = env.disk.list(folder.path()).await.unwrap_or_default();
     if names.iter().any(|name| name.starts_with("shard-")) {
         return Err(StoreError::Refused(format!(
-            "{} has the topics of a single broker; start it without --cluster, or choose another folder with --data",
+            "{} has the topics of a single broker; start it without --cluster, or choose another directory with --data",
             folder.path().display()
         )));
     }
@@ -221,7 +221,7 @@ impl Stores {
                 let folder = DataFolder::open(&env.disk, path).await?;
                 if env.disk.list(path).await.unwrap_or_default().iter().any(|name| name == REPLICAS) {
                     return Err(StoreError::Refused(format!(
-                        "{} is of a broker of a cluster; start it with --cluster, or choose another folder with --data",
+                        "{} belongs to a broker of a cluster; start it with --cluster, or choose another directory with --data",
                         path.display()
                     )));
                 }
@@ -255,7 +255,7 @@ impl Stores {
                     if let Some(why) = match &checked {
                         Ok(Ok(())) => None,
                         Ok(Err(why)) => Some(why.to_string()),
-                        Err(_) => Some("no answer".to_owned()),
+                        Err(_) => Some("no response".to_owned()),
                     } {
                         tracing::warn!("the object store behind the disks can't be used now: {why}");
                     }

@@ -1,4 +1,4 @@
-//! `klamm acl`: who may do what.
+//! `klamm acl`: access control lists.
 
 use clap::{Args, Subcommand};
 use klamm_security::{ANY, Acl, AclFilter, Operation, Permission};
@@ -12,28 +12,28 @@ use super::{
 /// What to do with access control lists.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
-    /// List the rules
+    /// List ACLs
     List {
-        /// Only those about this user
+        /// Only the ACLs of this user
         #[arg(long)]
         user: Option<String>,
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Allow a user something
+    /// Allow a user operations on a resource
     #[command(after_help = "\
 Examples:
   klamm acl allow alice read,write topic:orders
   klamm acl allow alice read group:billing        to consume, a user needs a group, too
-  klamm acl allow bob read 'topic:sales-*'        all topics that begin so
+  klamm acl allow bob read 'topic:sales-*'        all topics with this prefix
   klamm acl allow '*' describe cluster            everyone
 
 Operations: all, read, write, create, delete, alter, describe, clusteraction, describeconfigs, alterconfigs, idempotentwrite.
 Resources: topic:NAME, group:NAME, transactionalid:NAME, cluster. NAME may be *.")]
     Allow(Rule),
-    /// Deny a user something, whatever else allows it
+    /// Deny a user operations on a resource; overrides ACLs that allow them
     Deny(Rule),
-    /// Remove rules that allow or deny something
+    /// Remove the matching allow and deny ACLs
     Remove(Rule),
 }
 
@@ -42,9 +42,9 @@ Resources: topic:NAME, group:NAME, transactionalid:NAME, cluster. NAME may be *.
 pub(crate) struct Rule {
     /// The user, or * for everyone
     user: String,
-    /// What is done, with commas between
+    /// The operations, comma-separated
     operations: String,
-    /// What it is done to: TYPE:NAME, with * at the end for all that begin so
+    /// The resource: TYPE:NAME; a trailing * makes NAME a prefix
     resource: String,
     /// The address from which the user connects
     #[arg(long, default_value = ANY)]
@@ -55,13 +55,13 @@ impl Rule {
     fn acls(&self, permission: Permission) -> Result<Vec<Acl>, Stop> {
         let unfit = || {
             let expected = "expected topic:NAME, group:NAME, transactionalid:NAME or cluster";
-            Stop::failed(format!("{:?} is no resource; {expected}", self.resource))
+            Stop::failed(format!("{:?} is not a resource; {expected}", self.resource))
         };
         let (resource, pattern, name) = klamm_security::resource(&self.resource).ok_or_else(unfit)?;
         let acl = |operation: &str| {
             let known: Vec<_> = Operation::ALL.iter().map(|one| one.name().to_lowercase()).collect();
             let unknown =
-                || Stop::failed(format!("{operation:?} is no operation; expected {}", known.join(", ")));
+                || Stop::failed(format!("{operation:?} is not an operation; expected {}", known.join(", ")));
             Ok(Acl {
                 resource,
                 pattern,
@@ -111,7 +111,7 @@ pub(super) async fn run(command: AclCommand, remote: &Remote) -> Result<(), Stop
             let all = [rule.acls(Permission::Allow)?, rule.acls(Permission::Deny)?].concat();
             let gone: Vec<_> = all.into_iter().filter(|acl| known.contains(acl)).collect();
             if gone.is_empty() {
-                return Err(Stop::failed("there is no such rule; `klamm acl list` shows which there are"));
+                return Err(Stop::failed("there is no such ACL; `klamm acl list` lists them"));
             }
             client.remove_acls(&gone).await?;
             print(&format!("removed {} rules\n", gone.len()))

@@ -16,33 +16,33 @@ use super::{Stop, listing::print};
 /// What to do with certificates.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertCommand {
-    /// Make an authority, a broker's and a client's certificate, for development
+    /// Generate a CA, a broker certificate and a client certificate, for development
     #[command(after_help = "\
 Examples:
   klamm cert dev
   klamm cert dev --host kafka.test --user alice --out certs
 
-Clients believe the broker by ca.pem. Whoever has the files can pretend to be the broker: use them on your own machine only.")]
+Clients trust the broker through ca.pem. Anyone with these files can impersonate the broker: use them on your own machine only.")]
     Dev(DevArgs),
 }
 
 /// Whose certificates.
 #[derive(Debug, Args)]
 pub(crate) struct DevArgs {
-    /// A name or an address of the broker; may be repeated
+    /// A host name or IP address of the broker; may be repeated
     #[arg(long = "host", default_values = ["localhost", "127.0.0.1", "::1"])]
     hosts: Vec<String>,
-    /// The name in the client's certificate
+    /// The common name in the client certificate
     #[arg(long, default_value = "client")]
     user: String,
-    /// The folder for the files
+    /// The output directory
     #[arg(long, value_name = "DIR", default_value = "klamm-certs")]
     out: PathBuf,
 }
 
 /// Runs it.
 pub(super) async fn run(CertCommand::Dev(args): &CertCommand) -> Result<(), Stop> {
-    let made = make(args).map_err(|error| Stop::failed(format!("can't make certificates: {error}")))?;
+    let made = make(args).map_err(|error| Stop::failed(format!("can't generate certificates: {error}")))?;
     let out = args.out.display();
     let wrong = |what: &str, error| Stop::failed(format!("can't write {out}/{what}: {error}"));
     let disk = Env::os().disk;

@@ -18,7 +18,7 @@ use super::{
 /// What to do with the cluster.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Show whether all partitions are served
+    /// Show the cluster's status, and whether all partitions have a leader
     #[command(after_help = "\
 Examples:
   klamm cluster status
@@ -48,17 +48,17 @@ Examples:
     },
     /// Move partitions until each broker leads as many as the others
     #[command(after_help = "\
-Clients go on meanwhile. New brokers get a share of new topics by themselves; this gives them one of the old topics, whose records
-are copied. The moves go on if the command ends.
+Clients are not interrupted. New brokers get a share of new topics automatically; this gives them a share of existing topics, whose records
+are copied. The moves continue if the command exits.
 
 Examples:
-  klamm cluster balance --dry-run        only tell how many partitions would move
+  klamm cluster balance --dry-run        only show how many partitions would move
   klamm cluster balance")]
     Balance(BalanceArgs),
-    /// Have a broker give its partitions and groups to the others
+    /// Move a broker's partitions and groups to the other brokers
     #[command(after_help = "\
-Clients go on meanwhile. The broker stays in the cluster without work until it ends, or until --undo. A broker that is stopped in
-good order drains itself.
+Clients are not interrupted. The broker stays in the cluster, idle, until it stops or until --undo. A broker that is shut down
+gracefully drains itself.
 
 Examples:
   klamm cluster drain 2
@@ -66,7 +66,7 @@ Examples:
     Drain {
         /// The broker's id
         broker: i32,
-        /// Give it work again
+        /// Assign partitions and groups to the broker again
         #[arg(long)]
         undo: bool,
     },
@@ -77,7 +77,7 @@ Examples:
 /// How to balance.
 #[derive(Debug, Args)]
 pub(crate) struct BalanceArgs {
-    /// Only tell how many partitions would move
+    /// Only show how many partitions would move
     #[arg(long)]
     dry_run: bool,
     /// Do not wait until the partitions have moved
@@ -155,7 +155,7 @@ async fn shards(client: &Client, args: &ListArgs) -> Result<(), Stop> {
         );
     }
     if all.is_empty() {
-        say("no broker tells of shards: only brokers whose stores are all remote do");
+        say("no broker reports shards: only Klamm brokers with replicated or shared stores do");
     }
     all.sort_by_key(|(id, broker, _)| (*id, *broker));
     let mut listing = Listing::new(&["shard", "holds", "count", "broker"]);

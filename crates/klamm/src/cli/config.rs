@@ -19,33 +19,33 @@ use super::{
 /// What to do with the configuration.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Show every key, its value, and where that came from
+    /// Show every key with its value and source
     #[command(after_help = "\
 Examples:
   klamm config print
   KLAMM_NUM_PARTITIONS=6 klamm config print --config klamm.toml -c node.id=7
   klamm config print -o json")]
     Print(PrintArgs),
-    /// Say what is wrong with the configuration, as `klamm serve` would
+    /// Validate the configuration, as `klamm serve` would
     #[command(after_help = "\
 Examples:
   klamm config check --config klamm.toml
-  klamm config check server.properties > klamm.toml    what applies of an Apache Kafka broker's file")]
+  klamm config check server.properties > klamm.toml    translate an Apache Kafka broker's file")]
     Check(CheckArgs),
-    /// Show what running brokers are configured with
+    /// Show the configuration of running brokers
     Show {
         #[command(flatten)]
         whose: Whose,
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Configure running brokers; what clients set is kept, and stronger than the brokers' files and flags
+    /// Configure running brokers; the values are persisted, and override the brokers' files and flags
     #[command(after_help = "\
 Examples:
   klamm config set log.retention.ms=86400000 num.partitions=6    on all brokers
   klamm config set klamm.log=info,klamm_net=debug --broker 1
-  klamm config unset num.partitions                              the brokers' own value again
-  klamm config set --client-metrics all metrics=* interval.ms=10000    clients tell their metrics every 10 s")]
+  klamm config unset num.partitions                              back to each broker's static value
+  klamm config set --client-metrics all metrics=* interval.ms=10000    clients push their metrics every 10 s")]
     Set {
         /// Keys and values
         #[arg(value_name = "KEY=VALUE", value_parser = assignment, required = true)]
@@ -66,10 +66,10 @@ Examples:
 /// Whose configuration it is; by default that of all brokers.
 #[derive(Debug, Args)]
 pub(crate) struct Whose {
-    /// Only of this broker
+    /// Only this broker [default: all]
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
-    /// Of a subscription to the metrics of clients (KIP-714)
+    /// A client metrics subscription (KIP-714) instead of brokers
     #[arg(long, value_name = "NAME", conflicts_with = "broker")]
     client_metrics: Option<String>,
 }
@@ -86,7 +86,7 @@ pub(crate) struct PrintArgs {
 /// What to check.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// An Apache Kafka broker's server.properties; writes the same as a configuration file for Klamm
+    /// An Apache Kafka broker's server.properties; prints the equivalent configuration file for Klamm
     #[arg(conflicts_with = "config")]
     properties: Option<PathBuf>,
     #[command(flatten)]

@@ -19,14 +19,14 @@ use super::{Remote, Stop, escape::Delimiter, format::Format, signals::Signals};
 #[command(after_help = "\
 Examples:
   klamm consume orders -e                           everything, then exit
-  klamm consume orders -o end                       what comes from now on
+  klamm consume orders -o end                       only new records
   klamm consume orders -o -10 -e                    the last 10 of each partition
   klamm consume orders -p 0 -o 1000 -c 5            five records from an offset
-  klamm consume orders -o s@1790000000000 -e        from a time on (milliseconds; or s@2026-11-21T10:00)
+  klamm consume orders -o s@1790000000000 -e        from a timestamp (milliseconds; or s@2026-11-21T10:00)
   klamm consume orders -f '%t[%p]@%o %T %k=%s\\n'    a format; see below
   klamm consume orders --json | jq .value
-  klamm consume orders --where \"header.region = 'eu'\"  the records that this holds for; see docs/filters.md
-  klamm consume orders --group billing              share the partitions with other members, remember how far
+  klamm consume orders --where \"header.region = 'eu'\"  only matching records; see docs/filters.md
+  klamm consume orders --group billing              join a consumer group and commit offsets
 
 Format tokens: %t topic, %p partition, %o offset, %k key, %K its length, %s value, %S its length (-1 for null),
 %R the length as 4 bytes, big-endian, %T timestamp in ms, %h headers, %% percent; \\n \\r \\t \\xNN.")]
@@ -36,13 +36,13 @@ pub(crate) struct ConsumeArgs {
     /// The partition [default: all]
     #[arg(short, long, conflicts_with = "group")]
     partition: Option<i32>,
-    /// Where to begin: beginning, end, stored (in a group), OFFSET, -N (the last N), s@TIME [default: beginning; in a group stored]
+    /// Where to start: beginning, end, stored (in a group), OFFSET, -N (the last N), s@TIME [default: beginning; in a group stored]
     #[arg(short, long = "offset", value_name = "OFFSET", allow_hyphen_values = true)]
     offset: Option<Start>,
-    /// The same as -o beginning; in a group: where it has no offset stored
+    /// The same as -o beginning; in a group, for partitions without a committed offset
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
-    /// Only records that this holds for, such as "header.region = 'eu' and key like 'a%'"
+    /// Only records that match this condition, such as "header.region = 'eu' and key like 'a%'"
     #[arg(short = 'w', long = "where", value_name = "CONDITION")]
     filter: Option<Filter>,
     /// Exit when the end is reached
@@ -51,16 +51,16 @@ pub(crate) struct ConsumeArgs {
     /// Exit after this many records
     #[arg(short, long, value_name = "COUNT")]
     count: Option<u64>,
-    /// How a record is written
+    /// The output format of a record
     #[arg(short, long, conflicts_with = "json")]
     format: Option<String>,
     /// A JSON object for each record
     #[arg(short = 'J', long)]
     json: bool,
-    /// Write the key too, and this behind it
+    /// Print the key too, followed by this separator
     #[arg(short = 'K', long, value_name = "SEP", conflicts_with_all = ["json", "format"])]
     key_separator: Option<Delimiter>,
-    /// What stands behind each record
+    /// The delimiter after each record
     #[arg(short = 'D', long, value_name = "DELIMITER", default_value = "\\n")]
     delimiter: Delimiter,
     /// Write NULL for null keys and values

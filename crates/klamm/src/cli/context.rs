@@ -16,27 +16,27 @@ use super::{
 /// What to do with contexts.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
-    /// Keep how to reach a cluster under a name, and use it from now on
+    /// Save connection settings under a name, and make it the current context
     #[command(after_help = "\
 Examples:
   klamm context set production -b kafka.example.com:9093 --as alice:wonderland --tls-ca ca.pem
-  klamm topic list                             goes there from now on
-  klamm topic list --context staging           goes to another one
-  klamm topic list -b 127.0.0.1:9092           goes to neither: -b and KLAMM_BOOTSTRAP are stronger")]
+  klamm topic list                             uses it from now on
+  klamm topic list --context staging           uses another context
+  klamm topic list -b 127.0.0.1:9092           uses neither: -b and KLAMM_BOOTSTRAP take precedence")]
     Set {
         /// The context's name
         name: String,
     },
-    /// Use a context from now on
+    /// Set the current context
     Use {
         /// The context's name
         name: String,
     },
-    /// Use none
+    /// Unset the current context
     Leave,
     /// List the contexts
     List(ListArgs),
-    /// Forget a context
+    /// Delete a context
     Delete {
         /// The context's name
         name: String,
@@ -70,8 +70,8 @@ struct Contexts {
 fn path() -> Result<PathBuf, Stop> {
     let folder = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from);
     let folder = folder.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".config")));
-    let folder =
-        folder.ok_or_else(|| Stop::failed("contexts are kept in the user's folder, and HOME names none"))?;
+    let folder = folder
+        .ok_or_else(|| Stop::failed("contexts are stored in the home directory, but HOME is not set"))?;
     Ok(folder.join("klamm").join("contexts.toml"))
 }
 
@@ -138,7 +138,7 @@ pub(super) async fn run(command: ContextCommand, remote: &Remote) -> Result<(), 
         ContextCommand::Set { name } => {
             let context = remote.context()?;
             if context.bootstrap.is_none() {
-                return Err(Stop::failed("say where the cluster is: -b HOST:PORT"));
+                return Err(Stop::failed("specify the cluster's address: -b HOST:PORT"));
             }
             all.contexts.insert(name.clone(), context);
             all.current = Some(name.clone());

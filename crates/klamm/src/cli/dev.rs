@@ -15,7 +15,7 @@ Examples:
   klamm dev --listen 127.0.0.1:0         on a free port
   klamm dev -c num.partitions=3
 
-Topics are made when a client asks for them, and live in memory. Ctrl-C ends it, and everything is gone.")]
+Topics are created automatically, and live in memory. Ctrl-C stops the broker and discards all data.")]
 pub(crate) struct DevArgs {
     /// Where Kafka clients connect; port 0 chooses a free one
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]

@@ -18,10 +18,10 @@ use super::{ServeArgs, Stop, listing::print, say::plural};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  klamm doctor                                what `klamm` would need here
-  klamm doctor --config klamm.toml            what `klamm serve --config klamm.toml` would
+  klamm doctor                                check for the default configuration
+  klamm doctor --config klamm.toml            check for `klamm serve --config klamm.toml`
 
-The broker may run meanwhile. The exit code is 1 if it can't work like this.")]
+The broker may be running. The exit code is 1 if a check fails.")]
 pub(crate) struct DoctorArgs {
     #[command(flatten)]
     serve: ServeArgs,
@@ -117,7 +117,7 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), Stop> {
     }
     tell(clock().await)?;
     match worst {
-        State::Bad => Err(Stop::failed("a broker can't work like this; the lines with BAD say why")),
+        State::Bad => Err(Stop::failed("some checks failed; see the lines marked BAD")),
         _ => Ok(()),
     }
 }

@@ -22,16 +22,16 @@ Examples:
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Show a group's state, its members and what they read
+    /// Show a group's state, its members and their assignments
     #[command(after_help = "\
 Examples:
   klamm group describe billing")]
     Describe(OneArgs),
-    /// Show how far a group is behind, partition by partition
+    /// Show a group's lag for each partition
     #[command(after_help = "\
 Examples:
   klamm group lag billing
-  klamm group lag billing --committed    as its consumers see it that read committed records
+  klamm group lag billing --committed    as read_committed consumers see it
   klamm group lag billing -o json | jq 'map(.lag) | add'")]
     Lag {
         #[command(flatten)]
@@ -40,7 +40,7 @@ Examples:
         #[arg(long)]
         committed: bool,
     },
-    /// Move a group's offsets; without --execute it only shows what would change
+    /// Reset a group's offsets; without --execute it only shows what would change
     #[command(after_help = reset::EXAMPLES)]
     Reset(ResetArgs),
     /// Delete a group that has no members, with its offsets
@@ -96,9 +96,7 @@ async fn list(client: &Client, args: &ListArgs) -> Result<(), Stop> {
 async fn known(client: &Client, group: &str) -> Result<GroupDescription, Stop> {
     match client.describe_group(group).await? {
         Some(described) => Ok(described),
-        None => {
-            Err(Stop::failed(format!("there is no group {group}; `klamm group list` shows which there are")))
-        }
+        None => Err(Stop::failed(format!("there is no group {group}; `klamm group list` lists them"))),
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) struct Splitter {
 
 /// A piece has more bytes than this.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it has more than {0} bytes, and brokers take no such record; is the delimiter (-D) right?")]
+#[error("it has more than {0} bytes, which is too large for a record; is the delimiter (-D) right?")]
 pub(super) struct TooLong(usize);
 
 impl Splitter {

@@ -23,7 +23,7 @@ pub(crate) enum Shape {
 /// What each listing command takes.
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ListArgs {
-    /// How to show it
+    /// The output format
     #[arg(short = 'o', long = "output", value_enum, default_value_t)]
     pub(super) output: Shape,
 }

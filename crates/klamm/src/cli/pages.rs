@@ -26,7 +26,7 @@ pub(crate) struct CompletionArgs {
 Examples:
   klamm man ~/.local/share/man/man1 && man klamm-topic-create")]
 pub(crate) struct ManArgs {
-    /// The folder
+    /// The output directory
     folder: PathBuf,
 }
 

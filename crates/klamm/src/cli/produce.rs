@@ -16,16 +16,16 @@ use super::{
     signals::Signals,
 };
 
-/// Whose confirmation a record needs.
+/// The acknowledgements that a record needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum AcksArg {
-    /// Nobody's
+    /// No acknowledgement
     #[value(name = "0")]
     None,
-    /// The leader's
+    /// The leader
     #[value(name = "1")]
     Leader,
-    /// That of all replicas in sync
+    /// All in-sync replicas
     #[value(alias = "-1")]
     All,
 }
@@ -41,18 +41,18 @@ Examples:
   printf 'a;b;c' | klamm produce letters -D ';' -p 0
   echo 'user-7:' | klamm produce users -K : -Z                 a tombstone: the value is null
 
-Empty lines are passed over, as kcat does; with -Z they are null values.
-A line that can't be written is named on standard error, and the next ones are written all the same.")]
+Empty lines are skipped, as in kcat; with -Z they are null values.
+A line that can't be written is reported on standard error, and the following lines are still written.")]
 pub(crate) struct ProduceArgs {
     /// The topic
     topic: String,
     /// Files to read; - is standard input, which is the default
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// What stands between key and value
+    /// The separator between key and value
     #[arg(short = 'K', long, value_name = "SEP", conflicts_with = "json")]
     key_separator: Option<Delimiter>,
-    /// What stands between records
+    /// The delimiter between records
     #[arg(short = 'D', long, value_name = "DELIMITER", default_value = "\\n")]
     delimiter: Delimiter,
     /// A header of every record; may be repeated
@@ -70,13 +70,13 @@ pub(crate) struct ProduceArgs {
     /// Each line is a JSON object with key, value, headers, partition, timestamp
     #[arg(short = 'J', long)]
     json: bool,
-    /// Whose confirmation a record needs
+    /// The acknowledgements that a record needs
     #[arg(short = 'a', long, value_enum, default_value = "all")]
     acks: AcksArg,
     /// The size of a batch before compression, in bytes
     #[arg(long, value_name = "BYTES", default_value_t = 512 << 10)]
     batch_bytes: usize,
-    /// Do not say on standard error how many records were written
+    /// Do not print the summary on standard error
     #[arg(short, long)]
     quiet: bool,
 }

@@ -14,35 +14,35 @@ use super::{
 pub(crate) enum QuotaCommand {
     /// List the quotas
     List(ListArgs),
-    /// Limit what a user, a client or an address may do on each broker
+    /// Set the per-broker quotas of a user, a client id or an IP address
     #[command(after_help = "\
 Examples:
-  klamm quota set --user alice --produce 1000000 --fetch 5000000    bytes a second
-  klamm quota set --user '*' --requests 50                          each user without a quota of its own: half a processor
-  klamm quota set --client batch --mutations 5                      partitions a second, made or deleted
-  klamm quota set --address '*' --connections 20                    new connections a second, from each address
+  klamm quota set --user alice --produce 1000000 --fetch 5000000    bytes per second
+  klamm quota set --user '*' --requests 50                          each user without a quota of its own: half a CPU
+  klamm quota set --client batch --mutations 5                      partitions created or deleted per second
+  klamm quota set --address '*' --connections 20                    new connections per second, from each address
 
-Who does more gets its answers later.")]
+Clients that exceed a quota are throttled.")]
     Set {
         #[command(flatten)]
         owner: Owner,
-        /// Bytes a second that are produced
+        /// Bytes produced per second
         #[arg(long, value_name = "BYTES")]
         produce: Option<u64>,
-        /// Bytes a second that are fetched
+        /// Bytes fetched per second
         #[arg(long, value_name = "BYTES")]
         fetch: Option<u64>,
-        /// Work, in percent of a processor
+        /// Request processing time, in percent of one CPU
         #[arg(long, value_name = "PERCENT")]
         requests: Option<f64>,
-        /// Partitions a second that are made or deleted
+        /// Partitions created or deleted per second
         #[arg(long, value_name = "COUNT")]
         mutations: Option<f64>,
-        /// Connections a second that an address opens
+        /// New connections per second from an address
         #[arg(long, value_name = "COUNT")]
         connections: Option<u64>,
     },
-    /// Remove all limits of a user, a client or an address
+    /// Remove all quotas of a user, a client id or an IP address
     Delete {
         #[command(flatten)]
         owner: Owner,
@@ -53,13 +53,13 @@ Who does more gets its answers later.")]
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct Owner {
-    /// The user; * for each that has no quota of its own
+    /// The user; * for the default quota
     #[arg(long)]
     user: Option<String>,
-    /// The client id; * for each that has no quota of its own
+    /// The client id; * for the default quota
     #[arg(long)]
     client: Option<String>,
-    /// The address; * for each that has no quota of its own
+    /// The IP address; * for the default quota
     #[arg(long, conflicts_with_all = ["user", "client"])]
     address: Option<String>,
 }
@@ -112,7 +112,7 @@ pub(super) async fn run(command: QuotaCommand, remote: &Remote) -> Result<(), St
                 Quota::ALL.into_iter().zip(given).filter(|(_, rate)| rate.is_some()).collect();
             if changes.is_empty() {
                 return Err(Stop::failed(
-                    "say what is limited: --produce, --fetch, --requests, --mutations or --connections",
+                    "specify a quota: --produce, --fetch, --requests, --mutations or --connections",
                 ));
             }
             client.alter_quotas(&owner.owner(), &changes).await?;

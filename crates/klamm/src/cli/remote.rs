@@ -19,7 +19,7 @@ const BOOTSTRAP: &str = "KLAMM_BOOTSTRAP";
 const CONTEXT: &str = "KLAMM_CONTEXT";
 /// The variable that says who the command is.
 const USER: &str = "KLAMM_USER";
-/// The variable that names the file of those who vouch for the broker.
+/// The variable that names the file of CA certificates.
 const TLS_CA: &str = "KLAMM_TLS_CA";
 
 /// Whom to talk to, and how.
@@ -28,22 +28,22 @@ pub(crate) struct Remote {
     /// The broker that commands talk to; also KLAMM_BOOTSTRAP [default: 127.0.0.1:9092]
     #[arg(short = 'b', long, value_name = "HOST:PORT", global = true)]
     pub(super) bootstrap: Option<String>,
-    /// The cluster that commands talk to, by a name that `klamm context set` gave it; also KLAMM_CONTEXT
+    /// The context to use, saved by `klamm context set`; also KLAMM_CONTEXT
     #[arg(long, value_name = "NAME", global = true, conflicts_with = "bootstrap")]
     context: Option<String>,
-    /// Who logs in there; better KLAMM_USER, which others on this machine don't see
+    /// The SASL credentials; prefer KLAMM_USER, which is not visible in the process list
     #[arg(long = "as", value_name = "USER:PASSWORD", global = true)]
     login: Option<String>,
-    /// Reach the broker by TLS
+    /// Connect with TLS
     #[arg(long, global = true)]
     tls: bool,
-    /// The same, and believe the broker by the certificates in this file; also KLAMM_TLS_CA
+    /// Connect with TLS, and trust the CA certificates in this file; also KLAMM_TLS_CA
     #[arg(long, value_name = "FILE", global = true)]
     tls_ca: Option<PathBuf>,
-    /// The certificate to show there (PEM)
+    /// The client certificate (PEM)
     #[arg(long, value_name = "FILE", global = true, requires = "tls_key")]
     tls_cert: Option<PathBuf>,
-    /// The key of the certificate (PEM)
+    /// The private key of the client certificate (PEM)
     #[arg(long, value_name = "FILE", global = true, requires = "tls_cert")]
     tls_key: Option<PathBuf>,
 }

@@ -15,7 +15,7 @@ use super::{
 pub(super) const EXAMPLES: &str = "\
 Examples:
   klamm group reset billing --topic orders --to earliest                    shows what would change
-  klamm group reset billing --topic orders --to earliest --execute          does it
+  klamm group reset billing --topic orders --to earliest --execute          applies it
   klamm group reset billing --topic orders -p 3 --to offset 1000 --execute
   klamm group reset billing --topic orders --to datetime 2026-11-21T10:00:00Z
 
@@ -35,7 +35,7 @@ pub(crate) struct ResetArgs {
     /// earliest, latest, offset N, or datetime TIME (UTC unless it names a zone)
     #[arg(long, num_args = 1..=2, required = true, value_names = ["WHERE", "VALUE"])]
     to: Vec<String>,
-    /// Do it; without this it is a dry run
+    /// Apply the change; without this it is a dry run
     #[arg(long)]
     execute: bool,
     #[command(flatten)]
@@ -86,7 +86,7 @@ pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), Stop> {
     }
     listing.print(&args.list)?;
     if !args.execute && args.list.output == Shape::Table {
-        say("nothing was changed: this was a dry run; --execute does it");
+        say("nothing was changed: this was a dry run; --execute applies it");
     }
     Ok(())
 }
@@ -100,9 +100,9 @@ async fn within(
     let kept = client.nearest(partitions, offset).await?;
     for (of, kept) in &kept {
         match offset.cmp(kept) {
-            Ordering::Less => say(format!("offset {offset} is before the start of {of}; cut to {kept}")),
+            Ordering::Less => say(format!("offset {offset} is before the start of {of}; using {kept}")),
             Ordering::Equal => {}
-            Ordering::Greater => say(format!("offset {offset} is beyond the end of {of}; cut to {kept}")),
+            Ordering::Greater => say(format!("offset {offset} is beyond the end of {of}; using {kept}")),
         }
     }
     Ok(kept)

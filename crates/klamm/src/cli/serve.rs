@@ -20,40 +20,40 @@ pub(crate) struct ServeArgs {
     /// Where Kafka clients connect [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) listen: Option<String>,
-    /// Where health, metrics and administration are served by HTTP [default: 127.0.0.1:8080]
+    /// The HTTP address for health, metrics and administration [default: 127.0.0.1:8080]
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) http: Option<String>,
-    /// Where gRPC is served, such as 127.0.0.1:50051 [default: nowhere]
+    /// The gRPC address, such as 127.0.0.1:50051 [default: disabled]
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) grpc: Option<String>,
-    /// Where SQL is served by PostgreSQL's protocol, such as 127.0.0.1:5432 [default: nowhere]
+    /// The address for SQL over the PostgreSQL protocol, such as 127.0.0.1:5432 [default: disabled]
     #[arg(long, value_name = "HOST:PORT", hide = cfg!(not(feature = "sql")))]
     pub(super) postgres: Option<String>,
-    /// The folder for everything that is kept on this machine [default: ./klamm-data]
+    /// The data directory [default: ./klamm-data]
     #[arg(long, value_name = "DIR")]
     pub(super) data: Option<String>,
-    /// The brokers of a cluster, this one too: a:9093,b:9093,c:9093. They keep everything on their own disks
+    /// The peer addresses of all brokers of a cluster on local disks, including this one: a:9093,b:9093,c:9093
     #[arg(long, value_name = "HOST:PORT,…")]
     pub(super) cluster: Option<String>,
-    /// Join the cluster that has brokers there, or begin one with them; instead of --cluster
+    /// Join or bootstrap a cluster through these peer addresses; instead of --cluster
     #[arg(long, value_name = "HOST:PORT,…")]
     pub(super) seeds: Option<String>,
-    /// Begin the cluster of --seeds once there are so many brokers
+    /// Bootstrap the cluster of --seeds once this many brokers are running
     #[arg(long, value_name = "COUNT")]
     pub(super) bootstrap_expect: Option<String>,
-    /// The stores for everything, such as s3://BUCKET/PREFIX [default: the folder]
+    /// The stores for all data, such as s3://BUCKET/PREFIX [default: the data directory]
     #[arg(long, value_name = "URL")]
     pub(super) store: Option<String>,
-    /// The store of topics' names and consumer groups [default: --store]
+    /// The store for metadata and consumer groups [default: --store]
     #[arg(long, value_name = "URL")]
     pub(super) meta: Option<String>,
-    /// The stores of records, one for each storage class, with commas between [default: --store]
+    /// The stores for records, one for each storage class, comma-separated [default: --store]
     #[arg(long, value_name = "URL,…")]
     pub(super) log: Option<String>,
-    /// The store of snapshots and indexes [default: --store]
+    /// The store for snapshots and indexes [default: --store]
     #[arg(long, value_name = "URL")]
     pub(super) index: Option<String>,
-    /// Let everyone on other machines do everything, where a listener does not ask who they are
+    /// Allow listeners without authentication on addresses other than loopback
     #[arg(long)]
     pub(super) insecure: bool,
     /// A configuration file (TOML); also KLAMM_CONFIG
@@ -68,10 +68,10 @@ pub(crate) struct ServeArgs {
 pub(super) fn keys_help() -> String {
     let mut help = String::from(
         "Configuration keys, each as `-c KEY=VALUE`, as KLAMM_… in the environment, or in the file.\n\
-         Flags go before the environment, the environment before the file.\n",
+         Flags override the environment, which overrides the file.\n",
     );
     for key in KEYS {
-        let default = if key.default.is_empty() { "nothing" } else { key.default };
+        let default = if key.default.is_empty() { "empty" } else { key.default };
         let (name, variable) = (key.name, variable_of(key.name));
         let _ =
             write!(help, "\n  {name}  [{default}]  {variable}\n      {}\n      {}\n", key.doc(), key.kind);

@@ -31,7 +31,7 @@ Examples:
   klamm sql -c 'SELECT item, sum(price) FROM orders GROUP BY item'
   klamm sql -c \"SELECT * FROM orders WHERE _timestamp > now() - interval '1 hour'\" -o csv
   klamm sql -c \"COPY (SELECT * FROM orders) TO 'orders.parquet'\"
-  klamm sql --db shop < report.sql                   with the tables in the folder shop
+  klamm sql --db shop < report.sql                   with the tables in the directory shop
   klamm sql --server -c 'SHOW QUERIES'               with the broker's tables and materialized views
 
 Each topic is a table. Its columns are the fields of its JSON values, and _topic, _partition, _offset, _timestamp, _key, _value, _headers.")]
@@ -39,17 +39,17 @@ pub(crate) struct SqlArgs {
     /// Statements; may be repeated. Without any, they come from standard input
     #[arg(short, long = "command", value_name = "SQL")]
     commands: Vec<String>,
-    /// How rows are shown: table, box, csv, json, ndjson, markdown, arrow
+    /// The output format: table, box, csv, json, ndjson, markdown, arrow
     #[arg(short, long, value_name = "FORM", default_value = "table")]
     output: Form,
-    /// Where tables are kept: a folder, or a URL such as s3://BUCKET/PREFIX
+    /// Where tables are stored: a directory, or a URL such as s3://BUCKET/PREFIX
     #[arg(long, value_name = "DIR|URL", default_value = "memory:")]
     db: String,
-    /// Run the statements in the broker, by its HTTP listener [default: http://127.0.0.1:8080]
+    /// Run the statements in the broker, through its HTTP listener [default: http://127.0.0.1:8080]
     #[arg(short, long, value_name = "URL", value_parser = server::url, num_args = 0..=1)]
     #[arg(default_missing_value = "127.0.0.1:8080", conflicts_with_all = ["db", "memory"])]
     server: Option<Url>,
-    /// What queries may use of the memory, in MiB; beyond that, sorts and groups use temporary files
+    /// The memory limit of queries, in MiB; beyond it, sorts and aggregations spill to temporary files
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     memory: usize,
 }

@@ -14,14 +14,14 @@ use super::{
 /// What to do with the stores.
 #[derive(Debug, Subcommand)]
 pub(crate) enum StorageCommand {
-    /// Compare what is named with what is there: lost and left over values
+    /// Check the stores for missing and left over blobs
     #[command(after_help = "\
 Examples:
   klamm storage check --store s3://bucket/prefix
   klamm storage check --config klamm.toml -o json
 
-The stores are those that `klamm serve` would use. A broker may run meanwhile, unless its records are in a folder. MISSING are
-values that a checkpoint names and that are gone: their records are lost, and the exit code is 1. LEFT OVER are values that
+The stores are those that `klamm serve` would use. A broker may be running, unless its records are in a directory. MISSING are
+blobs that a checkpoint references and that are gone: their records are lost, and the exit code is 1. LEFT OVER are blobs that
 a broker did not finish before it was killed. A broker removes them about a minute after its start.")]
     Check(Box<CheckArgs>),
     /// Measure what records cost in an object store: requests, and their prices
@@ -64,7 +64,7 @@ async fn check(args: CheckArgs) -> Result<(), Stop> {
     match missing.first() {
         None => Ok(()),
         Some(first) => Err(Stop::failed(format!(
-            "{} values are gone, the first is {first}; restore them from a backup or a version of the store, and look who \
+            "{} blobs are missing, the first is {first}; restore them from a backup or a version of the store, and find out what \
              deletes from it",
             missing.len()
         ))),

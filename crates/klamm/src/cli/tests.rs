@@ -52,7 +52,7 @@ async fn refusals() {
     assert!(error.starts_with("klamm: listen is \"9092\" (flag --listen); expected HOST:PORT"), "{error}");
     assert!(stop("klamm --lisen x").starts_with("klamm: unexpected argument '--lisen' found"));
     assert!(stop("klamm -c x").contains("expected KEY=VALUE"));
-    assert!(stop("klamm --listen a:1 topic list").contains("go behind the command"));
+    assert!(stop("klamm --listen a:1 topic list").contains("go after the command"));
     assert!(
         stop("klamm -b a:1").contains("--listen HOST:PORT")
             && stop("klamm serve -b a:1").contains("--listen")

@@ -19,15 +19,15 @@ use super::{
 Examples:
   klamm top
   klamm top --every 10 --rows 30
-  klamm top --once                one look of two seconds, for a script")]
+  klamm top --once                one sample of two seconds, for a script")]
 pub(crate) struct TopArgs {
-    /// Seconds between two looks
+    /// The refresh interval, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
-    /// Topics and groups that are shown
+    /// How many topics and groups to show
     #[arg(long, default_value_t = 15)]
     rows: usize,
-    /// Look once, and end
+    /// Print one sample and exit
     #[arg(long)]
     once: bool,
 }

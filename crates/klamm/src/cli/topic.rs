@@ -32,7 +32,7 @@ Examples:
   klamm topic list
   klamm topic list --all -o json | jq -r '.[].topic'")]
     List {
-        /// Kafka's own topics too, such as __consumer_offsets
+        /// Include internal topics, such as __consumer_offsets
         #[arg(short, long)]
         all: bool,
         #[command(flatten)]
@@ -54,20 +54,20 @@ Examples:
     Alter(AlterArgs),
     /// Move a topic to another storage class, with all records, offsets and groups (Klamm)
     #[command(after_help = "\
-Clients go on meanwhile. The command shows how far the move is; it goes on if the command ends.
+Clients are not interrupted. The command shows the progress; the move continues if the command exits.
 
 Examples:
   klamm topic move orders --class object
-  klamm topic move orders --class disk         back again, also while it still moves")]
+  klamm topic move orders --class disk         back again, even during a move")]
     Move(MoveArgs),
-    /// Make a topic that begins with the records of another one, without copying them (Klamm)
+    /// Create a topic that starts with the records of another one, without copying them (Klamm)
     #[command(after_help = "\
 Examples:
-  klamm topic fork orders orders-test                      all records that are there now
+  klamm topic fork orders orders-test                      all current records
   klamm topic fork orders@1200 orders-test                 those before offset 1200 of each partition
   klamm topic fork orders@2026-11-21T10:00 orders-test     those before a time")]
     Fork(ForkArgs),
-    /// Delete topics and all that is in them
+    /// Delete topics and their records
     #[command(after_help = "\
 Examples:
   klamm topic delete orders
@@ -121,7 +121,7 @@ pub(crate) struct AlterArgs {
     /// Set a configuration; may be repeated
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = assignment)]
     config: Vec<(String, String)>,
-    /// Take a configuration back to its default; may be repeated
+    /// Reset a configuration to its default; may be repeated
     #[arg(long, value_name = "KEY")]
     delete_config: Vec<String>,
 }

@@ -12,21 +12,21 @@ use super::{
 /// What to do with transactions.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TxnCommand {
-    /// List transactional ids, or the transactions that hold back the readers of a topic
+    /// List transactional ids, or the transactions that block the consumers of a topic
     #[command(after_help = "\
 Examples:
   klamm txn list
-  klamm txn list --topic orders    what is open there, since when, and from which offset on
+  klamm txn list --topic orders    its open transactions, with idle time and first offset
 
-Consumers with isolation.level=read_committed get nothing from the first record of an open transaction on.")]
+Consumers with isolation.level=read_committed can't read past the first record of an open transaction.")]
     List {
-        /// Only what is open in this topic
+        /// Only the open transactions in this topic
         #[arg(long)]
         topic: Option<String>,
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Show a transactional id: its producer, its state, and who takes part
+    /// Show a transactional id: its producer, state and partitions
     #[command(after_help = "\
 Examples:
   klamm txn describe billing-1")]
@@ -36,11 +36,11 @@ Examples:
         #[command(flatten)]
         list: ListArgs,
     },
-    /// Abort an open transaction; its producer can't write any more
+    /// Abort an open transaction, and fence its producer
     #[command(after_help = "\
 Examples:
   klamm txn abort billing-1
-  klamm txn abort --topic orders -p 0 --producer 1005    one that no transactional id knows any more")]
+  klamm txn abort --topic orders -p 0 --producer 1005    a hanging transaction without a transactional id")]
     Abort(AbortArgs),
 }
 
@@ -106,7 +106,7 @@ async fn open(client: &Client, topic: &str, args: &ListArgs) -> Result<(), Stop>
 
 async fn describe(client: &Client, id: &str, args: &ListArgs) -> Result<(), Stop> {
     let Some(known) = client.describe_transaction(id).await? else {
-        let what = format!("there is no transactional id {id}; `klamm txn list` shows which there are");
+        let what = format!("there is no transactional id {id}; `klamm txn list` lists them");
         return Err(Stop::failed(what));
     };
     let partitions: Vec<_> = known.partitions.iter().map(ToString::to_string).collect();
@@ -134,7 +134,7 @@ async fn abort(client: &Client, args: &AbortArgs) -> Result<(), Stop> {
     let (Some(topic), Some(partition), Some(producer)) = (&args.topic, args.partition, args.producer) else {
         let id = args.id.as_deref().unwrap_or_default();
         if client.describe_transaction(id).await?.is_none() {
-            let what = format!("there is no transactional id {id}; `klamm txn list` shows which there are");
+            let what = format!("there is no transactional id {id}; `klamm txn list` lists them");
             return Err(Stop::failed(what));
         }
         client.abort_transaction(id).await?;
@@ -143,7 +143,7 @@ async fn abort(client: &Client, args: &AbortArgs) -> Result<(), Stop> {
     let is_meant = |one: &OpenTransaction| (one.partition, one.producer) == (partition, producer);
     let Some(open) = client.open_transactions(topic).await?.into_iter().find(is_meant) else {
         return Err(Stop::failed(format!(
-            "producer {producer} has no open transaction in {topic}[{partition}]; `klamm txn list --topic {topic}` shows which there are"
+            "producer {producer} has no open transaction in {topic}[{partition}]; `klamm txn list --topic {topic}` lists them"
         )));
     };
     client.abort_in_partition(topic, &open).await?;

@@ -13,23 +13,23 @@ use super::{
 /// What to do with users.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// List the users who can log in
+    /// List users
     List(ListArgs),
-    /// Give a user a password; a new user is made
+    /// Set a user's password; creates the user if needed
     #[command(after_help = "\
 Examples:
-  echo SECRET | klamm user set alice    the password is what standard input says
+  echo SECRET | klamm user set alice    reads the password from standard input
   klamm user set alice --password SECRET
 
-The user can log in by SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. `klamm acl allow` says what the user may do.")]
+The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. `klamm acl allow` grants permissions.")]
     Set {
         /// The user
         name: String,
-        /// The password; others on this machine may see it in the list of processes
+        /// The password; it is visible in the process list
         #[arg(long)]
         password: Option<String>,
     },
-    /// Have a user log in no more
+    /// Delete a user
     Delete {
         /// The user
         name: String,

@@ -365,7 +365,7 @@ fn groups_go_on_where_they_stopped() {
     broker.good("group|reset|readers|--topic|read|--to|earliest|--execute", "");
     assert!(broker.good("group|lag|readers", "").lines().last().is_some_and(|line| line.ends_with("201")));
     let (_, said, good) = broker.run("group|reset|readers|--topic|read|--to|offset|500", b"");
-    assert!(good && said.starts_with("offset 500 is beyond the end of read[0]; cut to 201\n"), "{said}");
+    assert!(good && said.starts_with("offset 500 is beyond the end of read[0]; using 201\n"), "{said}");
     broker.good("group|delete|readers", "");
     assert!(!broker.good("group|list", "").contains("readers"));
     assert!(broker.bad("group|lag|readers").contains("there is no group readers"));

@@ -115,7 +115,7 @@ fn wrong_stores_are_refused_at_the_start() {
     for (stores, expected) in [
         (["memory:", "file:data", "file:data"], "name a durable store for store.meta"),
         (["file:data", "file:data", "memory:"], "name a durable store for store.index"),
-        (["file:data", "ftp://u:geheim@x", "file:data"], "names no store; write memory:, file:FOLDER"),
+        (["file:data", "ftp://u:geheim@x", "file:data"], "is not a store URL; expected memory:, file:DIR"),
         (
             ["file:data", "slatedb+s3://b/p?x=geheim", "file:data"],
             "write s3://b/p there, and slatedb+s3://b/p for store.index",

@@ -117,7 +117,7 @@ impl fmt::Display for ConfigError {
                 write!(f, "{key} is {value:?} ({source}); expected {expected}")
             }
             Self::BadType { key, found, source } => {
-                write!(f, "{key:?} has the type {found} ({source}); expected a text, a number or a boolean")
+                write!(f, "{key:?} has the type {found} ({source}); expected a string, a number or a boolean")
             }
             Self::Twice { key, first, second } => {
                 write!(f, "{key:?} is set twice ({first}; {second}); keep one of them")
@@ -127,8 +127,8 @@ impl fmt::Display for ConfigError {
             }
             Self::Open { address } => write!(
                 f,
-                "whoever reaches {address} could read and change everything; let clients log in (docs/security.md), \
-                 or say --insecure if only friends reach it"
+                "anyone who reaches {address} could read and change everything; enable authentication (docs/security.md), \
+                 or pass --insecure if the network is trusted"
             ),
             Self::Syntax { source, problem } => write!(f, "{source}: not valid TOML: {problem}"),
             Self::Unreadable { path, problem } => {

@@ -32,7 +32,7 @@ fn explained(problem: &str) -> String {
         "duplicate key" => "keep one of them; ",
         _ => return problem.to_owned(),
     };
-    format!("{problem}; {hint}where a key goes on from another, write it in quotes: \"max.connections\" = 5")
+    format!("{problem}; {hint}if a key is a prefix of another, write it in quotes: \"max.connections\" = 5")
 }
 
 fn line_of(text: &str, at: usize) -> usize {

@@ -77,111 +77,111 @@ const MILLIS_MAX: i64 = 10 * 365 * 86_400_000;
 keys! {
     /// Where Kafka clients connect; several as NAME://HOST:PORT,… Port 0 chooses a free one.
     listen: String, "listen" = "127.0.0.1:9092", Kind::Listeners;
-    /// Where clients are told to connect; several as in listen. Nothing: the address that they reached.
+    /// The address advertised to clients; several as in listen. Empty: the address they connected to.
     advertised_address: Option<String>, "advertised.address" = "", Kind::OptionalAddress;
-    /// Whether everyone on other machines may do everything, where a listener does not ask who they are.
+    /// Whether listeners without authentication may use addresses other than loopback.
     insecure: bool, "insecure" = "false", Kind::Bool;
-    /// The protocols of listeners with names of their own, as NAME:PROTOCOL,NAME:PROTOCOL.
+    /// The security protocols of named listeners, as NAME:PROTOCOL,NAME:PROTOCOL.
     listener_security_protocol_map: String, "listener.security.protocol.map" = "", Kind::Text;
-    /// The broker's certificate, and those that vouch for it; PEM.
+    /// The broker's certificate chain; PEM.
     ssl_certificate_location: String, "ssl.certificate.location" = "", Kind::Text;
-    /// The key of the broker's certificate; PEM.
+    /// The private key of the broker's certificate; PEM.
     ssl_key_location: String, "ssl.key.location" = "", Kind::Text;
-    /// The certificates that vouch for clients; PEM.
+    /// The CA certificates that verify clients and other brokers; PEM.
     ssl_ca_location: String, "ssl.ca.location" = "", Kind::Text;
-    /// Whether clients show a certificate.
+    /// Whether clients present a certificate.
     ssl_client_auth: String, "ssl.client.auth" = "none", Kind::Word(&["none", "requested", "required"]);
-    /// What users with certificates are called: DEFAULT, or RULE:PATTERN/REPLACEMENT/, as in Kafka.
+    /// How certificate subjects map to principals: DEFAULT, or RULE:PATTERN/REPLACEMENT/, as in Kafka.
     ssl_principal_mapping_rules: String, "ssl.principal.mapping.rules" = "DEFAULT", Kind::Text;
-    /// How clients may log in.
+    /// The SASL mechanisms that clients may use.
     sasl_enabled_mechanisms: String, "sasl.enabled.mechanisms" = "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN,OAUTHBEARER",
         Kind::Words(&["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"]);
-    /// A user who may do everything, made if there is none yet: NAME:PASSWORD.
+    /// A super user, created if there is none yet: NAME:PASSWORD.
     sasl_first_user: String, "sasl.first.user" = "", Kind::Secret;
-    /// Where the keys are of whoever issues OAUTHBEARER tokens: https://… or file:///…. Nothing: no such logins.
+    /// The JWKS URL of the OAUTHBEARER token issuer: https://… or file:///…. Empty: OAUTHBEARER is disabled.
     sasl_oauthbearer_jwks_endpoint_url: String, "sasl.oauthbearer.jwks.endpoint.url" = "", Kind::Text;
-    /// How often these keys are read again.
+    /// How often the JWKS is refreshed.
     sasl_oauthbearer_jwks_endpoint_refresh_ms: u64, "sasl.oauthbearer.jwks.endpoint.refresh.ms" = "3600000",
         Kind::Millis { min: 1000, max: MILLIS_MAX };
-    /// Who must have issued a token. Nothing: anyone whose keys are known.
+    /// The issuer that tokens must have. Empty: not checked.
     sasl_oauthbearer_expected_issuer: String, "sasl.oauthbearer.expected.issuer" = "", Kind::Text;
-    /// For whom a token must be: one of these, or * for anyone. Nothing: it must have no audience.
+    /// The accepted token audiences, or * for any. Empty: tokens must have no audience.
     sasl_oauthbearer_expected_audience: String, "sasl.oauthbearer.expected.audience" = "", Kind::Text;
     /// The claim of a token that names the user.
     sasl_oauthbearer_sub_claim_name: String, "sasl.oauthbearer.sub.claim.name" = "sub", Kind::Text;
-    /// By how much the clock of whoever issues tokens may differ, in seconds.
+    /// The allowed clock skew between the token issuer and the broker, in seconds.
     sasl_oauthbearer_clock_skew_seconds: i64, "sasl.oauthbearer.clock.skew.seconds" = "30", Kind::Int { min: 0, max: 3600 };
-    /// How long a login holds; then the client has to repeat it. 0: as long as the connection.
+    /// How long a SASL session lasts before the client must reauthenticate. 0: no limit.
     connections_max_reauth_ms: u64, "connections.max.reauth.ms" = "0", Kind::Millis { min: 0, max: MILLIS_MAX };
-    /// What says who may do what: acls, or none. auto: acls, if a listener asks clients who they are.
+    /// How requests are authorized: acls, or none. auto: acls if a listener authenticates clients.
     authorization: String, "authorization" = "auto", Kind::Word(&["auto", "acls", "none"]);
-    /// Users who may do everything: User:alice;User:bob.
+    /// Users that bypass ACLs: User:alice;User:bob.
     super_users: String, "super.users" = "", Kind::Text;
-    /// Whether everyone may do everything to what no access control list is about.
+    /// Whether resources without any ACL are open to everyone.
     allow_everyone_if_no_acl_found: bool, "allow.everyone.if.no.acl.found" = "false", Kind::Bool;
-    /// Where health, metrics and administration are served by HTTP. Nothing: nowhere. The default gives way.
+    /// The HTTP address for health, metrics and administration. Disabled if empty, or if the default is in use.
     http: String, "http" = "127.0.0.1:8080", Kind::Optional(&Kind::Address);
-    /// More host names for HTTP calls without a login, with commas between. .example.com: subdomains. *: any.
+    /// More host names for unauthenticated HTTP requests, comma-separated. .example.com: subdomains. *: any.
     http_allowed_hosts: String, "http.allowed.hosts" = "", Kind::Text;
-    /// Where gRPC is served, such as 127.0.0.1:50051; empty for nowhere.
+    /// The gRPC address, such as 127.0.0.1:50051. Empty: disabled.
     grpc: String, "grpc" = "", Kind::Optional(&Kind::Address);
-    /// Where SQL is served by PostgreSQL's protocol, such as 127.0.0.1:5432; empty for nowhere.
+    /// The address for SQL over the PostgreSQL protocol, such as 127.0.0.1:5432. Empty: disabled.
     postgres: String, "postgres" = "", Kind::Optional(&Kind::Address);
     /// Whether a broker that was built with SQL runs statements and materialized views.
     sql_enable: bool, "sql.enable" = "true", Kind::Bool;
-    /// The folder or object store of SQL's tables. Nothing: sql, in the data folder or the object store.
+    /// The directory or object store for SQL tables. Empty: sql, in the data directory or the object store.
     sql_store: String, "sql.store" = "", Kind::Text;
-    /// Folders and URLs, with commas between, whose files SQL may use. Users need rights on topic __sql-files.
+    /// Directories and URLs, comma-separated, whose files SQL may use. Users need ACLs on topic __sql-files.
     sql_files: String, "sql.files" = "", Kind::Text;
-    /// The memory of all statements together. All materialized views have as much again.
+    /// The memory limit of all statements together. Materialized views get the same amount again.
     sql_memory_bytes: usize, "sql.memory.bytes" = "1GiB", Kind::Bytes { min: 32 * MIB, max: 1 << 42 };
-    /// So many statements run at a time, and the others wait.
+    /// The maximum number of concurrent statements; further ones wait.
     sql_statements_max: usize, "sql.statements.max" = "8", Kind::Int { min: 1, max: 256 };
-    /// With idle, statements get only the processor time that nothing else wants (on Linux).
+    /// The scheduling priority of statements; with idle they get only spare CPU time (on Linux).
     sql_priority: String, "sql.priority" = "idle", Kind::Word(&["idle", "normal"]);
     /// A statement is stopped after this time.
     sql_timeout_ms: u64, "sql.timeout.ms" = "300000", Kind::Millis { min: 1, max: MILLIS_MAX };
-    /// The folder that clients/web/build has made: SQL in the browser, served by HTTP at /sql/.
+    /// The output directory of clients/web/build: SQL in the browser, served over HTTP at /sql/.
     sql_web: String, "sql.web" = "", Kind::Text;
     /// Whether HTTP, gRPC and PostgreSQL's protocol use TLS, with the certificate of ssl.certificate.location.
     http_ssl: bool, "http.ssl" = "false", Kind::Bool;
-    /// The folder for everything that is kept on this machine.
+    /// The data directory.
     data: PathBuf, "data" = "./klamm-data", Kind::Folder;
-    /// The stores for everything, such as s3://BUCKET/PREFIX. Nothing: the data folder.
+    /// The stores for all data, such as s3://BUCKET/PREFIX. Empty: the data directory.
     store: String, "store" = "", Kind::Stores;
-    /// The store of topics' names and consumer groups. Nothing: the first of store.
+    /// The store for metadata and consumer groups. Empty: the first of store.
     store_meta: String, "store.meta" = "", Kind::Stores;
-    /// The stores of records, one for each storage class, the default first. Nothing: those of store.
+    /// The stores for records, one for each storage class, the default first. Empty: those of store.
     store_log: String, "store.log" = "", Kind::Stores;
-    /// The store of snapshots and indexes. Nothing: the first of store.
+    /// The store for snapshots and indexes. Empty: the first of store.
     store_index: String, "store.index" = "", Kind::Stores;
-    /// Where the brokers of a cluster on its own disks reach each other: a:9093,b:9093,c:9093.
+    /// The peer addresses of all brokers of a cluster on local disks: a:9093,b:9093,c:9093.
     cluster_brokers: String, "cluster.brokers" = "", Kind::Text;
-    /// Where some brokers of such a cluster listen for each other. They know of the rest.
+    /// The peer addresses of some brokers of a cluster on local disks; the others are discovered.
     cluster_seeds: String, "cluster.seeds" = "", Kind::Text;
-    /// With how many brokers the cluster of cluster.seeds begins. 0: with a command, or not at all.
+    /// How many brokers bootstrap the cluster of cluster.seeds. 0: join, or wait for klamm cluster init.
     cluster_bootstrap_expect: usize, "cluster.bootstrap.expect" = "0", Kind::Int { min: 0, max: 1000 };
-    /// What only the brokers of such a cluster know. Nothing: whoever reaches them can be one.
+    /// The shared secret of a cluster on local disks. Empty: anyone who reaches its brokers can join.
     cluster_secret: String, "cluster.secret" = "", Kind::Secret;
-    /// This broker's id. Nothing: the lowest that no live broker of the cluster has.
+    /// This broker's id. Empty: its position in cluster.brokers, else its previous id, else a new one.
     node_id: Option<i64>, "node.id" = "", Kind::Optional(&Kind::Int { min: 0, max: INT_MAX });
-    /// Where this broker stands. The shards of a cluster are spread over the racks.
+    /// This broker's rack. The shards of a cluster are spread over the racks.
     broker_rack: String, "broker.rack" = "", Kind::Text;
-    /// Where other brokers connect, if there are some. Nothing: the host of listen, and a free port.
+    /// Where other brokers connect, if there are some. Empty: the host of listen, and a free port.
     peer_listen: String, "peer.listen" = "", Kind::Optional(&Kind::Address);
-    /// The host by which other brokers reach this one. Nothing: that by which clients do.
+    /// The host advertised to other brokers. Empty: the one advertised to clients.
     peer_host: String, "peer.host" = "", Kind::Text;
-    /// Whether brokers use TLS between them. ssl.ca.location vouches for the others' certificates.
+    /// Whether brokers use TLS between them. Their certificates are verified with ssl.ca.location.
     peer_ssl: bool, "peer.ssl" = "false", Kind::Bool;
-    /// Whether a topic is made when a client asks for one that does not exist.
+    /// Whether a topic is created when a client asks for one that does not exist.
     auto_create_topics_enable: bool, "auto.create.topics.enable" = "true", Kind::Bool;
-    /// Partitions of a new topic for which nobody says how many.
+    /// The default number of partitions of a new topic.
     num_partitions: i32, "num.partitions" = "1", Kind::Int { min: 1, max: 10_000 };
-    /// Replicas of a new topic for which nobody says how many.
+    /// The default replication factor of a new topic.
     default_replication_factor: i16, "default.replication.factor" = "1", Kind::Int { min: 1, max: i16::MAX as i64 };
     /// The largest record batch.
     message_max_bytes: usize, "message.max.bytes" = "1048588", Kind::Bytes { min: 1024, max: INT_MAX };
-    /// How records are compressed; producer leaves them as they come.
+    /// How records are compressed; producer keeps the producer's codec.
     compression_type: String, "compression.type" = "producer",
         Kind::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
     /// The level of gzip, if compression.type is gzip: 1 to 9, or -1 for its own default.
@@ -190,57 +190,57 @@ keys! {
     compression_lz4_level: i32, "compression.lz4.level" = "9", Kind::Int { min: 1, max: 17 };
     /// The level of zstd, if compression.type is zstd.
     compression_zstd_level: i32, "compression.zstd.level" = "3", Kind::Int { min: -131_072, max: 22 };
-    /// What happens to old records: delete, by age and size; compact, but for the last of each key; or both.
+    /// What happens to old records: delete, by age and size; compact, to the last of each key; or both.
     log_cleanup_policy: String, "log.cleanup.policy" = "delete", Kind::Words(&["delete", "compact"]);
-    /// How long records are kept; -1 for no limit. Nothing: log.retention.minutes says it.
+    /// How long records are kept; -1 for no limit. Empty: log.retention.minutes applies.
     log_retention_ms: Option<i64>, "log.retention.ms" = "", Kind::Optional(&Kind::Millis { min: -1, max: i64::MAX });
-    /// How long records are kept, in minutes; -1 for no limit. Nothing: log.retention.hours says it.
+    /// How long records are kept, in minutes; -1 for no limit. Empty: log.retention.hours applies.
     log_retention_minutes: Option<i64>, "log.retention.minutes" = "", Kind::Optional(&Kind::Int { min: -1, max: INT_MAX });
     /// How long records are kept, in hours; -1 for no limit.
     log_retention_hours: i32, "log.retention.hours" = "168", Kind::Int { min: -1, max: INT_MAX };
     /// How many bytes of a partition are kept; -1 for no limit.
     log_retention_bytes: i64, "log.retention.bytes" = "-1", Kind::Bytes { min: -1, max: i64::MAX };
-    /// How often partitions are looked at for records that are too old or too many.
+    /// How often partitions are checked for records beyond their retention.
     log_retention_check_interval_ms: u64, "log.retention.check.interval.ms" = "300000", Kind::Millis { min: 1, max: MILLIS_MAX };
-    /// How long the compaction of topics rests between two rounds.
+    /// The pause between two rounds of log compaction.
     log_cleaner_backoff_ms: u64, "log.cleaner.backoff.ms" = "15000", Kind::Millis { min: 1, max: MILLIS_MAX };
     /// Memory for the keys of partitions that are compacted; about 48 bytes each.
     log_cleaner_dedupe_buffer_size: usize, "log.cleaner.dedupe.buffer.size" = "134217728", Kind::Bytes { min: MIB, max: i64::MAX };
     /// How often the bytes of deleted records are removed from the stores; 0 for never.
     klamm_erase_interval_ms: u64, "klamm.erase.interval.ms" = "86400000", Kind::Millis { min: 0, max: MILLIS_MAX };
-    /// In the storage class tiered, how long records stay on the brokers' disks; -2 for as long as at all.
+    /// In the storage class tiered, how long records stay on the brokers' disks; -2 for their whole retention.
     log_local_retention_ms: i64, "log.local.retention.ms" = "-2", Kind::Millis { min: -2, max: i64::MAX };
     /// In the storage class tiered, how many bytes of a partition stay on the brokers' disks; -2 for all.
     log_local_retention_bytes: i64, "log.local.retention.bytes" = "-2", Kind::Bytes { min: -2, max: i64::MAX };
     /// In the storage class tiered, how often complete segments are copied to the object store.
     remote_log_manager_task_interval_ms: u64, "remote.log.manager.task.interval.ms" = "30000", Kind::Millis { min: 1, max: MILLIS_MAX };
-    /// Whose time records have: CreateTime is the producer's, LogAppendTime the broker's.
+    /// The timestamp type of records: CreateTime is the producer's, LogAppendTime the broker's.
     log_message_timestamp_type: String, "log.message.timestamp.type" = "CreateTime",
         Kind::Word(&["CreateTime", "LogAppendTime"]);
-    /// How far a record's time may be behind the broker's.
+    /// How far a record's timestamp may be behind the broker's.
     log_message_timestamp_before_max_ms: i64, "log.message.timestamp.before.max.ms" = "9223372036854775807",
         Kind::Millis { min: 0, max: i64::MAX };
-    /// How far a record's time may be ahead of the broker's.
+    /// How far a record's timestamp may be ahead of the broker's.
     log_message_timestamp_after_max_ms: i64, "log.message.timestamp.after.max.ms" = "3600000",
         Kind::Millis { min: 0, max: i64::MAX };
-    /// How many replicas must have a batch before an acks=all answer, at most those that a partition has.
+    /// How many replicas must have a batch before an acks=all response, at most those that a partition has.
     min_insync_replicas: i32, "min.insync.replicas" = "1", Kind::Int { min: 1, max: INT_MAX };
-    /// How many bytes a second this broker copies at most for replicas and partitions that it gets.
+    /// The limit, in bytes per second, for copying replicas and partitions to this broker.
     follower_replication_throttled_rate: u64, "follower.replication.throttled.rate" = "9223372036854775807",
         Kind::Bytes { min: 1024, max: i64::MAX };
     /// The largest request. A connection that announces a larger one is closed.
     socket_request_max_bytes: usize, "socket.request.max.bytes" = "104857600", Kind::Bytes { min: 1024, max: INT_MAX };
-    /// Connections in all, by default at most what the limit of open files allows. Further ones are closed at once.
+    /// The connection limit; the default is capped by the open file limit. Further connections are closed.
     max_connections: usize, "max.connections" = "20000", Kind::Int { min: 1, max: INT_MAX };
-    /// Connections from one address. Further ones are closed at once.
+    /// The connection limit for each IP address. Further connections are closed.
     max_connections_per_ip: usize, "max.connections.per.ip" = "10000", Kind::Int { min: 1, max: INT_MAX };
     /// After this time without traffic a connection is closed.
     connections_max_idle_ms: u64, "connections.max.idle.ms" = "600000", Kind::Millis { min: 1000, max: MILLIS_MAX };
-    /// After this time without writing an idempotent producer is forgotten.
+    /// After this time without a write, an idempotent producer's state expires.
     producer_id_expiration_ms: u64, "producer.id.expiration.ms" = "86400000", Kind::Millis { min: 1, max: INT_MAX };
-    /// The largest answer to a fetch, in all.
+    /// The largest fetch response.
     fetch_max_bytes: usize, "fetch.max.bytes" = "57671680", Kind::Bytes { min: 1024, max: INT_MAX };
-    /// How many consumers may fetch incrementally at a time.
+    /// The maximum number of incremental fetch sessions.
     max_incremental_fetch_session_cache_slots: usize, "max.incremental.fetch.session.cache.slots" = "1000",
         Kind::Int { min: 0, max: 1_000_000 };
     /// How long the first rebalance of a group waits for more members.
@@ -251,26 +251,26 @@ keys! {
     group_max_session_timeout_ms: i32, "group.max.session.timeout.ms" = "1800000", Kind::Millis { min: 1, max: INT_MAX };
     /// How many members a group may have.
     group_max_size: usize, "group.max.size" = "2147483647", Kind::Int { min: 1, max: INT_MAX };
-    /// The longest text that a client may keep with an offset, in UTF-16 units.
+    /// The longest metadata that a client may commit with an offset, in UTF-16 units.
     offset_metadata_max_bytes: usize, "offset.metadata.max.bytes" = "4096", Kind::Int { min: 0, max: INT_MAX };
     /// How long the offsets of a group without members are kept, in minutes.
     offsets_retention_minutes: i32, "offsets.retention.minutes" = "10080", Kind::Int { min: 1, max: INT_MAX };
-    /// How often offsets are looked at for their age.
+    /// How often committed offsets are checked for expiry.
     offsets_retention_check_interval_ms: u64, "offsets.retention.check.interval.ms" = "600000", Kind::Millis { min: 1, max: MILLIS_MAX };
-    /// The storage class of topics that do not choose. Nothing: that of the first store of records.
+    /// The default storage class of topics. Empty: that of the first store for records.
     klamm_storage_class: Option<StorageClass>, "klamm.storage.class" = "", Kind::Optional(&Kind::Word(&StorageClass::NAMES));
     /// Memory for recent records, from which readers are served.
     klamm_tail_bytes: usize, "klamm.tail.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 1 << 40 };
-    /// Memory for what readers got from remote stores.
+    /// The size of the read cache for remote stores.
     klamm_cache_bytes: u64, "klamm.cache.bytes" = "64MiB", Kind::Bytes { min: 16 * MIB, max: 1 << 40 };
     /// The size of a journal file.
     klamm_journal_file_bytes: u64, "klamm.journal.file.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 16 << 30 };
     /// What is logged: a level, or levels by module, such as info,klamm_net=debug.
     klamm_log: String, "klamm.log" = "info", Kind::LogFilter;
-    /// How the log is written: text for people, or json: an object a line.
+    /// The log format: text, or json with one object per line.
     klamm_log_format: String, "klamm.log.format" = "text", Kind::Word(&["text", "json"]);
     /// A request that takes longer is logged. Waiting for records or for other members of a group does not count.
     klamm_log_slow_request_ms: u64, "klamm.log.slow.request.ms" = "1000", Kind::Millis { min: 1, max: MILLIS_MAX };
-    /// Where traces go by OTLP, such as http://localhost:4318. Needs a binary with the feature traces.
+    /// The OTLP endpoint for traces, such as http://localhost:4318. Needs a binary with the feature traces.
     klamm_traces: String, "klamm.traces" = "", Kind::Text;
 }

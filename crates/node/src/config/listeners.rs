@@ -121,7 +121,7 @@ impl Config {
             return Err(of(
                 "postgres",
                 &self.postgres,
-                "nothing: it needs sql.enable, and a klamm built with --features sql".to_owned(),
+                "an empty value: it needs sql.enable, and a klamm built with --features sql".to_owned(),
             ));
         }
         match self.open_addresses(&doors).into_iter().next() {

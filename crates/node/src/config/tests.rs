@@ -131,7 +131,7 @@ fn refusals_say_what_where_and_what_to_do() {
         &[],
         &[],
         "klamm.storage.class is \"tape\" (klamm.toml, line 1); expected one of disk, memory, \
-         object, postgres, redis, replicated, tiered, tikv, or nothing",
+         object, postgres, redis, replicated, tiered, tikv, or empty",
     );
     check(
         "'num.partitions' = 3\nnum.partitions = 4",
@@ -143,7 +143,7 @@ fn refusals_say_what_where_and_what_to_do() {
         "listen = ['a']",
         &[],
         &[],
-        "\"listen\" has the type array (klamm.toml, line 1); expected a text, a number or a boolean",
+        "\"listen\" has the type array (klamm.toml, line 1); expected a string, a number or a boolean",
     );
     check(
         "message.max.bytes = '1g'",
@@ -205,7 +205,7 @@ fn clients_are_not_sent_to_an_unspecified_address() {
             refusal("", &[], &[("advertised.address", address)]),
             format!(
                 "advertised.address is \"{address}\" (flag -c); expected HOST:PORT where clients reach this broker, \
-                 such as kafka.example.com:9092 (0.0.0.0, [::] and port 0 are for listen only), or nothing"
+                 such as kafka.example.com:9092 (0.0.0.0, [::] and port 0 are for listen only), or empty"
             )
         );
     }
@@ -294,7 +294,7 @@ fn mistakes_about_listeners_are_refused() {
         ("in-house.num.partitions", "3", "lists all keys"),
         ("ssl.ssl.client.oath", "required", "did you mean listener.name.ssl.ssl.client.auth?"),
         ("ssl.ssl.client.auth", "always", "expected one of none"),
-        ("ssl.ssl.client.auth", "requested", "whoever reaches 0.0.0.0:2"),
+        ("ssl.ssl.client.auth", "requested", "anyone who reaches 0.0.0.0:2"),
         ("ssl.ssl.ca.location", "", "a PEM file: the listener SSL uses TLS"),
         ("ssl.ssl.principal.mapping.rules", "RULE:(", "ssl.principal.mapping.rules is"),
     ] {

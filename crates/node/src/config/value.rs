@@ -152,15 +152,15 @@ impl fmt::Display for Kind {
             Self::OptionalAddress => write!(
                 f,
                 "HOST:PORT where clients reach this broker, such as kafka.example.com:9092 \
-                 (0.0.0.0, [::] and port 0 are for listen only), or nothing"
+                 (0.0.0.0, [::] and port 0 are for listen only), or empty"
             ),
-            Self::Folder => write!(f, "the path of a folder"),
-            Self::Text => write!(f, "a text"),
-            Self::Stores => write!(f, "URLs of stores, or nothing"),
-            Self::Secret => write!(f, "any text; it is not shown"),
+            Self::Folder => write!(f, "the path of a directory"),
+            Self::Text => write!(f, "a string"),
+            Self::Stores => write!(f, "URLs of stores, or empty"),
+            Self::Secret => write!(f, "a string; it is never shown"),
             Self::Word(words) => write!(f, "one of {}", words.join(", ")),
-            Self::Words(words) => write!(f, "some of {}, with commas between", words.join(", ")),
-            Self::Optional(kind) => write!(f, "{kind}, or nothing"),
+            Self::Words(words) => write!(f, "a comma-separated list of {}", words.join(", ")),
+            Self::Optional(kind) => write!(f, "{kind}, or empty"),
             Self::LogFilter => write!(f, "one of {}, or module=level,…", LEVELS.join(", ")),
         }
     }

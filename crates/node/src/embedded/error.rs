@@ -8,7 +8,7 @@ use crate::StartError;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The broker was not started, or has stopped.
-    #[error("the broker does not run; start() starts it")]
+    #[error("the broker is not running; call start()")]
     NotRunning,
     /// The settings can't be.
     #[error("{0}")]
@@ -20,7 +20,7 @@ pub enum Error {
     #[error("there is no topic {0}")]
     TopicNotFound(String),
     /// A topic has this name already.
-    #[error("there is a topic {0} already")]
+    #[error("topic {0} already exists")]
     TopicExists(String),
     /// The topic does not have so many partitions.
     #[error("there is no partition {partition}; the last one is {max}")]

@@ -35,7 +35,7 @@ pub enum StartError {
     Store(#[from] StoreError),
     /// A shard can't be loaded.
     #[error(
-        "shard {shard} of {data} can't be loaded: {why}; restore it from a copy, or begin anew with another folder or store"
+        "shard {shard} of {data} can't be loaded: {why}; restore it from a backup, or start over with another directory or store"
     )]
     Shard {
         /// The shard.

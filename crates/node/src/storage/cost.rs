@@ -177,7 +177,7 @@ impl Stores {
         };
         let shown = match &url {
             Some(url) => Place::parse(url)?.to_string(),
-            None => "a store in memory that is as slow as S3".to_owned(),
+            None => "a store in memory with the latency of S3".to_owned(),
         };
         Ok(Self { shown, url, config, known, usage })
     }
@@ -185,7 +185,7 @@ impl Stores {
     async fn remove(&self) -> Result<(), StoreError> {
         match &self.url {
             Some(url) => stores::remove(url).await.map_err(|why| {
-                StoreError::Refused(format!("{} was not removed; remove it yourself: {why}", self.shown))
+                StoreError::Refused(format!("{} was not removed; remove it manually: {why}", self.shown))
             }),
             None => Ok(()),
         }

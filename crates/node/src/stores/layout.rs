@@ -46,18 +46,20 @@ const SIGNATURES: &[(&str, &[&str])] = &[
 /// Tells an interrupted first start from a folder whose shards were all deleted.
 const FIRST_START: &str = "first-start";
 
-const RESTORE: &str = "put it back, or restore all stores from a backup; to begin anew, use empty folders";
-const REPLACE: &str = "put it back, or start with an empty data folder and run `klamm cluster replace-disk`";
+const RESTORE: &str =
+    "put it back, or restore all stores from a backup; to start over, use empty directories";
+const REPLACE: &str =
+    "put it back, or start with an empty data directory and run `klamm cluster replace-disk`";
 
 #[derive(Debug, thiserror::Error)]
 enum LayoutError {
     #[error(
-        "{} is a data folder of {program} (it has {name}), which Klamm can't read or share; choose an empty folder with --data",
+        "{} is a data directory of {program} (it has {name}), which Klamm can't read or share; choose an empty directory with --data",
         folder.display()
     )]
     Foreign { folder: PathBuf, program: &'static str, name: String },
     #[error(
-        "{} is a shard that Apache Kafka renamed; stop Kafka, move the file `format` and all such shards to a folder of their own, \
+        "{} is a shard that Apache Kafka renamed; stop Kafka, move the file `format` and all such shards to a directory of their own, \
          and name them shard-0000, shard-0001 and so on, each by its number",
         .0.display()
     )]
@@ -65,12 +67,12 @@ enum LayoutError {
     #[error("{} is missing or empty, although {evidence}; {remedy}", part.display())]
     Missing { part: PathBuf, evidence: String, remedy: &'static str },
     #[error(
-        "{} was used before and has no shards; put them back, or restore a backup; to begin anew, delete its file `format`",
+        "{} was used before and has no shards; put them back, or restore a backup; to start over, delete its file `format`",
         .0.display()
     )]
     Emptied(PathBuf),
     #[error(
-        "{} is a shard that the metadata in {meta} does not know; name the store of its metadata with --meta, or choose an empty folder",
+        "{} is a shard that the metadata in {meta} does not know; name the store of its metadata with --meta, or choose an empty directory",
         shard.display()
     )]
     Orphan { shard: PathBuf, meta: String },

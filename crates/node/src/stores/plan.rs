@@ -80,7 +80,7 @@ pub(super) fn behind(url: &str) -> Result<String, PlanError> {
         Ok(Place::Folder(folder)) => Ok(folder_url(&folder)),
         Ok(Place::Remote(StorageClass::Object, _)) if !is_slatedb(far) => Ok(far.to_owned()),
         _ => Err(PlanError(format!(
-            "{TIERED} needs an object store behind it, such as {TIERED}s3://BUCKET/PREFIX"
+            "{TIERED} must be followed by an object store, such as {TIERED}s3://BUCKET/PREFIX"
         ))),
     }
 }
@@ -121,7 +121,7 @@ impl Place {
         match SCHEMES.iter().find(|(known, _)| Some(*known) == scheme) {
             Some((_, class)) => Ok(Self::Remote(*class, url.to_owned())),
             None => Err(PlanError(format!(
-                "{} names no store; write memory:, file:FOLDER, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, \
+                "{} is not a store URL; expected memory:, file:DIR, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, \
                  az://CONTAINER/PREFIX, redis://HOST:PORT, postgres://USER@HOST/DATABASE or tikv://PD:2379/PREFIX",
                 without_secrets(url).escape_debug()
             ))),
@@ -233,7 +233,7 @@ impl Plan {
         let is_folder = |log: &Place| log.to_string().starts_with(&format!("{TIERED}file:"));
         if plan.logs.iter().any(is_folder) && config.cluster_bootstrap_expect != 1 {
             return Err(PlanError(format!(
-                "{TIERED}file: is a folder of one machine, so the cluster has one broker (--bootstrap-expect 1); for \
+                "{TIERED}file: is a directory on one machine, so the cluster has one broker (--bootstrap-expect 1); for \
                  several, write {TIERED}s3://BUCKET/PREFIX"
             )));
         }
@@ -384,7 +384,7 @@ mod tests {
             (("s3://b", "memory:", "", ""), "refused: store.meta is in memory"),
             (("s3://b", "", "", "memory:"), "refused: store.index is in memory"),
             (("", "file:a,file:b", "", ""), "refused: store.meta takes one store"),
-            (("ftp://x", "", "", ""), "refused: ftp://x names no store"),
+            (("ftp://x", "", "", ""), "refused: ftp://x is not a store URL"),
             (("tikv://a:1,b:2/p", "", "", ""), "tikv://a:1,b:2/p"),
             (
                 ("", "postgres://u@a,b/d", "s3://b,postgres://u@a,b/d", "file:i"),
@@ -400,7 +400,7 @@ mod tests {
                 ("tiered+s3://b", "", "", ""),
                 "refused: tiered+ keeps the newest records on the disks of a cluster's brokers",
             ),
-            (("tiered+redis://b", "", "", ""), "refused: tiered+ needs an object store behind it"),
+            (("tiered+redis://b", "", "", ""), "refused: tiered+ must be followed by an object store"),
             (("slatedb+s3://b", "", "", ""), "refused: slatedb+s3://b keeps only indexes and snapshots"),
             (
                 ("s3://b", "slatedb+gs://b", "", ""),

@@ -53,10 +53,10 @@ impl Replication {
         if config.insecure && !has_logins {
             return Ok(());
         }
-        let or = if has_logins { "" } else { ", or say --insecure if only friends reach it" };
+        let or = if has_logins { "" } else { ", or pass --insecure if the network is trusted" };
         Err(PlanError(format!(
-            "whoever reaches {} could be a broker of this cluster; give all its brokers the same -c cluster.secret=SECRET, of at \
-             least {SECRET_BYTES_MIN} characters that nobody guesses{or}",
+            "anyone who reaches {} could join this cluster as a broker; give all its brokers the same -c cluster.secret=SECRET, of at \
+             least {SECRET_BYTES_MIN} random characters{or}",
             self.listen
         )))
     }
@@ -117,7 +117,7 @@ impl Replication {
             let choices: Vec<_> =
                 all().map(|(number, broker)| format!("-c node.id={number} for {broker}")).collect();
             return Err(PlanError(format!(
-                "say which broker of the cluster this is: {}",
+                "specify which broker of the cluster this is: {}",
                 choices.join(", ")
             )));
         };
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(number("a:9093,b:9093", "x:9092", Some(2)), Ok(Some(2)));
         for (brokers, listen, id, told) in [
             ("h:1,h:2", "h:9092", None, "-c node.id=1 for h:1, -c node.id=2 for h:2"),
-            ("a:1,b:1", "a:9092", Some(3), "say which broker"),
+            ("a:1,b:1", "a:9092", Some(3), "specify which broker"),
             ("a:1,b", "a:9092", None, "\"b\", which is not HOST:PORT"),
             ("a:1,b:0", "a:9092", None, "b:0"),
             ("a:1,a:1", "a:9092", None, "a:1 twice"),

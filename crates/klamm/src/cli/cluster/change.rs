@@ -18,7 +18,7 @@ const TRIES: usize = 6;
 /// Where the brokers listen for each other.
 #[derive(Debug, Args)]
 pub(crate) struct Where {
-    /// Brokers of the cluster, by the addresses where they listen for each other [default: cluster.seeds or cluster.brokers of the
+    /// The peer addresses of some brokers of the cluster [default: cluster.seeds or cluster.brokers of the
     /// configuration]
     #[arg(long, value_name = "HOST:PORT,…")]
     seeds: Option<String>,
@@ -30,34 +30,34 @@ pub(crate) struct Where {
 /// What to change.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Change {
-    /// Begin a cluster with the brokers that are there
+    /// Bootstrap a cluster from the brokers that are running
     #[command(after_help = "\
 For brokers that were started with --seeds, and without --bootstrap-expect.
 
 Examples:
   klamm cluster init --seeds a:9093 --expect 3")]
     Init {
-        /// Wait until so many brokers are there
+        /// Wait until this many brokers are running
         #[arg(long, value_name = "COUNT", default_value_t = 1)]
         expect: usize,
         #[command(flatten)]
         at: Where,
     },
-    /// Tell a broker that waits for a cluster where it is
+    /// Add a waiting broker to a cluster
     #[command(after_help = "\
-A broker that was started with the right --seeds joins by itself.
+A broker that was started with the right --seeds joins automatically.
 
 Examples:
   klamm cluster join d:9093 --seeds a:9093")]
     Join {
-        /// Where the broker listens for others
+        /// The broker's peer address
         broker: String,
         #[command(flatten)]
         at: Where,
     },
-    /// Take a broker out: others get what is on its disk, then it ends
+    /// Decommission a broker: its data is copied to other brokers, then it stops
     #[command(after_help = "\
-Clients go on meanwhile.
+Clients are not interrupted.
 
 Examples:
   klamm cluster remove 4 --seeds a:9093")]
@@ -67,16 +67,16 @@ Examples:
         #[command(flatten)]
         at: Where,
     },
-    /// Let a broker begin again with an empty disk, because the one that it had is lost
+    /// Let a broker that lost its disk rejoin with an empty one
     #[command(after_help = "\
-Start the broker with an empty data folder, before or after this.
+Start the broker with an empty data directory, before or after this.
 
 Examples:
   klamm cluster replace-disk 2 --seeds a:9093")]
     ReplaceDisk {
         /// The broker's id
         broker: i32,
-        /// Do not wait until the new disk has all copies
+        /// Do not wait until the new disk has all its replicas
         #[arg(long)]
         no_wait: bool,
         #[command(flatten)]
@@ -125,7 +125,9 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             let operator = operator(at).await?;
             let last = disk_of(&operator, broker).await?;
             operator.retire(last, false).await.map_err(Stop::failed)?;
-            say(format!("others get copies of what broker {broker} has; this goes on if the command ends"));
+            say(format!(
+                "copying the replicas of broker {broker} to others; this continues if the command exits"
+            ));
             while operator.disks().await.map_err(Stop::failed)?.iter().any(|one| one.disk == last) {
                 sleep(LOOK).await;
             }
@@ -136,7 +138,7 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             let last = disk_of(&operator, broker).await?;
             operator.retire(last, true).await.map_err(Stop::failed)?;
             say(format!(
-                "broker {broker} can begin again with an empty data folder, and gets copies of all that it had"
+                "broker {broker} can rejoin with an empty data directory; its replicas will be restored"
             ));
             let is_new = |one: &Seated| one.broker == broker && one.disk != last;
             if no_wait {
@@ -168,7 +170,7 @@ async fn operator(Where { seeds, config }: Where) -> Result<Operator, Stop> {
     let seeds: Vec<_> =
         all.split(',').map(|seed| seed.trim().to_owned()).filter(|seed| !seed.is_empty()).collect();
     if seeds.is_empty() {
-        return Err(Stop::failed("say where a broker of the cluster listens for others: --seeds HOST:PORT"));
+        return Err(Stop::failed("specify the peer address of a broker of the cluster: --seeds HOST:PORT"));
     }
     Ok(Operator::new(env, seeds, &config.cluster_secret))
 }

@@ -45,7 +45,7 @@ pub(super) async fn run(
     if let Err(Stop::Failed(_)) = ended {
         return ended;
     }
-    let unstored = "the broker did not answer before the end; what was read last may come again";
+    let unstored = "the broker did not respond before exit; the last records may be delivered again";
     left.ok_or_else(|| Stop::failed(format!("group {group}: {unstored}")))??;
     ended
 }
@@ -143,7 +143,7 @@ fn reset(args: &ConsumeArgs, group: &str) -> Result<At, Stop> {
         Some(Start::Offset(_) | Start::Back(_)) => {
             let hint = format!("`klamm group reset {group} --topic {} --to offset N` sets it", args.topic);
             return Err(Stop::failed(format!(
-                "a group begins where it has stopped, not at an offset; {hint}"
+                "a group resumes from its committed offsets, not from -o; {hint}"
             )));
         }
     })

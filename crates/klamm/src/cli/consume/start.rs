@@ -32,7 +32,7 @@ impl FromStr for Start {
             "beginning" | "earliest" => return Ok(Self::Beginning),
             "end" | "latest" => return Ok(Self::End),
             "stored" => return Ok(Self::Stored),
-            "json" => return Err("-o says where to begin; --json writes records as JSON".to_owned()),
+            "json" => return Err("-o sets the start offset; --json writes records as JSON".to_owned()),
             _ => {}
         }
         if let Some(time) = text.strip_prefix("s@") {

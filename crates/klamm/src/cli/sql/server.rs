@@ -18,7 +18,7 @@ use crate::cli::Stop;
 
 pub(super) struct Server {
     pub(super) url: Url,
-    /// Who logs in, and whom it believes.
+    /// The credentials, and the trusted CAs.
     pub(super) options: Options,
 }
 
@@ -27,7 +27,7 @@ pub(super) fn url(text: &str) -> Result<Url, String> {
     let url = Url::parse(&if text.contains("://") { text.to_owned() } else { format!("http://{text}") });
     url.ok()
         .filter(|url| ["http", "https"].contains(&url.scheme()))
-        .ok_or("expected one such as http://127.0.0.1:8080".to_owned())
+        .ok_or("expected a URL such as http://127.0.0.1:8080".to_owned())
 }
 
 impl Server {
@@ -66,7 +66,7 @@ impl Server {
         }
         let body = json!({"sql": statement.to_string(), "format": form.name()}).to_string();
         let request = request.body(Full::<Bytes>::from(body)).map_err(Stop::failed)?;
-        let broken = |error| Stop::failed(format!("the answer of {} broke off: {error}", self.url));
+        let broken = |error| Stop::failed(format!("the response from {} was interrupted: {error}", self.url));
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
         let answered = async move {
             let (head, mut body) = sender.send_request(request).await.map_err(broken)?.into_parts();
@@ -74,7 +74,7 @@ impl Server {
                 let told: Value = serde_json::from_slice(&body.collect().await.map_err(broken)?.to_bytes())
                     .unwrap_or_default();
                 let other = format!(
-                    "{} answers {}; was that broker built with the feature sql?",
+                    "{} responded with {}; was that broker built with the feature sql?",
                     self.url, head.status
                 );
                 return Err(Stop::failed(told["error"].as_str().unwrap_or(&other)));

@@ -12,13 +12,13 @@ use super::Asking;
 use crate::cli::{Stop, say::say};
 
 const HELP: &str = "\
-A statement ends with a semicolon. Tab completes names; Ctrl-C stops a query or drops what was typed; Ctrl-D ends the shell.
-  .mode FORM   how rows are shown: table, box, csv, json, ndjson, markdown
+A statement ends with a semicolon. Tab completes names; Ctrl-C stops a query or clears the input; Ctrl-D exits.
+  .mode FORM   the output format: table, box, csv, json, ndjson, markdown
   .tables      the same as SHOW TABLES;
   .topics      the same as SHOW TOPICS;
   .help        this text
-  .quit        end
-SHOW GROUPS; SHOW QUERIES; and DESCRIBE name; say what else is there.";
+  .quit        exit
+SHOW GROUPS; SHOW QUERIES; and DESCRIBE name; show more.";
 
 const WORDS: [&str; 26] = [
     "SELECT",
@@ -80,7 +80,7 @@ pub(super) async fn run(mut asking: Asking) -> Result<(), Stop> {
         // There is none the first time.
         let _ = editor.load_history(file);
     }
-    say("topics are tables; .help says more");
+    say("topics are tables; enter .help for help");
     let mut text = String::new();
     loop {
         if text.is_empty() {

@@ -40,16 +40,16 @@ Examples:
   klamm storage cost --rate 100kB/s --for 5min -o json
 
 It runs a broker for a few minutes, writes records at this rate, reads them back, and counts the requests. With a store it uses a
-folder of its own beneath the prefix, and removes it at the end, also after Ctrl-C. It writes 512 MiB at most.
-Prices are those of the lists, in US dollars, without tax, discounts and traffic between regions.")]
+directory of its own under the prefix, and removes it at the end, also after Ctrl-C. It writes 512 MiB at most.
+Prices are list prices in US dollars, without tax, discounts and traffic between regions.")]
 pub(crate) struct CostArgs {
-    /// The object store, such as s3://BUCKET/PREFIX [default: one in memory, as far away as S3]
+    /// The object store, such as s3://BUCKET/PREFIX [default: simulated in memory, with the latency of S3]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
-    /// How much is written in a second
+    /// The write rate
     #[arg(long, default_value = "10MB/s", value_parser = rate)]
     rate: u64,
-    /// For how long
+    /// How long to write
     #[arg(long = "for", value_name = "TIME", default_value = "1min", value_parser = time)]
     time: Duration,
     /// The size of a record
@@ -76,7 +76,7 @@ fn rate(text: &str) -> Result<u64, String> {
         None => number(Kind::Bytes { min: 1, max: i64::MAX }, bytes),
     };
     read.filter(|rate| *rate > 0)
-        .ok_or_else(|| "expected bytes a second, such as 500kB/s or 10MB/s".to_owned())
+        .ok_or_else(|| "expected bytes per second, such as 500kB/s or 10MB/s".to_owned())
 }
 
 fn time(text: &str) -> Result<Duration, String> {
@@ -103,7 +103,7 @@ pub(super) async fn run(args: CostArgs) -> Result<(), Stop> {
         tokio::select! { biased;
             _ = signals.next() => {
                 if stop.take().is_none() {
-                    return Err(Stop::failed("ended at once; remove what was written yourself"));
+                    return Err(Stop::failed("aborted without cleanup; remove the test data manually"));
                 }
             }
             measured = &mut measured => break measured,
@@ -162,7 +162,7 @@ fn show(Costs { written, read }: &Costs, list: &ListArgs) -> Result<(), Stop> {
     print("\n")?;
     prices.print(list)?;
     say(format_args!(
-        "\nUS dollars, without tax, discounts and traffic. A month is one of writing {:.0} kB/s all the time.",
+        "\nUS dollars, without tax, discounts and traffic. A month means writing {:.0} kB/s continuously.",
         bytes / 1000.0 / seconds
     ));
     Ok(())
