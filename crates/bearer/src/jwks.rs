@@ -44,7 +44,7 @@ enum BadKey {
     Type,
     #[error("its size is not supported; RSA needs 2048 to 8192 bits, and a secret at least 256")]
     Size,
-    #[error("whoever can fetch a shared secret can sign with it; keep the key set in a file")]
+    #[error("anyone who can fetch a shared secret can sign with it; keep the key set in a file")]
     PublishedSecret,
 }
 

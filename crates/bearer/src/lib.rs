@@ -61,6 +61,6 @@ pub fn read(message: &[u8]) -> Result<&str, &'static str> {
     let token = token.ok_or("the OAUTHBEARER message has no token")?;
     match token.split_once(' ') {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(token.trim()),
-        _ => Err("the token of the OAUTHBEARER message is no bearer token"),
+        _ => Err("the token of the OAUTHBEARER message is not a bearer token"),
     }
 }

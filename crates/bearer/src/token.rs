@@ -15,7 +15,7 @@ impl Keys {
     /// # Errors
     /// If the token is not valid at this time.
     pub fn check(&self, token: &str, rules: &Rules, now_ms: i64) -> Result<Bearer, BadToken> {
-        let header = header(token).ok_or_else(|| unfit("the token is no JWT"))?;
+        let header = header(token).ok_or_else(|| unfit("the token is not a JWT"))?;
         let (id, algorithm) = (header["kid"].as_str(), header["alg"].as_str().unwrap_or_default());
         if !header["crit"].is_null() {
             return Err(unfit("the token has critical header parameters, which are not supported"));
@@ -66,7 +66,7 @@ fn verify(token: &str, algorithm: &str, key: &DecodingKey, rules: &Rules) -> Res
 fn bearer(claims: &Value, rules: &Rules, now_ms: i64) -> Result<Bearer, BadToken> {
     let time_ms = |name: &str| match claims[name].as_f64() {
         Some(seconds) => Ok((seconds * 1000.0) as i64),
-        None => Err(BadToken::Unfit(format!("the token's {name} is no time"))),
+        None => Err(BadToken::Unfit(format!("the token's {name} is not a timestamp"))),
     };
     let expires_ms = time_ms("exp")?;
     if expires_ms.saturating_add(rules.skew_ms) <= now_ms {

@@ -39,7 +39,7 @@ const CALLS_MAX: usize = 64;
 const FRAME_BYTES_MAX: usize = 1 << 30;
 
 /// Why a connection broke that ended without an error.
-const CLOSED: &str = "closed by the other side";
+const CLOSED: &str = "closed by the peer";
 
 /// A connection whose versions are negotiated.
 pub(crate) struct Connection {
@@ -109,9 +109,8 @@ impl Connection {
             broken,
             is_late: AtomicBool::new(false),
         };
-        let stranger = |why| {
-            no(format!("what listens there does not answer as a Kafka broker ({why}); it may want TLS"))
-        };
+        let stranger =
+            |why| no(format!("the server does not respond as a Kafka broker ({why}); it may require TLS"));
         match connection.negotiate(wait_max).await {
             Ok(()) => {
                 if let Some(login) = &options.login {
@@ -122,7 +121,7 @@ impl Connection {
             Err(Error::Closed { why, .. }) => Err(stranger(why)),
             Err(Error::Malformed { problem, .. }) => Err(stranger(problem)),
             Err(Error::TimedOut { after, .. }) => {
-                Err(stranger(format!("nothing came within {} s", after.as_secs())))
+                Err(stranger(format!("no response within {} s", after.as_secs())))
             }
             Err(error) => Err(error),
         }
@@ -297,7 +296,7 @@ async fn run(stream: Stream, mut queue: mpsc::Receiver<Call>, broken: Arc<OnceLo
 async fn read_frame(reader: &mut (impl tokio::io::AsyncRead + Unpin), correlation: i32) -> io::Result<Bytes> {
     let length = reader.read_i32().await?;
     let length = usize::try_from(length).ok().filter(|length| (4..=FRAME_BYTES_MAX).contains(length));
-    let length = length.ok_or_else(|| io::Error::other("an answer of absurd length"))?;
+    let length = length.ok_or_else(|| io::Error::other("invalid response length"))?;
     let mut frame = Vec::new();
     // Grows with what comes, not with what is announced.
     let read = reader.take(length as u64).read_to_end(&mut frame).await?;
@@ -306,6 +305,6 @@ async fn read_frame(reader: &mut (impl tokio::io::AsyncRead + Unpin), correlatio
     }
     match frame.get(..4) == Some(&correlation.to_be_bytes()) {
         true => Ok(frame.into()),
-        false => Err(io::Error::other("an answer belongs to no question")),
+        false => Err(io::Error::other("a response matches no request")),
     }
 }

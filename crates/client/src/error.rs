@@ -148,7 +148,7 @@ impl fmt::Display for Error {
                 theirs.0, theirs.1, ours.0, ours.1
             ),
             Self::Malformed { address, api, problem } => {
-                write!(f, "the {api} answer of {address} can't be read: {problem}; is it a Kafka broker?")
+                write!(f, "the {api} response of {address} can't be read: {problem}; is it a Kafka broker?")
             }
             Self::Refused { what, code, message: Some(message) } => {
                 write!(f, "{what}: {} ({}): {message}", code.name(), code.0)

@@ -284,7 +284,7 @@ impl GroupConsumer {
     async fn store_begins(&self, begins: &BTreeMap<TopicPartition, i64>) {
         let mut backoff = self.client.backoff();
         while let Err(error) = self.client.commit(&self.options.group, Some(&self.member), begins).await {
-            let what = "storing where a group begins";
+            let what = "committing a group's initial offsets";
             if self.client.pause(&mut backoff, what, error).await.is_err() {
                 return;
             }

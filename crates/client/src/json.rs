@@ -87,7 +87,8 @@ fn from_text(name: &str, json: &str) -> Result<Option<Bytes>, String> {
 }
 
 fn from_base64(name: &str, json: &str) -> Result<Option<Bytes>, String> {
-    let encoded: Option<String> = serde_json::from_str(json).map_err(|_| format!("{name} is no text"))?;
+    let encoded: Option<String> =
+        serde_json::from_str(json).map_err(|_| format!("{name} is not a string"))?;
     let decoded = encoded.map(|encoded| BASE64_STANDARD.decode(encoded).map(Bytes::from));
     decoded.transpose().map_err(|error| format!("{name} is not base64: {error}"))
 }
@@ -97,7 +98,7 @@ fn field(object: &Members<'_>, text: &str, base64: &str) -> Result<Option<Bytes>
         (None, None) => Ok(None),
         (Some(json), None) => from_text(text, json),
         (None, Some(json)) => {
-            from_base64(base64, json)?.map(Some).ok_or_else(|| format!("{base64} is no text"))
+            from_base64(base64, json)?.map(Some).ok_or_else(|| format!("{base64} is not a string"))
         }
         (Some(_), Some(_)) => Err(format!("{text} and {base64} exclude each other")),
     }
@@ -239,7 +240,7 @@ mod tests {
             (json!({"partition": 1_i64 << 40}), "out of range"),
             (json!({"headers": ["a"]}), "headers are pairs"),
             (json!({"value_base64": "%"}), "not base64"),
-            (json!({"value_base64": 1}), "no text"),
+            (json!({"value_base64": 1}), "not a string"),
             (json!({"key": "a", "key_base64": "YQ=="}), "exclude each other"),
         ] {
             let error = read(&bad).unwrap_err();

@@ -403,7 +403,7 @@ pub(crate) async fn try_send(
     for (of, _) in
         round.iter().filter(|(of, _)| !fate.iter().any(|(told, ..)| told == of)).collect::<Vec<_>>()
     {
-        let error = Error::Other(format!("the broker did not answer for {of}"));
+        let error = Error::Other(format!("the broker's response omits {of}"));
         fate.push((of.clone(), Err(error), Named::new()));
     }
     Ok(fate)

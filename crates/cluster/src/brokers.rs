@@ -164,7 +164,7 @@ pub(crate) fn standing_of(tag: u8) -> Result<Standing, Corrupt> {
         0 => Ok(Standing::Live),
         1 => Ok(Standing::Leaving),
         2 => Ok(Standing::Fenced),
-        _ => Err(Corrupt("an unknown standing of a broker")),
+        _ => Err(Corrupt("an unknown broker state")),
     }
 }
 

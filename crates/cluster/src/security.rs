@@ -84,7 +84,7 @@ pub(crate) fn decode_acl(input: &mut PayloadReader) -> Result<Acl, Corrupt> {
         i8::try_from(input.u8()?)
             .ok()
             .and_then(of)
-            .ok_or(Corrupt("an unknown word of an access control list"))
+            .ok_or(Corrupt("an unknown enum value in an access control list"))
     }
     let (resource, pattern) = (known(input, ResourceType::of)?, known(input, Pattern::of)?);
     let (operation, permission) = (known(input, Operation::of)?, known(input, Permission::of)?);
@@ -202,7 +202,7 @@ impl SecurityChange {
                 };
                 let quota = Quota::named(&input.text()?).ok_or(Corrupt("an unknown quota"))?;
                 let (is_there, rate) = (input.u8()? != 0, Rate::new(f64::from_bits(input.u64()?)));
-                let rate = rate.ok_or(Corrupt("a quota that is no number"))?;
+                let rate = rate.ok_or(Corrupt("a quota that is not a number"))?;
                 Ok(Self::SetQuota { owner, quota, rate: is_there.then_some(rate) })
             }
             _ => Err(Corrupt("an unknown change of security")),

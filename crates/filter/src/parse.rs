@@ -27,7 +27,7 @@ pub(crate) fn condition(text: &str) -> Result<Condition, FilterError> {
     let tokens = Tokenizer::new(&GenericDialect {}, text).tokenize();
     let tokens = tokens.map_err(|error| FilterError(error.to_string()))?;
     if tokens.iter().filter(|token| !matches!(token, Token::Whitespace(_))).count() > TOKENS_MAX {
-        return Err(FilterError(format!("the condition has more than {TOKENS_MAX} words and signs")));
+        return Err(FilterError(format!("the condition has more than {TOKENS_MAX} tokens")));
     }
     let parsed = || {
         let parser = Parser::new(&GenericDialect {}).with_recursion_limit(DEPTH_MAX);
@@ -65,7 +65,7 @@ fn read(expression: &Expr) -> Result<Condition, FilterError> {
         Expr::IsNotNull(of) => not(true, Condition::Is(field(of)?, Predicate::Null.into())),
         other => {
             return Err(FilterError(format!(
-                "{other} has no meaning here: there are =, <>, in, like, is null, and, or, not"
+                "{other} is unexpected here: the operators are =, <>, in, like, is null, and, or, not"
             )));
         }
     })
@@ -101,7 +101,7 @@ fn field(expression: &Expr) -> Result<Field, FilterError> {
             Ok(Field::Header(names[1].value.clone()))
         }
         other => Err(FilterError(format!(
-            "{other} is no part of a record: there are key, value, and header.NAME or header.\"NAME\""
+            "{other} is not a record field: use key, value, header.NAME or header.\"NAME\""
         ))),
     }
 }
@@ -110,8 +110,8 @@ fn text(expression: &Expr) -> Result<&str, FilterError> {
     match expression {
         Expr::Value(value) => match &value.value {
             Value::SingleQuotedString(text) | Value::Number(text, _) => Ok(text),
-            other => Err(FilterError(format!("{other} is no text in single quotes"))),
+            other => Err(FilterError(format!("{other} is not a string in single quotes"))),
         },
-        other => Err(FilterError(format!("{other} is no text in single quotes"))),
+        other => Err(FilterError(format!("{other} is not a string in single quotes"))),
     }
 }

@@ -88,10 +88,10 @@ fn what_is_no_condition_is_explained() {
     check("", "Expected: an expression");
     check("key = 'a' b", "Expected: EOF, found: b");
     check("key = 'a", "Unterminated string literal");
-    check("region = 'eu'", "region is no part of a record");
-    check("key = value", "value is no text");
-    check("key > 'a'", "key > 'a' has no meaning here");
-    check("upper(key) = 'A'", "upper(key) is no part of a record");
+    check("region = 'eu'", "region is not a record field");
+    check("key = value", "value is not a string");
+    check("key > 'a'", "key > 'a' is unexpected here");
+    check("upper(key) = 'A'", "upper(key) is not a record field");
     check(&("a".to_owned() + &"=a".repeat(99)), "a = a");
     check(&("a".to_owned() + &"=a".repeat(2000)), "the condition has more than 200 words");
     check(&("not ".repeat(150) + "key is null"), "");

@@ -24,7 +24,7 @@ fn option<T: From<String>>(input: &mut PayloadReader) -> Result<Option<T>, Corru
     match input.u8()? {
         0 => Ok(None),
         1 => text(input).map(Some),
-        _ => Err(Corrupt("an option that is neither there nor not")),
+        _ => Err(Corrupt("an invalid presence flag of an option")),
     }
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn offset(input: &mut PayloadReader) -> Result<CommittedOffset, Corru
         expire_ms: match input.u8()? {
             0 => None,
             1 => Some(input.i64()?),
-            _ => return Err(Corrupt("an expiry that is neither there nor not")),
+            _ => return Err(Corrupt("an invalid presence flag of an expiry")),
         },
     })
 }

@@ -76,7 +76,7 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
             let generation = match input.u8()? {
                 0 => None,
                 1 => Some(Arc::new(codec::generation(&mut input)?)),
-                _ => return Err(Corrupt("a generation that is neither there nor not")),
+                _ => return Err(Corrupt("an invalid presence flag of a generation")),
             };
             let group = group(groups, id);
             group.since_ms = since_ms;

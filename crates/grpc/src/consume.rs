@@ -116,7 +116,7 @@ pub(crate) async fn consume(
         asked.topics = subscribe::topics(&client, &asked.group).await?;
     }
     if asked.topics.is_empty() {
-        return Err(Status::invalid_argument("say which topics are consumed"));
+        return Err(Status::invalid_argument("specify the topics to consume"));
     }
     let filter = match &*asked.r#where {
         "" => None,
@@ -132,7 +132,7 @@ pub(crate) async fn consume(
     } else {
         if !asked.partitions.is_empty() || matches!(asked.start, Some(v1::consume_request::Start::Offset(_)))
         {
-            return Err(Status::invalid_argument("partitions and offsets are the group's matter"));
+            return Err(Status::invalid_argument("partitions and offsets can't be specified with a group"));
         }
         for topic in &asked.topics {
             client.topic(topic, false).await.map_err(status)?;

@@ -22,7 +22,7 @@ pub(crate) async fn subscribe(
     asked: v1::SubscribeRequest,
 ) -> Result<v1::SubscribeResponse, Status> {
     if asked.group.is_empty() {
-        return Err(Status::invalid_argument("say which group subscribes"));
+        return Err(Status::invalid_argument("specify the group that subscribes"));
     }
     let known = client.committed(&asked.group, None).await.map_err(status)?;
     let mut new = client.partitions(&asked.topic, None).await.map_err(status)?;

@@ -42,8 +42,7 @@ pub(crate) async fn admit(
     };
     let headers = request.headers();
     if !request.method().is_safe() && is_cross_origin(headers) {
-        let why =
-            "a web page of another origin may change nothing here; a proxy must pass the header Host on";
+        let why = "cross-origin requests may not make changes; a proxy must forward the Host header";
         return Err(refuse(why.to_owned()));
     }
     let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());

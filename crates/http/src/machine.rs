@@ -36,31 +36,36 @@ pub(crate) fn encode(below: &dyn Below, out: &mut DescriptorEncoder<'_>) -> fmt:
     let (hits, misses) = below.cache();
     let reads = [("hit", hits), ("miss", misses)].into_iter();
     let reads = reads.map(|(result, count)| ([("result", result.to_owned())], count));
-    counters(out, "klamm_cache_reads", "Reads of remote stores' blocks that were in memory, or not", reads)?;
+    counters(out, "klamm_cache_reads", "Block cache hits and misses for remote stores", reads)?;
     if let Some(space) = below.space() {
         gauges(
             out,
             "klamm_disk_free_bytes",
-            "Free space of the data folder's disk",
+            "Free space on the data directory's disk",
             one(wide(space.usable as usize)),
         )?;
         gauges(
             out,
             "klamm_disk_size_bytes",
-            "The size of the data folder's disk",
+            "Size of the data directory's disk",
             one(wide(space.total as usize)),
         )?;
     }
     counters(
         out,
         "klamm_certificate_reload_errors",
-        "New certificates that could not be used",
+        "Failed certificate reloads",
         one(below.refused_certificates()),
     )?;
     let mine = process();
-    gauges(out, "process_resident_memory_bytes", "Memory in use", one(wide(mine.resident_bytes as usize)))?;
-    gauges(out, "process_open_fds", "Open files and connections", one(wide(mine.open_files)))?;
-    let help = "Processor time since the start";
+    gauges(
+        out,
+        "process_resident_memory_bytes",
+        "Resident memory size",
+        one(wide(mine.resident_bytes as usize)),
+    )?;
+    gauges(out, "process_open_fds", "Open file descriptors", one(wide(mine.open_files)))?;
+    let help = "CPU time since the process started";
     let mut cpu = out.encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?;
     cpu.encode_counter::<[(&str, &str); 0], _, f64>(&mine.cpu_s, None)
 }

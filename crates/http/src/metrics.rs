@@ -48,7 +48,7 @@ impl Collector for Caller {
             histograms(
                 &mut out,
                 "klamm_disk_sync_seconds",
-                "How long syncs of journals and segments took",
+                "Sync latency of journals and segments",
                 one(syncs),
             )?;
         }
@@ -79,8 +79,8 @@ impl Watched {
         let figures = self.broker.request_figures();
         let used = || figures.iter().filter(|of| of.times.count() > 0);
         let errors = used().map(|of| ([("api", of.api.to_string())], of.errors));
-        counters(out, "klamm_request_errors", "Requests that were answered with an error", errors)?;
-        let help = "How long requests took, without waiting for records or for other members";
+        counters(out, "klamm_request_errors", "Requests with an error response", errors)?;
+        let help = "Request latency, excluding waits for records or for other members";
         let times = used().map(|of| ([("api", of.api.to_string())], of.times.clone()));
         histograms(out, "klamm_request_duration_seconds", help, times)
     }
@@ -89,18 +89,13 @@ impl Watched {
         let (shards, now) = (self.broker.shard_figures(), self.env.clock.monotonic());
         let shard = |id: ShardId| [("shard", id.to_string())];
         let times = shards.iter().map(|(id, of)| (shard(*id), of.appends()));
-        histograms(
-            out,
-            "klamm_journal_append_seconds",
-            "How long entries took until they were durable",
-            times,
-        )?;
+        histograms(out, "klamm_journal_append_seconds", "Latency of journal appends until durable", times)?;
         let bytes = shards.iter().map(|(id, of)| (shard(*id), of.appended_bytes()));
-        counters(out, "klamm_journal_appended_bytes", "Bytes of the entries of journals", bytes)?;
+        counters(out, "klamm_journal_appended_bytes", "Bytes appended to journals", bytes)?;
         let ages = shards.iter().filter_map(|(id, of)| {
             Some((shard(*id), now.saturating_sub(of.checkpointed()?).as_secs() as i64))
         });
-        gauges(out, "klamm_checkpoint_age_seconds", "Since when a shard has made no checkpoint", ages)
+        gauges(out, "klamm_checkpoint_age_seconds", "Time since a shard's last checkpoint", ages)
     }
 
     fn connections(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
@@ -136,17 +131,19 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicFigures]) -> fmt::Resu
         ("kafka_topic_partition_leader", "The broker that leads a partition", |one| one.leader.into()),
         ("kafka_topic_partition_current_offset", "The offset after a partition's last record", |one| one.end),
         ("kafka_topic_partition_oldest_offset", "A partition's first offset", |one| one.begin),
-        ("kafka_topic_partition_replicas", "Brokers that have a partition", |one| wide(one.replicas)),
-        ("kafka_topic_partition_in_sync_replica", "Those that have all of it", |one| wide(one.in_sync)),
-        ("kafka_topic_partition_under_replicated_partition", "Whether some have less", |one| {
-            (one.in_sync < one.replicas).into()
-        }),
+        ("kafka_topic_partition_replicas", "Replicas of a partition", |one| wide(one.replicas)),
+        ("kafka_topic_partition_in_sync_replica", "In-sync replicas of a partition", |one| wide(one.in_sync)),
+        (
+            "kafka_topic_partition_under_replicated_partition",
+            "Whether a partition is under-replicated",
+            |one| (one.in_sync < one.replicas).into(),
+        ),
         (
             "klamm_partition_last_stable_offset",
-            "Readers of committed records get nothing from here on",
+            "Last stable offset: read_committed consumers read below it",
             |one| one.stable,
         ),
-        ("klamm_partition_size_bytes", "What a partition takes in its store", |one| wide(one.bytes as usize)),
+        ("klamm_partition_size_bytes", "Size of a partition in its store", |one| wide(one.bytes as usize)),
     ];
     for (name, help, figure) in each {
         let values = topics.iter().flat_map(|topic| {
@@ -168,14 +165,24 @@ fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficFigures]) -> fmt::R
         "Bytes of valid batches from producers",
         of(|one| one.bytes_in),
     )?;
-    counters(out, "klamm_topic_produced_records", "Their records", of(|one| one.records_in))?;
+    counters(
+        out,
+        "klamm_topic_produced_records",
+        "Records in valid batches from producers",
+        of(|one| one.records_in),
+    )?;
     counters(
         out,
         "klamm_topic_fetched_bytes",
         "Bytes of batches that were fetched",
         of(|one| one.bytes_out),
     )?;
-    counters(out, "klamm_topic_fetched_records", "The offsets that they cover", of(|one| one.records_out))
+    counters(
+        out,
+        "klamm_topic_fetched_records",
+        "Offsets covered by fetched batches",
+        of(|one| one.records_out),
+    )
 }
 
 /// What a label of a client's metric names (KIP-714).
@@ -190,7 +197,7 @@ fn labelled((label, value): &(String, String)) -> Option<Resource<'_>> {
 
 /// What clients tell of themselves.
 fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
-    let help = "What clients tell of themselves, by the names that their libraries give it";
+    let help = "Metrics that clients report, named as in their libraries";
     let mut family = out.encode_descriptor("klamm_client_metric", help, None, MetricType::Gauge)?;
     for (client, instance, figures) in caller.watched.broker.client_figures() {
         for ClientFigure { name, labels, value } in figures {
@@ -228,14 +235,14 @@ fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupFigures]) -> fmt::Resu
             .iter()
             .map(move |(topic, partition, offset, _)| (labels(group, topic, *partition), *offset))
     });
-    gauges(out, "kafka_consumergroup_current_offset", "What a group has committed", offsets)?;
+    gauges(out, "kafka_consumergroup_current_offset", "Committed offset of a group", offsets)?;
     let lags = groups.iter().flat_map(|group| {
         let lag = move |(topic, partition, _, lag): &(String, i32, i64, Option<i64>)| {
             Some((labels(group, topic, *partition), (*lag)?))
         };
         group.offsets.iter().filter_map(lag)
     });
-    gauges(out, "kafka_consumergroup_lag", "Records behind what a group has committed", lags)?;
+    gauges(out, "kafka_consumergroup_lag", "Lag of a group: records after its committed offset", lags)?;
     let by_topic = groups.iter().flat_map(|group| {
         group
             .offsets

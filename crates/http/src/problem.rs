@@ -34,16 +34,16 @@ pub(crate) struct Problem {
 
 /// What each status means.
 const STATUSES: [(StatusCode, &str); 10] = [
-    (StatusCode::BAD_REQUEST, "The request is wrong"),
-    (StatusCode::UNAUTHORIZED, "Only users who may describe the cluster may ask"),
-    (StatusCode::FORBIDDEN, "The user may not do this"),
-    (StatusCode::NOT_FOUND, "There is no such thing"),
-    (StatusCode::CONFLICT, "It is there already, or in use"),
+    (StatusCode::BAD_REQUEST, "Invalid request"),
+    (StatusCode::UNAUTHORIZED, "Authentication required, as a user who may describe the cluster"),
+    (StatusCode::FORBIDDEN, "The user is not authorized"),
+    (StatusCode::NOT_FOUND, "The resource does not exist"),
+    (StatusCode::CONFLICT, "The resource already exists, or is in use"),
     (StatusCode::PAYLOAD_TOO_LARGE, "The request is too large"),
     (StatusCode::UNSUPPORTED_MEDIA_TYPE, "The request is not declared as JSON"),
-    (StatusCode::TOO_MANY_REQUESTS, "A quota is used up"),
-    (StatusCode::INTERNAL_SERVER_ERROR, "The broker failed in a way that it did not foresee"),
-    (StatusCode::SERVICE_UNAVAILABLE, "The cluster can't do it at the moment"),
+    (StatusCode::TOO_MANY_REQUESTS, "A quota is exceeded"),
+    (StatusCode::INTERNAL_SERVER_ERROR, "Unexpected broker error"),
+    (StatusCode::SERVICE_UNAVAILABLE, "The cluster is temporarily unavailable"),
 ];
 
 impl Problem {

@@ -53,7 +53,7 @@ impl Common {
     ) -> Result<Bytes, PeerError> {
         let image = self.parts.image.load();
         let Some(known) = image.broker(to).map(|broker| &broker.registration) else {
-            return Err(PeerError::NotSent(format!("broker {to}: nobody knows it")));
+            return Err(PeerError::NotSent(format!("broker {to} is unknown")));
         };
         let address = PeerAddress { id: to, address: known.peer.clone() };
         self.peers.call(&address, kind, body, within).await

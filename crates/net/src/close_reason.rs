@@ -43,7 +43,7 @@ impl fmt::Display for CloseReason {
             Self::BadLength(length) => write!(f, "{length}"),
             Self::Slow => write!(f, "a frame did not come in time"),
             Self::Idle => write!(f, "idle"),
-            Self::Stalled => write!(f, "the peer takes no answers"),
+            Self::Stalled => write!(f, "the peer does not read responses"),
             Self::Service(reason) => f.write_str(reason),
             Self::Shutdown => write!(f, "the server stops"),
         }

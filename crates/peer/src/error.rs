@@ -7,7 +7,7 @@ pub enum PeerError {
     #[error("not sent to {0}")]
     NotSent(String),
     /// The call left, and no answer came: it may have been carried out, or may still be.
-    #[error("no answer from {0}")]
+    #[error("no response from {0}")]
     Unanswered(String),
     /// The peer's handler refused the call, with this reason.
     #[error("{0}")]

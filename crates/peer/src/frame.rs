@@ -64,9 +64,9 @@ impl fmt::Display for BadFrame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TooLong(bytes) => write!(f, "it sent a frame of {bytes} bytes, which is above the limit"),
-            Self::Checksum => write!(f, "a frame was damaged on its way: its checksum differs"),
-            Self::TooShort => write!(f, "it sent a frame without a whole head"),
-            Self::Outcome(code) => write!(f, "it sent an answer with the unknown outcome {code}"),
+            Self::Checksum => write!(f, "a frame was damaged in transit: checksum mismatch"),
+            Self::TooShort => write!(f, "it sent a frame with an incomplete header"),
+            Self::Outcome(code) => write!(f, "it sent a response with the unknown outcome {code}"),
         }
     }
 }

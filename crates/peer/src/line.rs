@@ -203,7 +203,7 @@ async fn receive(
         let answer = match timeout(LOOK, reader.next()).await {
             Ok(frame) => frame.and_then(|frame| Answer::decode(frame).map_err(|error| error.to_string())),
             Err(_) if is_silent(&waiting.lock(), reader.heard(), clock.monotonic(), silence_max) => {
-                return format!("it owed an answer and was silent for {silence_max:?}");
+                return format!("it was silent for {silence_max:?} with a response pending");
             }
             Err(_) => continue,
         };
@@ -214,7 +214,7 @@ async fn receive(
         let mut calls = waiting.lock();
         calls.answered = true;
         let Some(call) = calls.sent.remove(&answer.call) else {
-            return format!("it answered call {}, which does not wait", answer.call);
+            return format!("it responded to call {}, which is not pending", answer.call);
         };
         // Nobody may wait any more.
         let _ = call.answer.send(answer.outcome);

@@ -81,7 +81,7 @@ async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<Shared<
             (Ok(connection), Ok(stranger)) => {
                 connections.spawn(serve(connection, stranger, Arc::clone(&shared)));
             }
-            (Ok(_), Err(_)) => shared.log_refused("too many connections without a proof"),
+            (Ok(_), Err(_)) => shared.log_refused("too many unauthenticated connections"),
             (Err(error), _) => {
                 shared.log_refused(&error.to_string());
                 sleep(ACCEPT_PAUSE).await;

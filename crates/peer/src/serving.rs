@@ -108,7 +108,7 @@ async fn handle<H: PeerHandler>(request: Request, from: BrokerId, shared: &Share
     let max = shared.me.limits.body_bytes_max;
     match timeout(within, shared.handler.handle(from, request.kind, request.body)).await {
         Ok(Ok(body)) if body.len() > max => {
-            Outcome::Refused(format!("the answer has {} bytes, above the limit of {max}", body.len()))
+            Outcome::Refused(format!("the response has {} bytes, above the limit of {max}", body.len()))
         }
         Ok(Ok(body)) => Outcome::Done(body),
         Ok(Err(reason)) => Outcome::Refused(reason),

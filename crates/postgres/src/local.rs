@@ -59,7 +59,7 @@ impl Command {
             ["deallocate" | "discard", .., "all"] => Self::Deallocate(None),
             ["deallocate", .., name] => Self::Deallocate(Some((*name).to_owned())),
             ["set", "role", ..] | ["set", _, "role" | "authorization", ..] => {
-                return Err(refusal("0A000", "a connection keeps its user"));
+                return Err(refusal("0A000", "the user of a connection can't be changed"));
             }
             ["set" | "reset" | "savepoint" | "release", ..] => Self::Ignored(tag(&statement, 0)),
             ["show", words @ ..]

@@ -61,7 +61,7 @@ pub enum BatchError {
         have_bytes: usize,
     },
     /// The length field is negative or leaves no room for the head.
-    #[error("batch at byte {at} has length {batch_length}, below the head's 49")]
+    #[error("batch at byte {at} has length {batch_length}, below the header's 49")]
     Length {
         /// Start of the batch.
         at: usize,
@@ -147,7 +147,7 @@ pub enum BatchError {
     DeleteHorizon,
     /// Producer id, epoch and sequence contradict each other.
     #[error(
-        "producer id {producer_id}, epoch {producer_epoch}, base sequence {base_sequence} do not go together"
+        "producer id {producer_id}, epoch {producer_epoch}, base sequence {base_sequence} are inconsistent"
     )]
     Producer {
         /// The id.

@@ -29,7 +29,7 @@ enum Case {
 
 /// A rule that can't be honoured.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{rule:?} is no rule: {problem}")]
+#[error("{rule:?} is not a valid rule: {problem}")]
 pub struct BadRule {
     rule: String,
     problem: Problem,

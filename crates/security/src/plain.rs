@@ -18,7 +18,7 @@ pub fn read(message: &[u8]) -> Result<Login<'_>, &'static str> {
             () if user.is_empty() => Err("the PLAIN message has no user"),
             () if password.is_empty() => Err("the PLAIN message has no password"),
             () if !in_name_of.is_empty() && in_name_of != user => {
-                Err("the client wants to be another user than the one who logs in")
+                Err("the authorization id differs from the user name")
             }
             () => Ok(Login { user, password }),
         },

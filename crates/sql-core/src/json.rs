@@ -58,7 +58,10 @@ pub fn decode<'a>(
         }
     }
     let mut misfit = |row, field: usize| {
-        errors.push((row, format!("field {} is no {}", fields[field].name(), fields[field].data_type())))
+        errors.push((
+            row,
+            format!("field {} is not a valid {}", fields[field].name(), fields[field].data_type()),
+        ))
     };
     let columns = object.finish(rows, &mut misfit)?;
     Ok(Decoded { columns, errors })

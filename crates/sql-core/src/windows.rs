@@ -107,7 +107,7 @@ pub fn interval_ms(text: &str) -> Result<i64> {
     let ms = exact.map(|interval| i64::from(interval.days) * DAY_MS + interval.nanoseconds / 1_000_000);
     ms.filter(|ms| (0..=INTERVAL_MS_MAX).contains(ms)).ok_or_else(|| {
         plan_datafusion_err!(
-            "'{text}' is no fixed time; expected one such as '500 milliseconds', '1 minute' or '7 days'"
+            "'{text}' is not a fixed interval; expected one such as '500 milliseconds', '1 minute' or '7 days'"
         )
     })
 }

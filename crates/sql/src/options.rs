@@ -24,7 +24,7 @@ impl Options {
                 Ok((spelled(&key), value.clone().into_string().unwrap_or_else(|| value.to_string())))
             }
             other => plan_err!(
-                "{other} is no option here; expected name = 'value', with one of the names {}",
+                "{other} is not a valid option; expected name = 'value', with one of the names {}",
                 known.join(", ")
             ),
         };

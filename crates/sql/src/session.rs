@@ -70,7 +70,7 @@ impl<T: Default + 'static> Task<T> {
         Ok(match self.0.join_next().await {
             Some(Ok(outcome)) => outcome,
             Some(Err(error)) if error.is_panic() => {
-                Err(ErrorKind::Internal.because(format!("the statement met a bug: {error}")))
+                Err(ErrorKind::Internal.because(format!("internal error in the statement: {error}")))
             }
             Some(Err(_)) => Err(ErrorKind::Unavailable.because("the database has stopped")),
             None => Ok(T::default()),

@@ -150,8 +150,7 @@ impl RemoteShard {
         match self.is_replaced().await {
             Ok(true) => SegmentError::Gone(id),
             Ok(false) => {
-                let what =
-                    format!("{name} is not there any more; restore it, or look who deletes from this store");
+                let what = format!("{name} is missing; restore it, or check what deletes from this store");
                 SegmentError::Damaged { id, what }
             }
             Err(error) => SegmentError::Io(error.0),

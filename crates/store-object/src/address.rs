@@ -60,7 +60,7 @@ impl Address {
             "az" => Kind::Azure,
             "file" => Kind::Folder,
             other => {
-                return Err(format!("{other}:// is no object store: use s3://, gs://, az:// or file://"));
+                return Err(format!("{other}:// is not an object store: use s3://, gs://, az:// or file://"));
             }
         };
         if !url.username().is_empty() || url.password().is_some() {
@@ -92,7 +92,7 @@ impl Address {
             format!("the store's URL names no bucket: write {}://bucket/prefix", url.scheme())
         })?;
         let prefix = Path::from_url_path(url.path())
-            .map_err(|error| format!("the store's URL has a prefix that can't be one: {error}"))?;
+            .map_err(|error| format!("the store's URL has an invalid prefix: {error}"))?;
         Ok(Self { kind, bucket: bucket.to_owned(), prefix, parameters })
     }
 
@@ -119,7 +119,7 @@ impl Address {
     /// The endpoint of the URL, or else this one. Plain HTTP is for this machine, unless the URL or else `allow_http` allows it.
     pub(crate) fn endpoint(&self, or: Option<&str>, allow_http: bool) -> Result<Option<Url>, String> {
         let Some(text) = self.parameter("endpoint").or(or) else { return Ok(None) };
-        let wrong = "the endpoint is no URL: write https://host or http://127.0.0.1:9000";
+        let wrong = "the endpoint is not a URL: write https://host or http://127.0.0.1:9000";
         let url = Url::parse(text).map_err(|_| wrong)?;
         if url.host().is_none() {
             return Err(wrong.to_owned());
@@ -180,7 +180,7 @@ mod tests {
     fn mistakes_are_told_without_secrets() {
         for (url, said) in [
             ("bucket/prefix", "not valid"),
-            ("http://bucket", "http:// is no object store"),
+            ("http://bucket", "http:// is not an object store"),
             ("s3:///prefix", "names no bucket"),
             ("s3://key:S3CRET@bucket/p", "credentials in the environment"),
             ("s3://bucket?secret_access_key=S3CRET", "unknown parameter, secret_access_key"),

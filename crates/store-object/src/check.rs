@@ -80,7 +80,9 @@ impl ObjectBackend {
         }
         let listed = self.client.list(folder, None, |object| Some(object.location)).await;
         if listed.map_err(|failure| self.advice(&failure))?.len() != 2 {
-            return Err(self.refused("it does not list what it just took: use a store with strong listings"));
+            return Err(self.refused(
+                "it does not list an object just written: use a store with strongly consistent listings",
+            ));
         }
         Ok(())
     }
@@ -124,7 +126,9 @@ impl ObjectBackend {
     async fn read(&self, path: &Path) -> Result<Bytes, ConnectError> {
         match self.client.get(path, None, u64::MAX).await.map_err(|failure| self.advice(&failure))? {
             Small::Value(Some(found)) => Ok(flatten(found)),
-            _ => Err(self.refused("it does not give back what it just took: use a store with strong reads")),
+            _ => Err(self.refused(
+                "it does not return an object just written: use a store with strongly consistent reads",
+            )),
         }
     }
 

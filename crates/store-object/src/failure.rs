@@ -37,7 +37,7 @@ impl Failure {
 
     /// What went wrong, as one line.
     pub(crate) fn cause(&self) -> String {
-        self.error.as_ref().map_or_else(|| "no answer in time".to_owned(), line)
+        self.error.as_ref().map_or_else(|| "no response in time".to_owned(), line)
     }
 
     fn answer(&self) -> Option<Answer> {
@@ -205,7 +205,7 @@ fn untrusted(cause: &(dyn StdError + 'static)) -> bool {
 /// What a failure means to somebody who begins to use a store, and what to change.
 pub(crate) fn advice(failure: &Failure) -> ConnectError {
     let Some(error) = &failure.error else {
-        return ConnectError::Unreachable("it does not answer".to_owned());
+        return ConnectError::Unreachable("it does not respond".to_owned());
     };
     let cause = cause(error);
     if let Some(Moved { region }) = cause.downcast_ref() {
@@ -215,7 +215,7 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
         });
     }
     if untrusted(cause) {
-        let what = "its certificate is not trusted: name the file of its authority in SSL_CERT_FILE or AWS_CA_BUNDLE";
+        let what = "its certificate is not trusted: name its CA file in SSL_CERT_FILE or AWS_CA_BUNDLE";
         return ConnectError::Refused(what.to_owned());
     }
     let Some(Answer { status, code, message }) = answer(error) else {
@@ -230,7 +230,7 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
         "InvalidBucketName" | "InvalidResourceName" => "no bucket can have this name: correct the URL",
         "InvalidAccessKeyId" => "the access key is unknown: correct AWS_ACCESS_KEY_ID",
         "SignatureDoesNotMatch" => "the secret key is wrong: correct AWS_SECRET_ACCESS_KEY",
-        "ExpiredToken" | "InvalidToken" => "the session is over: renew AWS_SESSION_TOKEN and its keys",
+        "ExpiredToken" | "InvalidToken" => "the session has expired: renew AWS_SESSION_TOKEN and its keys",
         "RequestTimeTooSkewed" => "this machine's clock is wrong: correct it",
         "NotImplemented" => {
             "it has no conditional puts, without which brokers would overwrite each other's data: use another store"

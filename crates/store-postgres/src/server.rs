@@ -98,7 +98,7 @@ impl Server {
 
     fn late(&self) -> Failure {
         let text = format!(
-            "{}: no answer in time; look at the server's load, its synchronous standbys and the network",
+            "{}: no response in time; check the server's load, its synchronous standbys and the network",
             self.place
         );
         Failure { text, refused: false }

@@ -44,7 +44,7 @@ impl TlsOptions {
             "allow" | "prefer" if self.root.is_none() && !self.is_required => SslMode::Prefer,
             // Anybody can get a certificate from a public authority.
             "verify-ca" if self.root_file().is_none() => {
-                return Err("sslmode=verify-ca needs the authority's file as sslrootcert".to_owned());
+                return Err("sslmode=verify-ca needs the CA file as sslrootcert".to_owned());
             }
             "allow" | "prefer" | "require" | "verify-ca" | "verify-full" => SslMode::Require,
             _ => {

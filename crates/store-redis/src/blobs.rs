@@ -76,7 +76,7 @@ impl RedisBlobs {
                 .ask_on(line, pipe().atomic().set(key, value).ignore().zadd(index, listed, 0).ignore())
                 .await;
         }
-        let text = format!("{index}: an unfinished value was dropped; the server needs more memory");
+        let text = format!("{index}: an unfinished blob was dropped; the server needs more memory");
         let dropped = Failure { text, refused: false };
         let (number,): (u64,) = self.ask_on(line, pipe().cmd("INCR").arg(format!("{index}#"))).await?;
         let unfinished = format!("{index}#{number}");

@@ -55,8 +55,9 @@ pub(crate) fn refusal(info: &str, config: Option<&HashMap<String, String>>, rela
     }
     let Some(config) = config else {
         return Some(
-            "it does not tell its settings, so it may lose acknowledged records; allow the user CONFIG GET, or add \
-             relaxed=true to the URL if that may happen, or if you know that the server keeps them"
+            "it does not report its settings, so it may lose acknowledged records; allow the user \
+             CONFIG GET, or add relaxed=true to the URL if that may happen, or if you know that the \
+             server keeps them"
                 .to_owned(),
         );
     };

@@ -131,7 +131,7 @@ impl Server {
     }
 
     fn late(&self) -> Failure {
-        let text = format!("{}: no answer in time; look at the server's load and at the network", self.place);
+        let text = format!("{}: no response in time; check the server's load and the network", self.place);
         Failure { text, refused: false }
     }
 }
@@ -152,7 +152,7 @@ fn explain(error: &RedisError) -> (bool, &'static str) {
         (_, Some("ERR" | "WRONGTYPE")) => (true, ""),
         (ErrorKind::InvalidClientConfig, _) => (true, "correct the URL"),
         _ if is_distrust(error) => {
-            (true, "name the server's authority as SSL_CERT_FILE, or correct its certificate")
+            (true, "name the server's CA file as SSL_CERT_FILE, or correct its certificate")
         }
         _ if error.is_connection_refusal() => (false, "start the server, or correct the URL"),
         _ => (false, ""),

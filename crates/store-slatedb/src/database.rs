@@ -168,14 +168,14 @@ impl Database {
 
     fn failure(&self, error: &Error) -> Failure {
         let what = match error.kind() {
-            ErrorKind::Closed(CloseReason::Fenced) => "somebody else writes to it".to_owned(),
+            ErrorKind::Closed(CloseReason::Fenced) => "another writer has opened it".to_owned(),
             _ => error.to_string().replace(['\r', '\n'], " "),
         };
         Failure { text: format!("{}: {what}", self.place), refused: false }
     }
 
     fn late(&self) -> Failure {
-        let text = format!("{}: no answer in time; look at the store and at the network", self.place);
+        let text = format!("{}: no response in time; check the store and the network", self.place);
         Failure { text, refused: false }
     }
 }

@@ -69,7 +69,7 @@ impl Server {
         match again(|| self.get(key.clone())).await? {
             Some(_) => Ok(()),
             None => {
-                let text = format!("{}: it does not give back what it just took", self.place);
+                let text = format!("{}: it does not return a value just written", self.place);
                 Err(Failure { text, refused: true })
             }
         }
@@ -165,8 +165,7 @@ impl Server {
     }
 
     fn late(&self) -> Failure {
-        let text =
-            format!("{}: no answer in time; look at the cluster's load and at the network", self.place);
+        let text = format!("{}: no response in time; check the cluster's load and the network", self.place);
         Failure { text, refused: false }
     }
 }

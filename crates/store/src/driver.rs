@@ -99,7 +99,7 @@ pub enum PutError {
     #[error("the name is taken")]
     Exists,
     /// The answer was lost: the put took effect, or will, or will not.
-    #[error("the answer was lost: {0}")]
+    #[error("the response was lost: {0}")]
     Unknown(String),
     /// The store refuses for good.
     #[error("the store refuses: {0}")]

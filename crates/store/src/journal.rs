@@ -24,7 +24,7 @@ pub enum AppendError {
     #[error("slot {0} holds another owner's entry: this owner is fenced")]
     Occupied(Slot),
     /// The store would not say in time; nothing may be acknowledged.
-    #[error("slot {0}: the store did not answer: {1}")]
+    #[error("slot {0}: the store did not respond: {1}")]
     Unknown(Slot, String),
     /// The store refused.
     #[error("slot {0}: the store refuses the entry: {1}")]
@@ -51,7 +51,7 @@ pub enum ReadError {
         what: String,
     },
     /// The store did not answer.
-    #[error("the store did not answer: {0}")]
+    #[error("the store did not respond: {0}")]
     Io(String),
 }
 

@@ -128,7 +128,7 @@ pub enum SegmentError {
     #[error("there is no space: {0}")]
     Full(String),
     /// The store did not do it.
-    #[error("the store did not answer: {0}")]
+    #[error("the store did not respond: {0}")]
     Io(String),
 }
 

@@ -21,7 +21,7 @@ pub enum SnapshotError {
         what: String,
     },
     /// The store did not do it; trying again can help.
-    #[error("snapshot chunk {name}: the store did not answer: {what}")]
+    #[error("snapshot chunk {name}: the store did not respond: {what}")]
     Io {
         /// The chunk; empty if it is about all of them.
         name: String,

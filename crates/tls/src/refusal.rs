@@ -18,15 +18,13 @@ pub(crate) enum Cause {
     #[error("is not valid yet; check the clocks of this machine and of the issuer")]
     NotValidYet,
     #[error(
-        "has no trusted issuer; add it or its authority (with CA:TRUE) to the trusted certificates \
-         (on a broker: ssl.ca.location), and have the peer send its intermediates"
+        "has no trusted issuer; add it or its CA (with CA:TRUE) to the trusted certificates (on a \
+         broker: ssl.ca.location), and have the peer send its intermediates"
     )]
     UnknownIssuer,
-    #[error(
-        "has an invalid signature; have the trusted authority sign it, with at least 2048 bits if by RSA"
-    )]
+    #[error("has an invalid signature; have the trusted CA sign it, with at least 2048 bits if by RSA")]
     Signature,
-    #[error("is an authority's; issue one with CA:FALSE, or add this one to the trusted certificates")]
+    #[error("is a CA certificate; issue one with CA:FALSE, or add this one to the trusted certificates")]
     AuthorityAsLeaf,
     #[error(
         "was signed by a certificate that may not sign it; intermediates need version 3, CA:TRUE and a sufficient pathlen"
@@ -101,7 +99,7 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
         Some(Error::InvalidCertificate(CertificateError::Other(other))) if other.0.is::<Refusal>() => {
             return io::Error::new(error.kind(), other.0.to_string());
         }
-        Some(Error::InvalidCertificate(_)) => "check the peer's certificate, and trust its authority",
+        Some(Error::InvalidCertificate(_)) => "check the peer's certificate, and trust its CA",
         Some(Error::NoCertificatesPresented) => {
             "give the client a certificate whose issuer is in ssl.ca.location, or relax ssl.client.auth"
         }

@@ -159,7 +159,9 @@ impl Login {
                 let principal = known.principal;
                 if state.principal.as_ref().is_some_and(|known| *known != principal) {
                     state.exchange = Exchange::Failed;
-                    return Err(Refused::Failed("another user can't go on with this connection".to_owned()));
+                    return Err(Refused::Failed(
+                        "re-authentication can't change the connection's user".to_owned(),
+                    ));
                 }
                 let valid_for =
                     lifetime(listener.login_valid_for, known.until_ms, broker.env.clock.wall_ms());
@@ -246,7 +248,7 @@ pub(crate) fn lifetime(limit: Option<Duration>, expires_ms: Option<i64>, now_ms:
 
 impl Logins {
     pub(crate) fn check(&self, token: &str) -> Result<Bearer, String> {
-        let tokens = self.tokens.as_ref().ok_or("tokens are not believed here")?;
+        let tokens = self.tokens.as_ref().ok_or("OAUTHBEARER is not configured")?;
         tokens.check(token)
     }
 }

@@ -19,9 +19,9 @@ pub(crate) enum EffectError {
     Shard(#[from] ShardError),
     #[error("the disk is full")]
     Full,
-    #[error("its shard does not answer")]
+    #[error("its shard does not respond")]
     Late,
-    #[error("topics in memory are not back yet")]
+    #[error("in-memory topics are not available yet")]
     NotRevived,
     #[error("no broker serves its shard")]
     NoOwner,

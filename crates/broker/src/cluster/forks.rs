@@ -44,9 +44,7 @@ fn parse(value: &str) -> Result<(&str, Until), String> {
     };
     match number.parse() {
         Ok(number) if number >= 0 => Ok((name, until(number))),
-        _ => Err(format!(
-            "{FORK}={value} is not understood; write TOPIC, TOPIC@OFFSET or TOPIC@time=MILLISECONDS"
-        )),
+        _ => Err(format!("{FORK}={value} is invalid; write TOPIC, TOPIC@OFFSET or TOPIC@time=MILLISECONDS")),
     }
 }
 
@@ -91,7 +89,7 @@ impl Broker {
         }
         let (name, id, source) = (new.name.clone(), new.id, fork.source.id);
         let ends = cuts.iter().map(|cut| cut.end).collect();
-        let failed = || errors::unfinished("the topic may have been made");
+        let failed = || errors::unfinished("the topic may have been created");
         let reply = self.change(id, Command::ForkTopic { source, new, ends }).await.map_err(|_| failed())?;
         created(&name, reply)?;
         for (index, cut) in (0..).zip(cuts) {

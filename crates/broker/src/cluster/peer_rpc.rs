@@ -269,8 +269,8 @@ impl Broker {
                 let mut input = PayloadReader::new(body);
                 let read = |input: &mut PayloadReader| Ok((input.i32()?, input.u32()?, input.bytes()?));
                 let (to, kind, body) = read(&mut input).map_err(damaged)?;
-                let others = self.parts.others().ok_or_else(|| "this broker knows no others".to_owned())?;
-                let kind = u16::try_from(kind).map_err(|_| "a call of no kind".to_owned())?;
+                let others = self.parts.others().ok_or_else(|| "this broker has no peers".to_owned())?;
+                let kind = u16::try_from(kind).map_err(|_| "an RPC without a kind".to_owned())?;
                 let told = others.call(&self.parts.image.load(), to, kind, body, CALL_MAX).await;
                 told.map_err(|error| error.to_string())
             }

@@ -25,7 +25,7 @@ fn not_created(name: &TopicName, error: &CreateError) -> TopicError {
             format!("Topic '{name}' collides with existing topic: {other}"),
         ),
         CreateError::SourceChanged => {
-            (ErrorCode::REQUEST_TIMED_OUT, "the topic to fork changed meanwhile; ask again".to_owned())
+            (ErrorCode::REQUEST_TIMED_OUT, "the topic to fork changed meanwhile; try again".to_owned())
         }
         CreateError::NoStore(class) => {
             let class = class.name();
@@ -120,7 +120,7 @@ impl Broker {
     /// Creates a topic. When this returns, its partitions accept batches.
     pub(crate) async fn create_topic(self: &Arc<Self>, new: NewTopic) -> Result<(), TopicError> {
         let (name, id) = (new.name.clone(), new.id);
-        let failed = |_| errors::unfinished("the topic may have been made");
+        let failed = |_| errors::unfinished("the topic may have been created");
         created(&name, self.change(id, Command::CreateTopic(new)).await.map_err(failed)?)
     }
 

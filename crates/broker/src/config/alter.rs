@@ -175,7 +175,7 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
     };
     let standing = if drains { Standing::Leaving } else { Standing::Live };
     let incarnation = broker.registration.incarnation;
-    let failed = |error| (errors::of_shard(&error), "ask again".to_owned());
+    let failed = |error| (errors::of_shard(&error), "try again".to_owned());
     let cluster = parts.cluster().map_err(failed)?;
     let Reply::Done =
         cluster.ask(Command::SetStanding { id, incarnation, standing }).await.map_err(failed)?
@@ -188,7 +188,7 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
 
 async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChange) -> Result<(), Refusal> {
     let broker = &incoming.broker;
-    let failed = |error| (errors::of_shard(&error), "it may have been changed; ask again".to_owned());
+    let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
     let cluster = broker.parts.cluster().map_err(failed)?;
     match cluster.ask(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
         Reply::Configured(Ok(())) => {
@@ -211,7 +211,7 @@ async fn apply(
     let result = if validate_only {
         broker.parts.image.load().configured(topic.id, &change).map(drop)
     } else {
-        let failed = |error| (errors::of_shard(&error), "it may have been changed; ask again".to_owned());
+        let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
         let cluster = broker.parts.cluster().map_err(failed)?;
         match cluster.ask(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
             Reply::Configured(result) => {

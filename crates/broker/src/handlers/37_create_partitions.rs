@@ -73,7 +73,7 @@ async fn grow(
         return Ok(());
     }
     incoming.admit_mutation()?;
-    let failed = |_| errors::unfinished("the partitions may have been made");
+    let failed = |_| errors::unfinished("the partitions may have been created");
     let change = Command::AddPartitions { topic: topic.id, total: asked.count, assigned };
     match broker.change(topic.id, change).await.map_err(failed)? {
         Reply::Grown(result) => {

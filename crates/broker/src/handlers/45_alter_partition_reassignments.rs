@@ -138,6 +138,6 @@ async fn apply(incoming: &Incoming, topic: &Topic, places: Vec<(i32, ShardId)>) 
             Ok(())
         }
         Ok(_) => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
-        Err(error) => Err((errors::of_shard(&error), "it may have been reassigned; ask again".to_owned())),
+        Err(error) => Err((errors::of_shard(&error), "it may have been reassigned; try again".to_owned())),
     }
 }

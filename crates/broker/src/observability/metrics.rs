@@ -187,7 +187,7 @@ impl Broker {
     pub fn unready(&self) -> Vec<String> {
         let mut why = Vec::new();
         if self.parts.is_cut_off() {
-            why.push("the controller does not hear of this broker".to_owned());
+            why.push("the controller gets no heartbeats from this broker".to_owned());
         }
         let (image, groups) = (self.parts.image.load(), self.parts.groups());
         let is_served = |shard| {

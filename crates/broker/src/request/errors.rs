@@ -43,7 +43,7 @@ pub(crate) const NO_TIME: ErrorCode = ErrorCode::REQUEST_TIMED_OUT;
 /// What becomes of a change of a topic that was not made in time, or not carried out by all shards: as in Kafka, it may come
 /// about yet.
 pub(crate) fn unfinished(what: &str) -> (ErrorCode, String) {
-    (ErrorCode::REQUEST_TIMED_OUT, format!("{what}; ask again"))
+    (ErrorCode::REQUEST_TIMED_OUT, format!("{what}; try again"))
 }
 
 /// A batch that is not fit to be appended.
@@ -65,7 +65,7 @@ pub(crate) fn of_produce(error: ProduceError) -> (ErrorCode, String) {
     match error {
         // The metadata had it, its shard does not yet or no more. As Kafka says then: look the topic up again.
         ProduceError::UnknownPartition => {
-            (ErrorCode::NOT_LEADER_OR_FOLLOWER, "the partition is not there".to_owned())
+            (ErrorCode::NOT_LEADER_OR_FOLLOWER, "the partition does not exist".to_owned())
         }
         ProduceError::Moving => (
             ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -77,7 +77,7 @@ pub(crate) fn of_produce(error: ProduceError) -> (ErrorCode, String) {
         ),
         ProduceError::Sequence(SequenceError::OutOfOrder { expected, got }) => (
             ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
-            format!("the producer's sequence {got} does not follow; {expected} would"),
+            format!("the producer's sequence {got} is out of order; expected {expected}"),
         ),
         ProduceError::TransactionOver => {
             (ErrorCode::INVALID_TXN_STATE, "the transaction of this batch has ended".to_owned())

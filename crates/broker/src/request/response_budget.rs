@@ -24,7 +24,7 @@ impl Unknown {
     /// Notes one more, unless it is one too many.
     pub(crate) fn one(&mut self) -> Result<(), Stop> {
         if self.0 == UNKNOWN_MAX {
-            let why = format!("a request names more than {UNKNOWN_MAX} partitions that are not there");
+            let why = format!("a request names more than {UNKNOWN_MAX} unknown partitions");
             return Err(Stop::Close(why));
         }
         self.0 += 1;

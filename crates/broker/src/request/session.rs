@@ -80,7 +80,7 @@ async fn forward(incoming: &Incoming, others: &Others) -> Answered {
         Ok(answer) => Answered { answer, error: ErrorCode::NONE },
         // Clients connect again and ask for the controller.
         Err(error) => {
-            let answer = Answer::Close(format!("the controller does not answer: {error}"));
+            let answer = Answer::Close(format!("the controller does not respond: {error}"));
             Answered { answer, error: ErrorCode::NOT_CONTROLLER }
         }
     }
@@ -117,7 +117,9 @@ async fn answer(incoming: Incoming) -> Answer {
         None => match is_fresh(&incoming).await {
             Ok(()) => dispatch::dispatch(&incoming).await,
             Err(error) => {
-                let why = format!("another broker may have taken over, and the store does not tell: {error}");
+                let why = format!(
+                    "another broker may have taken over, and the store can't confirm ownership: {error}"
+                );
                 Answered { answer: Answer::Close(why), error: ErrorCode::NOT_COORDINATOR }
             }
         },

@@ -81,7 +81,7 @@ impl Client {
         let answer = self.ask_coordinator(group, &request, i16::MAX, code).await?;
         let told = answer.get()?;
         let Some(told) = told.groups.first() else {
-            return Err(Error::Other(format!("the broker says nothing of group {group}")));
+            return Err(Error::Other(format!("the broker's response omits group {group}")));
         };
         // No classic group has this name: new brokers say that it is not found, old ones that it is dead.
         if told.error_code == ErrorCode::GROUP_ID_NOT_FOUND || &*told.group_state == "Dead" {

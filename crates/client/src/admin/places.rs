@@ -32,7 +32,7 @@ impl Client {
             let Ok(connection) = self.node(*broker).await else { continue };
             let answer = connection.ask(&request, i16::MAX, self.timeout()).await?;
             for folder in answer.get()?.results {
-                Error::check(folder.error_code, None, || "asking where topics are kept".to_owned())?;
+                Error::check(folder.error_code, None, || "describing log directories".to_owned())?;
                 for told in folder.topics.iter().flat_map(|topic| &topic.partitions) {
                     places.push(Place {
                         name: folder.log_dir.to_string(),

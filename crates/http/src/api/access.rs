@@ -142,7 +142,7 @@ pub(super) async fn set_user(
 
 /// Have a user log in no more
 #[utoipa::path(delete, path = "/api/v1/users/{user}", tag = "access", params(("user" = String, Path)),
-    responses((status = 204, description = "The user is gone"), Problem))]
+    responses((status = 204, description = "The user was deleted"), Problem))]
 pub(super) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Result<StatusCode, Problem> {
     let client = caller.client();
     let user = client.users().await?.into_iter().find(|user| user.name == name);
@@ -163,7 +163,7 @@ impl Rule {
     }
 
     fn acl(&self) -> Result<Acl, Problem> {
-        let bad = |what: &str, value: &str| Problem::bad(format!("{value:?} is no {what}"));
+        let bad = |what: &str, value: &str| Problem::bad(format!("{value:?} is not a valid {what}"));
         let (resource, pattern, name) =
             resource(&self.resource).ok_or_else(|| bad("resource", &self.resource))?;
         Ok(Acl {
@@ -191,7 +191,7 @@ pub(super) async fn acls(caller: Caller, Query(about): Query<About>) -> Result<J
 
 /// Add rules
 #[utoipa::path(post, path = "/api/v1/acls", tag = "access", request_body = Vec<Rule>,
-    responses((status = 204, description = "They hold"), Problem))]
+    responses((status = 204, description = "Applied"), Problem))]
 pub(super) async fn add_acls(caller: Caller, Body(rules): Body<Vec<Rule>>) -> Result<StatusCode, Problem> {
     let acls = rules.iter().map(Rule::acl).collect::<Result<Vec<_>, _>>()?;
     caller.client().add_acls(&acls).await?;
@@ -200,7 +200,7 @@ pub(super) async fn add_acls(caller: Caller, Body(rules): Body<Vec<Rule>>) -> Re
 
 /// Remove rules; those that are not there are passed over
 #[utoipa::path(delete, path = "/api/v1/acls", tag = "access", request_body = Vec<Rule>,
-    responses((status = 204, description = "They are gone"), Problem))]
+    responses((status = 204, description = "Deleted"), Problem))]
 pub(super) async fn remove_acls(caller: Caller, Body(rules): Body<Vec<Rule>>) -> Result<StatusCode, Problem> {
     let acls = rules.iter().map(Rule::acl).collect::<Result<Vec<_>, _>>()?;
     caller.client().remove_acls(&acls).await?;
@@ -229,7 +229,7 @@ pub(super) async fn quotas(caller: Caller, Query(page): Query<Page>) -> Result<J
 }
 
 /// Set all quotas of a user, a client or an address; what is not given is no longer limited
-#[utoipa::path(put, path = "/api/v1/quotas", tag = "access", request_body = Limits, responses((status = 204, description = "They hold"), Problem))]
+#[utoipa::path(put, path = "/api/v1/quotas", tag = "access", request_body = Limits, responses((status = 204, description = "Applied"), Problem))]
 pub(super) async fn set_quotas(caller: Caller, Body(limits): Body<Limits>) -> Result<StatusCode, Problem> {
     let named = |name: Option<String>| match name?.as_str() {
         ANY => Some(Named::Default),
@@ -238,7 +238,7 @@ pub(super) async fn set_quotas(caller: Caller, Body(limits): Body<Limits>) -> Re
     let owner =
         QuotaOwner { user: named(limits.user), client: named(limits.client), address: named(limits.address) };
     if owner == QuotaOwner::default() {
-        return Err(Problem::bad("say whose quotas they are: user, client or both, or address"));
+        return Err(Problem::bad("specify the quota entity: user, client or both, or address"));
     }
     let rates = [limits.produce, limits.fetch, limits.requests, limits.mutations, limits.connections];
     let changes = Quota::ALL.into_iter().zip(rates);

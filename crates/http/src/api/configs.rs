@@ -57,7 +57,7 @@ pub(super) async fn alter(
 
 /// Have this broker read its file and its certificates again
 #[utoipa::path(post, path = "/api/v1/reload", tag = "cluster",
-    responses((status = 202, description = "It does so; its log says what came of it"), Problem))]
+    responses((status = 202, description = "Accepted; the broker logs the result"), Problem))]
 pub(super) async fn reload(State(watched): State<Watched>, caller: Caller) -> Result<StatusCode, Problem> {
     if !caller.may(Operation::AlterConfigs, Resource::Cluster) {
         return Err(Problem::new(StatusCode::FORBIDDEN, "the user may not configure the cluster"));

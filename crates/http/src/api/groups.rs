@@ -166,7 +166,7 @@ pub(super) async fn show(caller: Caller, Path(name): Path<String>) -> Result<Jso
 
 /// Delete a group that has no members, with its offsets
 #[utoipa::path(delete, path = "/api/v1/groups/{group}", tag = "groups", params(("group" = String, Path)),
-    responses((status = 204, description = "It is gone"), Problem))]
+    responses((status = 204, description = "Deleted"), Problem))]
 pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Result<StatusCode, Problem> {
     caller.client().delete_group(&name).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -145,7 +145,7 @@ pub(super) async fn read(
         return Err(Problem::bad("offset and time exclude each other"));
     }
     if from.time.is_some_and(|ms| ms < 0) {
-        return Err(Problem::bad("time is counted from 1970, and begins with 0"));
+        return Err(Problem::bad("time is a Unix timestamp and must not be negative"));
     }
     let filter = from.r#where.map(|text| text.parse::<Filter>()).transpose();
     let filter = filter.map_err(|error| Problem::bad(error.to_string()))?;
@@ -172,7 +172,7 @@ pub(super) async fn read(
         if idle > IDLE_MAX {
             return Err(Problem::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                format!("nobody leads {of} at the moment"),
+                format!("{of} has no leader at the moment"),
             ));
         }
         // A fetch that its quota has emptied ends the page.
@@ -196,7 +196,7 @@ pub(super) async fn read(
 
 /// Write records to a topic
 #[utoipa::path(post, path = "/api/v1/topics/{topic}/records", tag = "records", request_body = New, params(("topic" = String, Path)),
-    responses((status = 200, body = Written), (status = 422, body = Written, description = "Some were not written"), Problem))]
+    responses((status = 200, body = Written), (status = 422, body = Written, description = "Some records were not written"), Problem))]
 pub(super) async fn produce(
     caller: Caller,
     Path(topic): Path<String>,

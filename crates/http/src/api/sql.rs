@@ -53,7 +53,7 @@ pub(super) struct Asked {
 /// Run a statement of SQL
 #[utoipa::path(post, path = "/api/v1/sql", tag = "sql", request_body = Asked, responses(
     (status = 200, description = "The rows", content(("application/json"), ("application/x-ndjson"), ("application/vnd.apache.arrow.stream"), ("text/csv"), ("text/plain"))),
-    (status = 422, description = "The statement needs more time or memory than it may have"),
+    (status = 422, description = "The statement exceeds its time or memory limit"),
     Problem))]
 pub(super) async fn run(
     State(watched): State<Watched>,
@@ -137,7 +137,7 @@ pub(super) async fn file(
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
     let how =
-        "the engine for browsers is not here: run clients/web/build, and set sql.web to clients/web/dist";
+        "the browser engine is not installed: run clients/web/build, and set sql.web to clients/web/dist";
     let folder = watched.sql.and_then(|sql| sql.web).ok_or_else(|| Problem::missing(how))?;
     let media_type = match name.split_once('.').filter(|(stem, _)| !stem.contains('/')) {
         Some((_, "html")) => "text/html; charset=utf-8",

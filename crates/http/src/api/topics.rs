@@ -210,7 +210,7 @@ pub(super) async fn alter(
 
 /// Delete a topic and all that is in it
 #[utoipa::path(delete, path = "/api/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path)),
-    responses((status = 204, description = "It is gone"), Problem))]
+    responses((status = 204, description = "Deleted"), Problem))]
 pub(super) async fn delete(caller: Caller, Path(topic): Path<String>) -> Result<StatusCode, Problem> {
     let deleted = caller.client().delete_topics(&[topic]).await?;
     deleted.into_iter().try_for_each(|(_, done)| done).map_err(|error: Error| error)?;

@@ -134,7 +134,7 @@ async fn a_database_needs_no_broker() {
     let refused = async |row| db.insert_data("Users", vec![json!({"Id": 2}), row]).await.unwrap_err();
     assert_eq!(refused(frieda.clone()).await.kind, ErrorKind::DuplicateKey);
     assert_eq!(refused(json!({"Id": 3, "nmae": ""})).await.message, "row 1: the table has no column nmae");
-    assert_eq!(refused(json!({"Id": 3.5})).await.message, "row 1: field Id is no Int32");
+    assert_eq!(refused(json!({"Id": 3.5})).await.message, "row 1: field Id is not a valid Int32");
     assert_eq!(open().list_tables().await.unwrap(), ["Users"]);
     assert_eq!(open().execute_sql("SELECT * FROM \"Users\"").await.unwrap().to_json().unwrap(), [frieda]);
 }

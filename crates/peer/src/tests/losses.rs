@@ -48,9 +48,9 @@ async fn nonsense_from_a_server_ends_the_connection() {
     let peers = Peers::new(env.clone(), member(1));
     for (nonsense, why) in [
         (&b"\xff\xff\xff\xffHTTP/1.1"[..], "it sent a frame of 4294967295 bytes, which is above the limit"),
-        (b"\0\0\0\x01x", "it sent a frame without a whole head"),
-        (b"\0\0\0\x09\0\0\0\0\0\0\0\x01\x09", "it sent an answer with the unknown outcome 9"),
-        (b"\0\0\0\x09\0\0\0\0\0\0\0\x63\x00", "it answered call 99, which does not wait"),
+        (b"\0\0\0\x01x", "it sent a frame with an incomplete header"),
+        (b"\0\0\0\x09\0\0\0\0\0\0\0\x01\x09", "it sent a response with the unknown outcome 9"),
+        (b"\0\0\0\x09\0\0\0\0\0\0\0\x63\x00", "it responded to call 99, which is not pending"),
         (b"\0\0\0\x09\0\0\0\0", "it closed the connection"),
     ] {
         let answer = async {

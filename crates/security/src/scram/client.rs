@@ -41,7 +41,7 @@ impl Client {
         let (nonce, salt, iterations) =
             (take(&mut rest, 'r')?, decode(take(&mut rest, 's')?)?, take(&mut rest, 'i')?);
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
-            return Err(Refused("the broker's SCRAM nonce is another exchange's"));
+            return Err(Refused("the broker's SCRAM nonce does not match"));
         }
         let iterations = iterations.parse().ok().filter(|count: &NonZeroU32| count.get() <= ITERATIONS_MAX);
         let iterations =

@@ -48,12 +48,12 @@ impl First {
             return Err(Refused("the first SCRAM message is too short"));
         };
         if !["n", "y"].contains(&binding) {
-            return Err(Refused("SCRAM with channel binding is not served"));
+            return Err(Refused("SCRAM with channel binding is not supported"));
         }
         let mut rest = bare;
         let user = take(&mut rest, 'n')?;
         if user.is_empty() || !in_name_of.is_empty() && in_name_of.strip_prefix("a=") != Some(user) {
-            return Err(Refused("the client wants to be another user than the one who logs in"));
+            return Err(Refused("the authorization id differs from the user name"));
         }
         let nonce = take(&mut rest, 'r')?;
         if nonce.is_empty() {
@@ -95,7 +95,7 @@ impl Pending {
             return Err(Refused("the client's SCRAM messages contradict each other"));
         }
         if nonce != self.nonce {
-            return Err(Refused("the client's SCRAM nonce is another exchange's"));
+            return Err(Refused("the client's SCRAM nonce does not match"));
         }
         let (without_proof, proof) =
             text.rsplit_once(",p=").ok_or(Refused("the last SCRAM message has no proof"))?;

@@ -40,7 +40,7 @@ pub fn predictor(read: impl Fn(&str) -> Result<Vec<u8>> + Send + Sync + 'static)
         let model = match known {
             Some(model) => model,
             None => load(&read(file)?, features).map_err(|error| {
-                exec_datafusion_err!("{file} is no ONNX model for {features} features: {error:#}")
+                exec_datafusion_err!("{file} is not an ONNX model for {features} features: {error:#}")
             })?,
         };
         *lock() = Some(Loaded { file: file.clone(), features, model: Arc::clone(&model) });

@@ -128,7 +128,7 @@ impl Writing<'_> {
                     assignments.iter().filter(|(column, _)| self.key.contains(column)).collect();
                 if !keys.is_empty() {
                     if condition.is_volatile() || keys.iter().any(|(_, value)| value.is_volatile()) {
-                        return plan_err!("a primary key can't be changed by chance");
+                        return plan_err!("a primary key can't be changed by a volatile expression");
                     }
                     check_unique(change.applied(rows)?, self.key).await?;
                 }

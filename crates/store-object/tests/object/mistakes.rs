@@ -91,7 +91,10 @@ async fn a_silent_server_is_given_up_soon() {
     tokio::time::pause();
     let start = tokio::time::Instant::now();
     let told = store.check().await.unwrap_err();
-    assert!(matches!(&told, ConnectError::Unreachable(line) if line.contains("does not answer")), "{told:?}");
+    assert!(
+        matches!(&told, ConnectError::Unreachable(line) if line.contains("does not respond")),
+        "{told:?}"
+    );
     assert!(start.elapsed().as_secs() <= 10, "{:?}", start.elapsed());
 }
 

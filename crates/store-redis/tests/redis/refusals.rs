@@ -61,7 +61,7 @@ async fn a_server_that_may_lose_records_is_refused() {
     run(&server, &["CONFIG", "SET", "appendfsync", "always"]);
     told(&server.url()).await.unwrap();
     run(&server, &["ACL", "SETUSER", "guest", "on", &format!(">{PASSWORD}"), "~*", "+@all", "-config"]);
-    refused(&server.url().replace("default:", "guest:"), "does not tell its settings").await;
+    refused(&server.url().replace("default:", "guest:"), "does not report its settings").await;
     told(&relaxed.replace("default:", "guest:")).await.unwrap();
     run(&server, &["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     refused(&relaxed.replace("default:", "guest:"), "allkeys-lru evicts").await;

@@ -82,7 +82,7 @@ async fn silence_ends_each_call() {
     // From here on time passes when nothing else can happen.
     tokio::time::pause();
     let put = driver.put(NAME, vec!["any".into()], Written::ignore()).await;
-    assert!(matches!(&put, Err(PutError::Unknown(why)) if why.contains("no answer in time")), "{put:?}");
+    assert!(matches!(&put, Err(PutError::Unknown(why)) if why.contains("no response in time")), "{put:?}");
     assert!(driver.get(NAME).await.is_err());
     assert!(driver.delete(&[NAME]).await.is_err());
     assert!(blobs.get("a/b").await.is_err());

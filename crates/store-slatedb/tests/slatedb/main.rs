@@ -81,7 +81,7 @@ async fn silence_ends_each_call() {
     // From here on time passes when nothing else can happen.
     tokio::time::pause();
     let late = put("shard-1/during").await.unwrap_err();
-    assert!(late.0.contains("slatedb+s3://klamm (shard-1): no answer in time"), "{late}");
+    assert!(late.0.contains("slatedb+s3://klamm (shard-1): no response in time"), "{late}");
     assert!(blobs.list("shard-1").await.is_err());
     tokio::time::resume();
     server.kill();

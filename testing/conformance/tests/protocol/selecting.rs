@@ -107,6 +107,6 @@ fn a_condition_that_is_none_is_told() {
     raw.create(&topic, 1, &[]);
     let told = raw.ask(12, &to_fetch(&topic, 0, 0));
     assert_eq!(told.responses[0].partitions[0].error_code, ErrorCode::INVALID_REQUEST);
-    let line = "the condition in a client id can't be read error=\"region is no part of a record";
+    let line = "the condition in a client id can't be read error=\"region is not a record field";
     assert!(server.log().contains(line), "{}", server.log());
 }

@@ -7,7 +7,7 @@ use klamm_shard::ShardError;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MoveError {
     /// The cluster does not want it any more.
-    #[error("the move was given up")]
+    #[error("the move was aborted")]
     GivenUp,
     /// A step found something else than the one before it left: it has to begin anew.
     #[error("the partition changed meanwhile")]
@@ -16,7 +16,7 @@ pub(crate) enum MoveError {
     NoOwner,
     #[error("there is no space for it")]
     Full,
-    #[error("the other store does not answer")]
+    #[error("the other store does not respond")]
     Late,
     #[error("its records can't be read: {0}")]
     Read(#[from] klamm_shard::ReadError),

@@ -19,14 +19,9 @@ const MATCH: &str = "match";
 
 /// The configurations of a subscription: name, default, kind, and what it is.
 const CONFIGS: [(&str, &str, ConfigType, &str); 3] = [
-    (INTERVAL, "300000", ConfigType::Int, "How often clients push, in milliseconds."),
-    (
-        MATCH,
-        "",
-        ConfigType::List,
-        "Which clients are asked: client_id=PATTERN and the like; all of it must fit.",
-    ),
-    (METRICS, "", ConfigType::List, "How the names of the metrics begin; * for all."),
+    (INTERVAL, "300000", ConfigType::Int, "The push interval of clients, in milliseconds."),
+    (MATCH, "", ConfigType::List, "Client selectors, such as client_id=PATTERN; all must match."),
+    (METRICS, "", ConfigType::List, "Metric name prefixes; * for all."),
 ];
 
 /// What clients are told apart by.

@@ -54,9 +54,9 @@ pub(super) fn decode<'a>(
         let texts = texts.finish();
         let column = cast(&texts, field.data_type())?;
         let lost = (0..texts.len()).filter(|row| texts.is_valid(*row) && column.is_null(*row));
-        decoded
-            .errors
-            .extend(lost.map(|row| (row, format!("field {} is no {}", field.name(), field.data_type()))));
+        decoded.errors.extend(
+            lost.map(|row| (row, format!("field {} is not a valid {}", field.name(), field.data_type()))),
+        );
         decoded.columns.push(column);
     }
     Ok(decoded)
