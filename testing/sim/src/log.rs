@@ -322,7 +322,7 @@ mod tests {
 
     #[test]
     fn the_broker_says_in_these_words_that_a_topic_has_moved() {
-        let mover = include_str!("../../../crates/broker/src/mover.rs");
+        let mover = include_str!("../../../crates/broker/src/cluster/mover.rs");
         assert!(mover.contains(&format!("\"{MOVED}\");")), "not in mover.rs any more");
     }
 

@@ -4,6 +4,7 @@
 
 mod fields;
 mod line;
+mod moved;
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -85,6 +86,7 @@ fn log<W: Write + 'static>(
 }
 
 fn filter(klamm_log: &str) -> EnvFilter {
+    let klamm_log = moved::with_present_names(klamm_log);
     // The libraries for Raft and Delta Lake tell each of their steps as news. Whoever wants that names them.
     EnvFilter::try_new(format!("openraft=off,deltalake=off,buoyant_kernel=off,{klamm_log}"))
         .unwrap_or_default()

@@ -220,15 +220,14 @@ fn what_goes_wrong_is_told() {
     let nobody = run(klamm().args(["topic", "list", "-b", "127.0.0.1:1"]), b"").1;
     assert!(nobody.starts_with("klamm: can't connect to 127.0.0.1:1: "), "{nobody}");
     assert!(run(klamm().args(["topic", "list", "-b", "a b"]), b"").1.contains("expected HOST:PORT"));
-    for (service, told) in [
-        (&b""[..], "closed by the other side"),
-        (b"HTTP/1.1 400 Bad Request\r\n\r\n", "an answer of absurd length"),
-    ] {
+    for (service, told) in
+        [(&b""[..], "closed by the peer"), (b"HTTP/1.1 400 Bad Request\r\n\r\n", "invalid response length")]
+    {
         let address = another_service(service);
         for line in ["topic|list", "consume|t", "consume|t|--group|g", "produce|t", "group|delete|g"] {
             let said = run(klamm().args(line.split('|')).args(["-b", &address]), b"x\n").1;
             let expected = format!(
-                "klamm: can't connect to {address}: what listens there does not answer as a Kafka broker ({told}); "
+                "klamm: can't connect to {address}: the server does not respond as a Kafka broker ({told}); "
             );
             assert!(said.starts_with(&expected), "{line}: {said}");
         }
