@@ -61,8 +61,13 @@ ready() {
 # free_ports COUNT: ports that nobody uses now.
 free_ports() {
   python3 - "$1" << 'EOF'
-import socket, sys
-held = [socket.create_server(("127.0.0.1", 0)) for _ in range(int(sys.argv[1]))]
+import contextlib, random, socket, sys
+held = []
+# Below the ports that the system gives out, and above those of the tests.
+for port in random.sample(range(30000, 32768), 1000):
+    if len(held) < int(sys.argv[1]):
+        with contextlib.suppress(OSError):
+            held.append(socket.create_server(("127.0.0.1", port)))
 print(*(one.getsockname()[1] for one in held))
 EOF
 }

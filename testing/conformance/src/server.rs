@@ -13,6 +13,11 @@ use crate::{Finished, Signal, TempDir, process};
 const START_LIMIT: Duration = Duration::from_secs(30);
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
+/// Not port 0: the system may give such a port to another process during a restart.
+fn free_address() -> String {
+    format!("127.0.0.1:{}", klamm_testing::servers::free_port())
+}
+
 /// A running (or ended, see [`Server::kill9`]) broker.
 #[derive(Debug)]
 pub struct Server {
@@ -29,7 +34,7 @@ impl Server {
     /// # Panics
     /// When there is no binary, or it is not ready within 30 s.
     pub fn start(arguments: &[&str]) -> Server {
-        Server::start_on("127.0.0.1:0", arguments)
+        Server::start_on(&free_address(), arguments)
     }
 
     /// [`Server::start`] on another address.
@@ -41,7 +46,7 @@ impl Server {
     /// and not what its allocator keeps for later: that depends on the moment.
     pub fn start_measured(arguments: &[&str]) -> Server {
         const AT_ONCE: (&str, &str) = ("_RJEM_MALLOC_CONF", "dirty_decay_ms:0,muzzy_decay_ms:0");
-        Server::start_with("127.0.0.1:0", arguments, &[AT_ONCE])
+        Server::start_with(&free_address(), arguments, &[AT_ONCE])
     }
 
     fn start_with(

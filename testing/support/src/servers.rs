@@ -14,12 +14,16 @@ mod s3;
 mod tikv;
 
 use std::{
+    collections::VecDeque,
     fmt,
     fs::{self, File},
-    net::TcpListener,
+    net::{TcpListener, UdpSocket},
     path::{Path, PathBuf},
     process::{self, Command},
-    sync::atomic::{AtomicU16, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicU16, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -40,6 +44,8 @@ const START_MAX: Duration = Duration::from_secs(60);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 /// Ports below those that the system gives to clients: nobody takes one while its server restarts.
 const PORTS: std::ops::Range<u16> = 12_000..30_000;
+/// A process keeps its claims to so many of its latest ports. Each takes a file descriptor.
+const CLAIMS_MAX: usize = 256;
 const ROOM_MIN_BYTES: u64 = 4 << 30;
 /// What openssl is told: a certificate for 127.0.0.1 that signs itself and no other.
 const REQUEST: &str = "[req]\nprompt=no\ndistinguished_name=name\nx509_extensions=use\n[name]\nCN=klamm test\n\
@@ -219,15 +225,23 @@ fn folder() -> TempDir {
     if in_memory { TempDir::fast() } else { TempDir::new() }
 }
 
-/// A port of 127.0.0.1 that nobody listens on. Processes begin at different ones.
+/// A port of 127.0.0.1 that nobody listens on, and that no other process gets from here while this one runs.
+///
+/// The claim is the UDP port of the same number: it does not hinder a TCP server, and ends with the process.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
+    static CLAIMS: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
     let first = (process::id() as u16).wrapping_mul(61);
     let count = PORTS.end - PORTS.start;
-    (0..count)
+    let (port, claim) = (0..count)
         .map(|_| PORTS.start + first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % count)
-        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
-        .expect("one of thousands of ports is free")
+        .filter_map(|port| UdpSocket::bind(("127.0.0.1", port)).ok().map(|claim| (port, claim)))
+        .find(|(port, _)| TcpListener::bind(("127.0.0.1", *port)).is_ok())
+        .expect("one of thousands of ports is free");
+    let mut claims = CLAIMS.lock().expect("not poisoned");
+    claims.push_front(claim);
+    claims.truncate(CLAIMS_MAX);
+    port
 }
 
 /// Runs a program to its end; what it printed, or why it failed.

@@ -34,7 +34,8 @@ struct Broker {
 
 impl Broker {
     fn start(settings: &[&str]) -> Self {
-        let mut broker = Self { process: None, address: "127.0.0.1:0".to_owned(), folder: TempDir::new() };
+        let address = format!("127.0.0.1:{}", klamm_testing::servers::free_port());
+        let mut broker = Self { process: None, address, folder: TempDir::new() };
         broker.launch(settings);
         broker
     }

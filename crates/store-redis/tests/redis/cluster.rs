@@ -9,7 +9,9 @@ use crate::{server, shared::open_ready};
 
 #[tokio::test]
 async fn all_commands_stay_within_a_node_of_a_cluster() {
-    let Some(server) = server(&["--cluster-enabled=yes"]) else { return };
+    // By default the cluster's bus takes the port 10,000 above the server's, which another test may have.
+    let bus = format!("--cluster-port={}", klamm_testing::servers::free_port());
+    let Some(server) = server(&["--cluster-enabled=yes", &bus]) else { return };
     let all = ["CLUSTER", "ADDSLOTSRANGE", "0", "16383"];
     let run = Command::new("redis-cli").args(["-e", "-u", &server.url()]).args(all).output();
     assert!(run.unwrap().status.success());

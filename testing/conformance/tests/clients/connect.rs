@@ -3,12 +3,13 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::Child;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use klamm_conformance::{Broker, Client, TempDir, Tool};
+use klamm_testing::servers::free_port;
 use serde_json::json;
 
 const LIVES: usize = 3;
@@ -69,7 +70,7 @@ fn a_source_goes_on() {
     let mut client = Client::start(Tool::Confluent, broker.addr());
     client.tell(json!({"do": "create", "topic": "made"}));
     let dir = TempDir::new();
-    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let port = free_port();
     let file = dir.file("worker.properties");
     fs::write(&file, properties(broker.addr(), port)).expect("a file");
     let mut made = vec![];
