@@ -111,7 +111,7 @@ def test_pause_failure_and_drop(broker):
     time.sleep(1)
     broker.restart()
     time.sleep(1)
-    assert [broker.view("v")[name] for name in ["state", "lag", "error"]] == ["paused", 2, None]
+    eventually(lambda: [broker.view("v")[name] for name in ["state", "lag", "error"]], ["paused", 2, None])
     broker.sql("RESUME v")
     eventually(lambda: broker.sql("SELECT * FROM v"), [(5,)])
     broker.sql("PAUSE v")

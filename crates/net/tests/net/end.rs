@@ -108,9 +108,10 @@ async fn shutdown_answers_what_is_under_way() {
     let (mut client, mut idle) = (setup.client().await, setup.client().await);
     idle.send(&frame(b'a', 0, b"x")).await;
     assert!(idle.answer().await.is_some());
-    client.send(&[frame(b'o', 200, b"a"), frame(b'a', 0, b"b"), frame(b'o', 0, b"c")].concat()).await;
+    client.send(&[frame(b'g', 0, b"a"), frame(b'a', 0, b"b"), frame(b'o', 0, b"c")].concat()).await;
     setup.log.wait("call b").await;
     let receiving = async {
+        setup.log.add("go");
         assert_eq!(client.text().await.unwrap(), "a");
         assert_eq!(client.text().await.unwrap(), "b");
         assert_eq!(client.answer().await, None);

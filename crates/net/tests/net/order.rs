@@ -11,7 +11,7 @@ use crate::service::{Setup, frame};
 async fn overlapping_calls_run_together_and_are_answered_in_order() {
     let setup = Setup::new(Limits::default()).await;
     let mut client = setup.client().await;
-    let frames = [frame(b'o', 120, b"a"), frame(b'o', 60, b"b"), frame(b'o', 0, b"c")].concat();
+    let frames = [frame(b'w', 0, b"a"), frame(b'w', 0, b"b"), frame(b'o', 0, b"c")].concat();
     client.send(&frames).await;
     for text in ["a", "b", "c"] {
         assert_eq!(client.text().await.unwrap(), text);

@@ -39,7 +39,7 @@ impl Log {
 
     /// Waits until the event happened.
     pub(crate) async fn wait(&self, event: &str) {
-        for _ in 0..500 {
+        for _ in 0..3000 {
             if self.has(event) {
                 return;
             }
@@ -82,7 +82,7 @@ impl Session for TestSession {
         if frame[0] == b'P' {
             panic!("as the frame {name} said");
         }
-        let overlaps = matches!(frame[0], b'o' | b'n' | b's' | b'k');
+        let overlaps = matches!(frame[0], b'o' | b'n' | b's' | b'k' | b'w' | b'g');
         let (kept, beside) = (if frame[0] == b'k' { 1 << 20 } else { 0 }, Arc::clone(&self.1));
         let answer = async move {
             log.add(format!("start {name}"));
@@ -93,6 +93,8 @@ impl Session for TestSession {
                 b'c' => return Answer::close("as \x1b[31mthe frame\r\n said"),
                 b'p' => panic!("as the frame {name} said"),
                 b'f' => std::future::pending().await,
+                b'w' => log.wait(&format!("drop {}", char::from(frame[3] + 1))).await,
+                b'g' => log.wait("go").await,
                 b'b' => return kibibytes(ms.into()),
                 b's' => return segments(ms.into()),
                 _ => {}

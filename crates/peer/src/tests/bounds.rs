@@ -78,7 +78,15 @@ async fn a_caller_that_never_reads_is_cut_off() {
         raw.write_all(&[request.head(), request.body.clone()].concat()).await.expect("it is taken");
     }
     // What fits into the buffers of the connection comes, but not all.
-    sleep(2 * silence_max).await;
+    // It is cut off when a further call can't be written.
+    for call in 100..u64::MAX {
+        let request = crate::frame::Request { call, kind: ECHO, within_ms: 60_000, body: Bytes::new() };
+        if raw.write_all(&request.head()).await.is_err() {
+            break;
+        }
+        assert!(call < 200, "it is not cut off");
+        sleep(silence_max).await;
+    }
     until(|| pair.handler.running.load(SeqCst) == 0).await;
     let mut answers = Vec::new();
     // Cut off: with an error or without.

@@ -1,9 +1,6 @@
 //! Who does more than a quota allows is told to wait, and its next answer comes later; others are not kept waiting.
 
-use std::io::{ErrorKind, Read as _};
-use std::net::TcpStream;
 use std::process::Command;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use klamm_conformance::{Raw, Server, batch, records, run_klamm, to_fetch, to_produce};
@@ -165,12 +162,10 @@ fn http_refuses_changes_and_keeps_no_reader_waiting() {
 fn addresses_open_so_many_connections() {
     let server = Server::start(&[]);
     klamm(&server, "quota set --address 127.0.0.1 --connections 1");
-    let open: Vec<_> = (0..30).map(|_| TcpStream::connect(server.addr()).expect("it listens")).collect();
-    thread::sleep(Duration::from_millis(1_500));
-    let is_served = |mut connection: &TcpStream| {
-        connection.set_nonblocking(true).expect("a socket");
-        connection.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
-    };
-    let served = open.iter().filter(|connection| is_served(connection)).count();
-    assert!((5..=12).contains(&served), "ten seconds' worth, and not {served}");
+    let began = Instant::now();
+    let mut open: Vec<_> = (0..30).map(|_| Raw::connect(server.addr())).collect();
+    let served = open.iter_mut().filter_map(|raw| raw.try_ask(0, &ApiVersionsRequest::default())).count();
+    // Each second that passes allows one more.
+    let most = 11 + began.elapsed().as_secs() as usize;
+    assert!((5..=most).contains(&served), "ten seconds' worth, and not {served}");
 }

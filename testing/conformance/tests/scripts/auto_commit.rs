@@ -1,7 +1,7 @@
 //! Commits of the library's own accord, the policy where there is none, and the lag.
 
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -17,11 +17,15 @@ fn script(run: &mut Script) -> Told {
     run.write(10);
     run.join("a", how.clone())?;
     run.wait(&["a"], "a has all", |s| shared(s, 4));
-    sleep(Duration::from_millis(1500)); // until it knows where the ends are
+    sleep(Duration::from_secs(5)); // until it knows where the ends are, which the drivers do not tell
     run.write(5);
     let states = run.wait(&["a"], "a reads the new ones", |s| s[0].records.len() >= 20);
     assert_eq!(sorted(&states), run.written_from(10), "only what came after it");
-    sleep(Duration::from_millis(1500)); // its interval is 500 ms
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while run.committed().iter().filter(|(_, offset, _)| *offset == 15).count() as i64 != PARTITIONS {
+        assert!(Instant::now() < deadline, "it commits by itself: {:?}", run.committed());
+        sleep(Duration::from_millis(100));
+    }
     run.to("a", "leave", json!({}))?;
     lag(run);
 

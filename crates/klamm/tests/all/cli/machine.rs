@@ -24,9 +24,9 @@ fn top_shows_what_is_busy() {
     let broker = Broker::start();
     broker.good("produce|quiet|-q", "a\n");
     broker.good("produce|busy|-q", "a\n");
-    // Every look of two seconds sees some of it.
-    let write = "(for i in $(seq 30); do seq 50 | klamm produce busy -q; sleep 0.1; done) > /dev/null 2>&1 &";
-    let (out, err, good) = broker.shell(&format!("{write} klamm top --once; wait"), b"");
+    // It writes for as long as `top` looks.
+    let write = "(while seq 50 | klamm produce busy -q; do sleep 0.1; done) > /dev/null 2>&1 &";
+    let (out, err, good) = broker.shell(&format!("{write} klamm top --once --every 10; kill $!; wait"), b"");
     let busy = out.lines().position(|line| line.starts_with("busy "));
     let quiet = out.lines().position(|line| line.starts_with("quiet ") && line.ends_with(" 0"));
     assert!(good && busy.is_some() && busy < quiet, "{out}{err}");

@@ -7,7 +7,7 @@ use std::{
     path::PathBuf,
     process::Command,
     thread::sleep,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use klamm_testing::{Process, TempDir, command};
@@ -188,7 +188,11 @@ fn a_waiting_broker_is_told_to_join() {
     serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--seeds", nowhere, "--data"]);
     serve.arg(cluster.data(1)).args(["-c", &format!("peer.listen={}", cluster.places[1])]);
     let waiting = Process::spawn(&mut serve).expect("it starts");
-    sleep(Duration::from_millis(500));
+    let began = Instant::now();
+    while TcpStream::connect(&cluster.places[1]).is_err() {
+        assert!(began.elapsed() < LIMIT, "it does not listen");
+        sleep(Duration::from_millis(20));
+    }
     let told = cluster.change(&["join", &cluster.places[1]]);
     assert!(told.contains("broker 2 at") && told.contains("is in the cluster"), "{told}");
     assert_eq!(read(&ready(waiting)), 500);
