@@ -37,6 +37,8 @@ const PANIC: u16 = 4;
 const BYTES: u16 = 5;
 
 const LONG: Duration = Duration::from_secs(20);
+/// For calls that are to run out of time, but only after they have arrived.
+const SHORT: Duration = Duration::from_secs(5);
 
 /// What the handler did, and what it waits for.
 #[derive(Clone)]
@@ -127,11 +129,11 @@ impl Pair {
 
 /// Waits for something that must become true.
 async fn until(mut holds: impl FnMut() -> bool) {
-    for _ in 0..2000 {
+    for _ in 0..6000 {
         if holds() {
             return;
         }
         sleep(Duration::from_millis(5)).await;
     }
-    panic!("it did not happen in ten seconds");
+    panic!("it did not happen in thirty seconds");
 }

@@ -135,7 +135,7 @@ impl Served {
 
 /// Waits, for a bounded time, until something in the background was done.
 async fn eventually(mut done: impl AsyncFnMut() -> bool) {
-    for _ in 0..2000 {
+    for _ in 0..20_000 {
         if done().await {
             return;
         }

@@ -142,12 +142,12 @@ def test_only_enabled_mechanisms(by_token):
 
 def test_a_connection_ends_with_its_token(by_token):
     with pytest.raises(psycopg.OperationalError, match="login has expired"):
-        by_token.connect(f"$token:{by_token.token(3)}").execute("SET statement_timeout = 30000; SELECT max(value % 7) FROM range(9000000000000000)")
+        by_token.connect(f"$token:{by_token.token(10)}").execute("SET statement_timeout = 30000; SELECT max(value % 7) FROM range(9000000000000000)")
 
 
 def test_a_response_ends_with_its_token(by_token):
     statement = {"sql": "SELECT value FROM range(9000000000000000)", "timeout_ms": 30000}
-    headers = {"Content-Type": "application/json", "Authorization": f"Bearer {by_token.token(3)}"}
+    headers = {"Content-Type": "application/json", "Authorization": f"Bearer {by_token.token(10)}"}
     tail = b""
     with pytest.raises((http.client.IncompleteRead, urllib.error.HTTPError)) as ended:
         response = urllib.request.urlopen(urllib.request.Request(f"http://{by_token.http}/api/v1/sql", json.dumps(statement).encode(), headers))

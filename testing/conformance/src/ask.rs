@@ -96,7 +96,7 @@ impl Raw {
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
         let made = self.ask(7, &request);
         assert_eq!(made.topics[0].error_code, ErrorCode::NONE, "{made:?}");
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             let topic = self.topic(name);
             let mut serves = |index| self.offset(name, index, -1, -1).error_code.is_ok();

@@ -30,7 +30,7 @@ async fn arrived(parts: &Parts, class: StorageClass) -> (Offset, Offset) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    let shard = tokio::time::timeout(Duration::from_secs(10), shard).await.expect("it moves");
+    let shard = tokio::time::timeout(Duration::from_secs(30), shard).await.expect("it moves");
     let marks = parts.shard(shard).unwrap().view.get(PARTITION).unwrap().watermarks();
     (marks.log_start, marks.high_watermark)
 }

@@ -82,7 +82,7 @@ impl Journal for Gated {
 }
 
 async fn eventually(mut done: impl FnMut() -> bool) {
-    for _ in 0..2000 {
+    for _ in 0..6000 {
         if done() {
             return;
         }

@@ -31,8 +31,8 @@ fn member(client: &Client) -> GroupConsumer {
         reset: At::Earliest,
         isolation: Isolation::ReadCommitted,
         filter: None,
-        session_timeout: Duration::from_secs(6),
-        rebalance_timeout: Duration::from_secs(10),
+        session_timeout: Duration::from_secs(20),
+        rebalance_timeout: Duration::from_secs(60),
         commit_every: None,
         bytes_max: None,
     };

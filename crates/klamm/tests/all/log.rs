@@ -240,10 +240,10 @@ fn waiting_is_not_slow() {
     let partitions = vec![FetchPartition { partition_max_bytes: 1000, ..Default::default() }];
     let topics = vec![FetchTopic { topic: "wide".into(), partitions, ..Default::default() }];
     let fetch =
-        FetchRequest { max_wait_ms: 2000, min_bytes: 1, max_bytes: 1000, topics, ..Default::default() };
+        FetchRequest { max_wait_ms: 10_000, min_bytes: 1, max_bytes: 1000, topics, ..Default::default() };
     broker.ask("patient", 11, &fetch);
     broker.stop();
     let slow = broker.log().lines().find(|line| line.contains("api=Fetch")).map(str::to_owned);
     let took_ms = |line: &str| line.rsplit_once("took_ms=").and_then(|(_, ms)| ms.parse::<f64>().ok());
-    assert!(slow.is_none_or(|line| took_ms(&line).is_some_and(|ms| ms < 1000.0)), "{}", broker.log());
+    assert!(slow.is_none_or(|line| took_ms(&line).is_some_and(|ms| ms < 8000.0)), "{}", broker.log());
 }

@@ -89,12 +89,12 @@ async fn a_slow_upload_that_makes_progress_goes_on() {
 
 #[tokio::test]
 async fn idle_connections_are_closed_and_busy_ones_are_not() {
-    let setup = Setup::new(Limits { idle_max: Duration::from_millis(2000), ..Limits::default() }).await;
+    let setup = Setup::new(Limits { idle_max: Duration::from_secs(8), ..Limits::default() }).await;
     let (mut idle, mut busy, mut waiting) =
         (setup.client().await, setup.client().await, setup.client().await);
     idle.send(&frame(b'a', 0, b"x")).await;
-    waiting.send(&frame(b'a', 3000, b"x")).await;
-    for _ in 0..6 {
+    waiting.send(&frame(b'a', 12_000, b"x")).await;
+    for _ in 0..24 {
         busy.send(&frame(b'a', 0, b"x")).await;
         assert!(busy.answer().await.is_some());
         sleep(Duration::from_millis(400)).await;

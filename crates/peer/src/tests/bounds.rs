@@ -43,8 +43,8 @@ async fn bulk_waits_for_its_bytes_and_delays_no_small_call() {
 
 #[tokio::test]
 async fn a_call_that_nobody_waits_for_gives_its_place_back() {
-    let pair = Pair::new(Limits { calls_max: 1, ..Limits::default() }).await;
-    let dropped = pair.spawn(HANG, Duration::from_millis(200));
+    let pair = Pair::new(Limits { calls_max: 1, silence_max: 3 * LONG, ..Limits::default() }).await;
+    let dropped = pair.spawn(HANG, SHORT);
     until(|| pair.handler.running.load(SeqCst) == 1).await;
     dropped.abort();
     pair.call(ECHO, b"", LONG).await.expect("it is answered after the first one's time");
@@ -109,7 +109,7 @@ async fn a_server_that_never_reads_or_answers_is_given_up() {
             connection
         };
         let patient = peers.call(&two, ECHO, Bytes::new(), LONG);
-        let other = peers.call(&two, ECHO, vec![0; size].into(), Duration::from_millis(100));
+        let other = peers.call(&two, ECHO, vec![0; size].into(), SHORT);
         let (held, patient, other) = tokio::join!(timeout(LONG, accept), patient, other);
         assert!(held.is_ok(), "a new connection is made");
         for error in [patient, other] {

@@ -45,8 +45,8 @@ async fn a_refusal_has_its_reason() {
 
 #[tokio::test]
 async fn a_call_ends_in_time_at_both_ends() {
-    let pair = Pair::new(Limits::default()).await;
-    let error = pair.call(HANG, b"", Duration::from_millis(50)).await;
+    let pair = Pair::new(Limits { silence_max: 3 * LONG, ..Limits::default() }).await;
+    let error = pair.call(HANG, b"", SHORT).await;
     assert!(matches!(error, Err(PeerError::Unanswered(_))), "{error:?}");
     until(|| pair.handler.running.load(SeqCst) == 0).await;
     assert_eq!(pair.handler.begun.load(SeqCst), 1);

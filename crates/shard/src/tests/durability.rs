@@ -61,7 +61,7 @@ async fn written_is_told_before_durable() {
     served.create(1).await;
     let replies = served.shard.submit(vec![produce(0, batch("a", 0, None))], Ack::Written);
     assert!(
-        timeout(Duration::from_secs(5), replies).await.expect("acks=1 does not wait for the sync").is_ok()
+        timeout(Duration::from_secs(30), replies).await.expect("acks=1 does not wait for the sync").is_ok()
     );
     assert_eq!(served.view(0).watermarks().high_watermark, 0, "readers see what is durable only");
 }
@@ -139,7 +139,7 @@ async fn an_owner_that_finds_damage_halts_and_says_so() {
     fence(&store).await;
     *gate.unreadable.lock() = Some(ReadError::Damaged { slot: Slot(0), what: "a flipped bit".to_owned() });
     assert_eq!(served.send(0, batch("lost", 0, None)).await, Err(ShardError::NotServing));
-    let why = timeout(Duration::from_secs(5), served.shard.halted()).await.expect("it tells");
+    let why = timeout(Duration::from_secs(30), served.shard.halted()).await.expect("it tells");
     assert!(why.contains("a flipped bit"), "{why}");
     assert_eq!(served.send(0, batch("later", 0, None)).await, Err(ShardError::NotServing));
     served.shard.stop().await;

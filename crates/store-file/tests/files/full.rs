@@ -70,7 +70,7 @@ async fn tmpfs_full_and_freed() {
     let mut tries = 0;
     while store.room() < 200 << 10 {
         tries += 1;
-        assert!(tries < 60, "room does not come back: {}", store.room());
+        assert!(tries < 600, "room does not come back: {}", store.room());
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     put(store, &entry(1, slot, &[8; 100 << 10])).await.unwrap();

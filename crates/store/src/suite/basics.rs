@@ -203,5 +203,5 @@ pub(super) async fn written_is_told<H: Harness>(harness: H) {
     journal.append(owner.records("a"), written).await.unwrap();
     // Told, or dropped where written and durable coincide; in no case still open.
     let _ =
-        tokio::time::timeout(std::time::Duration::from_secs(5), told).await.expect("the token is used up");
+        tokio::time::timeout(std::time::Duration::from_secs(20), told).await.expect("the token is used up");
 }

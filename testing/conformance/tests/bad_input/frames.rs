@@ -7,7 +7,8 @@ use klamm_protocol::ErrorCode;
 
 use crate::{Attacked, MIB};
 
-const SOON: Duration = Duration::from_secs(5);
+/// After 10 s an unfinished frame closes its connection anyway.
+const SOON: Duration = Duration::from_secs(9);
 
 #[test]
 fn a_length_that_is_not_positive_or_above_the_limit_closes() {

@@ -10,7 +10,8 @@ use klamm_protocol::{
 };
 use klamm_security::{Mechanism, scram};
 
-const CLOSED_MAX: Duration = Duration::from_secs(5);
+/// After 10 s an unfinished frame closes its connection anyway.
+const CLOSED_MAX: Duration = Duration::from_secs(9);
 
 fn start() -> Server {
     Server::start_on(

@@ -25,14 +25,15 @@ fn a_dribbled_frame_is_closed_after_ten_seconds() {
             scope.spawn(move || {
                 let mut raw = attacked.connect();
                 raw.write(start);
-                let closed = raw.is_closed_within(Duration::from_secs(14));
+                let closed = raw.is_closed_within(Duration::from_secs(25));
                 let after = began.elapsed();
                 assert!(closed && after > Duration::from_secs(9), "{what}: closed {closed} after {after:?}");
             });
         }
         scope.spawn(move || {
             let mut raw = attacked.connect();
-            for byte in metadata {
+            // All of the frame but its last byte.
+            for byte in metadata.into_iter().chain([0; 19]) {
                 raw.write(&[byte]);
                 if raw.is_closed_within(Duration::from_secs(1)) {
                     break;
@@ -40,7 +41,7 @@ fn a_dribbled_frame_is_closed_after_ten_seconds() {
             }
             let after = began.elapsed();
             assert!(
-                after > Duration::from_secs(9) && after < Duration::from_secs(14),
+                after > Duration::from_secs(9) && after < Duration::from_secs(25),
                 "a byte a second: {after:?}"
             );
         });
@@ -49,7 +50,7 @@ fn a_dribbled_frame_is_closed_after_ten_seconds() {
             let mut raw = attacked.connect();
             raw.ask(0, &ApiVersionsRequest::default());
             raw.write(&metadata);
-            assert!(raw.is_closed_within(Duration::from_secs(14)), "after a good request");
+            assert!(raw.is_closed_within(Duration::from_secs(25)), "after a good request");
         });
         scope.spawn(move || {
             // A slow upload is none of these.
@@ -72,18 +73,18 @@ fn a_dribbled_frame_is_closed_after_ten_seconds() {
 
 #[test]
 fn an_idle_connection_is_closed_and_a_waiting_one_is_not() {
-    let attacked = Attacked::start(&["-c", "connections.max.idle.ms=1000"]);
+    let attacked = Attacked::start(&["-c", "connections.max.idle.ms=5000"]);
+    let began = Instant::now();
     let mut idle = attacked.connect();
     idle.ask(0, &ApiVersionsRequest::default());
     let mut waits = attacked.connect();
-    let request = FetchRequest { max_wait_ms: 3000, ..to_fetch(&attacked.name, 0, 1) };
+    let request = FetchRequest { max_wait_ms: 8000, ..to_fetch(&attacked.name, 0, 1) };
     let sent = waits.send(12, &request);
-    let began = Instant::now();
-    assert!(idle.is_closed_within(Duration::from_secs(5)), "idle");
-    assert!(began.elapsed() > Duration::from_millis(800), "{:?}", began.elapsed());
+    assert!(idle.is_closed_within(Duration::from_secs(30)), "idle");
+    assert!(began.elapsed() > Duration::from_millis(4800), "{:?}", began.elapsed());
     let answer = waits.receive::<FetchRequest<'_>>(sent);
     assert!(
-        answer.error_code.is_ok() && began.elapsed() > Duration::from_millis(2500),
+        answer.error_code.is_ok() && began.elapsed() > Duration::from_millis(7500),
         "it waited to the end"
     );
     attacked.survived(2 * MIB);

@@ -64,7 +64,7 @@ fn refuses(client: &mut Client, command: Value, code: i64) {
 
 /// Asks for metadata until `topic` is as wanted: Kafka's metadata follow a change a little later.
 fn eventually(client: &mut Client, topic: &str, wanted: impl Fn(Option<&Value>) -> bool) -> Option<Value> {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let metadata = client.tell(json!({"do": "metadata"}));
         let found = metadata["topics"].get(topic);

@@ -16,7 +16,7 @@ use crate::{reader, writer};
 const NOT_READY: [&str; 3] = ["NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS"];
 const READY_LIMIT: Duration = Duration::from_secs(30);
 /// How long a broker says nothing until that is taken for its answer.
-const SILENCE: Duration = Duration::from_millis(500);
+const SILENCE: Duration = Duration::from_secs(5);
 
 /// The versions of a row.
 pub(crate) trait Versions {

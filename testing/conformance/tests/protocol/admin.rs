@@ -259,7 +259,7 @@ fn a_topic_grows() {
 
 /// Kafka's brokers follow a little later.
 pub(crate) fn until(mut done: impl FnMut() -> bool) {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
     while !done() {
         assert!(std::time::Instant::now() < deadline, "it never comes");
         std::thread::sleep(std::time::Duration::from_millis(20));

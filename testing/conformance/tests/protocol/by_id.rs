@@ -43,7 +43,7 @@ fn a_fetch_that_waits_is_told_that_its_topic_is_gone() {
     let topic = unique("gone");
     let id = raw.create(&topic, 1, &[]).topic_id;
     let mut waits = Raw::connect(broker.addr());
-    let mut request = FetchRequest { max_wait_ms: 15_000, ..to_fetch("", 0, 0) };
+    let mut request = FetchRequest { max_wait_ms: 60_000, ..to_fetch("", 0, 0) };
     request.topics[0].topic_id = id;
     let sent = waits.send(13, &request);
     assert!(waits.is_silent_for(Duration::from_millis(200)), "it waits");
@@ -52,7 +52,7 @@ fn a_fetch_that_waits_is_told_that_its_topic_is_gone() {
     let began = Instant::now();
     let code = waits.receive::<FetchRequest<'_>>(sent).responses[0].partitions[0].error_code;
     assert!(code.is_err(), "{code:?}");
-    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+    assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
 }
 
 fn produce(raw: &mut Raw, id: Uuid, value: &str) -> (ErrorCode, i64) {

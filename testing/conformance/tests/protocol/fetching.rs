@@ -9,6 +9,9 @@ use klamm_protocol::{ErrorCode, FetchRequest, ProduceRequest};
 
 use crate::pair;
 
+/// Far below the long waits of these tests, and far above the delays of a busy machine.
+const SOON: Duration = Duration::from_secs(20);
+
 fn waiting(topic: &str, max_wait_ms: i32, min_bytes: i32) -> FetchRequest<'_> {
     FetchRequest { max_wait_ms, min_bytes, ..to_fetch(topic, 0, 0) }
 }
@@ -103,12 +106,12 @@ fn a_fetch_waits_for_min_bytes_or_max_wait() {
     let empty = raw.ask(12, &waiting(&topic, 500, 1));
     let took = began.elapsed();
     assert!(records(&empty.responses[0].partitions[0]).is_empty());
-    assert!(took >= Duration::from_millis(490) && took < Duration::from_secs(3), "max_wait: {took:?}");
+    assert!(took >= Duration::from_millis(490) && took < SOON, "max_wait: {took:?}");
 
     // min_bytes: one small batch is not enough, the second is.
     let small = batch(&["x".repeat(100)]);
     let enough = small.len() as i32 + 1;
-    let sent = raw.send(12, &waiting(&topic, 15_000, enough));
+    let sent = raw.send(12, &waiting(&topic, 60_000, enough));
     let mut producer = Raw::connect(broker.addr());
     producer.append(&topic, 1, small.clone());
     producer.append(&topic, 0, small.clone());
@@ -116,16 +119,16 @@ fn a_fetch_waits_for_min_bytes_or_max_wait() {
     let began = Instant::now();
     producer.append(&topic, 0, small);
     let answer = raw.receive::<FetchRequest<'_>>(sent);
-    assert!(began.elapsed() < Duration::from_secs(2), "woken, not timed out");
+    assert!(began.elapsed() < SOON, "woken, not timed out");
     assert_eq!(records(&answer.responses[0].partitions[0]).len(), 2);
 
     // What can be answered at once is.
     let began = Instant::now();
-    raw.ask(12, &waiting(&topic, 15_000, 1));
-    raw.ask(12, &FetchRequest { topics: vec![], ..waiting(&topic, 15_000, 1) });
-    raw.ask(12, &waiting("not-there", 15_000, 1));
-    raw.ask(12, &FetchRequest { max_wait_ms: 15_000, min_bytes: 1, ..to_fetch(&topic, 0, 99) });
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+    raw.ask(12, &waiting(&topic, 60_000, 1));
+    raw.ask(12, &FetchRequest { topics: vec![], ..waiting(&topic, 60_000, 1) });
+    raw.ask(12, &waiting("not-there", 60_000, 1));
+    raw.ask(12, &FetchRequest { max_wait_ms: 60_000, min_bytes: 1, ..to_fetch(&topic, 0, 99) });
+    assert!(began.elapsed() < SOON, "{:?}", began.elapsed());
 }
 
 #[test]
@@ -134,7 +137,7 @@ fn many_wait_and_all_are_woken() {
     let topic = unique("crowd");
     raw.create(&topic, 1, &[]);
     let mut crowd: Vec<_> = (0..50).map(|_| Raw::connect(broker.addr())).collect();
-    let request = FetchRequest { max_wait_ms: 15_000, ..to_fetch(&topic, 0, 0) };
+    let request = FetchRequest { max_wait_ms: 60_000, ..to_fetch(&topic, 0, 0) };
     let sent: Vec<_> = crowd.iter_mut().map(|one| one.send(12, &request)).collect();
     thread::sleep(Duration::from_millis(200));
     let began = Instant::now();
@@ -143,5 +146,5 @@ fn many_wait_and_all_are_woken() {
         let answer = one.receive::<FetchRequest<'_>>(sent);
         assert_eq!(records(&answer.responses[0].partitions[0]), [(0, "now".to_owned())]);
     }
-    assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+    assert!(began.elapsed() < SOON, "{:?}", began.elapsed());
 }

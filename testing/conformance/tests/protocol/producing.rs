@@ -155,5 +155,5 @@ fn acks_0_has_no_answer_and_1_has_one() {
     // Kafka closes the connection, the only way to tell that something is wrong.
     let mut lost = Raw::connect(broker.addr());
     lost.send(9, &ProduceRequest { acks: 0, ..to_produce("not-there", 0, batch(&["lost"])) });
-    assert!(lost.is_closed_within(Duration::from_secs(5)), "acks=0 to nowhere closes the connection");
+    assert!(lost.is_closed_within(Duration::from_secs(30)), "acks=0 to nowhere closes the connection");
 }

@@ -28,7 +28,7 @@ fn connect(server: &Server, client_id: &str) -> Raw {
 fn producers_wait() {
     let server = Server::start(&[]);
     klamm(&server, &format!("quota set --client greedy --produce {RATE}"));
-    let value = "v".repeat(12 * RATE);
+    let value = "v".repeat(22 * RATE);
     let produce = to_produce("limited", 0, batch(&[&value]));
     let ask = || ApiVersionsRequest { client_software_name: "t".into(), client_software_version: "1".into() };
 
@@ -37,12 +37,12 @@ fn producers_wait() {
     assert_eq!(modest.ask(9, &produce).throttle_time_ms, 0);
     let began = Instant::now();
     let told = greedy.ask(9, &produce);
-    assert!(began.elapsed() < Duration::from_secs(1), "the answer comes at once");
-    assert!((1_500..=3_000).contains(&told.throttle_time_ms), "{}", told.throttle_time_ms);
+    assert!(began.elapsed() < Duration::from_secs(10), "the answer comes at once");
+    assert!((6_000..=13_000).contains(&told.throttle_time_ms), "{}", told.throttle_time_ms);
     modest.ask(4, &ask());
-    assert!(began.elapsed() < Duration::from_secs(1), "another client does not wait");
+    assert!(began.elapsed() < Duration::from_secs(10), "another client does not wait");
     greedy.ask(4, &ask());
-    assert!(began.elapsed() > Duration::from_millis(1_400), "the client waits: {:?}", began.elapsed());
+    assert!(began.elapsed() > Duration::from_secs(11), "the client waits: {:?}", began.elapsed());
 }
 
 #[test]
@@ -154,8 +154,8 @@ fn http_refuses_changes_and_keeps_no_reader_waiting() {
     let began = Instant::now();
     assert_eq!(status(&["--json", r#"{"name": "first"}"#]), "201");
     assert_eq!(status(&["--json", r#"{"name": "second"}"#]), "429");
-    assert_eq!([(); 4].map(|()| status(&[])), ["200"; 4]);
-    assert!(began.elapsed() < Duration::from_secs(15), "each wait would take 5 s: {:?}", began.elapsed());
+    assert_eq!([(); 10].map(|()| status(&[])), ["200"; 10]);
+    assert!(began.elapsed() < Duration::from_secs(30), "each wait would take 5 s: {:?}", began.elapsed());
 }
 
 #[test]

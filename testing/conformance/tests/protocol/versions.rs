@@ -365,7 +365,7 @@ fn delete(raw: &mut Raw, version: i16, what: &str) {
         assert_eq!(unknown.error_code, ErrorCode::UNKNOWN_TOPIC_ID, "{what}");
     }
     // Kafka's brokers follow a little later.
-    let deadline = Instant::now() + Duration::from_secs(5);
+    let deadline = Instant::now() + Duration::from_secs(30);
     while raw.produce(&name, 0, batch(&["late"])).error_code != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
         assert!(Instant::now() < deadline, "{what}: it is gone");
     }

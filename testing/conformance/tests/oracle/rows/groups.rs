@@ -222,7 +222,8 @@ fn together(run: &mut Run) {
 /// A request that waits is superseded by the same member's next one, on another connection.
 fn superseded(run: &mut Run) {
     let group = run.name("superseded");
-    let plain = json!({});
+    // The rebalance outlasts the waits for silence.
+    let plain = json!({"rebalanceTimeoutMs": 60000});
     let (first, _) = member(run, &group, json!("m"));
     let second = text(&run.prepare("JoinGroup", 9, join(&group, "", plain.clone()))["memberId"]);
     let (mut old, mut new) = (run.line(), run.line());
@@ -293,7 +294,7 @@ fn choosing(run: &mut Run) {
 
 fn wait_for_members(run: &mut Run, group: &str, count: usize) {
     let asked = json!({"groups": [group]});
-    for _ in 0..500 {
+    for _ in 0..3000 {
         let described = run.prepare("DescribeGroups", 5, asked.clone());
         if described["groups"][0]["members"].as_array().is_some_and(|members| members.len() == count) {
             return;
@@ -305,7 +306,7 @@ fn wait_for_members(run: &mut Run, group: &str, count: usize) {
 
 fn wait_for(run: &mut Run, group: &str, state: &str) {
     let asked = json!({"groups": [group]});
-    for _ in 0..500 {
+    for _ in 0..3000 {
         if run.prepare("DescribeGroups", 5, asked.clone())["groups"][0]["groupState"] == state {
             return;
         }

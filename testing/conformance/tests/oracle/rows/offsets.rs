@@ -169,7 +169,7 @@ fn fetching(run: &mut Run) {
     let of =
         json!({"groupId": group, "topics": partitions, "groups": [{"groupId": group, "topics": partitions}]});
     // Kafka's coordinator hears of the deletion a little later.
-    for _ in 0..200 {
+    for _ in 0..1500 {
         let found = run.prepare("OffsetFetch", 7, of.clone());
         if found["topics"][0]["partitions"][0]["committedOffset"] == -1 {
             break;
