@@ -1,7 +1,8 @@
 //! A service for tests, and a client. A frame is a letter, a number of milliseconds (two bytes), and a text.
 //! `o` overlaps, `a` runs alone: both answer with their frame after that time. `n` has no answer, `c` closes,
 //! `p` panics when polled, `P` when called, `f` never ends (alone). `s` answers with `ms` segments, `b` (alone) with
-//! as many KiB. `k` overlaps and keeps a mebibyte meanwhile.
+//! as many KiB. `k` overlaps and keeps a mebibyte meanwhile. `w` and `g` overlap and wait: `w` until the call
+//! whose text is the next letter is dropped, `g` until the log has "go".
 
 use std::{
     net::SocketAddr,

@@ -34,6 +34,8 @@ struct Mortal {
     /// A file takes a permit before it gets another name.
     renames: Semaphore,
     renames_asked: AtomicU64,
+    /// Whether the next journal file is made, and not in use yet.
+    has_spare: AtomicBool,
     /// Files with writes that were not synced.
     unsynced: Mutex<Vec<PathBuf>>,
 }
@@ -47,6 +49,10 @@ impl Mortal {
             self.changes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         left.map(drop).map_err(|_| io::Error::from_raw_os_error(5))
     }
+}
+
+fn is_spare(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("next-"))
 }
 
 struct MortalDisk(Arc<Mortal>);
@@ -69,6 +75,9 @@ impl Disk for MortalDisk {
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.0.change()?;
         assert!(!self.0.unsynced.lock().iter().any(|path| path == from), "named before it is durable");
+        if is_spare(from) {
+            self.0.has_spare.store(false, Ordering::Relaxed);
+        }
         self.0.renames_asked.fetch_add(1, Ordering::Relaxed);
         self.0.renames.acquire().await.expect("never closed").forget();
         OsDisk::default().rename(from, to).await
@@ -83,6 +92,10 @@ impl Disk for MortalDisk {
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         if mode == OpenMode::Create {
             self.0.change()?;
+        }
+        // The last step of its making.
+        if mode == OpenMode::Append && is_spare(path) {
+            self.0.has_spare.store(true, Ordering::Relaxed);
         }
         Ok(Arc::new(MortalFile(
             OsDisk::default().open(path, mode).await?,
@@ -199,11 +212,17 @@ async fn open(temp: &Temp, changes: u64) -> (Opened, Arc<Mortal>) {
         full: false.into(),
         renames: Semaphore::new(Semaphore::MAX_PERMITS / 2),
         renames_asked: 0.into(),
+        has_spare: false.into(),
         unsynced: Mutex::default(),
     });
     let disk = Arc::new(MortalDisk(Arc::clone(&mortal)));
     let opened = FileStore::open(disk, temp.path(), SHARD, small(), Arc::new(drop)).await.unwrap();
-    tokio::time::sleep(Duration::from_millis(5)).await; // the next journal file is made
+    let made = async {
+        while !mortal.has_spare.load(Ordering::Relaxed) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), made).await.expect("the next journal file is made");
     mortal.changes_left.store(changes, Ordering::Relaxed);
     (opened, mortal)
 }
