@@ -1,6 +1,6 @@
 """A klamm with SQL as a child process, and the ways into it. The tests and bench/sql use it."""
 
-import base64, json, os, pathlib, re, subprocess, time, urllib.error, urllib.request
+import base64, json, os, pathlib, random, re, socket, subprocess, time, urllib.error, urllib.request
 
 import psycopg
 
@@ -20,10 +20,25 @@ def eventually(look, expected=True, seconds=90):
     assert found == expected
 
 
+def claim_port():
+    """As free_port in testing/support: the system gives no such port away during a restart, and its UDP twin keeps other tests off."""
+    for port in random.sample(range(12000, 13000), 1000):
+        claim = socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            claim.bind(("127.0.0.1", port))
+            socket.create_server(("127.0.0.1", port)).close()
+            return claim
+        except OSError:
+            claim.close()
+    raise OSError("no port is free")
+
+
 class Broker:
     def __init__(self, folder, *configs, environment=None):
         self.folder, self.environment, self.login = folder, CLEAN | (environment or {}), None
         self.configs = dict.fromkeys(["listen", "http", "postgres"], "127.0.0.1:0") | dict(config.split("=", 1) for config in configs)
+        self.claim = claim_port()
+        self.configs["listen"] = self.configs["listen"].replace("127.0.0.1:0", f"127.0.0.1:{self.claim.getsockname()[1]}")
         folder.mkdir(exist_ok=True)
         self.start()
 
@@ -42,7 +57,6 @@ class Broker:
     def restart(self):
         """kill -9, and a start on the same port for Kafka's clients."""
         self.kill()
-        self.configs["listen"] = self.configs["listen"].replace("127.0.0.1:0", self.address)
         self.start()
 
     def log(self):
