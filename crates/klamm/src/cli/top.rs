@@ -18,7 +18,7 @@ use super::{
 #[command(after_help = "\
 Examples:
   klamm top
-  klamm top --every 10 --rows 30
+  klamm top --every 1 --rows 30
   klamm top --once                one sample of two seconds, for a script")]
 pub(crate) struct TopArgs {
     /// The refresh interval, in seconds

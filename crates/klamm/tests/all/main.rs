@@ -8,6 +8,7 @@ mod common;
 mod docs;
 mod embedded;
 mod facade;
+mod help;
 mod log;
 mod stores;
 

@@ -3,6 +3,8 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+#[path = "../all/help.rs"]
+mod help;
 mod sql;
 mod stores;
 mod traces;

@@ -1,0 +1,560 @@
+//! Runs every example of every `--help` with `sh`, in a temporary directory that is also `HOME`.
+//!
+//! Invariant: an example reaches only servers that this test started on loopback. Its addresses, URLs and absolute paths must be in
+//! [`PLACEHOLDERS`], and its command in [`FIXTURES`]; otherwise it fails without running. No example is exempt.
+//!
+//! The tests of the optional features include this file too, for the examples of `klamm sql`.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    net::TcpStream,
+    os::unix::process::CommandExt as _,
+    process::{Child, Command, ExitStatus, Stdio},
+    sync::Mutex,
+    thread,
+    time::{Duration, Instant},
+};
+
+use klamm::{
+    Env,
+    client::{Client, Options, Origin, Producer, ProducerOptions, Record},
+};
+use klamm_testing::{
+    Process, Signal, TempDir, address_in, not_run,
+    servers::{Server, environment, free_port},
+};
+use rustix::process::{Pid, kill_process_group};
+
+use crate::common::{binary, search_path, stores::LIMIT};
+
+/// How many sandboxes run at a time. Most of them wait for brokers.
+const WORKERS: usize = 4;
+
+/// Words of examples, and what runs in their place.
+const PLACEHOLDERS: &[(&str, &str)] = &[
+    ("0.0.0.0:9092", "127.0.0.1:0"),
+    ("127.0.0.1:0", "127.0.0.1:0"),
+    ("127.0.0.1:9092", "$BROKER"),
+    ("kafka.example.com:9093", "$SECURE_BROKER"),
+    ("a:9093", "$PEER_1"),
+    ("d:9093", "$PEER_4"),
+    ("--server", "--server $HTTP"),
+    ("s3://bucket/prefix", "\"$BUCKET\""),
+    ("/data", "\"$HOME/data\""),
+    ("\"${fpath[1]}/_klamm\"", "_klamm"),
+    ("1005", "$PRODUCER"),
+];
+
+/// Flags whose value must be a placeholder, whatever it looks like.
+const ADDRESS_FLAGS: &[&str] =
+    &["-b", "--bootstrap", "--listen", "--http", "--grpc", "--postgres", "--cluster", "--seeds", "--server"];
+
+/// The files in each sandbox.
+const FILES: &[(&str, &str)] = &[
+    ("klamm.toml", "num.partitions = 6\n"),
+    ("server.properties", "num.partitions=6\nlog.retention.hours=24\n"),
+    ("pairs.txt", "ann:a book\nbob:a lamp\n"),
+    ("log1", "one\n"),
+    ("log2", "two\n"),
+    ("report.sql", "SELECT count(*) FROM orders;\n"),
+];
+
+/// The servers that examples need.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Servers {
+    Nothing,
+    /// `klamm dev` with these flags.
+    Dev(&'static str),
+    /// The same with the topic `orders`.
+    Orders(&'static str),
+    /// `orders`, with an open transaction of `billing-1`.
+    Transaction,
+    /// `orders` on disk, in a broker that also has an object store.
+    TwoClasses,
+    /// A broker with these flags ran, and is gone.
+    Stopped(&'static str),
+    /// A plain broker, and one with TLS and SASL.
+    Secure,
+    /// A cluster of this many brokers.
+    Cluster(usize),
+    /// Three brokers that wait for `cluster init`.
+    Unformed,
+    /// A cluster of one, and broker 4, which does not know of it.
+    Outsider,
+    /// A cluster of three, whose broker 2 has lost its disk.
+    LostDisk,
+}
+
+/// A command, a fragment of its example, the servers, and a script that runs before the first example.
+type Fixture = (&'static str, &'static str, Servers, &'static str);
+
+const ACLS: Servers = Servers::Dev("-c authorization=acls -c super.users=User:ANONYMOUS");
+const EMPTY: Servers = Servers::Dev("");
+const ORDERS: Servers = Servers::Orders("");
+
+/// The first row that fits counts. Consecutive examples of one row share a sandbox, so each sees what those before it did.
+const FIXTURES: &[Fixture] = &[
+    ("", "orders", EMPTY, ""),
+    ("", "", Servers::Nothing, ""),
+    ("dev", "", Servers::Nothing, ""),
+    ("topic create", "-r 3", Servers::Cluster(3), ""),
+    ("topic create", "", EMPTY, ""),
+    ("topic move", "", Servers::TwoClasses, ""),
+    ("topic fork", "@1200", ORDERS, ""),
+    ("topic fork", "@2026", ORDERS, ""),
+    ("topic delete", "", ORDERS, "for name in one two three; do klamm topic create $name; done"),
+    ("topic", "", ORDERS, ""),
+    ("produce", "", EMPTY, ""),
+    ("consume", "", ORDERS, ""),
+    ("sql", "", Servers::Orders("-c http=$HTTP"), ""),
+    ("group", "", ORDERS, GROUP),
+    ("txn abort", "--producer", Servers::Transaction, ""),
+    ("txn", "", Servers::Transaction, ""),
+    ("user", "", ACLS, ""),
+    ("acl", "", ACLS, ""),
+    ("quota", "", ACLS, ""),
+    ("cert", "", Servers::Nothing, ""),
+    ("cluster init", "", Servers::Unformed, ""),
+    ("cluster join", "", Servers::Outsider, ""),
+    ("cluster remove", "", Servers::Cluster(4), ""),
+    ("cluster replace-disk", "", Servers::LostDisk, ""),
+    ("cluster", "", Servers::Cluster(3), "klamm topic create orders -p 6"),
+    ("config", "", EMPTY, ""),
+    ("context", "", Servers::Secure, "klamm context set staging -b $BROKER"),
+    ("storage check", "s3://", Servers::Stopped("--store \"$BUCKET\""), ""),
+    ("storage check", "", Servers::Stopped("--config klamm.toml"), ""),
+    ("storage cost", "s3://", Servers::Nothing, ""),
+    ("storage cost", "", Servers::Nothing, ""),
+    ("top", "", ORDERS, ""),
+    ("doctor", "", Servers::Nothing, CLOCK),
+    (
+        "completion",
+        "",
+        Servers::Nothing,
+        "mkdir -p .local/share/bash-completion/completions .config/fish/completions",
+    ),
+    ("man", "", Servers::Nothing, "mkdir -p .local/bin"),
+];
+
+const GROUP: &str =
+    "klamm topic alter orders -p 4; klamm group reset billing --topic orders --to earliest --execute";
+/// Keeps `klamm doctor` from asking this machine's time service.
+const CLOCK: &str = "mkdir -p .local/bin; cd .local/bin; printf '#!/bin/sh\\necho yes\\n' > timedatectl; chmod +x timedatectl";
+
+/// A script that writes this many records to `orders`.
+fn produce_orders(count: usize) -> String {
+    format!(r#"seq {count} | sed 's/.*/{{"item":"lamp","price":&}}/' | klamm produce orders -q -H region=eu"#)
+}
+
+/// A command line from the help.
+struct Example {
+    /// The command whose help has it, such as `topic create`.
+    page: String,
+    line: String,
+}
+
+/// The indented lines under a heading, each up to its explanation.
+fn section<'a>(help: &'a str, heading: &str) -> Vec<&'a str> {
+    let lines = help.lines().skip_while(|line| *line != heading).skip(1).filter(|line| !line.is_empty());
+    let entries = lines.map_while(|line| line.strip_prefix("  "));
+    entries.filter_map(|entry| entry.split("  ").next()).filter(|entry| !entry.is_empty()).collect()
+}
+
+/// The examples of a command and of all its subcommands.
+fn examples(path: &[&str]) -> Vec<Example> {
+    // Wide, so that no line is wrapped.
+    let output = Command::new(binary()).args(path).arg("--help").env("COLUMNS", "1000").output().unwrap();
+    assert!(output.status.success(), "{path:?} has no help");
+    let help = String::from_utf8(output.stdout).unwrap();
+    let example = |line: &str| Example { page: path.join(" "), line: line.to_owned() };
+    let mut all: Vec<_> = section(&help, "Examples:").into_iter().map(example).collect();
+    assert_eq!(all.is_empty(), !help.contains("Examples:"), "{path:?}: {help}");
+    for subcommand in section(&help, "Commands:") {
+        all.extend(examples(&[path, &[subcommand]].concat()));
+    }
+    all
+}
+
+impl Example {
+    /// Its row in [`FIXTURES`].
+    fn fixture(&self) -> usize {
+        let row = FIXTURES.iter().position(|(command, fragment, ..)| {
+            (self.page == *command || self.page.starts_with(&format!("{command} ")))
+                && self.line.contains(fragment)
+        });
+        row.unwrap_or_else(|| panic!("unknown example, add it to FIXTURES: {}", self.line))
+    }
+
+    /// The word after `klamm`, unless it is a flag.
+    fn subcommand(&self) -> Option<&str> {
+        self.line.split(' ').skip_while(|word| *word != "klamm").nth(1).filter(|word| !word.starts_with('-'))
+    }
+
+    fn starts_broker(&self) -> bool {
+        matches!(self.subcommand(), None | Some("serve" | "dev"))
+    }
+
+    /// The broker's flags as they are written, for `klamm config check`, which opens no socket.
+    fn as_config_check(&self) -> String {
+        let command = self.subcommand().map_or("klamm".to_owned(), |name| format!("klamm {name}"));
+        format!("unset KLAMM_LISTEN KLAMM_HTTP; {}", self.line.replacen(&command, "klamm config check", 1))
+    }
+
+    /// What is executed.
+    fn script(&self) -> Result<String, String> {
+        let (mut words, mut previous) = (Vec::new(), "");
+        for word in self.line.split(' ') {
+            let has_port =
+                word.rsplit_once(':').is_some_and(|(_, port)| port.len() > 2 && port.parse::<u16>().is_ok());
+            let is_value = ADDRESS_FLAGS.contains(&previous) && !word.starts_with('-');
+            let is_place = has_port || is_value || word.contains("://") || word.starts_with('/');
+            match PLACEHOLDERS.iter().find(|(placeholder, _)| *placeholder == word) {
+                Some((_, substitute)) => words.push(*substitute),
+                None if is_place => return Err(format!("{word} is not in PLACEHOLDERS")),
+                None => words.push(word),
+            }
+            previous = word;
+        }
+        // Its default address overrides KLAMM_LISTEN.
+        if self.subcommand() == Some("dev") && !words.contains(&"--listen") {
+            words.push("--listen 127.0.0.1:0");
+        }
+        Ok(words.join(" "))
+    }
+}
+
+fn wait_until(what: &str, mut is_true: impl FnMut() -> Result<bool, String>) -> Result<(), String> {
+    let deadline = Instant::now() + LIMIT;
+    while !is_true()? {
+        if Instant::now() > deadline {
+            return Err(format!("timed out waiting for {what}"));
+        }
+        thread::sleep(Duration::from_millis(5));
+    }
+    Ok(())
+}
+
+/// A script that runs. All processes of its pipeline are killed with the value.
+struct Job {
+    child: Child,
+    output: TempDir,
+}
+
+impl Job {
+    fn start(mut shell: Command) -> Self {
+        let output = TempDir::new();
+        let [stdout, stderr] = ["stdout", "stderr"].map(|name| File::create(output.file(name)).unwrap());
+        let child =
+            shell.stdin(Stdio::null()).stdout(stdout).stderr(stderr).process_group(0).spawn().unwrap();
+        Self { child, output }
+    }
+
+    fn read(&self, name: &str) -> String {
+        String::from_utf8_lossy(&fs::read(self.output.file(name)).unwrap()).into_owned()
+    }
+
+    fn status(&mut self) -> Option<ExitStatus> {
+        self.child.try_wait().unwrap()
+    }
+
+    /// Adds standard error to a failure. It also looks for errors there, because a pipeline has only its last command's status.
+    fn verdict(&self, result: Result<(), String>) -> Result<(), String> {
+        let stderr = self.read("stderr");
+        let has_error = stderr.lines().any(|line| line.starts_with("klamm: ") || line.contains(" ERROR "));
+        match result {
+            Err(why) => Err(format!("{why}\n{stderr}")),
+            Ok(()) if has_error => Err(stderr),
+            Ok(()) => Ok(()),
+        }
+    }
+
+    /// It must exit with 0. Returns its standard output.
+    fn succeeds(mut self) -> Result<String, String> {
+        let result = wait_until("its exit", || match self.status() {
+            Some(status) if !status.success() => Err(status.to_string()),
+            status => Ok(status.is_some()),
+        });
+        self.verdict(result).map(|()| self.read("stdout"))
+    }
+
+    /// It must show a sign of life, and still run then.
+    fn keeps_running(mut self, is_alive: impl Fn(&Self) -> Result<bool, String>) -> Result<(), String> {
+        let result = wait_until("a sign of life", || {
+            let is_alive = is_alive(&self)?;
+            self.status().map_or(Ok(is_alive), |status| Err(format!("it ended: {status}")))
+        });
+        self.verdict(result)
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        if self.status().is_none() {
+            let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+            let _ = self.child.wait();
+        }
+    }
+}
+
+/// A directory, the brokers that run in it, and the environment that leads to them.
+struct Sandbox {
+    brokers: Vec<Process>,
+    variables: BTreeMap<String, String>,
+    home: TempDir,
+}
+
+impl Sandbox {
+    fn new() -> Self {
+        let mut sandbox = Self { brokers: Vec::new(), variables: environment(), home: TempDir::new() };
+        for (name, text) in FILES {
+            fs::write(sandbox.home.file(name), text).unwrap();
+        }
+        let home = sandbox.home.path().display().to_string();
+        sandbox.set("HOME", &home);
+        sandbox.set("PATH", &format!("{home}/.local/bin:{}", search_path()));
+        sandbox.set("AWS_EC2_METADATA_DISABLED", "true");
+        // Brokers take free ports. Until there is a broker, the tools refuse their address.
+        sandbox.set("KLAMM_LISTEN", "127.0.0.1:0");
+        sandbox.set("KLAMM_BOOTSTRAP", "127.0.0.1:0");
+        sandbox.set("KLAMM_HTTP", "");
+        sandbox.set("KLAMM_GROUP_INITIAL_REBALANCE_DELAY_MS", "0");
+        for name in ["HTTP", "PEER_1", "PEER_2", "PEER_3", "PEER_4"] {
+            sandbox.set(name, &format!("127.0.0.1:{}", free_port()));
+        }
+        sandbox
+    }
+
+    fn set(&mut self, name: &str, value: &str) {
+        self.variables.insert(name.to_owned(), value.to_owned());
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mut shell = Command::new("sh");
+        shell.args(["-euc", script]).env_clear().envs(&self.variables).current_dir(self.home.path());
+        shell
+    }
+
+    fn run(&self, script: &str) -> Result<String, String> {
+        Job::start(self.shell(script)).succeeds().map_err(|why| format!("{script}: {why}"))
+    }
+
+    fn launch(&mut self, arguments: &str) {
+        let mut shell = self.shell(&format!("exec klamm {arguments} -c klamm.log=warn 2>> brokers.log"));
+        self.brokers.push(Process::spawn(&mut shell).unwrap());
+    }
+
+    /// Starts a broker, and returns its address once it is ready.
+    fn serve(&mut self, arguments: &str) -> Result<String, String> {
+        self.launch(arguments);
+        self.brokers.last_mut().unwrap().ready(LIMIT)
+    }
+
+    /// Starts a broker of a cluster, and waits until it listens for its peers.
+    fn launch_peer(&mut self, id: usize, flags: &str) -> Result<(), String> {
+        self.launch(&format!("--data data-{id} -c node.id={id} -c peer.listen=$PEER_{id} {flags}"));
+        let address = self.variables[&format!("PEER_{id}")].as_str();
+        wait_until("a peer listener", || Ok(TcpStream::connect(address).is_ok()))
+    }
+
+    /// Waits for all brokers, and points the tools at the first.
+    fn connect(&mut self) -> Result<(), String> {
+        let addresses: Vec<_> =
+            self.brokers.iter_mut().map(|one| one.ready(LIMIT)).collect::<Result<_, _>>()?;
+        self.set("KLAMM_BOOTSTRAP", &addresses[0]);
+        self.set("BROKER", &addresses[0]);
+        Ok(())
+    }
+
+    fn start(&mut self, servers: Servers) -> Result<(), String> {
+        match servers {
+            Servers::Nothing => {}
+            Servers::Dev(flags) => {
+                self.launch(&format!("dev --listen 127.0.0.1:0 {flags}"));
+                self.connect()?;
+            }
+            Servers::Orders(flags) => {
+                self.start(Servers::Dev(flags))?;
+                self.run(&produce_orders(1500))?;
+            }
+            Servers::Transaction => {
+                self.start(ORDERS)?;
+                let producer =
+                    open_transaction(&self.variables["BROKER"]).map_err(|error| error.to_string())?;
+                self.set("PRODUCER", &producer.to_string());
+            }
+            Servers::TwoClasses => {
+                self.launch("--store \"file:$HOME/data,$BUCKET\"");
+                self.connect()?;
+                self.run(&produce_orders(10))?;
+            }
+            Servers::Stopped(flags) => {
+                self.serve(flags)?;
+                self.brokers.clear();
+            }
+            Servers::Secure => {
+                self.start(EMPTY)?;
+                self.run("klamm cert dev --out .")?;
+                let address = self.serve(
+                    "dev --listen SASL_SSL://127.0.0.1:0 -c sasl.first.user=alice:wonderland \
+                     -c ssl.certificate.location=broker.pem -c ssl.key.location=broker.key",
+                )?;
+                self.set("SECURE_BROKER", &address);
+                // It would override the context.
+                self.variables.remove("KLAMM_BOOTSTRAP");
+            }
+            Servers::Cluster(count) => {
+                let founders = count.min(3);
+                for id in 1..=count {
+                    let expect = if id <= founders { founders } else { 0 };
+                    self.launch_peer(id, &format!("--seeds $PEER_1 --bootstrap-expect {expect}"))?;
+                    if id >= founders {
+                        self.connect()?;
+                    }
+                }
+                wait_until("all brokers", || Ok(self.run("klamm cluster brokers")?.lines().count() > count))?;
+            }
+            Servers::Unformed => (1..=3).try_for_each(|id| self.launch_peer(id, "--seeds $PEER_1"))?,
+            Servers::Outsider => {
+                self.start(Servers::Cluster(1))?;
+                self.launch_peer(4, "--seeds $PEER_4")?;
+            }
+            Servers::LostDisk => {
+                self.start(Servers::Cluster(3))?;
+                drop(self.brokers.remove(1));
+                fs::remove_dir_all(self.home.file("data-2")).unwrap();
+                self.launch_peer(2, "--seeds $PEER_1")?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check(&self, example: &Example) -> Result<(), String> {
+        let script = example.script()?;
+        let has = |flag: &str| example.line.split(' ').any(|word| word == flag);
+        let start = || Job::start(self.shell(&script));
+        match example.subcommand() {
+            _ if example.starts_broker() => {
+                self.run(&example.as_config_check())?;
+                start().keeps_running(|job| {
+                    Ok(job.read("stdout").lines().any(|line| address_in(line).is_some()))
+                })
+            }
+            // Some of them show only new records.
+            Some("consume") if !has("-e") && !has("-c") => start().keeps_running(|job| {
+                self.run(&produce_orders(1))?;
+                Ok(!job.read("stdout").is_empty())
+            }),
+            Some("top") if !has("--once") => {
+                start().keeps_running(|job| Ok(job.read("stdout").contains("orders")))
+            }
+            // It takes minutes. `stores::cost` runs a short measurement to its end.
+            Some("storage") if has("cost") => {
+                start().keeps_running(|job| Ok(job.read("stderr").lines().any(|line| line == "writing")))
+            }
+            _ => start().succeeds().map(drop),
+        }
+    }
+}
+
+/// Leaves a transaction of `billing-1` open in `orders`, and returns its producer id.
+fn open_transaction(broker: &str) -> Result<i64, klamm::client::Error> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let client =
+            Client::new(Env::os(), Options { bootstrap: vec![broker.to_owned()], ..Options::default() });
+        let options =
+            ProducerOptions { transactional_id: Some("billing-1".to_owned()), ..ProducerOptions::default() };
+        let mut producer = Producer::start(client.clone(), options, |_| {}).await?;
+        producer.send("orders", Some(0), &Record::new("open"), Origin::default()).await?;
+        producer.flush().await?;
+        Ok(client.open_transactions("orders").await?[0].producer)
+    })
+}
+
+/// Runs examples of one fixture in order, up to the first failure.
+fn run_together(examples: &[Example], bucket: Option<String>) -> Result<(), String> {
+    let (_, _, servers, script) = FIXTURES[examples[0].fixture()];
+    let mut sandbox = Sandbox::new();
+    if let Some(url) = bucket {
+        sandbox.set("BUCKET", &url);
+    }
+    let prepared = sandbox.start(servers).and_then(|()| sandbox.run(script));
+    let result =
+        prepared.map_err(|why| format!("the fixture of `{}`: {why}", examples[0].line)).and_then(|_| {
+            examples
+                .iter()
+                .try_for_each(|one| sandbox.check(one).map_err(|why| format!("$ {}\n{why}", one.line)))
+        });
+    result.map_err(|why| {
+        why + fs::read_to_string(sandbox.home.file("brokers.log")).unwrap_or_default().as_str()
+    })
+}
+
+fn needs_bucket(example: &Example) -> bool {
+    example.line.contains("s3://") || FIXTURES[example.fixture()].2 == Servers::TwoClasses
+}
+
+/// Leaves out the examples that need something that this machine lacks.
+fn leave_out(all: &mut Vec<Example>, why: &str, needs: impl Fn(&Example) -> bool) {
+    if all.iter().any(&needs) {
+        not_run(why);
+        all.retain(|example| !needs(example));
+    }
+}
+
+#[test]
+fn examples_work() {
+    let is_optional = module_path!().starts_with("optional");
+    let mut all = if is_optional { examples(&["sql"]) } else { examples(&[]) };
+    assert!(all.len() > if is_optional { 5 } else { 100 }, "only {} examples were found", all.len());
+    for program in ["jq", "man"] {
+        if Command::new(program).arg("--version").output().is_err() {
+            let needs = |one: &Example| {
+                [" | ", " && "].iter().any(|sign| one.line.contains(&format!("{sign}{program} ")))
+            };
+            leave_out(&mut all, &format!("{program} is not installed"), needs);
+        }
+    }
+    let s3 = all.iter().any(needs_bucket).then(Server::s3);
+    if let Some(Err(why)) = &s3 {
+        leave_out(&mut all, why, needs_bucket);
+    }
+    let url = s3.as_ref().and_then(|s3| s3.as_ref().ok()).map(Server::url);
+
+    let groups = all.chunk_by(|one, next| one.fixture() == next.fixture() && !one.starts_broker());
+    let queue = Mutex::new(groups.enumerate().collect::<Vec<_>>());
+    let failures = Mutex::new(Vec::new());
+    let next = || queue.lock().unwrap().pop();
+    thread::scope(|scope| {
+        for _ in 0..WORKERS {
+            scope.spawn(|| {
+                while let Some((index, group)) = next() {
+                    let bucket =
+                        url.as_ref().map(|url| url.replacen("klamm?", &format!("klamm/help{index}?"), 1));
+                    if let Err(why) = run_together(group, bucket) {
+                        failures.lock().unwrap().push(why);
+                    }
+                }
+            });
+        }
+    });
+    let failures: Vec<String> = failures.into_inner().unwrap();
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+#[test]
+fn wrong_examples_are_caught() {
+    let refusal = |line: &str| {
+        let example = Example { page: String::new(), line: line.to_owned() };
+        example.script().and_then(|_| Sandbox::new().run(&example.as_config_check())).unwrap_err()
+    };
+    assert!(refusal("klamm --listen 0.0.0.0:9092 --data /data").contains("--insecure"));
+    for line in [
+        "klamm --seeds elsewhere",
+        "klamm -c peer.listen=b:9093",
+        "klamm --store gs://b",
+        "klamm --data /var",
+    ] {
+        assert!(refusal(line).ends_with("is not in PLACEHOLDERS"), "{line}");
+    }
+}
