@@ -12,7 +12,7 @@ use klamm_testing::{TempDir, command, not_run};
 
 use crate::{
     KLAMM,
-    common::stores::{Broker, FILL, LIMIT, Servers, live_over, numbers, storage_check},
+    common::stores::{Broker, FILL, LIMIT, Servers, live_over, numbers},
 };
 
 #[test]

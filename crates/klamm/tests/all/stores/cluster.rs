@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use klamm_testing::{Process, Signal, TempDir, command, not_run, servers::free_port};
 
 use super::{Broker, KLAMM, LIMIT, Servers};
-use crate::common::stores::{all, all_of, take_over};
+use crate::common::stores::{all, take_over};
 
 #[test]
 fn brokers_take_over_from_each_other() {
