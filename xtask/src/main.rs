@@ -16,7 +16,8 @@ fn main() -> ExitCode {
         ["coverage", seeds] if seeds.parse::<u64>().is_ok_and(|seeds| seeds > 0) => {
             xtask::coverage::run(&xtask::root(), seeds.parse().expect("just tried"))
         }
-        _ => Err("usage: cargo run -p xtask -- (protocol [--check] | layers | cycles | coverage [SEEDS])".to_owned()),
+        _ => Err("usage: cargo run -p xtask -- (protocol [--check] | layers | cycles | coverage [SEEDS])"
+            .to_owned()),
     };
     match result {
         Ok(said) => {

@@ -93,7 +93,7 @@ fn what_is_no_condition_is_explained() {
     check("key > 'a'", "key > 'a' is unexpected here");
     check("upper(key) = 'A'", "upper(key) is not a record field");
     check(&("a".to_owned() + &"=a".repeat(99)), "a = a");
-    check(&("a".to_owned() + &"=a".repeat(2000)), "the condition has more than 200 words");
+    check(&("a".to_owned() + &"=a".repeat(2000)), "the condition has more than 200 tokens");
     check(&("not ".repeat(150) + "key is null"), "");
     check(&"(".repeat(100), "there are too many parentheses");
     check(&"key='' or ".repeat(1000), "the condition has more than 4096 bytes");

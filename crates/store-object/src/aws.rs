@@ -62,7 +62,9 @@ pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), String> {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {}
             // Nobody chose it for Klamm: it may be that of a person who logs in to this instance.
-            Err(why) => tracing::warn!(why, "the default AWS profile can't be used; trying the instance's role"),
+            Err(why) => {
+                tracing::warn!(why, "the default AWS profile can't be used; trying the instance's role")
+            }
         }
     }
     Ok((machine, Profile::default()))

@@ -57,7 +57,9 @@ fn caller(trace: &str) -> Option<&str> {
 pub(crate) fn is_own(problem: &str) -> bool {
     let caller = problem.rsplit_once(CALLED_BY).map(|(_, caller)| caller.trim_start_matches('<'));
     problem.starts_with("panicked at ")
-        && caller.map_or(problem.starts_with("panicked at testing/sim/"), |caller| caller.starts_with("klamm_sim::"))
+        && caller.map_or(problem.starts_with("panicked at testing/sim/"), |caller| {
+            caller.starts_with("klamm_sim::")
+        })
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ pub(crate) async fn handle<'a>(
         filter_results.push(match delete(incoming, filter).await {
             Ok(gone) => DeleteAclsFilterResult {
                 matching_acls: gone.iter().map(told).collect(),
+                error_message: None,
                 ..Default::default()
             },
             Err((error_code, why)) => {
@@ -70,6 +71,7 @@ fn told<'a>(acl: &Acl) -> DeleteAclsMatchingAcl<'a> {
         host: acl.host.clone().into(),
         operation: acl.operation.code(),
         permission_type: acl.permission.code(),
+        error_message: None,
         ..Default::default()
     }
 }

@@ -111,11 +111,12 @@ async fn shutdown_answers_what_is_under_way() {
     client.send(&[frame(b'g', 0, b"a"), frame(b'a', 0, b"b"), frame(b'o', 0, b"c")].concat()).await;
     setup.log.wait("call b").await;
     let receiving = async {
+        // The idle connection ends at once, which shows that the shutdown has begun.
+        assert_eq!(idle.answer().await, None);
         setup.log.add("go");
         assert_eq!(client.text().await.unwrap(), "a");
         assert_eq!(client.text().await.unwrap(), "b");
         assert_eq!(client.answer().await, None);
-        assert_eq!(idle.answer().await, None);
     };
     tokio::join!(setup.server.shutdown(Duration::from_secs(30)), receiving);
     assert!(!setup.log.has("call c"));

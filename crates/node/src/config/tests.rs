@@ -76,7 +76,7 @@ fn how_long_records_are_kept() {
         load("log.cleanup.policy = 'compact, delete'", &[], &[]).unwrap().log_cleanup_policy,
         "compact, delete"
     );
-    assert!(refusal("log.cleanup.policy = 'shred'", &[], &[]).contains("some of delete, compact"));
+    assert!(refusal("log.cleanup.policy = 'shred'", &[], &[]).contains("list of delete, compact"));
 }
 
 #[test]

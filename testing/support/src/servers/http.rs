@@ -41,5 +41,9 @@ pub fn installed(name: &str, program: &str) -> Result<PathBuf, String> {
     let cache =
         own.unwrap_or_else(|| PathBuf::from(env::var_os("HOME").unwrap_or_default()).join(".cache/klamm"));
     let path = cache.join(name).join(program);
-    if path.exists() { Ok(path) } else { Err(format!("{name} is not installed (testing/conformance/setup {name})")) }
+    if path.exists() {
+        Ok(path)
+    } else {
+        Err(format!("{name} is not installed (testing/conformance/setup {name})"))
+    }
 }
