@@ -8,7 +8,10 @@ use http::{HeaderValue, Method, Request as Http, header};
 use http_body_util::BodyExt as _;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector as Tcp},
+    client::legacy::{
+        Client,
+        connect::{HttpConnector as Tcp, capture_connection},
+    },
     rt::{TokioExecutor, TokioTimer},
 };
 use klamm_store::{Request, Usage};
@@ -135,7 +138,14 @@ impl HttpService for Connections {
         }
         let agent = HeaderValue::from_static(concat!("klamm/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(header::USER_AGENT, agent);
+        let connection = capture_connection(&mut request);
         let (head, body) = self.client.request(request).await.map_err(error)?.into_parts();
+        // MinIO closes the connection behind this response without saying so, and the next put on it would have an unknown outcome.
+        if head.status == http::StatusCode::PRECONDITION_FAILED
+            && let Some(connection) = &*connection.connection_metadata()
+        {
+            connection.poison();
+        }
         if head.status.is_redirection() && head.status != http::StatusCode::NOT_MODIFIED {
             let region = head.headers.get(BUCKET_REGION).and_then(|region| region.to_str().ok());
             return Err(HttpError::new(HttpErrorKind::Unknown, Moved { region: region.map(str::to_owned) }));

@@ -107,7 +107,7 @@ const FIXTURES: &[Fixture] = &[
     ("topic", "", ORDERS, ""),
     ("produce", "", EMPTY, ""),
     ("consume", "", ORDERS, ""),
-    ("sql", "", Servers::Orders("-c http=$HTTP"), ""),
+    ("sql", "", Servers::Orders("-c http=$HTTP -c sql.priority=normal"), ""),
     ("group", "", ORDERS, GROUP),
     ("txn abort", "--producer", Servers::Transaction, ""),
     ("txn", "", Servers::Transaction, ""),

@@ -60,6 +60,9 @@ pub(crate) fn is_true(name: &str) {
         "dev",
         "--listen",
         "127.0.0.1:0",
+        // Other tests leave no spare time.
+        "-c",
+        "sql.priority=normal",
         "-c",
         &format!("postgres={}", if name == "sql.md" { &postgres } else { "" }),
     ];

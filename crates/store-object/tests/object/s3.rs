@@ -20,3 +20,17 @@ async fn large_values() {
     let Some(server) = server(&[]) else { return };
     large_values_go_in_parts(&*open(&server.url()).unwrap()).await;
 }
+
+#[tokio::test]
+async fn a_put_behind_a_refused_one_has_a_known_outcome() {
+    let Some(server) = server(&[]) else { return };
+    let driver = open(&server.url()).unwrap().driver(crate::SHARD);
+    let name = klamm_store::Name::Head(klamm_model::Slot(0));
+    for attempt in 0..200 {
+        let put = driver.put(name, vec!["marker".into()], klamm_store::Written::ignore()).await;
+        assert!(
+            matches!((attempt, &put), (0, Ok(())) | (1.., Err(klamm_store::PutError::Exists))),
+            "{put:?}"
+        );
+    }
+}

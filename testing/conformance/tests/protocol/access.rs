@@ -148,3 +148,31 @@ fn users(raw: &mut Raw, version: i16, what: &str) {
     let left = change(AlterUserScramCredentialsRequest { deletions: vec![gone], ..Default::default() });
     assert_eq!(left, [], "{what}");
 }
+
+#[test]
+fn deleted_acls_have_no_error_message() {
+    let server =
+        klamm_conformance::Server::start(&["-c", "authorization=acls", "-c", "super.users=User:ANONYMOUS"]);
+    let mut raw = Raw::connect(server.addr());
+    let rule = AclCreation {
+        resource_type: 2,
+        resource_name: "t".into(),
+        resource_pattern_type: 3,
+        principal: "User:a".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: 3,
+    };
+    raw.ask(3, &CreateAclsRequest { creations: vec![rule] });
+    let any = DeleteAclsFilter {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    };
+    let result = &raw.ask(3, &DeleteAclsRequest { filters: vec![any] }).filter_results[0];
+    assert_eq!((&result.error_message, &result.matching_acls[0].error_message), (&None, &None));
+}
