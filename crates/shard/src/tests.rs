@@ -100,6 +100,8 @@ impl Served {
         batch: ValidBatch,
     ) -> Result<Result<Produced, ProduceError>, ShardError> {
         let mut replies = self.shard.submit(vec![produce(index, batch)], Ack::Durable).await?;
+        // Sealing begins at the timer's next tick. A writer that outran the timer would leave one large file, and no segments.
+        tokio::time::sleep(std::time::Duration::ZERO).await;
         match replies.pop() {
             Some(Reply::Produced(result)) => Ok(result),
             other => panic!("{other:?}"),

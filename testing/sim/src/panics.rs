@@ -81,7 +81,12 @@ mod tests {
 
     #[test]
     fn whoever_calls_a_library_is_told() {
-        let said = said(|| drop(bytes::Bytes::from_static(b"x").slice(0..2)));
+        // An inlined function has no path in a backtrace.
+        #[inline(never)]
+        fn slices_too_far() {
+            std::hint::black_box(bytes::Bytes::from_static(b"x").slice(std::hint::black_box(0..2)));
+        }
+        let said = said(slices_too_far);
         assert!(said.contains("called by klamm_sim::panics::"), "{said}");
         assert!(is_own(&said));
     }

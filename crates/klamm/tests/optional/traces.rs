@@ -3,6 +3,8 @@
 use std::{
     io::{Read as _, Write as _},
     net::{TcpListener, TcpStream},
+    sync::mpsc,
+    thread,
     time::Duration,
 };
 
@@ -10,8 +12,8 @@ use klamm_testing::{Process, Signal, TempDir, command};
 
 use crate::common::binary;
 
-/// The body of a request, which is answered.
-fn serve(mut stream: TcpStream) -> Vec<u8> {
+/// Passes a request on, and then responds to it.
+fn serve(mut stream: TcpStream, exported: &mpsc::Sender<Vec<u8>>) {
     let (mut got, mut piece) = (Vec::new(), [0; 4096]);
     loop {
         let count = stream.read(&mut piece).expect("a request");
@@ -21,10 +23,11 @@ fn serve(mut stream: TcpStream) -> Vec<u8> {
         let Some(head) = text.find("\r\n\r\n") else { continue };
         let length = text.lines().find_map(|line| line.strip_prefix("content-length: ")).expect("its length");
         if got.len() >= head + 4 + length.trim().parse::<usize>().expect("a number") {
+            exported.send(got).expect("the test runs");
             stream
                 .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
                 .expect("it listens");
-            return got;
+            return;
         }
     }
 }
@@ -33,6 +36,9 @@ fn serve(mut stream: TcpStream) -> Vec<u8> {
 fn requests_are_traced() {
     let collector = TcpListener::bind("127.0.0.1:0").expect("a port");
     let traces = format!("klamm.traces=http://{}", collector.local_addr().expect("an address"));
+    // Spans come in several exports if the broker lives longer than their interval.
+    let (exported, exports) = mpsc::channel();
+    thread::spawn(move || collector.incoming().flatten().for_each(|stream| serve(stream, &exported)));
     let folder = TempDir::new();
     let mut serve_command = command(binary());
     serve_command
@@ -44,12 +50,12 @@ fn requests_are_traced() {
         command(binary()).args(["topic", "create", "traced", "-b", &address]).status().expect("it starts");
     assert!(made.success());
     broker.signal(Signal::TERM).expect("it runs");
-    let told = serve(collector.accept().expect("the broker tells").0);
+    assert!(broker.wait(Duration::from_secs(30)).expect("it ends").success());
+    let told: Vec<u8> = exports.try_iter().flatten().collect();
     let has = |text: &str| told.windows(text.len()).any(|bytes| bytes == text.as_bytes());
     assert!(
         has("POST /v1/traces") && has("CreateTopics") && has("klamm"),
         "{}",
         String::from_utf8_lossy(&told)
     );
-    assert!(broker.wait(Duration::from_secs(10)).expect("it ends").success());
 }
