@@ -125,7 +125,7 @@ fn markers_and_empty_batches_as_java_writes_them() {
     assert_eq!(decode(&empty), vec![]);
 }
 
-/// By hand: `cargo test -p klamm-records --test golden print_ours -- --ignored --nocapture | grep '^[a-z0-9-]* 00'`,
+/// By hand: `cargo test -p klamm-records --test all print_ours -- --ignored --nocapture | grep '^[a-z0-9-]* 00'`,
 /// then read the lines with another library.
 #[test]
 #[ignore = "prints batches for other libraries to read"]
