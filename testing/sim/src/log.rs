@@ -175,6 +175,11 @@ const LEADS: &str = "this broker is the controller now";
 /// How the count of that is called.
 pub(crate) const CONTROLLERS: &str = "work: changes of the controller";
 
+/// Whether a line reports a fetch that the object store failed. It does so at any time, and readers must get the records later.
+fn is_failed_get(line: &str) -> bool {
+    line.contains("stored records can't be read") && line.contains("error=the store did not respond: shard-")
+}
+
 /// Puts what brokers log, from INFO on, into the log; an ERROR is a fault. The host whose code runs is told by turmoil's
 /// spans.
 pub(crate) struct Tracing {
@@ -243,7 +248,7 @@ impl Subscriber for Tracing {
         if text.0.contains(MOVED) {
             self.log.count("work: topics moved to another store", 1);
         }
-        if *event.metadata().level() == Level::ERROR && !self.log.tolerates(&who) {
+        if *event.metadata().level() == Level::ERROR && !self.log.tolerates(&who) && !is_failed_get(&text.0) {
             self.log.fault(format!("{who}: {}", text.0));
         } else {
             self.log.note(&who, format_args!("{}", text.0));
