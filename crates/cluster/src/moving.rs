@@ -42,7 +42,7 @@ impl Cluster {
         })
     }
 
-    /// Topics with partitions that [`Command::Place`] has to look at.
+    /// Topics with partitions that [`Command::Place`](crate::Command::Place) has to look at.
     pub fn misplaced(&self) -> impl Iterator<Item = TopicId> {
         self.misplaced.iter().copied()
     }

@@ -12,7 +12,7 @@
 //! decide between them.
 //!
 //! **Deadlines.** Every call has one. A put that exceeds its deadline is
-//! [`Unknown`](klamm_store::PutError::Unknown), because it may still land. [`Carrier`] then reads the key and
+//! [`Unknown`](klamm_store::PutError::Unknown), because it may still land. [`Carrier`](klamm_store::Carrier) then reads the key and
 //! puts the same bytes again. It repeats this for one minute for the whole append, plus the time that the
 //! bytes need. After that, the append is [`Unknown`](klamm_store::AppendError::Unknown), and the owner drops
 //! its state. A request that the store refuses is not repeated. An entry is written and durable at the same
