@@ -4,6 +4,7 @@ use std::{
     backtrace::Backtrace,
     cell::RefCell,
     panic::{self, PanicHookInfo},
+    path::{self, Path},
     sync::Once,
 };
 
@@ -46,11 +47,23 @@ fn told(info: &PanicHookInfo<'_>) -> String {
     }
 }
 
-/// The innermost of our functions in a backtrace, beyond what a panic itself calls.
-fn caller(trace: &str) -> Option<&str> {
+/// The innermost of our functions in a backtrace, beyond what a panic itself calls. Line tables may name a function without its
+/// module; then its file says whose it is.
+fn caller(trace: &str) -> Option<String> {
+    let simulator = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let workspace = simulator.ancestors().nth(2)?;
     let panicked = trace.rfind("core::panicking::").unwrap_or(0);
-    let frames = trace[panicked..].lines().filter_map(|line| line.trim().split_once(": "));
-    frames.map(|(_, function)| function).find(|function| function.contains("klamm_"))
+    let lines: Vec<_> = trace[panicked..].lines().map(str::trim).chain([""]).collect();
+    lines.windows(2).find_map(|frame| {
+        let (_, function) = frame[0].split_once(": ")?;
+        match frame[1].strip_prefix("at ").and_then(|file| path::absolute(file).ok()) {
+            Some(file) if file.starts_with(simulator) && !function.starts_with("klamm_sim::") => {
+                Some(format!("klamm_sim::{function}"))
+            }
+            Some(file) => file.starts_with(workspace).then(|| function.to_owned()),
+            None => function.contains("klamm_").then(|| function.to_owned()),
+        }
+    })
 }
 
 /// Whether a panic is the simulator's own.
@@ -81,13 +94,8 @@ mod tests {
 
     #[test]
     fn whoever_calls_a_library_is_told() {
-        // An inlined function has no path in a backtrace.
-        #[inline(never)]
-        fn slices_too_far() {
-            std::hint::black_box(bytes::Bytes::from_static(b"x").slice(std::hint::black_box(0..2)));
-        }
-        let said = said(slices_too_far);
-        assert!(said.contains("called by klamm_sim::panics::"), "{said}");
+        let said = said(|| drop(bytes::Bytes::from_static(b"x").slice(0..2)));
+        assert!(said.contains("called by klamm_sim::"), "{said}");
         assert!(is_own(&said));
     }
 
