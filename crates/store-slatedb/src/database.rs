@@ -288,11 +288,18 @@ mod tests {
             assert_eq!(read(&database).await, round);
         }
         database.close().await;
-        database.sweep(Duration::ZERO).await;
-        for (folder, left_max) in [("manifest", 1), ("compactions", 1)] {
-            let left = store.list(Some(&Path::from("a").join(folder))).count().await;
-            assert!(left <= left_max, "{url}: {left} in {folder}");
+        // A file of this very moment is not old yet, and a compaction's checkpoint keeps its manifest.
+        let admin = AdminBuilder::new(Path::from("a"), Arc::clone(&store)).build();
+        for _ in 0..1000 {
+            database.sweep(Duration::ZERO).await;
+            let left = async |folder| store.list(Some(&Path::from("a").join(folder))).count().await;
+            let checkpoints = admin.list_checkpoints(None).await.unwrap().len();
+            if left("manifest").await <= 1 + checkpoints && left("compactions").await <= 1 {
+                return;
+            }
+            sleep(Duration::from_millis(10)).await;
         }
+        panic!("{url}: old manifests or compactions stay");
     }
 
     #[tokio::test]
