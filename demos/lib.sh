@@ -40,6 +40,8 @@ start() {
   # What the shell says of Klamm is for other brokers.
   local name without=()
   for name in $(compgen -e KLAMM_); do without+=(-u "$name"); done
+  # `ready` may look before the new process has opened the log.
+  : > "$folder/$1.log"
   env "${without[@]}" "$KLAMM_BIN" serve --listen 127.0.0.1:0 --http "" -c klamm.log=warn -c group.initial.rebalance.delay.ms=0 "${@:2}" \
     > "$folder/$1.log" 2>&1 &
   pids+=($!)
