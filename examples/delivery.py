@@ -18,6 +18,17 @@ consumer = Consumer({**broker, **group, "isolation.level": "read_committed", "se
 producer = Producer({**broker, **({"transactional.id": "billing-1"} if mode == "exactly-once" else {})})
 
 
+def next_orders():
+    """Up to 100 orders; none if none came for 10 seconds. After a crash, the group first waits for the dead member's session
+    to end, and that time does not count."""
+    for _ in range(6):
+        had_partitions = bool(consumer.assignment())
+        orders = [message for message in consumer.consume(100, 10) if not message.error()]
+        if orders or had_partitions:
+            break
+    return orders
+
+
 def write_invoices(orders):
     for order in orders:
         producer.produce("invoices", b"invoice for " + order.value())
@@ -33,7 +44,7 @@ consumer.subscribe(["orders"])
 if mode == "exactly-once":
     producer.init_transactions()
 
-while orders := [message for message in consumer.consume(100, 10) if not message.error()]:
+while orders := next_orders():
     if mode == "at-most-once":  # first the position, then the work
         consumer.commit(asynchronous=False)
         worst_moment()
