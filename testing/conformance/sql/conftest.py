@@ -1,11 +1,11 @@
 """Each test has brokers of its own. A panic in any of them fails it."""
 
-import pathlib, socket, subprocess, tempfile, urllib.request
+import pathlib, subprocess, tempfile, urllib.request
 
 import pytest
 
 pytest.register_assert_rewrite("harness")
-from harness import CACHE, CLEAN, Broker, eventually
+from harness import CACHE, CLEAN, Broker, claim_port, eventually
 
 
 @pytest.fixture
@@ -39,8 +39,8 @@ def broker(start):
 def s3(folder):
     """The environment for a MinIO with the bucket klamm."""
     (folder / "s3/klamm").mkdir(parents=True)
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    claim = claim_port()
+    address = f"127.0.0.1:{claim.getsockname()[1]}"
 
     def is_ready():
         try:
@@ -49,7 +49,7 @@ def s3(folder):
             return False
 
     root = {"MINIO_ROOT_USER": "klamm-test", "MINIO_ROOT_PASSWORD": "klamm-test", "MINIO_UPDATE": "off", "MINIO_BROWSER": "off"}
-    with subprocess.Popen([CACHE / "minio/minio", "server", "--quiet", "--address", address, folder / "s3"], env=CLEAN | root) as server:
+    with claim, subprocess.Popen([CACHE / "minio/minio", "server", "--quiet", "--address", address, folder / "s3"], env=CLEAN | root) as server:
         try:
             eventually(is_ready)
             yield {"AWS_ACCESS_KEY_ID": "klamm-test", "AWS_SECRET_ACCESS_KEY": "klamm-test", "AWS_REGION": "us-east-1",
