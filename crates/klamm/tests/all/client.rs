@@ -11,9 +11,11 @@ use klamm::{
     },
     embedded::{BrokerConfig, MessageBroker},
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const TOPIC: &str = "orders";
+/// Shorter than a transaction's timeout, which would end it too.
+const LIMIT: Duration = Duration::from_secs(30);
 
 async fn start() -> (MessageBroker, Client) {
     let settings = [("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())].into();
@@ -43,6 +45,18 @@ fn transactional() -> ProducerOptions {
     ProducerOptions { transactional_id: Some("copier".to_owned()), ..ProducerOptions::default() }
 }
 
+/// Waits until no transaction is open in partition 0. EndTxn is answered before its markers are written.
+async fn settle(client: &Client) {
+    let of = TopicPartition::new(TOPIC, 0);
+    let stable = async {
+        let end = client.offsets([&of], At::Latest, false).await.unwrap()[&of];
+        while client.offsets([&of], At::Latest, true).await.unwrap()[&of] < end {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(LIMIT, stable).await.expect("the transaction ends");
+}
+
 /// Polls until the member has so many partitions.
 async fn has(member: &mut GroupConsumer, count: usize) {
     while !matches!(member.poll().await.unwrap(), GroupEvent::Assigned(partitions) if partitions.len() == count)
@@ -69,6 +83,13 @@ async fn offsets_of_transactions_stay() {
     let read = BTreeMap::from([(TopicPartition::new(TOPIC, 1), 7)]);
     producer.send_offsets(reader.metadata(), read.clone()).await.unwrap();
     producer.commit().await.unwrap();
+    // The group hears of the commit after the producer does.
+    let heard = async {
+        while !client.committed("billing", None).await.unwrap().contains_key(&TopicPartition::new(TOPIC, 1)) {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(LIMIT, heard).await.expect("the offset is committed");
     // The member itself has nothing to commit.
     reader.leave().await.unwrap();
     let committed = client.committed("billing", None).await.unwrap();
@@ -82,6 +103,7 @@ async fn what_is_not_committed_is_aborted() {
     let mut producer = Producer::start(client.clone(), transactional(), |_| {}).await.unwrap();
     producer.send(TOPIC, Some(0), &Record::new("a"), Origin::default()).await.unwrap();
     assert_eq!(producer.finish().await.unwrap().records, 1);
+    settle(&client).await;
     let ends = |committed| client.offsets([&of], At::Latest, committed);
     assert_eq!(ends(true).await.unwrap()[&of], 2, "nobody waits for a transaction without a producer");
 
@@ -93,6 +115,7 @@ async fn what_is_not_committed_is_aborted() {
     producer.abort().await.unwrap();
     producer.send(TOPIC, Some(0), &Record::new("c"), Origin::default()).await.unwrap();
     producer.commit().await.unwrap();
+    settle(&client).await;
     let read = client.read(&of, 0, Isolation::ReadCommitted).await.unwrap();
     let values: Vec<_> = read.records.iter().map(|record| record.value.clone().unwrap()).collect();
     assert_eq!(values, ["c"]);

@@ -4,12 +4,13 @@ use std::{
     fs,
     io::{Read as _, Write as _},
     net::TcpStream,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     thread::sleep,
     time::{Duration, Instant},
 };
 
+use bytes::Buf as _;
 use klamm_testing::{Process, TempDir, command};
 
 use super::{Broker, KLAMM, LIMIT};
@@ -74,6 +75,14 @@ fn ready(mut process: Process) -> Broker {
     Broker { process, address, http: String::new() }
 }
 
+fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_true() {
+        assert!(began.elapsed() < LIMIT, "timed out: {what}");
+        sleep(Duration::from_millis(20));
+    }
+}
+
 fn read(broker: &Broker) -> usize {
     let read = broker.run("klamm consume numbers --from-beginning -e 2> /dev/null");
     let mut numbers: Vec<&str> = read.lines().collect();
@@ -86,6 +95,10 @@ fn read(broker: &Broker) -> usize {
 fn disks_are_lost_and_brokers_come_and_go() {
     let cluster = Cluster::new(4);
     let waiting: Vec<_> = (0..3).map(|number| cluster.launch(number, &[])).collect();
+    // The command gives up after a few seconds without any broker.
+    for place in &cluster.places[..3] {
+        wait_until("it listens", || TcpStream::connect(place).is_ok());
+    }
     let told = cluster.change(&["init", "--expect", "3"]);
     assert!(told.contains("begins with 3 brokers"), "{told}");
     let mut brokers: Vec<_> = waiting.into_iter().map(|process| Some(ready(process))).collect();
@@ -169,10 +182,7 @@ fn a_disk_has_one_broker_which_may_move() {
     let moved = ready(Process::spawn(&mut at(&cluster.places[4], cluster.data(2))).expect("it starts"));
     assert_eq!(read(&moved), 500);
     // Its copies count: another broker may go.
-    let is_known = |told: &str| told.contains("ADDRESS") && told.lines().count() == 4;
-    while !is_known(&moved.run("klamm cluster brokers")) {
-        sleep(Duration::from_millis(200));
-    }
+    moved.ids(3);
     brokers[1] = None;
     assert_eq!(read(&moved), 500);
 }
@@ -188,14 +198,36 @@ fn a_waiting_broker_is_told_to_join() {
     serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--seeds", nowhere, "--data"]);
     serve.arg(cluster.data(1)).args(["-c", &format!("peer.listen={}", cluster.places[1])]);
     let waiting = Process::spawn(&mut serve).expect("it starts");
-    let began = Instant::now();
-    while TcpStream::connect(&cluster.places[1]).is_err() {
-        assert!(began.elapsed() < LIMIT, "it does not listen");
-        sleep(Duration::from_millis(20));
-    }
+    wait_until("it listens", || TcpStream::connect(&cluster.places[1]).is_ok());
     let told = cluster.change(&["join", &cluster.places[1]]);
     assert!(told.contains("broker 2 at") && told.contains("is in the cluster"), "{told}");
     assert_eq!(read(&ready(waiting)), 500);
+}
+
+/// The slot at which the replicas' log begins: the highest marker in its file `head` (`store-file/src/format/head.rs`).
+fn head_slot(log: &Path) -> u64 {
+    let Ok(head) = fs::read(log.join("head")) else { return 0 };
+    let mut body: &[u8] = &head[5..]; // behind the magic number and the version
+    let mut slot = 0;
+    for _ in 0..body.get_u32() {
+        slot = body.get_u64();
+        let length = body.get_u32() as usize;
+        body.advance(length);
+    }
+    slot
+}
+
+/// The files of the replicas' log but for the last six, each with its first slot.
+fn old_files(log: &Path) -> Vec<(u64, PathBuf)> {
+    let with_slot = |file: fs::DirEntry| -> Option<(u64, PathBuf)> {
+        let slot = file.file_name().to_str()?.strip_suffix(".log")?.parse().ok()?;
+        Some((slot, file.path()))
+    };
+    let mut files: Vec<_> =
+        fs::read_dir(log.join("journal")).expect("it is there").flatten().filter_map(with_slot).collect();
+    files.sort_unstable();
+    files.truncate(files.len().saturating_sub(6));
+    files
 }
 
 /// What one disk has damaged comes from the others.
@@ -208,17 +240,17 @@ fn damaged_records_come_from_other_disks() {
     let first = brokers[0].as_ref().expect("it runs");
     let fill = "head -c 24000000 /dev/zero | tr '\\0' x | fold -w 999 | nl -w 12 -s ' ' -n rz";
     first.run(&format!("klamm topic create numbers -p 1 && {fill} | klamm produce numbers -q"));
-    // Until then, what is in files that stay is not written again.
-    sleep(Duration::from_secs(6));
+    // A start reads all files from the head on, and refuses damage there.
+    let log = cluster.data(0).join("replicas/log");
+    wait_until("the log is trimmed", || {
+        let (head, old) = (head_slot(&log), old_files(&log));
+        old.len() > 8 && old.iter().all(|(slot, _)| *slot < head)
+    });
     brokers[0] = None;
-    let journal = cluster.data(0).join("replicas/log/journal");
-    let mut files: Vec<_> =
-        fs::read_dir(&journal).expect("it is there").flatten().map(|file| file.path()).collect();
-    files.retain(|file| file.extension().is_some_and(|extension| extension == "log"));
-    files.sort_unstable();
-    let old = &files[..files.len() - 6];
-    assert!(old.len() > 8, "{files:?}");
-    for file in old {
+    let (head, mut old) = (head_slot(&log), old_files(&log));
+    old.retain(|(slot, _)| *slot < head);
+    assert!(old.len() > 8, "{old:?}");
+    for (_, file) in &old {
         let mut bytes = fs::read(file).expect("it is there");
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
@@ -246,8 +278,12 @@ fn a_topic_may_want_more_copies_than_most() {
     );
     first.run("echo one | klamm produce all -q && echo one | klamm produce most -q");
     brokers[2] = None;
+    // Until a leader knows of the loss, it writes a batch that it can't acknowledge.
+    for broker in brokers.iter().flatten() {
+        broker.ids(2);
+    }
     let first = brokers[0].as_ref().expect("it runs");
-    first.run("sleep 4; echo two | klamm produce most -q");
+    first.run("echo two | klamm produce most -q");
     let told = first.run("echo two | timeout 5 klamm produce all -q; echo status $?");
     assert!(!told.contains("status 0"), "{told}");
     assert_eq!(first.run("klamm consume all --from-beginning -e 2> /dev/null"), "one\n");
