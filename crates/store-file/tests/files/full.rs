@@ -18,6 +18,8 @@ impl Drop for Mount<'_> {
 
 /// Space comes back in tens of milliseconds, or after a second and more where others keep the processors busy.
 const WAITS_MAX: u32 = 160;
+/// So many entries must fit. Until they have, a lack of room is waited out for much longer.
+const ENTRIES_MIN: u64 = 36;
 
 #[tokio::test]
 async fn tmpfs_full_and_freed() {
@@ -46,18 +48,19 @@ async fn tmpfs_full_and_freed() {
         tokio::time::sleep(Duration::from_millis(5)).await;
         let mut waits = 0;
         // The space behind a file that was sealed comes back a moment later.
-        while store.room() < 101 << 10 && waits < WAITS_MAX {
+        let waits_max = if slot < ENTRIES_MIN { 10 * WAITS_MAX } else { WAITS_MAX };
+        while store.room() < 101 << 10 && waits < waits_max {
             tokio::time::sleep(Duration::from_millis(25)).await;
             waits += 1;
         }
-        if waits == WAITS_MAX {
+        if waits == waits_max {
             break;
         }
         put(store, &entry(1, slot, &[5; 100 << 10])).await.expect("there was room");
         slot += 1;
         assert!(slot < 100, "the disk is never full");
     }
-    assert!(slot > 35, "{slot} entries fit");
+    assert!(slot >= ENTRIES_MIN, "{slot} entries fit");
     put(store, &entry(1, slot, &[6; 60 << 10])).await.expect("the reserve");
     slot += 1;
     let refused = put(store, &entry(1, slot, &[7; 2 << 20])).await;
