@@ -60,7 +60,11 @@ with grpc.insecure_channel(sys.argv[1], options=[("grpc.max_send_message_length"
         position = klamm.Position(topic="jobs", partition=0, offset=only.offset)
         broker.Acknowledge(klamm.AcknowledgeRequest(consumer=consumer, messages=[position]))
         stream.cancel()
-        time.sleep(0.5)
+        # The member commits what was acknowledged, and then leaves.
+        deadline = time.monotonic() + 60
+        while (state := broker.GetMetrics(klamm.GetMetricsRequest()).groups[0].state) != "Empty":
+            assert time.monotonic() < deadline, state
+            time.sleep(0.05)
 
     # Streams that nobody reads cost little, and hold nobody up.
     for _ in range(200):

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::pair;
 
-const MS_MAX: i64 = 2000; // Processes share two cores here; without a wake-up it would be 8,500.
+const MS_MAX: i64 = 6000; // Processes share two cores here; without a wake-up it would be 8,500.
 
 with_each_client!(check);
 

@@ -17,36 +17,61 @@ fn script(run: &mut Script) -> Told {
     run.write(10);
     run.join("a", how.clone())?;
     run.wait(&["a"], "a has all", |s| shared(s, 4));
-    sleep(Duration::from_secs(5)); // until it knows where the ends are, which the drivers do not tell
+    let probed = 10 + probe(run);
     run.write(5);
-    let states = run.wait(&["a"], "a reads the new ones", |s| s[0].records.len() >= 20);
-    assert_eq!(sorted(&states), run.written_from(10), "only what came after it");
+    let end = probed + 5;
+    let states = run.wait(&["a"], "a reads the new ones", |s| {
+        (0..PARTITIONS).all(|partition| s[0].records.contains(&(partition, end - 1)))
+    });
+    // In each partition it began with one of the probes.
+    let (read, mut expected) = (sorted(&states), run.written_from(10));
+    expected.retain(|&(partition, offset)| read.iter().any(|&(of, at)| of == partition && at <= offset));
+    assert_eq!(read, expected, "only what came after it");
+
     let deadline = Instant::now() + Duration::from_secs(60);
-    while run.committed().iter().filter(|(_, offset, _)| *offset == 15).count() as i64 != PARTITIONS {
+    while run.committed().iter().filter(|(_, offset, _)| *offset == end).count() as i64 != PARTITIONS {
         assert!(Instant::now() < deadline, "it commits by itself: {:?}", run.committed());
         sleep(Duration::from_millis(100));
     }
     run.to("a", "leave", json!({}))?;
-    lag(run);
-
+    lag(run, probed);
     run.write(2);
-    lag(run);
+    lag(run, probed);
+
     how["reset"] = Value::from("earliest");
     run.join("b", how)?;
     let states = run.wait(&["b"], "b reads the rest", |s| s[0].records.len() >= 8);
-    assert_eq!(sorted(&states), run.written_from(15), "from what was committed on");
+    assert_eq!(sorted(&states), run.written_from(end), "from what was committed on");
     run.to("b", "leave", json!({}))?;
-    lag(run);
+    lag(run, probed);
     Ok(())
 }
 
-/// Tells the end, what is committed, and the difference for each partition.
-fn lag(run: &mut Script) {
+/// Writes a record to each partition until `a` has read from all: the drivers do not tell when a member has found the ends.
+/// Returns how many records each partition got.
+fn probe(run: &mut Script) -> i64 {
+    let deadline = Instant::now() + Duration::from_secs(80);
+    let mut count = 0;
+    loop {
+        run.write(1);
+        count += 1;
+        sleep(Duration::from_millis(200));
+        let state = run.state("a");
+        if (0..PARTITIONS).all(|partition| state.records.iter().any(|&(of, _)| of == partition)) {
+            return count;
+        }
+        assert!(Instant::now() < deadline, "a does not read from every partition: {state:?}");
+    }
+}
+
+/// Tells the end, what is committed, and the difference for each partition. Offsets count from `base`, which differs between runs.
+fn lag(run: &mut Script, base: i64) {
     let committed = run.committed();
     assert_eq!(committed.len() as i64, PARTITIONS);
     for (partition, offset, _) in committed {
         let command = json!({"do": "offsets", "topic": run.topic, "partition": partition, "at": "latest"});
         let end = run.client.tell(command)["offset"].as_i64().expect("an offset");
+        let (offset, end) = (offset - base, end - base);
         run.tell(format!("partition {partition}: committed {offset} of {end}, lag {}", end - offset));
     }
 }

@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use klamm_conformance::Record;
 use serde_json::json;
 
 use crate::script::{Script, Told, counts, sorted};
@@ -15,8 +16,12 @@ fn script(run: &mut Script) -> Told {
     run.join("a", how)?;
     run.wait(&["a"], "a reads all", |s| s[0].records.len() == 12);
     run.to("a", "pause", json!({"partitions": [0, 2]}))?;
-    sleep(Duration::from_millis(500)); // a fetch that was under way may still bring something
-    run.write(2);
+    // A fetch that was under way may still bring something. It has ended when a later record has been read.
+    run.write_to(1, &Record::text(1, "grouped"));
+    run.wait(&["a"], "a fetches after the pause", |s| s[0].records.len() >= 13);
+    for (partition, count) in [(0, 2), (2, 2), (1, 1), (3, 2)] {
+        run.write_to(partition, &Record::text(count, "grouped"));
+    }
     run.wait(&["a"], "a reads what is not paused", |s| s[0].records.len() >= 16);
     sleep(Duration::from_millis(500));
     let state = run.state("a");

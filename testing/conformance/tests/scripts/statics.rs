@@ -16,7 +16,13 @@ fn script(run: &mut Script) -> Told {
     let mut process = run.another();
     unless_unsupported(&mut process, join_b.clone())?;
     let ask = || vec![run.state("a"), state(&mut process, "b")];
-    let before = wait("two each", ask, |s| shared(s, 2));
+    wait("two each", ask, |s| shared(s, 2));
+    // Nothing was committed, so a begins its partitions again. It has caught up when it has read a later record of each.
+    run.write(1);
+    let ask = || vec![run.state("a"), state(&mut process, "b")];
+    let before = wait("a has caught up", ask, |s| {
+        shared(s, 2) && s[0].assigned.iter().all(|&partition| s[0].records.contains(&(partition, 3)))
+    });
 
     drop(process); // killed: it could not leave
     let mut process = run.another();
@@ -31,7 +37,7 @@ fn script(run: &mut Script) -> Told {
     run.write(1);
     let ask = || vec![run.state("a"), state(&mut process, "b")];
     let end = wait("each reads on", ask, |s| {
-        s[0].records.len() == seen + 2 && s[1].records.len() as i64 == PARTITIONS / 2 * 4
+        s[0].records.len() == seen + 2 && s[1].records.len() as i64 == PARTITIONS / 2 * 5
     });
     run.tell(format!(
         "a read {} more, b began again and read {}",

@@ -4,7 +4,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 use std::{env, fs, thread};
 
-use klamm_conformance::{Client, Record, Server, TempDir, Tool, unique};
+use klamm_conformance::{Client, Raw, Record, Server, TempDir, Tool, unique};
 use serde_json::json;
 
 mod runs;
@@ -119,6 +119,11 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
             _ => {}
         }
         let answer = tools.tell(json!({"do": "tool", "tool": words[0], "args": words[1..], "input": input}));
+        let changes = words.iter().any(|word| matches!(word.as_str(), "--create" | "--alter" | "--delete"));
+        if changes && matches!(words[0].as_str(), "topics" | "configs") {
+            // Kafka's broker applies changes after the response, in their order: this one is applied once a later topic serves.
+            Raw::connect(address).create(&unique("barrier"), 1, &[]);
+        }
         let printed = answer["out"].as_str().expect("text");
         let lines = printed.lines().map(|line| normal(line, address, &topic, &group, dir.path().to_str()));
         let lines = lines.filter(|line| !line.starts_with("at "));

@@ -236,7 +236,8 @@ fn superseded(run: &mut Run) {
     let (mut old, mut new) = (run.line(), run.line());
     let asked = sync(&group, &second, 2, json!({"assignments": []}));
     run.start(&mut old, "a sync that waits", "SyncGroup", 5, asked.clone());
-    // Nothing tells from outside that it arrived.
+    // Nothing tells from outside that it arrived. The time counts from a response, so a broker that stands still does not use it up.
+    wait_for(run, &group, "CompletingRebalance");
     std::thread::sleep(std::time::Duration::from_millis(300));
     run.start(&mut new, "the sync after it", "SyncGroup", 5, asked);
     run.finish_or_silence(&mut old);
