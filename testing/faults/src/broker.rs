@@ -180,6 +180,16 @@ impl Broker {
         child.signal(signal).map_err(|error| Stop::wrong(format!("{signal:?}: {error}")))
     }
 
+    /// Waits until a SIGSTOP has taken effect. Threads that are in a system call stop when it returns.
+    pub(crate) fn await_stop(&mut self) -> Result<(), Stop> {
+        let path = format!("/proc/{}/status", self.pid());
+        let is_stopped = || fs::read_to_string(&path).is_ok_and(|status| status.contains("\nState:\tT"));
+        match wait_for(START_LIMIT, || is_stopped().then_some(()))? {
+            Some(()) => Ok(()),
+            None => Err(self.late("is not stopped 30 s after SIGSTOP")),
+        }
+    }
+
     /// The log is as long as this.
     pub(crate) fn log_end(&self) -> u64 {
         fs::metadata(&self.log).map_or(0, |file| file.len())

@@ -79,6 +79,8 @@ fn fails_at_start(bench: &mut Bench, trial: &mut Trial, trace: &Path) -> Result<
     trial.kill()?;
     // A shell that stops itself and becomes the broker when it goes on.
     trial.broker.launch(&["sh", "-c", r#"kill -STOP $$; exec "$0" "$@""#].map(str::to_owned))?;
+    // A SIGCONT that came before the shell's SIGSTOP would be lost.
+    trial.broker.await_stop()?;
     let mut hold = Hold::take(trial.broker.pid(), trace, bench.within(1..4))?;
     trial.broker.signal(Signal::CONT)?;
     match trial.broker.wait()? {

@@ -30,6 +30,7 @@ pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<
         for _ in 0..now {
             trial.live(bench.millis(100..1500))?;
             trial.broker.signal(Signal::STOP)?;
+            trial.broker.await_stop()?;
             trial.live(Duration::from_millis(10))?;
             shut_down(&bench.python, mount.path())?;
             trial.counts.faults += 1;
