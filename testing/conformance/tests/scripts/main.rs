@@ -50,13 +50,10 @@ fn agree(tool: Tool, without: &[Tool], script: fn(&mut Script) -> Told) {
         }
     };
     let (ours, theirs) = thread::scope(|scope| {
-        let theirs = env::var("KLAMM_CONFORMANCE_BOOTSTRAP").ok().map(|kafka| {
-            let address = kafka.clone();
-            (kafka, scope.spawn(move || run(&address)))
-        });
+        let theirs =
+            env::var("KLAMM_CONFORMANCE_BOOTSTRAP").ok().map(|kafka| scope.spawn(move || run(&kafka)));
         let ours = run(klamm.addr());
-        // Kafka's side may be tried again: some clients now and then get no group from it in time. Ours may not.
-        let theirs = theirs.map(|(kafka, first)| first.join().unwrap_or_else(|_| run(&kafka)));
+        let theirs = theirs.map(|thread| thread.join().expect("the script runs against Apache Kafka"));
         (ours, theirs)
     });
     let can = !ours[0].starts_with(script::UNSUPPORTED);
