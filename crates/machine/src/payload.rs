@@ -1,15 +1,29 @@
 //! Reading and writing persisted records. Writing shares large byte strings and copies small ones, so that a small
 //! batch never pins the large frame that it came in; reading slices the entry's bytes.
 
+use std::fmt;
+
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use klamm_model::NEWER;
 
 /// Byte strings of at least this size are shared, smaller ones are copied.
 pub const SHARED_BYTES_MIN: usize = 2048;
 
-/// Persisted bytes that no release wrote.
+/// Persisted bytes that this release can't read.
+///
+/// A text with the word "unknown" is about a tag, a key or a version. Bytes are decoded after their checksum was verified, so such a
+/// value is reported as a later release's, and not as damage.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("corrupt record: {0}")]
 pub struct Corrupt(pub &'static str);
+
+impl fmt::Display for Corrupt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.contains("unknown") {
+            true => write!(f, "{NEWER}: {}; use a newer release", self.0),
+            false => write!(f, "corrupt record: {}", self.0),
+        }
+    }
+}
 
 /// An entry's payload in the making.
 #[derive(Debug, Default)]
@@ -220,6 +234,13 @@ impl PayloadReader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unknown_tags_are_not_damage() {
+        let newer = "written by a newer Klamm: an unknown kind of record; use a newer release";
+        assert_eq!(Corrupt("an unknown kind of record").to_string(), newer);
+        assert_eq!(Corrupt("cut short").to_string(), "corrupt record: cut short");
+    }
 
     #[test]
     fn large_strings_are_shared_and_small_ones_copied() {

@@ -1,13 +1,15 @@
 //! The words everyone shares: offsets, epochs, slots, ids, names and limits. No I/O, no dependencies.
 
+mod format_level;
 mod ids;
 mod name;
 mod planted;
 mod replica;
 
+pub use format_level::{FormatLevel, LevelTooLow, NEWER, is_newer};
 pub use ids::{BrokerId, Epoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Slot, TopicId};
 pub use name::{InvalidTopicName, TOPIC_NAME_BYTES_MAX, TopicName};
-pub use planted::{Bug, planted, repeats_calls};
+pub use planted::{Bug, format_level_used, planted, repeats_calls, use_format_level};
 #[cfg(feature = "planted")]
 pub use planted::{plant, repeat_calls};
 pub use replica::Replica;

@@ -1,6 +1,8 @@
 //! Bugs on purpose, so that tests can show that they are found. Without the feature `planted` none is there: the
 //! compiler sees `false`. With it, at most one is, for the whole process.
 
+use crate::FormatLevel;
+
 /// A mistake that a programmer could make.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
@@ -199,4 +201,29 @@ pub fn repeats_calls() -> bool {
 #[cfg(not(feature = "planted"))]
 pub const fn repeats_calls() -> bool {
     false
+}
+
+#[cfg(feature = "planted")]
+static LEVEL_USED: std::sync::atomic::AtomicI16 = std::sync::atomic::AtomicI16::new(FormatLevel::FIRST.0);
+
+/// Notes for the simulator that bytes of this format level are encoded. Each encoder of a format above the first level calls it.
+#[cfg(feature = "planted")]
+pub fn use_format_level(level: FormatLevel) {
+    LEVEL_USED.fetch_max(level.0, std::sync::atomic::Ordering::Relaxed);
+}
+
+/// Notes for the simulator that bytes of this format level are encoded. Each encoder of a format above the first level calls it.
+#[cfg(not(feature = "planted"))]
+pub const fn use_format_level(_: FormatLevel) {}
+
+/// The highest format level that this process has encoded.
+#[cfg(feature = "planted")]
+pub fn format_level_used() -> FormatLevel {
+    FormatLevel(LEVEL_USED.load(std::sync::atomic::Ordering::Relaxed))
+}
+
+/// The highest format level that this process has encoded; without the feature `planted`, nothing is noted.
+#[cfg(not(feature = "planted"))]
+pub const fn format_level_used() -> FormatLevel {
+    FormatLevel::FIRST
 }

@@ -129,6 +129,10 @@ impl Cleaner {
                     tracing::info!(shard = self.shard.0, segments, bytes, merges, "segments merged");
                 }
             }
+            Cleaned::Merged(_, Err(SegmentError::Damaged { id, what })) if klamm_model::is_newer(&what) => {
+                tracing::error!(shard = self.shard.0, segment = %id, "{what}; the segment is not merged");
+                view.merge_failed(Some(id));
+            }
             Cleaned::Merged(_, Err(SegmentError::Damaged { id, what })) => {
                 tracing::error!(shard = self.shard.0, segment = %id,
                     "{what}; the segment is not merged until the next start. Its other batches can be read. Restore it from a \

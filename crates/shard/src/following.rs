@@ -25,6 +25,13 @@ pub struct FollowError {
     pub is_transient: bool,
 }
 
+impl FollowError {
+    /// Whether a later release wrote the shard. The state that was read so far can't become current any more.
+    pub fn is_newer(&self) -> bool {
+        !self.is_transient && klamm_model::is_newer(&self.why)
+    }
+}
+
 impl From<RecoverError> for FollowError {
     fn from(error: RecoverError) -> Self {
         Self { why: error.to_string(), is_transient: error.is_transient() }

@@ -98,11 +98,14 @@ impl Store {
             Err(Error::NotFound { .. }) => return Ok(None),
             got => got?.bytes().await?,
         };
-        let damaged = |error| {
-            ErrorKind::Internal
-                .because(format!("{} is damaged, or a newer Klamm wrote it: {error}", path(name)))
+        let unreadable = |error: serde_json::Error| {
+            let why = match error.to_string().starts_with("unknown variant") {
+                true => format!("{} was written by a newer Klamm: {error}; use a newer release", path(name)),
+                false => format!("{} is damaged, or a newer Klamm wrote it: {error}", path(name)),
+            };
+            ErrorKind::Internal.because(why)
         };
-        serde_json::from_slice(&bytes).map_err(damaged)
+        serde_json::from_slice(&bytes).map_err(unreadable)
     }
 
     /// False if the name is taken.

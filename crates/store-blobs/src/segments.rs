@@ -9,7 +9,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_model::{Bug, Epoch, PartitionId, Slot, planted};
+use klamm_model::{Bug, Epoch, PartitionId, Slot, is_newer, planted};
 use klamm_store::{
     BatchAt, BlobError, Driver as _, DriverError, EntryKind, Extent, Header, Key, Listing, Merge, MergeSink,
     Name, Pace, Place, SegmentError, SegmentId, SegmentInfo, Segments, StorageCheck, Tiering, Value,
@@ -298,7 +298,7 @@ impl Segments for RemoteShard {
         merge.check_inputs(&inputs, self.head())?;
         let (id, mut sink) = (merge.output()?, Collected::default());
         match merge.copy(self, &inputs, &mut sink).await {
-            Err(SegmentError::Damaged { id, .. }) if self.heal(id).await? => {
+            Err(SegmentError::Damaged { id, what }) if !is_newer(&what) && self.heal(id).await? => {
                 sink = Collected::default();
                 merge.copy(self, &inputs, &mut sink).await?;
             }

@@ -2,6 +2,8 @@
 
 use std::{io, path::PathBuf};
 
+use klamm_model::NEWER;
+
 use crate::format::FormatError;
 
 /// Why a data folder could not be opened.
@@ -15,8 +17,9 @@ pub enum FolderError {
     },
     /// Written by a later release.
     #[error(
-        "the data folder {} has format {found}; this release reads formats up to {known}: use a newer release",
-        path.display()
+        "the data folder {} was {newer}: it has format {found}; this release reads formats up to {known}: use a newer release",
+        path.display(),
+        newer = NEWER
     )]
     Newer {
         /// The folder.
@@ -50,7 +53,11 @@ pub enum FolderError {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// A file of a later release.
-    #[error("{}: {what} has version {found}; this release reads up to {known}: use a newer release", path.display())]
+    #[error(
+        "{} was {newer}: {what} has version {found}; this release reads up to {known}: use a newer release",
+        path.display(),
+        newer = NEWER
+    )]
     Newer {
         /// The file.
         path: PathBuf,

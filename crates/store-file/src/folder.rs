@@ -4,22 +4,28 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering},
+    },
 };
 
 use klamm_env::{Disk, FolderLock};
-use klamm_model::ShardId;
+use klamm_model::{FormatLevel, ShardId, use_format_level};
 
 use crate::FolderError;
 
-/// The format of data folders that this release writes, and the newest that it reads. 2: there may be merged segments,
-/// which a release of format 1 would not see. A folder of an older format is raised when it is opened.
-const FORMAT: u32 = 2;
+/// The format of a new data folder. 2: there may be merged segments, which a release of format 1 would not see. A folder
+/// of an older format is raised when it is opened. Later formats follow the cluster's format level.
+const FORMAT: u32 = format_of(FormatLevel::FIRST);
+/// The newest format that this release reads.
+const FORMAT_MAX: u32 = format_of(FormatLevel::NEWEST);
 const FORMAT_PREFIX: &str = "klamm data format ";
 
 /// A data folder that this process has for itself.
 pub struct DataFolder {
     path: PathBuf,
+    format: AtomicU32,
     _lock: Box<dyn FolderLock>,
 }
 
@@ -36,13 +42,15 @@ impl DataFolder {
             _ => failed("lock the data folder")(error),
         })?;
         let names = disk.list(path).await.map_err(failed("list the data folder"))?;
-        let format = path.join("format");
+        let (format, mut current) = (path.join("format"), FORMAT);
         if names.iter().any(|name| name == "format") {
             let bytes = disk.read(&format).await.map_err(failed("read the format of"))?;
             match decode_format(&bytes) {
-                Ok(FORMAT) => {}
+                Ok(found @ FORMAT..=FORMAT_MAX) => current = found,
                 Ok(1..FORMAT) => write_format(disk, &format).await.map_err(failed("raise the format of"))?,
-                Ok(found) => return Err(FolderError::Newer { path: path.to_owned(), found, known: FORMAT }),
+                Ok(found) => {
+                    return Err(FolderError::Newer { path: path.to_owned(), found, known: FORMAT_MAX });
+                }
                 Err(what) => return Err(FolderError::Format { path: format, what }),
             }
         } else if names.iter().any(|name| name.starts_with("shard-")) {
@@ -51,7 +59,34 @@ impl DataFolder {
         } else {
             write_format(disk, &format).await.map_err(failed("write the format into"))?;
         }
-        Ok(Self { path: path.to_owned(), _lock: lock })
+        Ok(Self { path: path.to_owned(), format: AtomicU32::new(current), _lock: lock })
+    }
+
+    /// Refuses a folder of a later release, whose layout may be another one. All other problems are left to [`Self::open`].
+    pub async fn refuse_newer(disk: &dyn Disk, path: &Path) -> Result<(), FolderError> {
+        match disk.read(&path.join("format")).await.map(|bytes| decode_format(&bytes)) {
+            Ok(Ok(found)) if found > FORMAT_MAX => {
+                Err(FolderError::Newer { path: path.to_owned(), found, known: FORMAT_MAX })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Records that the cluster is at this level, so that earlier releases refuse the folder before they touch a file.
+    pub async fn raise(&self, disk: &dyn Disk, level: FormatLevel) -> Result<(), FolderError> {
+        let format = format_of(level);
+        if format <= self.format.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        use_format_level(level);
+        let written = disk.replace(&self.path.join("format"), encode_format(format).as_bytes()).await;
+        written.map_err(|error| FolderError::Io {
+            what: "raise the format of",
+            path: self.path.clone(),
+            error,
+        })?;
+        self.format.store(format, Ordering::Relaxed);
+        Ok(())
     }
 
     /// The folder.
@@ -68,6 +103,10 @@ impl DataFolder {
     pub fn shard_in(data: &Path, shard: ShardId) -> PathBuf {
         data.join(format!("shard-{:04}", shard.0))
     }
+}
+
+const fn format_of(level: FormatLevel) -> u32 {
+    level.0.unsigned_abs() as u32 + 1
 }
 
 async fn write_format(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<()> {

@@ -7,6 +7,7 @@ pub(crate) mod head;
 pub(crate) mod name;
 pub(crate) mod trailer;
 
+use klamm_model::NEWER;
 pub(crate) use klamm_store::entry::crc32c;
 
 /// Why bytes are not what they should be.
@@ -23,7 +24,9 @@ impl FormatError {
     pub(crate) fn text(&self, what: &str, known: u8) -> String {
         match self {
             Self::Damaged(why) => format!("{what}: {why}"),
-            Self::Newer(found) => format!("{what} has version {found}; this release reads up to {known}"),
+            Self::Newer(found) => format!(
+                "{what} was {NEWER}: it has version {found}; this release reads up to {known}: use a newer release"
+            ),
         }
     }
 }

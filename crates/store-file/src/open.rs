@@ -225,6 +225,9 @@ async fn scan_file(
             OpenError::Damaged { path, position, what }
         }
         ScanError::Newer(found) => OpenError::Newer { path, what: "an entry", found, known: 1 },
+        ScanError::NewerKind(found) => {
+            OpenError::Newer { path, what: "the kind of an entry", found, known: 3 }
+        }
         ScanError::Maze(position) => {
             let what = "too many of the bytes after it look like entries".to_owned();
             OpenError::Damaged { path, position, what }

@@ -38,7 +38,10 @@ pub(crate) struct Scan {
 #[derive(Debug)]
 pub(crate) enum ScanError {
     Io(u64, io::Error),
+    /// An entry has a later version.
     Newer(u8),
+    /// An entry has a kind of a later release.
+    NewerKind(u8),
     /// The search for the next entry, from here on, would not end.
     Maze(u64),
 }
@@ -120,6 +123,7 @@ impl Scanner<'_> {
         let header = match Header::decode(bytes) {
             Ok(header) => header,
             Err(EntryError::Version(found)) => return Err(ScanError::Newer(found)),
+            Err(EntryError::Kind(found)) => return Err(ScanError::NewerKind(found)),
             Err(_) => return Ok(None),
         };
         let fits = header.payload_bytes as usize <= PAYLOAD_BYTES_MAX

@@ -136,8 +136,10 @@ impl Identity {
 
     fn decode(written: Bytes) -> Result<Self, Corrupt> {
         let input = &mut PayloadReader::new(written);
-        if input.u8()? != VERSION {
-            return Err(Corrupt("an identity of another release"));
+        match input.u8()? {
+            VERSION => {}
+            0..VERSION => return Err(Corrupt("an identity of an earlier release")),
+            _ => return Err(Corrupt("an identity of an unknown version")),
         }
         let (disk, cluster) = (input.u64()?, decode_option(input)?);
         let seen = (0..input.count(16)?).map(|_| Ok((input.u64()?, input.u64()?)));

@@ -28,8 +28,8 @@ fn number(name: &str) -> Option<u64> {
 impl Files {
     pub(crate) async fn open(env: &Env, folder: &Path) -> io::Result<Arc<Self>> {
         env.disk.create_folder(folder).await?;
-        // What a crash broke off has another name.
-        for file in env.disk.list(folder).await?.into_iter().filter(|file| number(file).is_none()) {
+        // What a crash broke off. Other names may be a later release's.
+        for file in env.disk.list(folder).await?.into_iter().filter(|file| file.ends_with(".tmp")) {
             env.disk.remove(&folder.join(file)).await?;
         }
         Ok(Arc::new(Self { env: env.clone(), folder: folder.to_owned() }))

@@ -49,6 +49,9 @@ impl Node {
 
     /// Ends the broker: it would look healthy while its shard has a copy less.
     fn replica_failed(&self, error: &str) {
+        if klamm_model::is_newer(error) {
+            return (self.settings.ended)(error.to_owned());
+        }
         (self.settings.ended)(format!(
             "{error}; check this broker's disk and start it again. If the disk is damaged, start it with an empty data \
              folder and run `klamm cluster replace-disk`"

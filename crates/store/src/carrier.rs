@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use klamm_model::{Bug, Epoch, ShardId, Slot, planted};
+use klamm_model::{Bug, Epoch, NEWER, ShardId, Slot, planted};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -365,8 +365,16 @@ impl<D: Driver> Journal for Carrier<D> {
             let Some(name @ Name::Head(slot)) = heads.last().copied() else { return Ok(None) };
             // A marker that a higher one replaced may be gone by now: list again.
             if let Some(value) = self.driver.get(name).await.map_err(io)? {
-                let what = "the head marker is damaged".to_owned();
-                return Head::decode(&flatten(value)).map(Some).ok_or(ReadError::Damaged { slot, what });
+                let value = flatten(value);
+                return Head::decode(&value).map(Some).ok_or_else(|| {
+                    let what = match Head::is_newer(&value) {
+                        true => {
+                            format!("{NEWER}: the head marker has an unknown version; use a newer release")
+                        }
+                        false => "the head marker is damaged".to_owned(),
+                    };
+                    ReadError::Damaged { slot, what }
+                });
             }
         }
         Err(ReadError::Io("trims overtook every look at the head; try again".to_owned()))

@@ -5,7 +5,7 @@
 //! history.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
+use klamm_model::{BrokerId, Bug, Epoch, NEWER, ShardId, Slot, planted};
 
 /// The size of an encoded header.
 pub const HEADER_BYTES: usize = 96;
@@ -88,13 +88,13 @@ pub enum EntryError {
     #[error("no entry's magic number")]
     Magic,
     /// Written by a later release.
-    #[error("entry format {0} is newer than this release reads (1); use a newer release")]
+    #[error("{newer}: an entry has version {0}, and this release reads up to 1; use a newer release", newer = NEWER)]
     Version(u8),
     /// A checksum does not match.
     #[error("the entry's checksum does not match its bytes")]
     Checksum,
-    /// An unknown kind.
-    #[error("unknown kind of entry {0}")]
+    /// An unknown kind behind a good checksum: written by a later release.
+    #[error("{newer}: an entry has the unknown kind {0}; use a newer release", newer = NEWER)]
     Kind(u8),
 }
 

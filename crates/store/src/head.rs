@@ -37,6 +37,12 @@ impl Head {
         out.freeze()
     }
 
+    /// Whether these bytes are whole, and a marker of a later release.
+    pub(crate) fn is_newer(bytes: &[u8]) -> bool {
+        let Some((body, crc)) = bytes.split_last_chunk::<CRC_BYTES>() else { return false };
+        *crc == crc32c([body]).to_be_bytes() && body.first().is_some_and(|version| *version > VERSION)
+    }
+
     /// None if it is damaged, or of a later release.
     pub(crate) fn decode(bytes: &Bytes) -> Option<Self> {
         let body = bytes.len().checked_sub(CRC_BYTES)?;
@@ -67,6 +73,7 @@ mod tests {
                 assert_eq!(Head::decode(&bytes.slice(..at)), None, "cut at {at}");
                 let mut flipped = bytes.to_vec();
                 flipped[at] ^= 1;
+                assert!(!Head::is_newer(&flipped), "flipped at {at}");
                 assert_eq!(Head::decode(&flipped.into()), None, "flipped at {at}");
             }
         }

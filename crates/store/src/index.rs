@@ -22,6 +22,10 @@ const EXTENT_BYTES: usize = PartitionId::BYTES + 52;
 #[error("{0}")]
 pub struct IndexError(pub &'static str);
 
+/// The last byte of a magic number tells versions apart.
+const NEWER_INDEX: IndexError =
+    IndexError("written by a newer Klamm: the index has an unknown version; use a newer release");
+
 /// The size of the block of an extent.
 pub fn block_bytes(extent: &Extent) -> u64 {
     BLOCK_FRAME_BYTES + u64::from(extent.batches) * BATCH_BYTES as u64
@@ -67,6 +71,9 @@ pub fn check_block(extent: &Extent, block: &[u8], directory_at: u64) -> Result<(
     }
     let mut body = body;
     let magic = body.get_u32();
+    if magic != BLOCK_MAGIC && magic >> 8 == BLOCK_MAGIC >> 8 {
+        return Err(NEWER_INDEX);
+    }
     let (partition, count) = body.split_at(PartitionId::BYTES);
     if magic != BLOCK_MAGIC
         || partition != extent.partition.to_bytes()
@@ -143,7 +150,11 @@ pub fn decode_directory(bytes: &[u8], directory_at: u64) -> Result<Vec<Extent>, 
     let (magic, count) = (body.get_u32(), body.get_u32() as usize);
     let has_ages = magic == DIRECTORY_MAGIC;
     let extent_bytes = if has_ages { EXTENT_BYTES } else { EXTENT_BYTES - 8 };
-    if !(has_ages || magic == DIRECTORY_1_MAGIC) || body.len() != count * extent_bytes {
+    let is_known = has_ages || magic == DIRECTORY_1_MAGIC;
+    if !is_known && magic >> 8 == DIRECTORY_MAGIC >> 8 {
+        return Err(NEWER_INDEX);
+    }
+    if !is_known || body.len() != count * extent_bytes {
         return Err(IndexError("it is not a directory"));
     }
     let mut extents = Vec::with_capacity(count);
@@ -254,6 +265,22 @@ mod tests {
         assert_eq!(extents.iter().map(|extent| extent.age_from_ms).collect::<Vec<_>>(), [Some(70), Some(9)]);
         extents[0].age_from_ms = None;
         assert_eq!(decode_directory(&older, 2000), Ok(extents));
+    }
+
+    #[test]
+    fn later_versions_are_not_damage() {
+        let next_version = |mut bytes: Vec<u8>| {
+            bytes[3] += 1;
+            bytes.truncate(bytes.len() - 4);
+            close(&mut bytes);
+            bytes
+        };
+        let (block, extents) = encode_blocks(1000, &[batch(1, 0, 500)]);
+        assert_eq!(check_block(&extents[0], &next_version(block), 1000), Err(NEWER_INDEX));
+        assert_eq!(decode_directory(&next_version(encode_directory(&extents)), 2000), Err(NEWER_INDEX));
+        let id = SegmentId::sealed(Slot(7));
+        let said = crate::SegmentError::Damaged { id, what: NEWER_INDEX.to_string() }.to_string();
+        assert!(klamm_model::is_newer(&said) && !said.contains("damaged"), "{said}");
     }
 
     /// The checksum is right: it was written so.

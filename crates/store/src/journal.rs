@@ -2,7 +2,7 @@
 //! carrier; the rules are in `docs/adr/0002` and model-checked in `testing/journal-model/`.
 
 use async_trait::async_trait;
-use klamm_model::Slot;
+use klamm_model::{Slot, is_newer};
 
 use crate::{Entry, EntryHash, Head, Key, Written};
 
@@ -42,8 +42,8 @@ pub enum ReadError {
         /// Where the journal begins.
         head: Slot,
     },
-    /// What is there does not chain, or something acknowledged is gone. The shard halts.
-    #[error("the journal is damaged at slot {slot}: {what}")]
+    /// What is there does not chain, something acknowledged is gone, or a later release wrote it ([`is_newer`]). The shard halts.
+    #[error("the journal {} at slot {slot}: {what}", verdict(.what))]
     Damaged {
         /// The first slot that can't be had.
         slot: Slot,
@@ -53,6 +53,11 @@ pub enum ReadError {
     /// The store did not answer.
     #[error("the store did not respond: {0}")]
     Io(String),
+}
+
+/// What is said of data that can't be read for this reason.
+pub(crate) fn verdict(what: &str) -> &'static str {
+    if is_newer(what) { "can't be read" } else { "is damaged" }
 }
 
 /// Why a trim failed. The journal is whole; a later trim does the rest.

@@ -113,8 +113,8 @@ pub struct SegmentInfo {
 /// Why a segment could not be written or read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
-    /// Bytes that are not what was written.
-    #[error("segment {id} is damaged: {what}")]
+    /// Bytes that are not what was written, or that a later release wrote ([`klamm_model::is_newer`]).
+    #[error("segment {id} {}: {what}", crate::journal::verdict(.what))]
     Damaged {
         /// The segment.
         id: SegmentId,

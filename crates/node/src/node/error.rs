@@ -3,7 +3,7 @@
 use std::io;
 
 use klamm_member::JoinError;
-use klamm_model::ShardId;
+use klamm_model::{ShardId, is_newer};
 
 use crate::{certificates::CertificateError, config::ConfigError, stores::StoreError};
 
@@ -34,9 +34,7 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A shard can't be loaded.
-    #[error(
-        "shard {shard} of {data} can't be loaded: {why}; restore it from a backup, or start over with another directory or store"
-    )]
+    #[error("shard {shard} of {data} can't be loaded: {why}{}", remedy(.why))]
     Shard {
         /// The shard.
         shard: ShardId,
@@ -51,6 +49,15 @@ pub enum StartError {
     /// The broker has no place in its cluster.
     #[error(transparent)]
     Join(#[from] JoinError),
+}
+
+fn remedy(why: &str) -> &'static str {
+    // Data of a later release is whole, and its error says what to do.
+    if is_newer(why) {
+        ""
+    } else {
+        "; restore it from a backup, or start over with another directory or store"
+    }
 }
 
 fn hint(error: &io::Error) -> &'static str {

@@ -94,6 +94,9 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &Plan) -> Result<(), St
         let Ok(names) = disk.list(folder).await else { continue };
         check_owner(folder, &names)?;
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
+        if has("format") {
+            DataFolder::refuse_newer(disk, folder).await?;
+        }
         if has(REPLICAS) {
             check_replicas(disk, &folder.join(REPLICAS)).await?;
         }

@@ -175,6 +175,13 @@ async fn files_of_others_and_of_later_releases_are_refused() {
     let crc = klamm_store::entry::crc32c([&bytes[32..124]]);
     bytes[124..128].copy_from_slice(&crc.to_be_bytes());
     refused(&bytes, "an entry has version 7; this release reads up to 1").await;
+    // An entry of an unknown kind is not a torn write.
+    let mut bytes = whole.clone();
+    bytes[32 + 5] = 9;
+    let crc = klamm_store::entry::crc32c([&bytes[32..124]]);
+    bytes[124..128].copy_from_slice(&crc.to_be_bytes());
+    refused(&bytes, "written by a newer Klamm: the kind of an entry").await;
+    assert!(std::fs::read(&path).unwrap() == bytes, "the file is left as it is");
     std::fs::write(&path, &whole).unwrap();
     temp.open().await.files.close().await;
     // A file that is missing.

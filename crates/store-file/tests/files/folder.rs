@@ -32,12 +32,23 @@ async fn an_older_format_is_raised() {
 }
 
 #[tokio::test]
+async fn the_format_follows_the_level_and_never_falls() {
+    let temp = Temp::new();
+    for (level, format) in [(1, 2), (2, 3), (1, 3)] {
+        let folder = DataFolder::open(&disk(), temp.path()).await.unwrap();
+        folder.raise(&*disk(), klamm_model::FormatLevel(level)).await.unwrap();
+        let written = std::fs::read_to_string(temp.path().join("format")).unwrap();
+        assert_eq!(written, format!("klamm data format {format}\n"));
+    }
+}
+
+#[tokio::test]
 async fn other_formats_are_refused() {
     let temp = Temp::new();
     let open = async || DataFolder::open(&disk(), temp.path()).await.err().unwrap().to_string();
-    std::fs::write(temp.path().join("format"), "klamm data format 3\n").unwrap();
+    std::fs::write(temp.path().join("format"), "klamm data format 4\n").unwrap();
     let error = open().await;
-    assert!(error.contains("has format 3; this release reads formats up to 2"), "{error}");
+    assert!(error.contains("newer Klamm: it has format 4; this release reads formats up to 3"), "{error}");
     std::fs::write(temp.path().join("format"), "something else").unwrap();
     let error = open().await;
     assert!(error.contains("format is not a format file of Klamm"), "{error}");

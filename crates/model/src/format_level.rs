@@ -1,0 +1,75 @@
+//! The format level of a cluster: which records, files and calls its brokers may write and send (`docs/adr/0025`).
+
+use std::fmt;
+
+/// What every error says about data that only a later release can read. It is not damage, so nothing may repair or delete it.
+pub const NEWER: &str = "written by a newer Klamm";
+
+/// Whether an error is about such data. Errors pass the released traits and enums as texts, so this looks for [`NEWER`].
+pub fn is_newer(error: &str) -> bool {
+    error.contains(NEWER)
+}
+
+/// A format level. A cluster's level only rises.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FormatLevel(pub i16);
+
+impl FormatLevel {
+    /// Its name among Kafka's features (KIP-584).
+    pub const FEATURE: &'static str = "klamm.format.level";
+
+    /// The formats of commit d0f5763, and the level of every cluster that has recorded none.
+    pub const FIRST: Self = Self(1);
+    /// The highest level that this release supports.
+    pub const NEWEST: Self = Self(2);
+
+    /// Calls between brokers may end with Protocol Buffers fields.
+    pub const CALL_FIELDS: Self = Self(2);
+    /// The record that deletes the pending transactional offsets of a deleted topic.
+    pub const FORGET_PENDING_OFFSETS: Self = Self(2);
+    /// The topic configuration `klamm.validate.compressed`.
+    pub const VALIDATE_COMPRESSED: Self = Self(2);
+
+    /// Lets a feature demand a level of a cluster that is at this one.
+    ///
+    /// # Errors
+    /// If the cluster's level is lower. The error names the feature, and the command that raises the level.
+    pub fn require(self, needed: Self, feature: &'static str) -> Result<(), LevelTooLow> {
+        if self >= needed { Ok(()) } else { Err(LevelTooLow { feature, needed, current: self }) }
+    }
+}
+
+impl Default for FormatLevel {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for FormatLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0)
+    }
+}
+
+/// A feature needs a higher format level than the cluster has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LevelTooLow {
+    /// The feature, as users know it.
+    pub feature: &'static str,
+    /// The level that it needs.
+    pub needed: FormatLevel,
+    /// The cluster's level.
+    pub current: FormatLevel,
+}
+
+impl fmt::Display for LevelTooLow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { feature, needed, current } = self;
+        write!(
+            f,
+            "{feature} needs format level {needed}, and the cluster is at {current}; upgrade all brokers, then run `klamm cluster upgrade`"
+        )
+    }
+}
+
+impl std::error::Error for LevelTooLow {}
