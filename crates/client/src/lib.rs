@@ -62,8 +62,8 @@ mod transaction;
 mod versions;
 
 pub use admin::{
-    ConfigChange, ConfigEntry, ConfigOwner, GroupDescription, GroupMember, Lag, ListedGroup,
-    ListedTransaction, ListedUser, NewTopic, OpenTransaction, Place, TransactionDescription,
+    BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDescription, GroupMember, Lag,
+    ListedGroup, ListedTransaction, ListedUser, NewTopic, OpenTransaction, Place, TransactionDescription,
 };
 pub use client::{Client, Options};
 pub use error::{Error, Result};

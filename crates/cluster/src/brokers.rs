@@ -35,7 +35,7 @@ pub struct Registration {
     pub peer: String,
     /// Where it stands (`broker.rack`).
     pub rack: Option<String>,
-    /// Its software's version.
+    /// Its software's version, and the [format levels](Self::format_levels) that it supports.
     pub version: String,
     /// Where clients of each listener reach it, if it has several.
     pub listeners: Vec<Endpoint>,
@@ -221,6 +221,9 @@ impl Cluster {
     }
 
     pub(crate) fn register(&self, mut new: Registration) -> Decision<ClusterRecord, Reply> {
+        if let Err(unsupported) = self.check_support(&new) {
+            return Decision::reply(Reply::Unsupported(unsupported));
+        }
         // Nobody else can listen where a live broker does: that one has ended, and this is its next start.
         let is_next = |known: &&Arc<Broker>| !new.peer.is_empty() && known.registration.peer == new.peer;
         if new.id < 0 {

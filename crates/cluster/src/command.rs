@@ -1,10 +1,14 @@
 //! The commands of the cluster machine, and its replies.
 
 use klamm_model::{
-    BrokerId, Epoch, Offset, PartitionId, ProducerId, Replica, ShardId, StorageClass, TopicId, TopicName,
+    BrokerId, Epoch, FormatLevel, Offset, PartitionId, ProducerId, Replica, ShardId, StorageClass, TopicId,
+    TopicName,
 };
 
-use crate::{ConfigOwner, IdTaken, Registration, SecurityChange, Standing, topic_config::Configs};
+use crate::{
+    ConfigOwner, IdTaken, RaiseError, Registration, SecurityChange, Standing, UnsupportedLevel,
+    topic_config::Configs,
+};
 
 /// A topic to be made.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,6 +68,8 @@ pub enum Command {
         /// How many shards consumer groups are spread over. Never changed afterwards.
         groups: usize,
     },
+    /// Raise the format level, if all brokers support that one.
+    RaiseFormatLevel(FormatLevel),
     /// Have so many shards for topics of this storage class.
     HaveShards(StorageClass, usize),
     /// Take a broker in; one with the id -1 gets the one that it had, or a new one.
@@ -248,6 +254,10 @@ pub enum Reply {
     Configured(Result<(), ConfigError>),
     /// To [`Command::Register`]: the broker's id.
     Registered(Result<BrokerId, IdTaken>),
+    /// To [`Command::Register`], of a broker that does not support the cluster's format level.
+    Unsupported(UnsupportedLevel),
+    /// To [`Command::RaiseFormatLevel`].
+    Raised(Result<(), RaiseError>),
     /// To [`Command::Unregister`].
     Unregistered(Result<(), UnregisterError>),
     /// To [`Command::ReserveProducerIds`]: the first.

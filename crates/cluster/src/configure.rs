@@ -22,6 +22,8 @@ impl Cluster {
     ) -> Result<(Configs, StorageClass), ConfigError> {
         let topic = self.topics.get(&id).ok_or(ConfigError::UnknownTopic)?;
         let (configs, class) = apply(topic, change).map_err(ConfigError::Invalid)?;
+        let allowed = self.check_config_levels(&topic.configs, &configs);
+        allowed.map_err(|error| ConfigError::Invalid(error.to_string()))?;
         if class != topic.class && self.shard_for(class).is_none() {
             let why =
                 format!("storage class {} is not available: store.log names no such store", class.name());

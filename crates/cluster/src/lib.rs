@@ -9,6 +9,7 @@ mod brokers;
 mod command;
 mod configure;
 mod forking;
+mod format_level;
 mod machine;
 mod moving;
 mod naming;
@@ -26,6 +27,7 @@ pub use command::{
     Command, ConfigChange, ConfigError, ConfigsChange, CreateError, GrowError, ListItems, NewTopic, Reply,
     UnregisterError,
 };
+pub use format_level::{Blocker, RaiseError, UnsupportedLevel, version_with_levels};
 pub use machine::OFFSETS_RESERVED;
 pub use moving::PartitionMove;
 pub use owners::ConfigOwner;

@@ -182,6 +182,7 @@ impl Machine for Cluster {
                 let role = ShardRole::Partitions(class);
                 Decision::record(ClusterRecord::ShardAdded(ShardId(next), role), Reply::Done)
             }
+            Command::RaiseFormatLevel(level) => self.raise(level),
             Command::Register(new) => self.register(new),
             Command::Lead { controller, secret } => {
                 let secret = self.secret.unwrap_or(secret);
@@ -282,6 +283,7 @@ impl Machine for Cluster {
             Command::AddPartitions { total, .. } => Some(64 + 12 * u64::from(total.unsigned_abs())),
             Command::AlterConfigs { .. } | Command::Configure { .. } => Some(64 + CONFIGS_BYTES_MAX as u64),
             Command::Begin { .. }
+            | Command::RaiseFormatLevel(_)
             | Command::HaveShards(..)
             | Command::Beat
             | Command::Lead { .. }
@@ -310,6 +312,7 @@ impl Machine for Cluster {
             ClusterRecord::ShardAdded(id, role) => {
                 self.shards.insert(*id, Shard::new(*role));
             }
+            ClusterRecord::FormatLevelRaised(level) => self.format_level = *level,
             ClusterRecord::Registered(new) => self.replay_registration(new),
             ClusterRecord::Led { controller, secret } => {
                 (self.controller, self.secret) = (Some(*controller), Some(*secret));

@@ -4,10 +4,14 @@ use std::collections::BTreeMap;
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
 use klamm_model::{
-    BrokerId, Epoch, Offset, PartitionId, ProducerId, Replica, ShardId, StorageClass, TopicId, TopicName,
+    BrokerId, Epoch, FormatLevel, Offset, PartitionId, ProducerId, Replica, ShardId, StorageClass, TopicId,
+    TopicName,
 };
 
-use crate::{ConfigOwner, Registration, SecurityChange, ShardRole, Standing, Topic, TopicPartition, brokers};
+use crate::{
+    ConfigOwner, Registration, SecurityChange, ShardRole, Standing, Topic, TopicPartition, brokers,
+    format_level,
+};
 
 const BEGUN: u8 = 1;
 const TOPIC_CREATED: u8 = 2;
@@ -34,6 +38,8 @@ const REPLICAS: u8 = 22;
 const SECURED: u8 = 23;
 const REGISTERED_WITH_LISTENERS: u8 = 24;
 const CONFIGURED: u8 = 25;
+/// Since format level 2.
+const FORMAT_LEVEL_RAISED: u8 = 26;
 
 /// The role of a shard of groups; the others are the tags of their storage classes.
 const GROUPS: u8 = 3;
@@ -48,6 +54,8 @@ pub enum ClusterRecord {
         /// The shards beside the cluster's own.
         shards: Vec<(ShardId, ShardRole)>,
     },
+    /// The cluster is at this format level from here on.
+    FormatLevelRaised(FormatLevel),
     /// There is one more shard.
     ShardAdded(ShardId, ShardRole),
     /// A broker was taken in.
@@ -272,6 +280,10 @@ impl Record for ClusterRecord {
                 out.raw(id);
                 encode_shards(out, shards.iter().copied());
             }
+            Self::FormatLevelRaised(level) => {
+                out.u8(FORMAT_LEVEL_RAISED);
+                format_level::encode(out, *level);
+            }
             Self::ShardAdded(id, role) => {
                 out.u8(SHARD_ADDED);
                 out.u32(id.0);
@@ -395,6 +407,7 @@ impl Record for ClusterRecord {
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
             BEGUN => Ok(Self::Begun { id: input.array()?, shards: decode_shards(input)? }),
+            FORMAT_LEVEL_RAISED => format_level::decode(input).map(Self::FormatLevelRaised),
             SHARD_ADDED => Ok(Self::ShardAdded(ShardId(input.u32()?), decode_role(input)?)),
             REGISTERED => Registration::decode(input).map(Self::Registered),
             REGISTERED_WITH_LISTENERS => {

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Pair, PayloadReader, PayloadWriter};
-use klamm_model::{Epoch, Offset, PartitionId, ShardId, TopicId, TopicName};
+use klamm_model::{Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, TopicName};
 
 use crate::{
     Broker, Cluster, ConfigOwner, Effect, EffectKind, PartitionMove, Registration, SecurityChange, Shard,
-    brokers, record, security,
+    brokers, format_level, record, security,
 };
 
 const VERSION: u8 = 1;
@@ -32,6 +32,8 @@ const LISTENERS: u8 = 14;
 const QUOTA: u8 = 15;
 const CONFIGS: u8 = 16;
 const TOKEN: u8 = 17;
+/// Since format level 2.
+const FORMAT_LEVEL: u8 = 18;
 
 fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> Pair {
     let mut out = PayloadWriter::default();
@@ -41,7 +43,12 @@ fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> Pair {
 }
 
 pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
-    let mut pairs = vec![pair(COUNTERS, &[], |out| {
+    let mut pairs = Vec::new();
+    // First, so that an earlier release stops before any pair whose layout has changed.
+    if cluster.format_level > FormatLevel::FIRST {
+        pairs.push(pair(FORMAT_LEVEL, &[], |out| format_level::encode(out, cluster.format_level)));
+    }
+    pairs.push(pair(COUNTERS, &[], |out| {
         out.bytes(cluster.id.as_ref().map_or(&[], |id| &id[..]));
         out.i64(cluster.next_producer_id);
         out.u64(cluster.next_number);
@@ -49,7 +56,7 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
             out,
             cluster.shards.iter().map(|(id, shard)| (*id, shard.role)).collect::<Vec<_>>().into_iter(),
         );
-    })];
+    }));
     for (id, topic) in &cluster.topics {
         pairs.push(pair(TOPIC, &id.0, |out| record::encode_topic(out, topic)));
     }
@@ -140,6 +147,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         return Err(Corrupt("a cluster snapshot of an unknown version"));
     }
     match key.u8()? {
+        FORMAT_LEVEL => cluster.format_level = format_level::decode(&mut input)?,
         COUNTERS => {
             let id = input.bytes()?;
             cluster.id = if id.is_empty() { None } else { Some(PayloadReader::new(id).array()?) };

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{
-    BrokerId, Epoch, Offset, PartitionId, ProducerId, Replica, ShardId, StorageClass, TopicId, TopicName,
+    BrokerId, Epoch, FormatLevel, Offset, PartitionId, ProducerId, Replica, ShardId, StorageClass, TopicId,
+    TopicName,
 };
 use klamm_security::{Acls, DelegationToken, Quotas};
 
@@ -138,6 +139,7 @@ pub enum EffectKind {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cluster {
     pub(crate) id: Option<[u8; 16]>,
+    pub(crate) format_level: FormatLevel,
     pub(crate) topics: OrdMap<TopicId, Arc<Topic>>,
     pub(crate) names: OrdMap<TopicName, TopicId>,
     /// The same names with every `.` as `_`.

@@ -11,6 +11,7 @@ use crate::{
 };
 
 mod brokers;
+mod format_level;
 mod moving;
 mod owners;
 mod security;

@@ -103,6 +103,14 @@ pub enum Request {
         /// Its id.
         id: TopicId,
     },
+    /// Forget the offsets that open transactions commit for a topic that is gone. It needs
+    /// [`FormatLevel::FORGET_PENDING_OFFSETS`](klamm_model::FormatLevel::FORGET_PENDING_OFFSETS).
+    ForgetPendingOffsets {
+        /// The topic's name.
+        topic: TopicName,
+        /// Its id.
+        id: TopicId,
+    },
     /// Forget offsets that are due, and empty groups that have none.
     Expire {
         /// The groups to look at.

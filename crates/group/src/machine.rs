@@ -195,12 +195,18 @@ impl Machine for Groups {
                 }
                 _ => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
             },
-            Request::ForgetTopic { topic, id } => match self.with_topic(&topic, id).is_empty()
-                && self.transactional.with_topic(&topic, id).is_empty()
-            {
+            Request::ForgetTopic { topic, id } => match self.with_topic(&topic, id).is_empty() {
                 true => Decision::reply(Reply::Done),
                 false => Decision::record(GroupRecord::TopicForgotten { topic, id }, Reply::Done),
             },
+            Request::ForgetPendingOffsets { topic, id } => {
+                match self.transactional.with_topic(&topic, id).is_empty() {
+                    true => Decision::reply(Reply::Done),
+                    false => {
+                        Decision::record(GroupRecord::PendingOffsetsForgotten { topic, id }, Reply::Done)
+                    }
+                }
+            }
             Request::Expire { groups, retention_ms } => self.expire(groups, retention_ms, now.wall_ms),
         }
     }
@@ -234,6 +240,7 @@ impl Machine for Groups {
             | Request::DeleteOffsets { .. }
             | Request::DeleteGroup { .. }
             | Request::ForgetTopic { .. }
+            | Request::ForgetPendingOffsets { .. }
             | Request::Expire { .. } => None,
         }
     }
@@ -288,8 +295,8 @@ impl Machine for Groups {
                 self.transactional.forget_group(group);
                 self.groups.remove(group);
             }
+            GroupRecord::PendingOffsetsForgotten { topic, id } => self.transactional.forget_topic(topic, *id),
             GroupRecord::TopicForgotten { topic, id } => {
-                self.transactional.forget_topic(topic, *id);
                 let found = self.with_topic(topic, *id);
                 found.iter().for_each(|(group, partitions)| self.remove_offsets(group, partitions));
             }

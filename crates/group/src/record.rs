@@ -1,7 +1,7 @@
 //! The persisted records of the group machine, version by tag. One enum, one file (its pieces are in `codec`).
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
-use klamm_model::{ProducerId, TopicId, TopicName};
+use klamm_model::{FormatLevel, ProducerId, TopicId, TopicName, use_format_level};
 
 use crate::{CommittedOffset, Generation, GroupId, Transaction, codec};
 
@@ -13,6 +13,8 @@ const TOPIC_FORGOTTEN: u8 = 5;
 const EXPIRED: u8 = 6;
 const COMMITTED_IN_TRANSACTION: u8 = 7;
 const TRANSACTION_ENDED: u8 = 8;
+/// Since format level 2.
+const PENDING_OFFSETS_FORGOTTEN: u8 = 9;
 
 /// A change of the groups' state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +65,13 @@ pub enum GroupRecord {
     },
     /// A topic is gone, and with it the offsets of all groups.
     TopicForgotten {
+        /// The topic's name.
+        topic: TopicName,
+        /// Its id.
+        id: TopicId,
+    },
+    /// A topic is gone, and with it the offsets that open transactions commit for it.
+    PendingOffsetsForgotten {
         /// The topic's name.
         topic: TopicName,
         /// Its id.
@@ -131,6 +140,12 @@ impl Record for GroupRecord {
                 codec::put_text(out, topic.as_str());
                 out.raw(&id.0);
             }
+            Self::PendingOffsetsForgotten { topic, id } => {
+                use_format_level(FormatLevel::FORGET_PENDING_OFFSETS);
+                out.u8(PENDING_OFFSETS_FORGOTTEN);
+                codec::put_text(out, topic.as_str());
+                out.raw(&id.0);
+            }
             Self::Expired { offsets, groups } => {
                 out.u8(EXPIRED);
                 codec::put_count(out, offsets.len());
@@ -170,6 +185,9 @@ impl Record for GroupRecord {
             GROUP_DELETED => Self::GroupDeleted { group: codec::text(input)? },
             TOPIC_FORGOTTEN => {
                 Self::TopicForgotten { topic: codec::topic(input)?, id: TopicId(input.array()?) }
+            }
+            PENDING_OFFSETS_FORGOTTEN => {
+                Self::PendingOffsetsForgotten { topic: codec::topic(input)?, id: TopicId(input.array()?) }
             }
             EXPIRED => {
                 let count = input.count(8)?;

@@ -1,11 +1,16 @@
 //! What brokers say to each other about the cluster, as bytes.
+//!
+//! The layouts of format level 1 are fixed, and its brokers refuse bytes behind them. From [`FormatLevel::CALL_FIELDS`] on, a call may end
+//! with a Protocol Buffers message, such as [`HeartbeatFields`]. Readers skip fields that they don't know, so a field that may be
+//! ignored needs no new level.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_cluster::Registration;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, Epoch, Replica, ShardId, Slot};
+use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, use_format_level};
+use prost::Message;
 
 /// To the controller: this broker is there. It answers when there is news, or after [`NEWS_MAX`](crate::controller::NEWS_MAX).
 pub(crate) const HEARTBEAT: u16 = 1;
@@ -43,6 +48,31 @@ fn read<T>(body: Bytes, read: impl FnOnce(&mut PayloadReader) -> Result<T, Corru
     value.map_err(|corrupt| format!("a call between brokers: {corrupt}"))
 }
 
+/// Ends a call with its fields, if it has some.
+fn write_fields(out: &mut PayloadWriter, fields: Option<&impl Message>) {
+    if let Some(fields) = fields {
+        use_format_level(FormatLevel::CALL_FIELDS);
+        out.raw(&fields.encode_to_vec());
+    }
+}
+
+/// The fields at the end of a call; None if its sender wrote none.
+fn read_fields<M: Message + Default>(input: &mut PayloadReader) -> Result<Option<M>, Corrupt> {
+    let rest = input.take(input.remaining())?;
+    if rest.is_empty() {
+        return Ok(None);
+    }
+    M::decode(rest).map(Some).map_err(|_| Corrupt("fields that are not Protocol Buffers"))
+}
+
+/// What a [`Heartbeat`] has gained since format level 1.
+#[derive(PartialEq, Eq, Message)]
+pub(crate) struct HeartbeatFields {
+    /// The sender's wall clock, in milliseconds.
+    #[prost(int64, optional, tag = "1")]
+    pub(crate) wall_ms: Option<i64>,
+}
+
 /// See [`HEARTBEAT`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
@@ -54,6 +84,8 @@ pub(crate) struct Heartbeat {
     pub(crate) silence: Duration,
     /// For how long one of its shards has waited for its store.
     pub(crate) waited: Duration,
+    /// None below [`FormatLevel::CALL_FIELDS`].
+    pub(crate) fields: Option<HeartbeatFields>,
 }
 
 impl Heartbeat {
@@ -63,6 +95,7 @@ impl Heartbeat {
             out.u64(self.next.0);
             out.u64(self.silence.as_millis() as u64);
             out.u64(self.waited.as_millis() as u64);
+            write_fields(out, self.fields.as_ref());
         })
     }
 
@@ -70,7 +103,8 @@ impl Heartbeat {
         read(body, |input| {
             let (incarnation, next) = (input.array()?, Slot(input.u64()?));
             let mut millis = || input.u64().map(Duration::from_millis);
-            Ok(Self { incarnation, next, silence: millis()?, waited: millis()? })
+            let (silence, waited) = (millis()?, millis()?);
+            Ok(Self { incarnation, next, silence, waited, fields: read_fields(input)? })
         })
     }
 }
@@ -213,15 +247,31 @@ mod tests {
         assert!(read([&written[..], &[0]].concat().into()).is_err(), "one byte too many");
     }
 
-    #[test]
-    fn calls_are_read_as_they_were_written() {
-        let heartbeat = || Heartbeat {
+    fn heartbeat(wall_ms: Option<i64>) -> Heartbeat {
+        Heartbeat {
             incarnation: [7; 16],
             next: Slot(9),
             silence: Duration::from_millis(2500),
             waited: Duration::from_secs(1),
-        };
-        check(heartbeat().encode(), Heartbeat::decode, heartbeat());
+            fields: wall_ms.is_some().then_some(HeartbeatFields { wall_ms }),
+        }
+    }
+
+    #[test]
+    fn fields_follow_the_first_layout_and_later_ones_are_skipped() {
+        let (first, second) = (heartbeat(None).encode(), heartbeat(Some(5)).encode());
+        assert_eq!(first.len(), 40, "what commit d0f5763 reads");
+        assert_eq!(second[..40], first[..]);
+        let field_15 = [15 << 3, 1];
+        let later = [&second[..], &field_15[..]].concat();
+        assert_eq!(Heartbeat::decode(later.into()), Ok(heartbeat(Some(5))));
+    }
+
+    #[test]
+    fn calls_are_read_as_they_were_written() {
+        for wall_ms in [None, Some(1 << 40)] {
+            check(heartbeat(wall_ms).encode(), Heartbeat::decode, heartbeat(wall_ms));
+        }
         check(Heard::State(Slot(3)).encode(), Heard::decode, Heard::State(Slot(3)));
         assert_eq!(Heard::decode(Heard::Unknown.encode()), Ok(Heard::Unknown));
         check(encode_registered(&Ok(4)), decode_registered, Ok(4));

@@ -8,7 +8,7 @@ use klamm_cluster::{
     Cluster, Command, Registration, Reply, ShardRole, Standing,
     assignment::{self, Place, assign},
 };
-use klamm_env::watch;
+use klamm_env::{LogLimit, watch};
 use klamm_model::{BrokerId, ShardId, StorageClass};
 use klamm_shard::{Ack, Shard};
 use parking_lot::Mutex;
@@ -48,6 +48,8 @@ const CUT_OFF: Duration = Duration::from_millis(1500);
 const STORE_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How long brokers may take to say whether their stores answer.
 const STORES_MAX: Duration = Duration::from_secs(4);
+/// Wall clocks that differ by more are logged: retention and timeouts go by the clock of whichever broker has a shard.
+const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
 fn is_alone(common: &Common) -> bool {
     common.parts.image.load().brokers().all(|broker| broker.registration.id == common.id)
@@ -70,12 +72,13 @@ pub(crate) struct Controller {
     /// How long each broker's last heartbeat was held for news.
     held: Mutex<BTreeMap<BrokerId, Duration>>,
     fenced: Mutex<Fenced>,
+    skew_lines: LogLimit,
 }
 
 impl Controller {
     pub(crate) fn new(cluster: Shard<Cluster>) -> Self {
         let (heard, waited, held, fenced) = Default::default();
-        Self { cluster, heard, waited, held, fenced }
+        Self { cluster, heard, waited, held, fenced, skew_lines: LogLimit::each_minute() }
     }
 
     /// Whether another broker has been heard.
@@ -339,6 +342,16 @@ impl Controller {
         let now = common.env.clock.monotonic();
         self.heard.lock().insert(from, now.saturating_sub(heartbeat.silence));
         self.waited.lock().insert(from, heartbeat.waited);
+        if let Some(wall_ms) = heartbeat.fields.as_ref().and_then(|fields| fields.wall_ms) {
+            let ahead_ms = wall_ms.saturating_sub(common.env.clock.wall_ms());
+            if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS && self.skew_lines.allows(now) {
+                tracing::warn!(
+                    broker = from,
+                    ahead_ms,
+                    "a broker's clock differs from the controller's; synchronise them"
+                );
+            }
+        }
         common.broker.followers.has(from, Some(heartbeat.next));
         let news =
             async { while self.cluster.durable() <= heartbeat.next && changes.changed().await.is_ok() {} };
@@ -364,8 +377,11 @@ impl Controller {
         commands.push(Command::Register(new));
         let mut replies =
             self.cluster.submit(commands, Ack::Durable).await.map_err(|error| error.to_string())?;
-        let Some(Reply::Registered(result)) = replies.pop() else {
-            return Err("its disk is full".to_owned());
+        let result = match replies.pop() {
+            Some(Reply::Registered(result)) => result,
+            // Not a result: a broker of level 1 would take every refusal there for a taken id.
+            Some(Reply::Unsupported(why)) => return Err(why.to_string()),
+            _ => return Err("its disk is full".to_owned()),
         };
         if let Ok(id) = result {
             self.heard.lock().insert(id, common.env.clock.monotonic());

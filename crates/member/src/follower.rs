@@ -4,13 +4,13 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use klamm_cluster::{Cluster, Command, Standing};
 use klamm_env::LogLimit;
-use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
+use klamm_model::{BrokerId, Bug, Epoch, FormatLevel, ShardId, Slot, planted};
 use klamm_peer::PeerError;
 use klamm_shard::{Ack, Follower, Shard, ShardConfig, ShardState};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    calls::{HEARTBEAT, Heard, Heartbeat, REGISTER, decode_registered},
+    calls::{HEARTBEAT, Heard, Heartbeat, HeartbeatFields, REGISTER, decode_registered},
     common::Common,
     fenced::ABSENT,
     joining::{backoff, lead},
@@ -44,7 +44,10 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
         let sent = common.env.clock.monotonic();
         let silence = sent.saturating_sub(heard);
         let incarnation = common.registration.incarnation;
-        let heartbeat = Heartbeat { incarnation, next: follower.next(), silence, waited: common.waited() };
+        let has_fields = follower.machine().format_level() >= FormatLevel::CALL_FIELDS;
+        let fields = has_fields.then(|| HeartbeatFields { wall_ms: Some(common.env.clock.wall_ms()) });
+        let heartbeat =
+            Heartbeat { incarnation, next: follower.next(), silence, waited: common.waited(), fields };
         let asked = async {
             match controller {
                 Some(id) => common.call(id, HEARTBEAT, heartbeat.encode(), HEARTBEAT_MAX).await,
@@ -63,7 +66,7 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
                 common.confirm_membership(sent);
                 common.parts.set_lost(None);
                 if slot > follower.next() {
-                    advance(common, &mut follower, Some(slot), heard).await;
+                    advance(common, &mut follower, Some(slot), heard).await?;
                 }
                 seen = follower.next();
                 let is_recent = common.env.clock.monotonic() < heard + CUT_OFF;
@@ -82,7 +85,7 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
                     common.stores.answer().await && register_again(common, controller).await?;
                 heard = common.env.clock.monotonic();
                 if !is_registered {
-                    advance(common, &mut follower, None, heard).await;
+                    advance(common, &mut follower, None, heard).await?;
                 }
                 continue;
             }
@@ -97,7 +100,7 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
         };
         common.parts.set_lost(controller.filter(|_| is_closed));
         // Another broker may be the controller by now.
-        let is_read = advance(common, &mut follower, None, heard).await;
+        let is_read = advance(common, &mut follower, None, heard).await?;
         if follower.machine().controller().filter(|id| *id != common.id) != controller {
             heard = now;
         }
@@ -148,13 +151,14 @@ fn turn(common: &Common, cluster: &Cluster, controller: Option<BrokerId>) -> u32
     others.count() as u32
 }
 
-/// Reads what is new, up to `end` if that is known. Meanwhile nobody is heard. Whether it could be read.
+/// Reads what is new, up to `end` if that is known. Meanwhile nobody is heard. Whether it could be read; an error if this
+/// broker will never be able to.
 async fn advance(
     common: &Common,
     follower: &mut Follower<Cluster>,
     end: Option<Slot>,
     heard: Duration,
-) -> bool {
+) -> Result<bool, String> {
     let before = follower.next();
     let patience = (heard + CUT_OFF).saturating_sub(common.env.clock.monotonic());
     let read = {
@@ -174,13 +178,17 @@ async fn advance(
         }
     };
     if let Some(Err(error)) = &read {
+        if error.is_newer() {
+            return Err(format!("the cluster's metadata can't be read: {error}"));
+        }
         tracing::warn!(%error, "the cluster's metadata can't be read; trying again");
         sleep(PAUSE).await;
     }
     if follower.next() != before {
+        follower.machine().check_support(&common.registration).map_err(|why| why.to_string())?;
         common.parts.image.publish(Arc::new(follower.machine().clone()));
     }
-    matches!(read, Some(Ok(())))
+    Ok(matches!(read, Some(Ok(()))))
 }
 
 /// Whether the controller has registered this broker again.
@@ -209,6 +217,10 @@ async fn take_over(
         return if matches!(cluster.state(), ShardState::Halted(_)) { Err(why) } else { Ok(cluster) };
     }
     let image = common.parts.image.load();
+    if let Err(why) = image.check_support(&common.registration) {
+        cluster.stop().await;
+        return Err(why.to_string());
+    }
     let last = last.and_then(|id| image.broker(id)).filter(|broker| broker.is_live());
     let fence = last.map(|broker| Command::SetStanding {
         id: broker.registration.id,

@@ -196,6 +196,8 @@ async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Re
     }
     loop {
         let (seen, cluster) = (follower.next(), follower.machine());
+        // Before anything is written: a takeover would depose the controller.
+        cluster.check_support(&registration).map_err(|why| JoinError::Metadata(why.to_string()))?;
         let controller = cluster.controller().and_then(|id| cluster.broker(id));
         let nobody = |gone| Ok(Found::Nobody { last: Last { gone, seen: Some(seen) } });
         let (Some(controller), Some(secret)) = (controller, cluster.secret()) else { return nobody(None) };
@@ -308,12 +310,20 @@ async fn begin(
         _ => ShardError::NotServing.into(),
     })?;
     let known = image.load();
+    if let Err(why) = known.check_support(registration) {
+        cluster.stop().await;
+        return Err(JoinError::Metadata(why.to_string()));
+    }
     if let Err(error) = stores.verify(&known).await {
         cluster.stop().await;
         return Err(error.into());
     }
     let groups = if stores.are_shared() { GROUP_SHARDS } else { 1 };
     let mut commands = Vec::from_iter(known.initial_features());
+    if known.id().is_none() {
+        // Before the cluster begins, so that a crash between the two leaves none at another level.
+        commands.push(Command::RaiseFormatLevel(settings.initial_format_level));
+    }
     commands.push(Command::Begin { id: env.entropy.bytes16(), classes: settings.classes.clone(), groups });
     commands.extend(settings.classes.iter().map(|class| Command::HaveShards(*class, 1)));
     // Nobody else can have come to a store that is not shared.
@@ -348,6 +358,7 @@ async fn begin(
                 let (id, incarnation) = (registration.id, last.registration.incarnation);
                 cluster.ask(Command::SetStanding { id, incarnation, standing: Standing::Fenced }).await?;
             }
+            Reply::Unsupported(why) => return Err(JoinError::Metadata(why.to_string())),
             _ => return Err(JoinError::Metadata(FULL.to_owned())),
         }
     };
@@ -373,6 +384,7 @@ async fn answers(env: &Env, from: &Registration, to: &Registration, image: &Clus
         next: Slot(0),
         silence: Duration::ZERO,
         waited: Duration::ZERO,
+        fields: None,
     };
     let told = peers.call(&address, HEARTBEAT, heartbeat.encode(), REGISTER_MAX).await;
     !matches!(told, Err(PeerError::NotSent(_)))

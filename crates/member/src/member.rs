@@ -85,6 +85,13 @@ impl State {
         self.common.broker.follow();
     }
 
+    /// Stops serving for good. Without the cluster's state, access control lists and the owners of shards would go stale.
+    async fn fail(&self, why: String) {
+        self.common.parts.set_cut_off(true);
+        self.failure.send_replace(Some(why));
+        self.common.host.close().await;
+    }
+
     /// Tells the controller where the copies of this broker's shards are, if that has changed.
     async fn tell_replicas(&self) {
         let image = self.common.parts.image.load();
@@ -387,27 +394,30 @@ async fn play(state: Arc<State>, mut role: Role, mut first: Option<Arc<Controlle
                 }
                 tracing::info!("another broker is the controller");
                 match load(common).await {
-                    Some(follower) => Role::Follower(Box::new(follower)),
-                    None => return,
+                    Ok(follower) => Role::Follower(Box::new(follower)),
+                    Err(why) => return state.fail(why).await,
                 }
             }
             Role::Follower(follower) => match follower::run(common, *follower).await {
                 Ok(cluster) => Role::Controller(cluster),
-                Err(why) => {
-                    state.failure.send_replace(Some(why));
-                    return;
-                }
+                Err(why) => return state.fail(why).await,
             },
         };
     }
 }
 
-/// Reads the cluster's state, for as long as that takes.
-async fn load(common: &Common) -> Option<Follower<Cluster>> {
+/// Reads the cluster's state, for as long as that takes. An error if this broker will never be able to.
+async fn load(common: &Common) -> Result<Follower<Cluster>, String> {
     loop {
-        let store = common.stores.meta(ShardId::CLUSTER).await.ok()?;
-        match Follower::load(store).await {
-            Ok(follower) => return Some(follower),
+        let store = common.stores.meta(ShardId::CLUSTER).await.map_err(|error| error.to_string())?;
+        match Follower::<Cluster>::load(store).await {
+            Ok(follower) => {
+                follower.machine().check_support(&common.registration).map_err(|why| why.to_string())?;
+                return Ok(follower);
+            }
+            Err(error) if error.is_newer() => {
+                return Err(format!("the cluster's metadata can't be read: {error}"));
+            }
             Err(error) => tracing::warn!(%error, "the cluster's metadata can't be read; trying again"),
         }
         sleep(LOOK).await;

@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use klamm_cluster::{Cluster, Endpoint};
 use klamm_group::GroupConfig;
-use klamm_model::{BrokerId, ShardId, StorageClass};
+use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::ShardStore;
 
 /// How this broker takes part.
@@ -25,8 +25,10 @@ pub struct Settings {
     pub peer_listen: Vec<String>,
     /// The host by which other brokers reach it.
     pub peer_host: String,
-    /// Its software's version.
+    /// Its software's version, with the format levels that it supports ([`klamm_cluster::version_with_levels`]).
     pub version: String,
+    /// The format level at which a new cluster begins.
+    pub initial_format_level: FormatLevel,
     /// The storage classes of its stores, the default first.
     pub classes: Vec<StorageClass>,
     /// The size at which a journal file is complete, in bytes.

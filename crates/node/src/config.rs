@@ -176,6 +176,19 @@ impl Config {
             self.of_listener(&door.name).names()?;
         }
         self.names()?;
+        if self
+            .klamm_format_level_initial
+            .zip(self.klamm_format_level_max)
+            .is_some_and(|(initial, max)| initial > max)
+        {
+            return Err(ConfigError::Conflict {
+                key: "klamm.format.level.initial",
+                source: self.sources.of("klamm.format.level.initial").clone(),
+                problem: "this broker could not join its own cluster: it must not be above",
+                other: "klamm.format.level.max",
+                other_source: self.sources.of("klamm.format.level.max").clone(),
+            });
+        }
         if self.message_max_bytes > self.socket_request_max_bytes {
             return Err(ConfigError::Conflict {
                 key: "message.max.bytes",

@@ -1,6 +1,7 @@
 //! One running broker, and its stop. Several brokers fit in a process.
 
 mod error;
+mod folder_format;
 mod settings;
 mod start;
 
@@ -16,7 +17,7 @@ use klamm_env::Env;
 use klamm_http::Http;
 use klamm_member::Member;
 use klamm_net::Server;
-use tokio::{sync::watch, time::timeout};
+use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 pub use self::error::StartError;
 #[cfg(feature = "sql")]
@@ -59,6 +60,8 @@ pub struct Klamm {
     issuer: Option<Issuer>,
     tuning: Tuning,
     watch: Watch,
+    /// Tasks that end by themselves, or with this value.
+    tasks: JoinSet<()>,
     failure: watch::Receiver<Option<String>>,
     /// Has the folder's lock until the end.
     stores: Arc<Stores>,
@@ -180,6 +183,7 @@ impl Klamm {
             self.issuer,
             self.tuning,
             self.watch,
+            self.tasks,
             self.http,
         ));
         #[cfg(feature = "grpc")]

@@ -15,7 +15,7 @@ use std::{
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use klamm_env::Env;
-use klamm_model::{BrokerId, ShardId, StorageClass};
+use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::{Backend, Blobs, ConnectError, ShardStore, Usage, memory::MemoryStore};
 use klamm_store_blobs::{BlobSnapshots, BlockCache};
 use klamm_store_file::{DataFolder, Fatal, FileStore, FolderError, OpenError, Options};
@@ -311,6 +311,14 @@ impl Stores {
     /// Whether the cluster does not want this broker any more.
     pub(crate) fn is_removed(&self) -> bool {
         self.replicas.as_ref().is_some_and(|replicas| replicas.number().is_none())
+    }
+
+    /// Records the cluster's format level in this broker's data folders.
+    pub(crate) async fn raise_folders(&self, level: FormatLevel) -> Result<(), FolderError> {
+        for folder in self.folders.values() {
+            folder.raise(&*self.env.disk, level).await?;
+        }
+        Ok(())
     }
 
     /// Tells why nothing may be believed any more.

@@ -2,7 +2,7 @@
 
 use klamm_cluster::{Effect, EffectKind};
 use klamm_group::{Command as GroupCommand, Reply as GroupReply, Request};
-use klamm_model::{Offset, PartitionId, ProducerId, ShardId, TopicId};
+use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, ShardId, TopicId};
 use klamm_partition::{Command, Fork, Move, Reply, Step};
 use klamm_peer::PeerError;
 use klamm_shard::{Ack, ShardError};
@@ -52,13 +52,21 @@ impl Parts {
         };
         let commands = match &effect.kind {
             EffectKind::ForgetOffsets(name) => {
-                let request = Request::ForgetTopic { topic: name.clone(), id: effect.topic };
+                let (id, mut requests) = (effect.topic, Vec::new());
+                // First, so that no transaction commits them in between.
+                if self.image.load().format_level() >= FormatLevel::FORGET_PENDING_OFFSETS {
+                    requests.push(Request::ForgetPendingOffsets { topic: name.clone(), id });
+                }
+                requests.push(Request::ForgetTopic { topic: name.clone(), id });
                 let groups = self.groups().get(&effect.shard).cloned().ok_or(ShardError::NotServing)?;
                 groups.shard.ready().await.map_err(|_| ShardError::NotServing)?;
-                return match ask_groups(&groups.shard, GroupCommand { epoch: None, request }).await? {
-                    GroupReply::Full => Err(EffectError::Full),
-                    _ => Ok(()),
-                };
+                for request in requests {
+                    let reply = ask_groups(&groups.shard, GroupCommand { epoch: None, request }).await?;
+                    if matches!(reply, GroupReply::Full) {
+                        return Err(EffectError::Full);
+                    }
+                }
+                return Ok(());
             }
             EffectKind::Create(partitions) => creations(effect.topic, partitions, forgotten_below),
             EffectKind::Fork { source, partitions } => {

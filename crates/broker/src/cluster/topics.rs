@@ -65,6 +65,8 @@ impl Broker {
             return Err((ErrorCode::INVALID_PARTITIONS, why));
         }
         let configs = topic_config::check(&configs).map_err(|why| (ErrorCode::INVALID_CONFIG, why))?;
+        let allowed = self.parts.image.load().check_config_levels(&Configs::new(), &configs);
+        allowed.map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
         let class = topic_configs::storage_class(&configs, class);
         let id = TopicId(self.env.entropy.bytes16());
         Ok(NewTopic { name, id, partitions, class, configs })

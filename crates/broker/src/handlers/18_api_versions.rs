@@ -1,7 +1,8 @@
 //! ApiVersions v0-4 (KIP-35, KIP-511, KIP-584). Anyone may ask. Of Kafka's
-//! features Klamm has `transaction.version` (KIP-890).
+//! features Klamm has `transaction.version` (KIP-890). Its own is `klamm.format.level`.
 
 use klamm_cluster::ConfigOwner;
+use klamm_model::FormatLevel;
 use klamm_protocol::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode,
     api_versions::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
@@ -31,26 +32,43 @@ pub(crate) async fn handle<'a>(
     }
     incoming.login.set_software(&request.client_software_name, &request.client_software_version);
     let api_keys = served().iter().map(|served| row(served.key)).collect();
-    let supported = SupportedFeatureKey { name: FEATURE.into(), min_version: 0, max_version: LEVEL_MAX };
-    let level = incoming.broker.transaction_version();
     Ok(ApiVersionsResponse {
         api_keys,
-        // Some older clients can't read a feature whose lowest level is 0.
-        supported_features: Some(supported)
-            .filter(|_| incoming.version >= LEVEL_0_SINCE)
-            .into_iter()
-            .collect(),
+        supported_features: supported(incoming),
         finalized_features_epoch: 0,
-        finalized_features: vec![FinalizedFeatureKey {
-            name: FEATURE.into(),
-            max_version_level: level,
-            min_version_level: level,
-        }],
+        finalized_features: finalized(&incoming.broker),
         ..Default::default()
     })
 }
 
-/// The only feature with levels.
+fn supported<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
+    let image = incoming.broker.parts.image.load();
+    let own = image.broker(incoming.broker.id()).map(|own| own.registration.format_levels());
+    let (min, max) = own.unwrap_or(FormatLevel::FIRST..=FormatLevel::NEWEST).into_inner();
+    let mut features = vec![SupportedFeatureKey {
+        name: FormatLevel::FEATURE.into(),
+        min_version: min.0,
+        max_version: max.0,
+    }];
+    // Some older clients can't read a feature whose lowest level is 0.
+    if incoming.version >= LEVEL_0_SINCE {
+        features.push(SupportedFeatureKey { name: FEATURE.into(), min_version: 0, max_version: LEVEL_MAX });
+    }
+    features
+}
+
+fn finalized<'a>(broker: &Broker) -> Vec<FinalizedFeatureKey<'a>> {
+    let format_level = broker.parts.image.load().format_level();
+    let levels = [(FormatLevel::FEATURE, format_level.0), (FEATURE, broker.transaction_version())];
+    let features = levels.into_iter().map(|(name, level)| FinalizedFeatureKey {
+        name: name.into(),
+        max_version_level: level,
+        min_version_level: level,
+    });
+    features.collect()
+}
+
+/// The only one of Kafka's features.
 pub(crate) const FEATURE: &str = "transaction.version";
 /// 2: the epoch rises with each transaction, and a batch adds its partition.
 pub(crate) const LEVEL_MAX: i16 = 2;

@@ -1,6 +1,8 @@
-//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features Klamm has `transaction.version`.
+//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features Klamm has `transaction.version`. Its own,
+//! `klamm.format.level`, only rises.
 
 use klamm_cluster::{Command, ConfigChange, ConfigOwner, ConfigsChange, Reply};
+use klamm_model::FormatLevel;
 use klamm_protocol::{
     ErrorCode, UpdateFeaturesRequest, UpdateFeaturesResponse,
     update_features::{FeatureUpdateKey, UpdatableFeatureResult},
@@ -39,9 +41,7 @@ pub(crate) async fn handle<'a>(
     let updates = request.feature_updates;
     let mut refused = updates.iter().find_map(|update| check(incoming, update).err());
     if refused.is_none() && !request.validate_only {
-        for update in &updates {
-            refused = refused.or(set(incoming, update.max_version_level).await.err());
-        }
+        refused = apply(incoming, &updates).await.err();
     }
     if let Some((code, why)) = refused {
         let why =
@@ -63,10 +63,7 @@ pub(crate) async fn handle<'a>(
 
 fn check(incoming: &Incoming, update: &FeatureUpdateKey<'_>) -> Result<(), Refusal> {
     let (feature, wanted) = (&update.feature, update.max_version_level);
-    let refuse = |why: &str| {
-        let why = format!("Invalid update version {wanted} for feature {feature}. {why}");
-        Err((ErrorCode::INVALID_UPDATE_VERSION, why))
-    };
+    let refuse = |why: &str| Err(invalid(feature, wanted, why));
     let kind = match incoming.version {
         0 if update.allow_downgrade => DOWNGRADES[0],
         0 => UPGRADE,
@@ -78,6 +75,13 @@ fn check(incoming: &Incoming, update: &FeatureUpdateKey<'_>) -> Result<(), Refus
             refuse("The controller does not support the given upgrade type.")
         }
         () if wanted < 0 => refuse("A feature version cannot be less than 0."),
+        () if *feature == FormatLevel::FEATURE => {
+            let (image, level) = (incoming.broker.parts.image.load(), FormatLevel(wanted));
+            if level > image.format_level() && kind != UPGRADE {
+                return refuse("Can't downgrade to a newer version.");
+            }
+            image.check_raise(level).map_err(|error| invalid(feature, wanted, &error.to_string()))
+        }
         () if *feature != FEATURE => refuse("Local controller 1 does not support this feature."),
         () if wanted > LEVEL_MAX => {
             refuse(&format!("Local controller 1 only supports versions 0-{LEVEL_MAX}"))
@@ -87,6 +91,43 @@ fn check(incoming: &Incoming, update: &FeatureUpdateKey<'_>) -> Result<(), Refus
         ),
         () if wanted > now && kind != UPGRADE => refuse("Can't downgrade to a newer version."),
         () => Ok(()),
+    }
+}
+
+fn invalid(feature: &str, wanted: i16, why: &str) -> Refusal {
+    (
+        ErrorCode::INVALID_UPDATE_VERSION,
+        format!("Invalid update version {wanted} for feature {feature}. {why}"),
+    )
+}
+
+/// The format level goes first: a broker that has registered since the check may still block it.
+async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<(), Refusal> {
+    for update in updates {
+        if update.feature == FormatLevel::FEATURE {
+            raise(incoming, FormatLevel(update.max_version_level)).await?;
+        }
+    }
+    for update in updates {
+        if update.feature == FEATURE {
+            set(incoming, update.max_version_level).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn raise(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
+    let broker = &incoming.broker;
+    let cluster = broker.parts.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
+    let reply = cluster.ask(Command::RaiseFormatLevel(level)).await;
+    match reply.map_err(|error| coded(errors::of_shard(&error)))? {
+        Reply::Raised(Ok(())) => {
+            audit::feature_changed(incoming, FormatLevel::FEATURE, level.0);
+            broker.followers.have(cluster.durable()).await;
+            Ok(())
+        }
+        Reply::Raised(Err(error)) => Err(invalid(FormatLevel::FEATURE, level.0, &error.to_string())),
+        _ => Err(coded(ErrorCode::KAFKA_STORAGE_ERROR)),
     }
 }
 

@@ -170,6 +170,7 @@ fn records_are_read_as_they_were_written() {
         GroupRecord::OffsetsDeleted { group: group(), partitions: partitions.clone() },
         GroupRecord::GroupDeleted { group: group() },
         GroupRecord::TopicForgotten { topic: topic("t"), id: TopicId([3; 16]) },
+        GroupRecord::PendingOffsetsForgotten { topic: topic("t"), id: TopicId([3; 16]) },
         GroupRecord::Expired { offsets: vec![(group(), partitions)], groups: vec!["h".into()] },
     ];
     for record in records {

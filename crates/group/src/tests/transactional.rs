@@ -114,9 +114,20 @@ fn a_group_that_is_gone_leaves_nothing_of_its_producers() {
 fn deleting_an_earlier_topic_of_the_name_keeps_pending_offsets() {
     let mut story = Story::new(GroupConfig::default());
     commit(&mut story, Some(1), 0, 5);
-    ask(&mut story, Request::ForgetTopic { topic: topic(), id: TopicId([2; 16]) });
+    ask(&mut story, Request::ForgetPendingOffsets { topic: topic(), id: TopicId([2; 16]) });
     assert!(story.machine.is_unstable("g", &topic(), 0));
-    ask(&mut story, Request::ForgetTopic { topic: topic(), id: TopicId([1; 16]) });
+    ask(&mut story, Request::ForgetPendingOffsets { topic: topic(), id: TopicId([1; 16]) });
     end(&mut story, 1, true);
     assert_eq!(read(&story), [None, None]);
+}
+
+/// A checkpoint of one release is compared with the state that another one replays.
+#[test]
+fn a_forgotten_topic_is_replayed_as_at_format_level_1() {
+    let mut story = Story::new(GroupConfig::default());
+    commit(&mut story, None, 1, 1);
+    commit(&mut story, Some(1), 0, 5);
+    ask(&mut story, Request::ForgetTopic { topic: topic(), id: TopicId([1; 16]) });
+    assert_eq!(read(&story), [None, None]);
+    assert!(story.machine.is_unstable("g", &topic(), 0));
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use klamm_model::StorageClass;
+use klamm_model::{FormatLevel, StorageClass};
 
 use super::{
     Overrides, Sources,
@@ -73,6 +73,7 @@ const INT_MAX: i64 = i32::MAX as i64;
 const MIB: i64 = 1 << 20;
 /// Ten years.
 const MILLIS_MAX: i64 = 10 * 365 * 86_400_000;
+const FORMAT_LEVELS: Kind = Kind::Int { min: FormatLevel::FIRST.0 as i64, max: FormatLevel::NEWEST.0 as i64 };
 
 keys! {
     /// Where Kafka clients connect; several as NAME://HOST:PORT,… Port 0 chooses a free one.
@@ -259,6 +260,10 @@ keys! {
     offsets_retention_check_interval_ms: u64, "offsets.retention.check.interval.ms" = "600000", Kind::Millis { min: 1, max: MILLIS_MAX };
     /// The default storage class of topics. Empty: that of the first store for records.
     klamm_storage_class: Option<StorageClass>, "klamm.storage.class" = "", Kind::Optional(&Kind::Word(&StorageClass::NAMES));
+    /// The format level of a new cluster. Empty: the highest that this broker supports.
+    klamm_format_level_initial: Option<i64>, "klamm.format.level.initial" = "", Kind::Optional(&FORMAT_LEVELS);
+    /// The highest format level that this broker supports; it blocks a raise beyond. Empty: the newest.
+    klamm_format_level_max: Option<i64>, "klamm.format.level.max" = "", Kind::Optional(&FORMAT_LEVELS);
     /// Memory for recent records, from which readers are served.
     klamm_tail_bytes: usize, "klamm.tail.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 1 << 40 };
     /// The size of the read cache for remote stores.

@@ -3,11 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use klamm_broker::{AllowClients, Authorizer, BrokerConfig, ByAcls, Parts, Sasl, Tokens};
-use klamm_cluster::Endpoint;
+use klamm_cluster::{Endpoint, version_with_levels};
 use klamm_env::{Listener, host_name};
 use klamm_group::GroupConfig;
 use klamm_member::Settings;
-use klamm_model::{BrokerId, ShardId};
+use klamm_model::{BrokerId, FormatLevel, ShardId};
 use klamm_net::Limits;
 
 use super::error::StartError;
@@ -51,6 +51,7 @@ impl Starting<'_> {
             _ => config.own_peer_host(),
         };
         let id = self.stores.id(config);
+        let level_max = level_up_to(config.klamm_format_level_max, FormatLevel::NEWEST);
         Settings {
             turn: if self.stores.plan.cluster.is_some() { id.unwrap_or(1).unsigned_abs() - 1 } else { 0 },
             id,
@@ -60,7 +61,8 @@ impl Starting<'_> {
             listeners: endpoints,
             rack: Some(config.broker_rack.clone()).filter(|rack| !rack.is_empty()),
             peer_listen,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: version_with_levels(env!("CARGO_PKG_VERSION"), FormatLevel::FIRST..=level_max),
+            initial_format_level: level_up_to(config.klamm_format_level_initial, level_max),
             classes: self.stores.plan.classes(),
             file_bytes: config.klamm_journal_file_bytes,
             tail_bytes: config.klamm_tail_bytes,
@@ -128,6 +130,11 @@ impl Starting<'_> {
             ..Limits::default()
         }
     }
+}
+
+/// A configured format level, or else `max`. A program may have put any number into its [`Config`].
+fn level_up_to(configured: Option<i64>, max: FormatLevel) -> FormatLevel {
+    configured.map_or(max, |level| FormatLevel(level.clamp(FormatLevel::FIRST.0.into(), max.0.into()) as i16))
 }
 
 /// A listener as the broker knows it. It offers OAUTHBEARER only if tokens can be checked.

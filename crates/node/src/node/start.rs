@@ -8,8 +8,9 @@ use klamm_http::{Http, Watched};
 use klamm_member::{JoinError, Member};
 use klamm_model::{ShardId, StorageClass};
 use klamm_net::Server;
+use tokio::task::JoinSet;
 
-use super::{Klamm, error::StartError, failed, settings::Starting};
+use super::{Klamm, error::StartError, failed, folder_format, settings::Starting};
 #[cfg(feature = "sql")]
 use crate::sql::served::Served;
 use crate::{
@@ -92,6 +93,8 @@ impl Klamm {
             error => error.into(),
         })?;
         let (id, parts) = (joined.id, joined.parts.clone());
+        let mut tasks = JoinSet::new();
+        folder_format::start(&stores, &parts, &mut tasks).await;
         let authorizer = start.authorizer(&listeners, &parts);
         let doors: Vec<_> = listeners.iter().map(|(door, _)| door).collect();
         let tunables = Tuning::tunables(config, id, &parts);
@@ -171,6 +174,7 @@ impl Klamm {
             issuer,
             tuning,
             watch,
+            tasks,
             failure,
             stores,
         })

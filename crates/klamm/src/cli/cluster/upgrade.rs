@@ -1,0 +1,104 @@
+//! `klamm cluster upgrade`: shows the format levels that the brokers support, and raises the cluster's.
+
+use std::ops::RangeInclusive;
+
+use clap::Args;
+use klamm_client::{BrokerFeature, Client, ErrorCode, FeatureLevels};
+use klamm_model::FormatLevel;
+use serde_json::json;
+
+use crate::cli::{
+    Stop,
+    listing::{ListArgs, Listing, Shape, print, print_json},
+    say::say,
+};
+
+/// How to upgrade.
+#[derive(Debug, Args)]
+pub(crate) struct UpgradeArgs {
+    /// Only check whether the level can be raised
+    #[arg(long)]
+    dry_run: bool,
+    /// First unregister these fenced brokers, which will not return
+    #[arg(long, value_name = "ID,…", value_delimiter = ',', conflicts_with = "dry_run")]
+    unregister: Vec<i32>,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+/// The levels of a broker that has responded. One that does not know the feature supports the first.
+fn levels(broker: &BrokerFeature) -> Option<RangeInclusive<i16>> {
+    let first = FormatLevel::FIRST.0;
+    broker.has_responded.then(|| broker.supports.clone().unwrap_or(first..=first))
+}
+
+/// Carries it out.
+pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Stop> {
+    for id in &args.unregister {
+        client.unregister_broker(*id).await?;
+        say(format!("broker {id} is unregistered"));
+    }
+    let found = client.feature_levels(FormatLevel::FEATURE).await?;
+    let before = found.finalized.unwrap_or(FormatLevel::FIRST.0);
+    let highest = found.brokers.iter().filter_map(levels).map(|levels| *levels.end());
+    let target = highest.fold(before.max(FormatLevel::NEWEST.0), i16::max);
+    let refusal = if target == before { None } else { raise(client, &found, target, args.dry_run).await? };
+    let (result, level, line) = if refusal.is_some() {
+        ("refused", before, format!("the cluster stays at format level {before}"))
+    } else if target == before {
+        ("unchanged", before, format!("the cluster is at format level {before}, the newest"))
+    } else if args.dry_run {
+        ("possible", before, format!("the format level can be raised from {before} to {target}"))
+    } else {
+        ("raised", target, format!("the format level is raised from {before} to {target}"))
+    };
+    let brokers = listing(&found.brokers);
+    match args.list.output {
+        Shape::Table => print(&format!("{}{line}\n", brokers.table()))?,
+        Shape::Json => print_json(&json!({
+            "result": result,
+            "level": level,
+            "previous_level": before,
+            "target_level": target,
+            "brokers": brokers.json(),
+        }))?,
+    }
+    refusal.map_or(Ok(()), |why| Err(Stop::failed(why)))
+}
+
+/// Asks the controller for a level. Returns why that is refused, if it is.
+async fn raise(
+    client: &Client,
+    found: &FeatureLevels,
+    level: i16,
+    is_dry_run: bool,
+) -> Result<Option<String>, Stop> {
+    // A controller that does not know the feature can't name the brokers that lack it.
+    if found.controller_supports.is_none() {
+        let is_behind = |broker: &&BrokerFeature| levels(broker).is_some_and(|levels| *levels.end() < level);
+        let behind = found.brokers.iter().filter(is_behind).map(|broker| format!("broker {}", broker.broker));
+        let behind = behind.collect::<Vec<_>>().join(", ");
+        return Ok(Some(format!(
+            "format level {level} is not supported by {behind}; start them with a newer release (docs/upgrading.md)"
+        )));
+    }
+    match client.upgrade_feature(FormatLevel::FEATURE, level, is_dry_run).await {
+        Ok(()) => Ok(None),
+        Err(error) if error.code() == Some(ErrorCode::INVALID_UPDATE_VERSION) => Ok(Some(error.to_string())),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn listing(brokers: &[BrokerFeature]) -> Listing {
+    let mut listing = Listing::new(&["broker", "address", "state", "min_level", "max_level"]);
+    for broker in brokers {
+        let state = match (broker.is_fenced, broker.has_responded) {
+            (true, _) => "fenced",
+            (false, true) => "live",
+            (false, false) => "unreachable",
+        };
+        let (min, max) = levels(broker).map(RangeInclusive::into_inner).unzip();
+        listing.push(vec![json!(broker.broker), json!(broker.address), json!(state), json!(min), json!(max)]);
+    }
+    listing
+}
