@@ -23,7 +23,7 @@ use utoipa::{
 };
 use utoipa_axum::{router::OpenApiRouter, routes};
 
-use crate::{Watched, problem::Problem};
+use crate::{Watched, health, problem::Problem};
 
 /// A body, or a [`Problem`].
 #[derive(FromRequest)]
@@ -62,6 +62,9 @@ impl Modify for Login {
 /// The routes, and their description.
 pub(crate) fn router() -> Router<Watched> {
     let router = OpenApiRouter::with_openapi(Description::openapi())
+        .routes(routes!(health::live))
+        .routes(routes!(health::started))
+        .routes(routes!(health::ready))
         .routes(routes!(cluster::show))
         .routes(routes!(storage::stores))
         .routes(routes!(configs::show, configs::alter))

@@ -2,9 +2,9 @@
 //!
 //! | path | answer |
 //! |---|---|
-//! | `/livez` | 200 as long as the process answers |
-//! | `/startupz` | 200 once the broker has started |
-//! | `/readyz` | 200 if the broker does all its work, else 503 and the reasons |
+//! | `/livez` | 200 as long as the process answers, also while the broker loads |
+//! | `/startupz` | 200 once the broker has started; until then 503, like all paths below |
+//! | `/readyz` | 200 if the broker serves its shards and its replicas have caught up, else 503 and the reasons |
 //! | `/metrics` | figures for Prometheus |
 //! | `/api/v1` | administration, which `/api/v1/openapi.json` describes |
 //! | `/api/v1/sql`, `/sql/` | with the feature `sql`: statements, and the engine for browsers |
@@ -15,18 +15,24 @@
 mod api;
 mod caller;
 mod cross_site;
+mod health;
 mod machine;
 mod metric_families;
 mod metrics;
 mod problem;
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use axum::{
     Router,
     body::Body,
-    extract::{ConnectInfo, State},
-    http::{Request, StatusCode, header},
+    extract::ConnectInfo,
+    http::{Request, header},
     middleware::from_fn_with_state,
     response::{IntoResponse, Response},
     routing::get,
@@ -58,6 +64,8 @@ const HEADER_MAX: Duration = Duration::from_secs(30);
 pub struct Http {
     task: JoinHandle<()>,
     address: SocketAddr,
+    /// The routes of the broker, once it has started.
+    started: Arc<OnceLock<Router>>,
 }
 
 /// What is served.
@@ -79,21 +87,23 @@ pub struct Watched {
 }
 
 impl Http {
-    /// Serves a broker's figures.
+    /// Answers the health probes of a broker that starts, until [`Self::serve`] is called.
     ///
     /// # Errors
     /// If the listener has no address.
-    pub fn start(listener: Box<dyn Listener>, watched: Watched) -> io::Result<Self> {
-        let address = listener.local_address()?;
+    pub fn start(listener: Box<dyn Listener>) -> io::Result<Self> {
+        let (address, started) = (listener.local_address()?, Arc::new(OnceLock::new()));
+        Ok(Self { task: tokio::spawn(serve(listener, Arc::clone(&started))), address, started })
+    }
+
+    /// Serves all routes from now on: the broker has started. Only the first call counts.
+    pub fn serve(&self, watched: Watched) {
         let router = Router::new()
-            .route("/livez", get(|| async { "ok\n" }))
-            .route("/startupz", get(|| async { "ok\n" }))
-            .route("/readyz", get(ready))
             .route("/metrics", get(figures))
             .merge(api::router())
             .route_layer(from_fn_with_state(watched.clone(), caller::admit))
             .with_state(watched);
-        Ok(Self { task: tokio::spawn(serve(listener, router)), address })
+        let _ = self.started.set(router);
     }
 
     /// Where it listens.
@@ -108,13 +118,6 @@ impl Drop for Http {
     }
 }
 
-async fn ready(State(Watched { broker, .. }): State<Watched>) -> Response {
-    match broker.unready() {
-        reasons if reasons.is_empty() => "ok\n".into_response(),
-        reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n").into_response(),
-    }
-}
-
 async fn figures(caller: Caller) -> Response {
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(caller)).into_response()
 }
@@ -124,8 +127,10 @@ async fn figures(caller: Caller) -> Response {
 struct Peer(SocketAddr);
 
 /// Takes connections for as long as it runs.
-async fn serve(listener: Box<dyn Listener>, router: Router) {
-    let answer = |connection, peer| answer(connection, Peer(peer), router.clone());
+async fn serve(listener: Box<dyn Listener>, started: Arc<OnceLock<Router>>) {
+    let starting = health::while_starting();
+    let answer =
+        |connection, peer| answer(connection, Peer(peer), started.get().unwrap_or(&starting).clone());
     let failed = |error| tracing::warn!(%error, "cannot accept HTTP connections; trying again");
     serve_each(listener, CONNECTIONS_MAX, answer, failed).await;
 }

@@ -2,6 +2,7 @@
 
 mod error;
 mod folder_format;
+mod readiness;
 mod settings;
 mod start;
 

@@ -313,6 +313,17 @@ impl Stores {
         self.replicas.as_ref().is_some_and(|replicas| replicas.number().is_none())
     }
 
+    /// Ends when this broker's replica of a shard has caught up; None if this storage class has no replicas.
+    pub(crate) fn caught_up(
+        &self,
+        shard: ShardId,
+        class: StorageClass,
+    ) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let is_replicated = matches!(class, StorageClass::Replicated | StorageClass::Tiered);
+        let replicas = self.replicas.as_ref().filter(|_| is_replicated)?;
+        Some(replicas.caught_up(shard))
+    }
+
     /// Records the cluster's format level in this broker's data folders.
     pub(crate) async fn raise_folders(&self, level: FormatLevel) -> Result<(), FolderError> {
         for folder in self.folders.values() {

@@ -293,12 +293,22 @@ impl Group {
     }
 
     async fn read_all(&self) -> Result<(), Failure> {
+        let index = self.commit_index().await?;
+        self.wait_for_applied(index).await
+    }
+
+    /// Up to which entry the group has agreed, as a leader with a quorum confirms it.
+    pub(crate) async fn commit_index(&self) -> Result<u64, Failure> {
         let node = self.node.get()?;
         let forward = |leader| {
             let call = node.call(leader, None, READ, about(self.id, leader, |_| {}), ASK_MAX);
             async { read_tried(call.await, PayloadReader::u64) }
         };
-        let index = self.with_leader(|| self.read_index(), forward).await?;
+        self.with_leader(|| self.read_index(), forward).await
+    }
+
+    /// Waits until this replica has applied the log up to this entry, for [`DEADLINE`] at most.
+    pub(crate) async fn wait_for_applied(&self, index: u64) -> Result<(), Failure> {
         let applied = self.raft.wait(Some(DEADLINE)).applied_index_at_least(Some(index), "a read").await;
         applied.map(drop).map_err(|error| unanswered(error.to_string()))
     }

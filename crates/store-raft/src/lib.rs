@@ -7,6 +7,7 @@
 //! ```text
 //! driver, blobs     what a shard asks for; origins: bytes that the group has already
 //! reach, replicas   the way to a group, also for a broker without a replica of it; what others may know of the copies
+//! readiness         whether this broker's replicas have caught up
 //! group, incoming   one replica: finds the leader, proposes, reads; copies what it lacks from another one
 //! machine, state    what commands do, and where this disk has the bytes
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
@@ -37,6 +38,7 @@ mod node;
 mod operator;
 mod origins;
 mod reach;
+mod readiness;
 mod replicas;
 mod roster;
 mod runtime;

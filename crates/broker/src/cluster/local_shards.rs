@@ -44,6 +44,8 @@ struct Served {
     cluster: ArcSwapOption<Shard<Cluster>>,
     shards: ArcSwap<BTreeMap<ShardId, PartitionShard>>,
     groups: ArcSwap<BTreeMap<ShardId, GroupShard>>,
+    /// Shards whose replica on this broker has not caught up since the start.
+    catching_up: ArcSwap<BTreeMap<ShardId, ()>>,
     others: ArcSwapOption<Others>,
     /// Whether this broker has not heard of the controller for so long that others may have its shards.
     is_cut_off: AtomicBool,
@@ -101,6 +103,16 @@ impl Parts {
     /// See [`Self::is_cut_off`].
     pub fn set_cut_off(&self, is_cut_off: bool) {
         self.served.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
+    /// This broker's replica of a shard lacks entries, or has caught up.
+    pub fn set_catching_up(&self, id: ShardId, is_catching_up: bool) {
+        change(&self.served.catching_up, id, is_catching_up.then_some(&()));
+    }
+
+    /// The shards whose replicas on this broker have not caught up.
+    pub(crate) fn catching_up(&self) -> Vec<ShardId> {
+        self.served.catching_up.load().keys().copied().collect()
     }
 
     /// Whether a broker has ended. Clients that are told that its partitions have no leader ask again soon.

@@ -199,6 +199,8 @@ impl Broker {
         why.extend(
             own.filter(|(id, _)| !is_served(*id)).map(|(id, _)| format!("shard {} is not served yet", id.0)),
         );
+        let behind = self.parts.catching_up().into_iter();
+        why.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));
         why
     }
 

@@ -1,6 +1,6 @@
 //! Starts a broker: connects the stores, the shards, the broker and the network.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use klamm_broker::{Broker, Compaction, Retention, Tiering};
 use klamm_env::{Env, Listener};
@@ -10,7 +10,7 @@ use klamm_model::{ShardId, StorageClass};
 use klamm_net::Server;
 use tokio::task::JoinSet;
 
-use super::{Klamm, error::StartError, failed, folder_format, settings::Starting};
+use super::{Klamm, error::StartError, failed, folder_format, readiness, settings::Starting};
 #[cfg(feature = "sql")]
 use crate::sql::served::Served;
 use crate::{
@@ -51,14 +51,19 @@ impl Klamm {
             listeners.push((door, listener));
         }
         let plan = Plan::of(&config).map_err(StoreError::from)?;
+        let (http, http_taken) = listen_for_http(&config, &env, &certificates).await?;
         let between = certificates.between_brokers();
         let stores = Stores::open(&between, plan, &config, Patience::Wait, connect).await?;
         let failure = stores.failure();
         // A shard whose store is dead for good tries for ever: the start must not wait for it.
         let started = tokio::select! { biased;
             why = failed(failure) => Err(StartError::Failed(why)),
-            started = Box::pin(Self::start_on(&config, env, between, listeners, stores, certificates)) => started,
+            started = Box::pin(Self::start_on(&config, env, between, listeners, stores, certificates, http)) => started,
         }?;
+        if let Some(error) = http_taken {
+            let address = &config.http;
+            tracing::info!(%address, %error, "nothing is served by HTTP; --http chooses another address");
+        }
         let Self { env, broker, stores, .. } = &started;
         tracing::info!(
             version = env!("CARGO_PKG_VERSION"),
@@ -83,6 +88,7 @@ impl Klamm {
         listeners: Vec<(Door, Box<dyn Listener>)>,
         stores: Stores,
         certificates: Certificates,
+        http: Option<Http>,
     ) -> Result<Self, StartError> {
         let stores = Arc::new(stores);
         let start = Starting { config, stores: &stores };
@@ -132,6 +138,10 @@ impl Klamm {
         let is_tiered = stores.plan.classes().contains(&StorageClass::Tiered);
         let tiering = is_tiered.then(|| Tiering::start(Arc::clone(&broker), interval));
         let server = Arc::new(server);
+        // Only health checks ask.
+        if http.is_some() || !config.grpc.is_empty() {
+            readiness::start(&stores, &parts, &mut tasks);
+        }
         let tuning = Tuning::start(config.clone(), id, parts, &broker, &server);
         let seen = Seen::default();
         let below = Arc::new(OfBroker {
@@ -150,9 +160,11 @@ impl Klamm {
             #[cfg(feature = "sql")]
             sql: sql.as_ref().map(|sql| sql.http.clone()),
         };
-        let http = start.http(watched, &certificates).await?;
         #[cfg(feature = "grpc")]
         let grpc = start.grpc(&env, &broker, &certificates).await?;
+        if let Some(http) = &http {
+            http.serve(watched);
+        }
         let (weak_server, weak_broker) = (Arc::downgrade(&server), Arc::downgrade(&broker));
         let folder = stores.plan.folder();
         let watch = Watch::start(env.clone(), folder, weak_server, weak_broker, seen);
@@ -181,28 +193,30 @@ impl Klamm {
     }
 }
 
-impl Starting<'_> {
-    /// Serves health and metrics. Several brokers of a machine need not choose addresses: the default is the first one's.
-    async fn http(&self, watched: Watched, certificates: &Certificates) -> Result<Option<Http>, StartError> {
-        let address = &self.config.http;
-        if address.is_empty() {
-            return Ok(None);
-        }
-        let refused = |error| StartError::Listen { address: address.clone(), error };
-        let listener = match watched.env.net.listen(address).await {
-            Err(error) if !self.config.sources.of("http").is_set() => {
-                tracing::info!(%address, %error, "nothing is served by HTTP; --http chooses another address");
-                return Ok(None);
-            }
-            listener => listener.map_err(refused)?,
-        };
-        let listener = match certificates.of_http() {
-            Some(tls) => tls.secure(listener),
-            None => listener,
-        };
-        Http::start(listener, watched).map(Some).map_err(refused)
+/// Answers health probes from now on. Several brokers of a machine need not choose addresses: the default is the first one's, and the
+/// others get the reason instead of a server.
+async fn listen_for_http(
+    config: &Config,
+    env: &Env,
+    certificates: &Certificates,
+) -> Result<(Option<Http>, Option<io::Error>), StartError> {
+    let address = &config.http;
+    if address.is_empty() {
+        return Ok((None, None));
     }
+    let refused = |error| StartError::Listen { address: address.clone(), error };
+    let listener = match env.net.listen(address).await {
+        Err(error) if !config.sources.of("http").is_set() => return Ok((None, Some(error))),
+        listener => listener.map_err(refused)?,
+    };
+    let listener = match certificates.of_http() {
+        Some(tls) => tls.secure(listener),
+        None => listener,
+    };
+    Ok((Some(Http::start(listener).map_err(refused)?), None))
+}
 
+impl Starting<'_> {
     /// Serves gRPC, if that is wanted.
     #[cfg(feature = "grpc")]
     async fn grpc(

@@ -73,7 +73,9 @@ spec:
             - { name: KLAMM_{{ $key | trimPrefix "klamm." | upper | replace "." "_" }}, value: {{ $text | quote }} }
             {{- end }}
           ports: [{ name: kafka, containerPort: 9092 }, { name: peers, containerPort: 9093 }, { name: http, containerPort: 8080 }]
-          startupProbe: { httpGet: { path: /startupz, port: http }, periodSeconds: 2, failureThreshold: 150 }
+          # /livez answers while a broker loads or waits for its peers, so a long start is not killed.
+          startupProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 2, failureThreshold: 150 }
+          # A rolling update goes on once this broker's replicas have caught up.
           readinessProbe: { httpGet: { path: /readyz, port: http }, periodSeconds: 5 }
           livenessProbe: { httpGet: { path: /livez, port: http }, periodSeconds: 20, failureThreshold: 6 }
           resources: {{ toJson .Values.resources }}

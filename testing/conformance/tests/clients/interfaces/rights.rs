@@ -66,11 +66,14 @@ fn check(broker: &Fixture, what: &str, rights: &str, succeeds: impl Fn(&str) -> 
     assert!(succeeds(&broker.token(&user)), "{what} needs more than {rights}");
 }
 
-/// All of the OpenAPI description, as `METHOD PATH`.
+/// All of the OpenAPI description but the health probes, as `METHOD PATH`.
 pub(super) fn routes(broker: &Fixture) -> BTreeSet<String> {
     let description: Value = serde_json::from_str(&broker.admin("GET /api/v1/openapi.json")).unwrap();
     let mut routes = BTreeSet::new();
-    for (path, methods) in description["paths"].as_object().unwrap() {
+    let paths = description["paths"].as_object().unwrap().iter();
+    for (path, methods) in
+        paths.filter(|(path, _)| !["/livez", "/startupz", "/readyz"].contains(&path.as_str()))
+    {
         routes.extend(
             methods.as_object().unwrap().keys().map(|method| format!("{} {path}", method.to_uppercase())),
         );

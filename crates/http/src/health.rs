@@ -1,0 +1,56 @@
+//! The probes `/livez`, `/startupz` and `/readyz`. They need no login, and are answered while the broker loads.
+
+use axum::{
+    Router,
+    extract::State,
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+    routing::get,
+};
+
+use crate::Watched;
+
+const OK: &str = "ok\n";
+
+/// Whether the process answers, also while the broker loads
+#[utoipa::path(get, path = "/livez", tag = "health", responses(
+    (status = 200, description = "The process answers", body = String, content_type = "text/plain")
+))]
+pub(crate) async fn live() -> &'static str {
+    OK
+}
+
+/// Whether the broker has loaded, and serves clients
+#[utoipa::path(get, path = "/startupz", tag = "health", responses(
+    (status = 200, description = "The broker has started", body = String, content_type = "text/plain"),
+    (status = 503, description = "It loads, or waits for its stores or its peers", body = String, content_type = "text/plain")
+))]
+pub(crate) async fn started() -> &'static str {
+    OK
+}
+
+/// Whether the broker serves all its shards, and its replicas have caught up
+#[utoipa::path(get, path = "/readyz", tag = "health", responses(
+    (status = 200, description = "The broker is ready", body = String, content_type = "text/plain"),
+    (status = 503, description = "It is not; a line for each reason", body = String, content_type = "text/plain")
+))]
+pub(crate) async fn ready(State(watched): State<Watched>) -> Response {
+    match watched.broker.unready() {
+        reasons if reasons.is_empty() => OK.into_response(),
+        reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n").into_response(),
+    }
+}
+
+/// All routes until the broker has started. Each response closes its connection, so that the next request may get the real ones.
+pub(crate) fn while_starting() -> Router {
+    Router::new().route("/livez", get(live_while_starting)).fallback(starting)
+}
+
+async fn live_while_starting() -> Response {
+    ([(header::CONNECTION, "close")], OK).into_response()
+}
+
+async fn starting() -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, [(header::CONNECTION, "close")], "the broker is starting\n")
+        .into_response()
+}

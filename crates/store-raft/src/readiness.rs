@@ -1,0 +1,44 @@
+//! Whether this broker's replicas have caught up, so that another broker may be stopped.
+
+use std::{sync::Arc, time::Duration};
+
+use klamm_model::ShardId;
+use tokio::time::sleep;
+
+use crate::{Replicas, node::Node};
+
+/// A group without a leader for so long lacks its quorum. Only other brokers can give it one, so waiting would hold up their restart.
+const LEADERLESS_MAX: Duration = Duration::from_secs(30);
+/// Between two looks at a replica that has not started.
+const LOOK: Duration = Duration::from_millis(100);
+
+impl Replicas {
+    /// Ends when this broker's replica of a shard has what its group had committed at the call. It waits as long as the group has a
+    /// leader, and not at all if the shard's replicas are on other brokers.
+    pub fn caught_up(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<> {
+        catch_up(Arc::clone(&self.node), shard.0)
+    }
+}
+
+async fn catch_up(node: Arc<Node>, id: u32) {
+    let (mut target, mut led) = (None, node.env.clock.monotonic());
+    while node.known_cluster().is_some_and(|cluster| node.is_placed(&cluster, id)) {
+        // On an empty disk, the leader's first message starts the replica.
+        let group = node.started().into_iter().find(|group| group.id == id);
+        if let Some(group) = group
+            && let Ok(index) = group.commit_index().await
+        {
+            // The first one: under load, a replica that chased the newest would never arrive.
+            let index = *target.get_or_insert(index);
+            if group.wait_for_applied(index).await.is_ok() {
+                return;
+            }
+            led = node.env.clock.monotonic();
+        }
+        if node.env.clock.monotonic() > led + LEADERLESS_MAX {
+            tracing::warn!(shard = id, "a shard's replicas have no leader; readiness does not wait for them");
+            return;
+        }
+        sleep(LOOK).await;
+    }
+}
