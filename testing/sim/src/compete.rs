@@ -1,4 +1,4 @@
-//! `sim objects`, `sim cluster` and `sim disks`: seeds of several brokers.
+//! `sim objects`, `sim cluster`, `sim disks` and `sim upgrades`: seeds of several brokers.
 
 use std::ops::Range;
 
@@ -20,6 +20,8 @@ pub(crate) enum World {
     Cluster,
     /// Whole brokers over their own disks.
     Disks,
+    /// Whole brokers of mixed format levels.
+    Upgrades,
 }
 
 impl World {
@@ -29,6 +31,7 @@ impl World {
             Self::Objects => "objects",
             Self::Cluster => "cluster",
             Self::Disks => "disks",
+            Self::Upgrades => "upgrades",
         }
     }
 
@@ -37,6 +40,7 @@ impl World {
             Self::Objects => objects::run(seed),
             Self::Cluster => cluster::run(seed, Kept::InOneStore),
             Self::Disks => cluster::run(seed, Kept::OnTheirDisks),
+            Self::Upgrades => cluster::run_upgrades(seed),
         }
     }
 }

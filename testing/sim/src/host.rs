@@ -3,6 +3,7 @@
 use std::sync::{Arc, atomic::AtomicBool};
 
 use klamm::{Config, Env, Klamm};
+use klamm_model::{FormatLevel, is_newer};
 use klamm_store::ConnectError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -11,6 +12,7 @@ use crate::{
     Dice, Log, Time,
     disk::SimDisk,
     env::{SimClock, SimEntropy, SimNet},
+    releases::Releases,
     stores::RemoteStore,
 };
 
@@ -43,6 +45,8 @@ pub(crate) struct Host {
     net: SimNet,
     /// Whether the broker's connections are reset now and then.
     pub(crate) resets: Arc<AtomicBool>,
+    /// Chooses the release of each start, where brokers have mixed format levels.
+    pub(crate) releases: Option<Releases>,
 }
 
 impl Host {
@@ -79,7 +83,7 @@ impl Host {
         let net = SimNet::new(Dice::new(seed, &format!("broker's net {number}")), log.clone());
         let net = net.resetting(Arc::clone(&resets));
         let name = format!("broker{number}");
-        Self { name, config, time, log, disk, control, remote: None, entropy, net, resets }
+        Self { name, config, time, log, disk, control, remote: None, entropy, net, resets, releases: None }
     }
 
     /// With a remote store beside the disk.
@@ -98,8 +102,15 @@ impl Host {
             disk: self.disk.mount(),
             net: Arc::new(self.net.clone()),
         };
-        let (config, log, stopping) = (self.config.clone(), self.log.clone(), self.control.renew());
+        let (mut config, log, stopping) = (self.config.clone(), self.log.clone(), self.control.renew());
         let (name, disk, remote) = (self.name.clone(), self.disk.clone(), self.remote.clone());
+        let old_release = self.releases.clone().filter(|releases| releases.start(&name));
+        if self.releases.is_some() {
+            config.klamm_format_level_initial = Some(FormatLevel::FIRST.0.into());
+        }
+        if old_release.is_some() {
+            config.klamm_format_level_max = Some(FormatLevel::FIRST.0.into());
+        }
         async move {
             let clock = Arc::clone(&env.clock);
             let connect = move |url: &str| match &remote {
@@ -114,8 +125,16 @@ impl Host {
                     log.note(&name, format_args!("does not start: {error}"));
                     return Ok(());
                 }
+                Err(error) if old_release.is_some() && is_newer(&error.to_string()) => {
+                    log.note(&name, format_args!("is refused: {error}"));
+                    log.count("work: old brokers refused after the raise", 1);
+                    return Ok(());
+                }
                 Err(error) => return Err(error.into()),
             };
+            if let Some(releases) = &old_release {
+                releases.old_serves(&name);
+            }
             log.note(&name, format_args!("serves"));
             let why = tokio::select! { biased;
                 why = klamm.failed() => why,

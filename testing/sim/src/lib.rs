@@ -14,7 +14,7 @@
 //! - `days` simulates days of retention in accelerated time.
 //! - `rot` flips bits on the disk.
 //! - `objects` runs shards in a simulated object store, and several owners compete for them.
-//! - `cluster` runs several whole brokers over one object store.
+//! - `cluster` runs several whole brokers over one object store. `releases` gives them mixed format levels.
 
 mod batch;
 mod chaos;
@@ -35,6 +35,7 @@ mod plain;
 mod producer;
 mod promises;
 mod reader;
+mod releases;
 mod rng;
 mod run;
 mod stores;

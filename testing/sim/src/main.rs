@@ -90,6 +90,8 @@ enum Command {
     Cluster(compete::Seeds),
     /// Runs several whole brokers that replicate everything to each other's disks, with power cuts and cuts of the network.
     Disks(compete::Seeds),
+    /// Runs several whole brokers that are upgraded and rolled back under faults, while a client tries to raise the format level.
+    Upgrades(compete::Seeds),
     /// Runs a seed twice, in two processes, and compares the logs: they must be equal.
     Meta {
         /// The seed; or how many seeds from 0 on.
@@ -128,6 +130,7 @@ fn main() -> ExitCode {
         (Some(Command::Objects(seeds)), _) => seeds.run(World::Objects),
         (Some(Command::Cluster(seeds)), _) => seeds.run(World::Cluster),
         (Some(Command::Disks(seeds)), _) => seeds.run(World::Disks),
+        (Some(Command::Upgrades(seeds)), _) => seeds.run(World::Upgrades),
         (Some(Command::Days { seed, hours }), _) => {
             days(seed, hours).map(|told| println!("{told}\ntest result: ok. 1 passed; 0 failed"))
         }

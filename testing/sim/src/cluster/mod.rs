@@ -5,7 +5,7 @@
 //! - `admin`, `writer`, `reader` and `committer` are clients, and so are the members of `crate::member`. `topic_churn` makes and deletes
 //!   a topic again and again; `reassigner` has partitions move between brokers, `onlooker` looks at offsets,
 //!   and `forker` compares forks with their source. `transactor` writes in transactions, and `auditor` checks what became of them.
-//!   `keeper` has a compacted topic. `operator` gives brokers other disks.
+//!   `keeper` has a compacted topic. `operator` gives brokers other disks, and `upgrader` other releases.
 
 mod admin;
 mod auditor;
@@ -21,7 +21,8 @@ mod reader;
 mod reassigner;
 mod topic_churn;
 mod transactor;
+mod upgrader;
 mod world;
 mod writer;
 
-pub use world::{Kept, run};
+pub use world::{Kept, run, run_upgrades};

@@ -18,6 +18,7 @@ use super::{
     reassigner::Reassigner,
     topic_churn::TopicChurn,
     transactor::{self, Transactor},
+    upgrader::Upgrader,
     writer::{IN_FLIGHT_MAX, Writer},
 };
 use crate::{
@@ -29,6 +30,7 @@ use crate::{
     member::{Kind, Member, Place, Way},
     model::{Life, Model, Phase, Shared},
     promises::NOT_CONVERGED,
+    releases::Releases,
     run::{Counts, Outcome, judge, network, watched},
     stores::RemoteStore,
 };
@@ -49,20 +51,31 @@ pub enum Kept {
 
 /// Runs a seed.
 pub fn run(seed: u64, kept: Kept) -> Outcome {
+    run_with(seed, kept, false)
+}
+
+/// Runs a seed whose brokers are upgraded and rolled back, while a client tries to raise the format level. Even seeds keep everything in
+/// one store, odd ones on the brokers' disks. Each seed needs a process of its own.
+pub fn run_upgrades(seed: u64) -> Outcome {
+    run_with(seed, if seed.is_multiple_of(2) { Kept::InOneStore } else { Kept::OnTheirDisks }, true)
+}
+
+fn run_with(seed: u64, kept: Kept, is_upgrading: bool) -> Outcome {
     let time = Time::default();
     let log = Log::new(time.clone());
     // The store fails now and then, and brokers say so. A shard that halts ends its broker, and that ends the run.
     log.tolerate_all();
-    watched(log.clone(), || simulate(seed, kept, &time, &log))
+    watched(log.clone(), || simulate(seed, kept, is_upgrading, &time, &log))
 }
 
-fn simulate(seed: u64, kept: Kept, time: &Time, log: &Log) -> (Vec<String>, Counts) {
+fn simulate(seed: u64, kept: Kept, is_upgrading: bool, time: &Time, log: &Log) -> (Vec<String>, Counts) {
     let mut dice = Dice::new(seed, "cluster");
     let mut sim = network(seed, &mut dice, DURATION_MAX);
     let brokers = match kept {
         Kept::InOneStore => dice.within(1..BROKERS_MAX + 1) as usize,
         Kept::OnTheirDisks => *dice.pick(&[1, 2, 3, 3, 3, 3, 5]),
     };
+    let brokers = if is_upgrading { brokers.clamp(2, 3) } else { brokers };
     let calm_at = dice.within(10_000..40_000);
     log.note("world", format_args!("{brokers} brokers, calm at {calm_at}"));
     #[cfg(feature = "planted")]
@@ -71,12 +84,27 @@ fn simulate(seed: u64, kept: Kept, time: &Time, log: &Log) -> (Vec<String>, Coun
         klamm_model::repeat_calls();
     }
     let remote = (kept == Kept::InOneStore).then(|| RemoteStore::shared(seed, log.clone()));
-    let start = |number| start(seed, number, brokers, time, log, remote.as_ref(), &mut sim);
-    let hosts = (0..brokers).map(start).collect();
+    let releases = is_upgrading.then(|| Releases::new(Dice::new(seed, "releases"), log.clone(), calm_at));
+    let (mut hosts, mut controls) = (Vec::new(), Vec::new());
+    for number in 0..brokers {
+        let (mut host, target) = broker(seed, number, brokers, time, log, remote.as_ref());
+        let name = host.config.peer_host.clone();
+        host.releases.clone_from(&releases);
+        controls.push((name.clone(), host.control.clone()));
+        sim.host(name.as_str(), move || host.live());
+        hosts.push(target);
+    }
     let clients = Clients { seed, brokers, until_ms: calm_at, model: Model::shared(), log: log.clone() };
     let (names, model) = (clients.start(&mut dice, &mut sim), clients.model.clone());
     let wipe = Wipe::default();
-    if kept == Kept::OnTheirDisks && brokers > 2 && dice.one_in(2) {
+    if let Some(releases) = releases.clone() {
+        let guide = clients.guide("upgrader".to_owned());
+        let upgrader = Upgrader { guide, releases, hosts: controls, until_ms: calm_at };
+        sim.client("upgrader", async move {
+            upgrader.run().await;
+            Ok(())
+        });
+    } else if kept == Kept::OnTheirDisks && brokers > 2 && dice.one_in(2) {
         let net = SimNet::new(Dice::new(seed, "operator's net"), log.clone());
         let (dice, log, wipe) = (Dice::new(seed, "operator"), log.clone(), wipe.clone());
         let changes = Changes { brokers, until_ms: calm_at, log, dice, net, wipe };
@@ -100,6 +128,10 @@ fn simulate(seed: u64, kept: Kept, time: &Time, log: &Log) -> (Vec<String>, Coun
                 break;
             }
         };
+        if let Some(violation) = releases.as_ref().and_then(Releases::violation) {
+            problems.push(violation);
+            break;
+        }
         if is_done && faults.may_end(now) {
             problems.extend(faults.judge(now));
             break;
@@ -135,16 +167,15 @@ fn simulate(seed: u64, kept: Kept, time: &Time, log: &Log) -> (Vec<String>, Coun
     (problems, Counts { millis, operations: model.operations, read: model.read, faults: log.counts() })
 }
 
-/// Starts a broker that keeps everything in the store that all share, or else on its disk.
-fn start(
+/// A broker that keeps everything in the store that all share, or else on its disk; and its host as faults see it.
+fn broker(
     seed: u64,
     number: usize,
     brokers: usize,
     time: &Time,
     log: &Log,
     remote: Option<&RemoteStore>,
-    sim: &mut turmoil::Sim<'_>,
-) -> faults::Host {
+) -> (Host, faults::Host) {
     let (name, control) = (format!("broker{number}"), Control::default());
     let disk = SimDisk::new(&format!("disk{number}"), Dice::new(seed, "disk"), log.clone()).of(&name);
     let clock = time.elsewhere();
@@ -164,8 +195,7 @@ fn start(
     host.config.advertised_address = Some(guide::address(number));
     host.config.peer_listen = "0.0.0.0:9093".to_owned();
     host.config.peer_host = name.clone();
-    sim.host(name.as_str(), move || host.live());
-    faults::Host::new(name, control, clock, store)
+    (host, faults::Host::new(name, control, clock, store))
 }
 
 /// The clients of a run. Each kind is on a host of its own.
