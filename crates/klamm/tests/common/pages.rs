@@ -66,8 +66,10 @@ pub(crate) fn is_true(name: &str) {
         "-c",
         &format!("postgres={}", if name == "sql.md" { &postgres } else { "" }),
     ];
+    // A page may begin with `klamm dev` and flags of its own.
+    let flags = examples[0].line.strip_prefix("klamm dev ").unwrap_or_default().split_whitespace();
     let mut broker =
-        Process::spawn(command(binary()).args(args).env("KLAMM_HTTP", &http)).expect("it starts");
+        Process::spawn(command(binary()).args(args).args(flags).env("KLAMM_HTTP", &http)).expect("it starts");
     let address = broker.ready(limit).expect("it serves");
     let path = search_path();
     // A build without optimisation gets fewer trips. They still fill more than an hour in each partition.
@@ -77,7 +79,7 @@ pub(crate) fn is_true(name: &str) {
         .expect("it is written");
     let mut wrong = Vec::new();
     for Example { line, output } in examples {
-        if line == "klamm dev" {
+        if line == "klamm dev" || line.starts_with("klamm dev -c ") {
             continue; // it runs already
         }
         let run = line.replace("localhost:8080", &http).replace("localhost:5432", &postgres);

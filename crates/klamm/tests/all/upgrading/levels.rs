@@ -1,0 +1,98 @@
+//! A cluster stays at its level until it is raised, and that needs all its brokers.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::{AT_LEVEL_1, OLD, Site, stop, wait_for};
+use crate::common::stores::{Broker, all};
+
+const CREATE_GATED: &str = "klamm topic create gated -c klamm.validate.compressed=false";
+
+/// What `klamm cluster upgrade` prints as JSON. It must succeed.
+fn upgrade(broker: &Broker, flags: &str) -> Value {
+    serde_json::from_str(&broker.run(&format!("klamm cluster upgrade -o json {flags}"))).unwrap()
+}
+
+/// The result and the cluster's level.
+fn outcome(broker: &Broker, flags: &str) -> Value {
+    let said = upgrade(broker, flags);
+    json!([said["result"], said["level"]])
+}
+
+fn format(site: &Site, id: u32) -> String {
+    fs::read_to_string(site.data(id).join("format")).unwrap()
+}
+
+#[test]
+fn a_new_cluster_begins_at_the_newest_level() {
+    let site = Site::new("");
+    let broker = site.start(1, "");
+    let brokers =
+        json!([{"broker": 1, "address": broker.address, "state": "live", "min_level": 1, "max_level": 2}]);
+    let expected = json!({"result": "unchanged", "level": 2, "previous_level": 2, "target_level": 2, "brokers": brokers});
+    assert_eq!(upgrade(&broker, ""), expected);
+    assert_eq!(format(&site, 1), "klamm data format 3\n");
+    broker.run(CREATE_GATED);
+}
+
+#[test]
+fn one_broker_can_go_back_until_the_level_is_raised() {
+    let site = Site::new("");
+    site.start(1, AT_LEVEL_1).run("seq 1 3 | klamm produce numbers -q");
+
+    let broker = site.start(1, "-c authorization=acls");
+    let said = broker.run("! klamm cluster upgrade 2>&1");
+    assert!(said.contains("CLUSTER_AUTHORIZATION_FAILED"), "{said}");
+    drop(broker);
+
+    let broker = site.start(1, "");
+    assert_eq!(outcome(&broker, "--dry-run"), json!(["possible", 1]));
+    let said = broker.run(&format!("! {CREATE_GATED} 2>&1"));
+    assert!(said.contains("needs format level 2") && said.contains("`klamm cluster upgrade`"), "{said}");
+    assert_eq!(format(&site, 1), "klamm data format 2\n");
+    drop(broker);
+
+    let broker = site.start(1, OLD);
+    let said = broker.run("! klamm cluster upgrade 2>&1");
+    assert!(said.contains("broker 1 supports up to level 1"), "{said}");
+    drop(broker);
+
+    let broker = site.start(1, "");
+    assert_eq!(outcome(&broker, ""), json!(["raised", 2]));
+    wait_for("feature changed feature=klamm.format.level version=2 principal=", || site.log(1));
+    wait_for("klamm data format 3", || format(&site, 1));
+    broker.run(CREATE_GATED);
+    drop(broker);
+
+    site.check_refused_for_newer(1, OLD);
+    let broker = site.start(1, AT_LEVEL_1);
+    assert_eq!(outcome(&broker, ""), json!(["unchanged", 2]));
+    assert_eq!(all(&broker), [1, 2, 3]);
+}
+
+#[test]
+fn an_old_broker_of_three_blocks_the_raise_also_while_it_is_down() {
+    let site = Site::replicated(3);
+    let launched = [site.launch(1, AT_LEVEL_1), site.launch(2, AT_LEVEL_1), site.launch(3, OLD)];
+    let [one, two, old] = launched.map(|broker| broker.ready());
+    one.run("klamm topic create numbers -p 3 && seq 1 30 | klamm produce numbers -q");
+    // The controller may change meanwhile, and a command that meets that fails for another reason.
+    let attempt = || two.run("klamm cluster upgrade 2>&1 || true");
+    wait_for("broker 3 supports up to level 1", attempt);
+    drop(old);
+    wait_for("broker 3 is fenced and supports up to level 1", attempt);
+    assert_eq!([1, 2, 3].map(|id| format(&site, id)), ["klamm data format 2\n"; 3]);
+
+    let three = site.start(3, "");
+    wait_for("can be raised from 1 to 2", || two.run("klamm cluster upgrade --dry-run 2>&1 || true"));
+    wait_for("at format level 2", attempt);
+    for id in 1..=3 {
+        wait_for("klamm data format 3", || format(&site, id));
+    }
+    stop(three);
+    site.check_refused_for_newer(3, OLD);
+    let mut numbers = all(&site.start(3, ""));
+    numbers.dedup();
+    assert_eq!(numbers, (1..=30).collect::<Vec<u32>>());
+}
