@@ -3,6 +3,7 @@
 mod balance;
 mod change;
 mod served;
+mod upgrade;
 
 use clap::{Args, Subcommand};
 use klamm_client::{Client, ConfigChange, ConfigOwner};
@@ -70,6 +71,16 @@ Examples:
         #[arg(long)]
         undo: bool,
     },
+    /// Raise the cluster's format level, once all brokers run a release that supports it
+    #[command(after_help = "\
+Until then, brokers can go back to the earlier release. Afterwards they can't: the level is never lowered. The command fails, and
+names the brokers, if some don't support the newest level.
+
+Examples:
+  klamm cluster upgrade --dry-run        only check whether the level can be raised
+  klamm cluster upgrade
+  klamm cluster upgrade -o json")]
+    Upgrade(upgrade::UpgradeArgs),
     #[command(flatten)]
     Change(change::Change),
 }
@@ -97,6 +108,7 @@ pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), 
         ClusterCommand::Brokers { list } => brokers(&client, &list).await,
         ClusterCommand::Shards { list } => shards(&client, &list).await,
         ClusterCommand::Balance(args) => balance::run(&client, &args).await,
+        ClusterCommand::Upgrade(args) => upgrade::run(&client, &args).await,
         ClusterCommand::Change(_) => unreachable!("it needs no client"),
         ClusterCommand::Drain { broker, undo } => {
             let change = ConfigChange::Set("klamm.broker.drain".to_owned(), (!undo).to_string());

@@ -11,5 +11,6 @@ mod facade;
 mod help;
 mod log;
 mod stores;
+mod upgrading;
 
 const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
