@@ -1,0 +1,122 @@
+"""Writing, reading and waiting with librdkafka, for the workload and for the tests."""
+
+import time
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
+from typing import Any, TypeVar
+
+from cluster import Cluster
+from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic, OffsetSpec
+from processes import DEADLINE_S, wait_for
+
+Partition = tuple[str, int]
+T = TypeVar("T")
+# While shards move between brokers.
+TRANSIENT = [
+    KafkaError.LEADER_NOT_AVAILABLE,
+    KafkaError.NOT_LEADER_FOR_PARTITION,
+    KafkaError.UNKNOWN_TOPIC_OR_PART,
+    KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+    KafkaError.COORDINATOR_NOT_AVAILABLE,
+    KafkaError.NOT_COORDINATOR,
+]
+
+
+def retried(request: Callable[..., T], *arguments: object, **keywords: object) -> T:
+    """For the requests that librdkafka does not repeat by itself."""
+    deadline = time.monotonic() + DEADLINE_S
+    while True:
+        try:
+            return request(*arguments, **keywords)
+        except KafkaException as error:
+            if error.args[0].code() not in TRANSIENT or time.monotonic() > deadline:
+                raise
+        time.sleep(0.2)
+
+
+def results(futures: Mapping[Any, Any]) -> list[Any]:
+    return [future.result(DEADLINE_S) for future in futures.values()]
+
+
+def topics(cluster: Cluster) -> dict[str, int]:
+    """The number of partitions of each topic."""
+    return {name: len(topic.partitions) for name, topic in cluster.admin.list_topics(timeout=DEADLINE_S).topics.items()}
+
+
+def create_topic(cluster: Cluster, name: str, partitions: int = 1, config: dict[str, str] | None = None) -> None:
+    results(cluster.admin.create_topics([NewTopic(name, partitions, config=config or {})]))
+    wait_for(f"topic {name} is listed", lambda: name in topics(cluster))
+
+
+def delete_records(cluster: Cluster, topic: str, partition: int, before: int) -> None:
+    retried(lambda: results(cluster.admin.delete_records([TopicPartition(topic, partition, before)])))
+
+
+def new_producer(cluster: Cluster, **settings: object) -> Any:
+    return Producer(cluster.client(enable_idempotence=True, topic_metadata_refresh_interval_ms=1000, **settings))
+
+
+def send(producer: Any, topic: str, records: Iterable[dict[str, Any]], partition: int = 0) -> None:
+    """Returns when all are acknowledged. Each record is the keyword arguments of `produce`."""
+    errors = []
+    for record in records:
+        producer.produce(topic, partition=partition, on_delivery=lambda error, _: errors.append(error), **record)
+    if producer.flush(DEADLINE_S) or any(errors):
+        raise RuntimeError(f"not all records were written to {topic}: {errors}")
+
+
+def offsets(cluster: Cluster, partitions: Iterable[Partition], spec: Any, committed: bool = False) -> dict[Partition, int]:
+    wanted = {TopicPartition(*partition): spec for partition in partitions}
+    level = IsolationLevel.READ_COMMITTED if committed else IsolationLevel.READ_UNCOMMITTED
+
+    def ask() -> dict[Partition, int]:
+        futures = cluster.admin.list_offsets(wanted, isolation_level=level)
+        return {(each.topic, each.partition): future.result(DEADLINE_S).offset for each, future in futures.items()}
+
+    return retried(ask)
+
+
+def unstable(cluster: Cluster, names: Iterable[str]) -> set[str]:
+    """The topics whose first partition has an open transaction."""
+    partitions = [(name, 0) for name in names]
+    stable, ends = (offsets(cluster, partitions, OffsetSpec.latest(), committed) for committed in (True, False))
+    return {name for name, index in partitions if stable[name, index] != ends[name, index]}
+
+
+def read(cluster: Cluster, partitions: Iterable[Partition], isolation: str = "read_committed") -> dict[Partition, list[Any]]:
+    """All messages that a consumer gets."""
+    messages: dict[Partition, list[Any]] = {partition: [] for partition in partitions}
+    unfinished = set(messages)
+    settings = {"enable_auto_commit": False, "enable_partition_eof": True, "check_crcs": True, "fetch_wait_max_ms": 20}
+    with closing(Consumer(cluster.client(group_id="reader", isolation_level=isolation, **settings))) as consumer:
+        consumer.assign([TopicPartition(*partition, OFFSET_BEGINNING) for partition in messages])
+        while unfinished:
+            message = consumer.poll(DEADLINE_S)
+            if message is None:
+                raise TimeoutError(f"these partitions were not read to their ends: {sorted(unfinished)}")
+            partition = (message.topic(), message.partition())
+            if not message.error():
+                messages[partition].append(message)
+            elif message.error().code() == KafkaError._PARTITION_EOF:
+                unfinished.discard(partition)
+            else:
+                raise KafkaException(message.error())
+    return messages
+
+
+def values(cluster: Cluster, topic: str) -> list[bytes | None]:
+    """The committed values of the first partition."""
+    return [message.value() for message in read(cluster, [(topic, 0)])[topic, 0]]
+
+
+def static_member(cluster: Cluster, group: str, topic: str) -> Any:
+    """A static member does not leave its group when it is closed, so it is stored with its assignment."""
+    settings = {"group_instance_id": "member-1", "session_timeout_ms": 1_800_000, "max_poll_interval_ms": 1_800_000}
+    consumer = Consumer(cluster.client(group_id=group, enable_auto_commit=False, auto_offset_reset="earliest", **settings))
+    consumer.subscribe([topic])
+    return consumer
+
+
+def view_has_read_all(cluster: Cluster) -> bool:
+    return [(view["state"], view["lag"]) for view in cluster.sql("SHOW QUERIES")] == [("running", 0)]

@@ -1,0 +1,134 @@
+"""The backends, and the brokers of one binary over one of them."""
+
+import subprocess
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import psycopg
+from confluent_kafka.admin import AdminClient
+from processes import DEADLINE_S, PASSWORD, claim_port, run, spawn, wait_for, wait_for_line
+from servers import S3, S3_CREDENTIALS, Postgres, Redis, Server, temporary
+
+# It has one backend, and no transactions, compaction, forks, users, ACLs, quotas or SQL.
+FIRST_RELEASE = "4549bc0"
+
+
+@dataclass(frozen=True)
+class Backend:
+    server: type[Server] | None = None
+    # {} stands for the server's URL.
+    settings: dict[str, str] = field(default_factory=dict)
+    # How many brokers replicate with Raft.
+    replicas: int = 0
+    has_sql: bool = False
+
+
+BACKENDS = {
+    "folder": Backend(has_sql=True),
+    "raft": Backend(replicas=3),
+    "tiered": Backend(S3, {"store": "tiered+{}", "log.local.retention.ms": "1", "remote.log.manager.task.interval.ms": "500"}, replicas=1),
+    "objects": Backend(S3, {"store": "{}"}, has_sql=True),
+    "postgres": Backend(Postgres, {"store": "{}"}),
+    "redis": Backend(Redis, {"store": "{}"}),
+    "slatedb": Backend(S3, {"store": "{}", "store.index": "slatedb+{}"}),
+}
+
+COMMON_SETTINGS = {
+    # Nothing expires, however old a fixture is.
+    "log.retention.ms": "-1",
+    "offsets.retention.minutes": "2147483647",
+    "auto.create.topics.enable": "false",
+    "group.initial.rebalance.delay.ms": "0",
+    "klamm.journal.file.bytes": "1MiB",
+    "offset.metadata.max.bytes": "32000",
+}
+LATER_SETTINGS = {"http": "", "sql.priority": "normal", "super.users": "User:ANONYMOUS;User:analyst"}
+
+
+class Cluster:
+    """Brokers with relative data directories and free ports. `is_first` limits them to the keys of the first release."""
+
+    def __init__(self, stack: ExitStack, binary: Path, backend: Backend, is_first: bool, host: str, ports: range) -> None:
+        self.stack, self.binary, self.backend, self.is_first = stack, binary.resolve(), backend, is_first
+        self.folder = temporary(stack)
+        self.server = backend.server(stack) if backend.server else None
+        self.processes: list[subprocess.Popen[bytes]] = []
+
+        def addresses() -> list[str]:
+            return [f"{host}:{claim_port(stack, host, ports)}" for _ in range(max(backend.replicas, 1))]
+
+        self.plain, self.sasl, self.peers, self.postgres = addresses(), addresses(), addresses(), addresses()
+
+    def settings(self, index: int, compacts: bool) -> dict[str, str]:
+        settings = COMMON_SETTINGS | {"data": f"disks/{index + 1}", "listen": self.plain[index]}
+        if self.is_first:
+            return settings
+        settings |= LATER_SETTINGS | {"node.id": str(index + 1), "log.cleaner.backoff.ms": "500" if compacts else "86400000"}
+        settings |= {"listen": f"PLAINTEXT://{self.plain[index]},SASL_PLAINTEXT://{self.sasl[index]}"}
+        settings |= {"cluster.brokers": ",".join(self.peers)} if self.backend.replicas else {"peer.listen": self.peers[index]}
+        settings |= {"postgres": self.postgres[index]} if self.backend.has_sql else {"sql.enable": "false"}
+        return settings | {key: value.format(self.server and self.server.url) for key, value in self.backend.settings.items()}
+
+    def start(self, compacts: bool = False) -> None:
+        logs = [self.folder / f"klamm-{index + 1}-{len(self.processes)}.log" for index in range(len(self.plain))]
+        for index, log in enumerate(logs):
+            flags = [f"--set={key}={value}" for key, value in self.settings(index, compacts).items()]
+            self.processes.append(spawn(self.stack, [self.binary, "serve", *flags], log, **S3_CREDENTIALS))
+        for process, log in zip(self.processes[-len(logs) :], logs, strict=True):
+            wait_for_line(process, log, "Klamm is ready")
+        self.admin = AdminClient(self.client())
+        wait_for("all brokers are listed", lambda: set(self.plain) == self.listed())
+
+    def listed(self) -> set[str]:
+        return {f"{broker.host}:{broker.port}" for broker in self.admin.list_topics(timeout=DEADLINE_S).brokers.values()}
+
+    def kill(self) -> None:
+        """kill -9, so the journals keep their tails."""
+        del self.admin
+        for process in self.processes:
+            process.kill()
+        for process in self.processes:
+            process.wait()
+
+    def stop(self) -> None:
+        """SIGTERM for a single broker, at which SlateDB writes its tables. Several would wait to hand their shards to each other."""
+        if len(self.plain) == 1:
+            self.processes[-1].terminate()
+            self.processes[-1].wait(DEADLINE_S)
+        self.kill()
+
+    def logs(self) -> dict[str, str]:
+        return {log.name: log.read_text() for log in sorted(self.folder.glob("*.log"))}
+
+    def client(self, **settings: object) -> dict[str, object]:
+        """The configuration of a librdkafka client. In keywords, underscores stand for dots."""
+        common = {"bootstrap.servers": ",".join(self.plain), "log_level": 0, "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200}
+        return common | {key.replace("_", "."): value for key, value in settings.items()}
+
+    def klamm(self, *words: str) -> str:
+        return run(self.binary, "-b", self.plain[0], *words)
+
+    def sql(self, *statements: str) -> list[Any]:
+        """The rows of the last statement, as dictionaries."""
+        with psycopg.connect(f"postgres://analyst:{PASSWORD}@{self.postgres[0]}/klamm", autocommit=True) as connection:
+            cursor = connection.cursor(row_factory=psycopg.rows.dict_row)
+            for statement in statements:
+                cursor.execute(statement)
+            return list(cursor) if cursor.description else []
+
+    def dump(self) -> dict[str, bytes]:
+        """All that is stored: the files of the brokers' disks, and those that the server exports."""
+        files = {str(path.relative_to(self.folder)): path.read_bytes() for path in self.folder.glob("disks/**/*") if path.is_file()}
+        files |= {f"{path.relative_to(self.folder)}/": b"" for path in self.folder.glob("disks/**")}
+        return files | {f"server/{name}": content for name, content in (self.server.dump() if self.server else {}).items()}
+
+    def load(self, files: dict[str, bytes]) -> None:
+        for name in sorted(name for name in files if name.startswith("disks/")):
+            if name.endswith("/"):
+                (self.folder / name).mkdir()
+            else:
+                (self.folder / name).write_bytes(files[name])
+        if self.server:
+            self.server.load({name.removeprefix("server/"): content for name, content in files.items() if name.startswith("server/")})

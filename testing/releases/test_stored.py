@@ -1,0 +1,155 @@
+"""Today's binary opens the stores that releases wrote, reports what they reported, and goes on with them."""
+
+import json
+import os
+import re
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import fixtures
+import pytest
+from cluster import BACKENDS, FIRST_RELEASE, Cluster
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
+from fixtures import Fixture
+from processes import CACHE, DEADLINE_S, PASSWORD, PORTS, wait_for
+from report import Report, report
+from workload import ROUNDS, send_orders
+
+from clients import create_topic, new_producer, results, retried, send, static_member, unstable, values
+
+KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/full/klamm")
+LISTED = [(commit, backend) for commit, backends in fixtures.releases().items() for backend in backends]
+
+
+def test_every_release_in_the_changelog_is_listed() -> None:
+    changelog = (Path(__file__).parents[2] / "CHANGELOG.md").read_text()
+    released = re.findall(r"^## .*\(commit (\w{7})\w*\)", changelog, re.MULTILINE)
+    assert sorted(fixtures.releases()) == sorted(released), "run testing/releases/add COMMIT"
+
+
+def test_every_listed_backend_has_a_fixture() -> None:
+    assert sorted(fixtures.HOME.glob("fixtures/*/*")) == sorted(fixtures.path(*each) for each in LISTED), "run testing/releases/add COMMIT"
+
+
+@pytest.fixture
+def cluster(backend: str) -> Iterator[Cluster]:
+    with ExitStack() as stack:
+        cluster = Cluster(stack, KLAMM, BACKENDS[backend], False, "127.0.0.1", PORTS)
+        yield cluster
+        for name, log in cluster.logs().items():
+            print(f"--- the end of {name}\n{log[-4000:]}")
+        assert not [name for name, log in cluster.logs().items() if "panicked" in log]
+
+
+def assert_contains(found: Report, expected: Report) -> None:
+    """A later report may have more entries, such as the topics of a new feature."""
+    assert {key: found.get(key) for key in expected} == expected
+
+
+def abort_open_transactions(cluster: Cluster, fixture: Fixture) -> None:
+    """They time out. Their ids are used again, and the new transactions commit nothing of the old ones."""
+    pending = [f"pending-{name}" for name in ROUNDS]
+    for topic in pending:
+        assert b"open" not in values(cluster, topic)
+    seconds = max(fixture.timeouts_at - time.time(), 0) + DEADLINE_S
+    wait_for("the open transactions time out", lambda: not unstable(cluster, pending), seconds)
+    for name, topic in zip(ROUNDS, pending, strict=True):
+        producer = new_producer(cluster, transactional_id=f"writer-{name}")
+        producer.init_transactions(DEADLINE_S)
+        producer.begin_transaction()
+        send(producer, topic, [{"value": "new"}])
+        producer.commit_transaction(DEADLINE_S)
+    wait_for("the markers are written", lambda: not unstable(cluster, pending))
+
+
+def check_transactions(cluster: Cluster) -> None:
+    for name in ROUNDS:
+        assert values(cluster, f"pending-{name}") == [b"committed", b"committed", b"plain", b"new"]
+        with closing(Consumer(cluster.client(group_id=f"pipeline-{name}", isolation_level="read_committed"))) as consumer:
+            # That of the last committed transaction. The request would wait for one that is still pending.
+            assert retried(consumer.committed, [TopicPartition(f"events-{name}", 0)], DEADLINE_S)[0].offset == 3
+
+
+def write_as(cluster: Cluster, user: str, mechanism: str, topic: str) -> int | None:
+    """The error code of a write by a user."""
+    login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": mechanism, "sasl_username": user, "sasl_password": PASSWORD}
+    producer, errors = Producer(cluster.client(bootstrap_servers=",".join(cluster.sasl), **login)), []
+    producer.produce(topic, user, partition=2, on_delivery=lambda error, _: errors.append(error and error.code()))
+    assert producer.flush(DEADLINE_S) == 0
+    return errors[0]
+
+
+def check_logins_and_acls(cluster: Cluster) -> None:
+    for name, other, mechanism in zip(ROUNDS, reversed(ROUNDS), ["SCRAM-SHA-256", "SCRAM-SHA-512"], strict=True):
+        assert write_as(cluster, f"alice-{name}", mechanism, f"events-{other}") is None
+        assert write_as(cluster, f"alice-{name}", mechanism, f"events-{name}") == KafkaError.TOPIC_AUTHORIZATION_FAILED
+
+
+def resume_group(cluster: Cluster, name: str) -> None:
+    """The stored member comes back, and reads on from its committed offset."""
+    with closing(static_member(cluster, f"billing-{name}", f"events-{name}")) as member:
+        while (message := member.poll(DEADLINE_S)).partition() != 0:
+            assert not message.error()
+        assert message.offset() == 7
+        retried(member.commit, message, asynchronous=False)
+
+
+def append(cluster: Cluster, topics: list[str]) -> None:
+    """A producer id that was given out twice would make these records duplicates."""
+    for topic in topics:
+        before = values(cluster, topic)
+        send(new_producer(cluster), topic, [{"value": f"new in {topic}"}])
+        assert values(cluster, topic) == [*before, f"new in {topic}".encode()]
+
+
+def finish_window(cluster: Cluster) -> None:
+    """The second minute has lamps for 5 and 7 and a pen for 2 in the stored state. The order in the third minute closes it."""
+    cluster.sql("INSERT OR REPLACE INTO customers (id, name, score) VALUES (1, 'Frieda', 3)")
+    assert cluster.sql("SELECT name FROM best ORDER BY name") == [{"name": "Frieda"}, {"name": "Olga"}]
+    send_orders(cluster, [(90, "lamp", 7), (100, "lamp", 13), (130, "desk", 90)])
+    columns = ["item", "n", "total", "mean", "prices"]
+    expected = [["lamp", 2, 40, 20, 2], ["lamp", 4, 32, 8, 3], ["pen", 1, 2, 2, 1]]
+    for rows in [lambda: list(map(json.loads, values(cluster, "revenue-by-minute"))), lambda: cluster.sql("SELECT * FROM revenue")]:
+        wait_for("the view emits the second minute", lambda rows=rows: len(rows()) >= len(expected))
+        assert sorted([row[column] for column in columns] for row in rows()) == expected
+
+
+def compact_again(cluster: Cluster) -> None:
+    """The cleaner rewrites a segment that the release has compacted."""
+    change = ConfigEntry("max.compaction.lag.ms", "100", incremental_operation=AlterConfigOpType.SET)
+    results(cluster.admin.incremental_alter_configs([ConfigResource(ResourceType.TOPIC, "compacted", incremental_configs=[change])]))
+    send(new_producer(cluster), "compacted", [{"key": "c", "value": "c2"}])
+    wait_for("the topic is compacted", lambda: values(cluster, "compacted") == [b"d1", None, b"a3", b"c2"])
+
+
+@pytest.mark.parametrize(("commit", "backend"), LISTED)
+def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
+    fixture, is_first = Fixture.unpack(fixtures.path(commit, backend).read_bytes()), commit == FIRST_RELEASE
+    cluster.load(fixture.files)
+    cluster.start()
+    assert_contains(report(cluster, is_first), fixture.report)
+
+    create_topic(cluster, "new")
+    append(cluster, ["new", *(f"{topic}-{name}" for topic in (["events"] if is_first else ["events", "fork"]) for name in ROUNDS)])
+    for name in ROUNDS:
+        resume_group(cluster, name)
+    if not is_first:
+        check_logins_and_acls(cluster)
+        if cluster.backend.has_sql:
+            finish_window(cluster)
+        abort_open_transactions(cluster, fixture)
+        check_transactions(cluster)
+
+    before = report(cluster, is_first)
+    for key, records in fixture.report.items():
+        if key.startswith("records "):
+            assert before[key][: len(records)] == records
+    cluster.kill()
+    cluster.start(compacts=True)
+    assert report(cluster, is_first) == before
+    if not is_first:
+        check_transactions(cluster)
+        compact_again(cluster)

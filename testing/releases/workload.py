@@ -1,0 +1,220 @@
+"""What a release writes into a fixture.
+
+Most state is written twice. The round "snapshot" is followed by enough padding that every shard seals its journal and saves a
+snapshot. The round "tail" comes after a restart, and stays in the journals. Names end with their round.
+"""
+
+import json
+from contextlib import closing
+from typing import Any
+
+from cluster import Cluster
+from confluent_kafka import OFFSET_END, Consumer, TopicPartition
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, ResourceType
+from processes import DEADLINE_S, PASSWORD, wait_for
+
+from clients import (
+    create_topic,
+    delete_records,
+    new_producer,
+    results,
+    retried,
+    send,
+    static_member,
+    topics,
+    unstable,
+    values,
+    view_has_read_all,
+)
+
+ROUNDS = ["snapshot", "tail"]
+# A whole minute, long ago.
+BEGIN_MS = 1_700_000_040_000
+# Open transactions must outlast the workload. Tests of a fixture that is younger wait for them.
+TRANSACTION_TIMEOUT_S = 180
+# More than a journal file of 1 MiB, in pieces that fit into the protocol's strings. It compresses to almost nothing.
+PADDING = [f"{number:02}" + "0" * 31_000 for number in range(36)]
+
+
+def write_records(cluster: Cluster, name: str) -> None:
+    topic = f"events-{name}"
+    create_topic(cluster, topic, 2, {"max.message.bytes": "2000000"})
+    results(cluster.admin.create_partitions([NewPartitions(topic, 3)]))
+    wait_for("the new partition is listed", lambda: topics(cluster)[topic] == 3)
+    for batch, codec in enumerate(["none", "gzip", "snappy", "lz4", "zstd"]):
+        producer = new_producer(cluster, compression_type=codec, linger_ms=1000)
+        records: list[dict[str, Any]] = [
+            {"key": f"{codec}-key", "value": codec * 100, "headers": [("source", b"web"), ("null", None), ("source", b"\xff\x00")]},
+            {"key": None, "value": b"\x00\xfe\xff"},
+            {"key": "null value", "value": None},
+            {"key": "", "value": ""},
+        ]
+        for partition in (0, 1):
+            send(producer, topic, [each | {"timestamp": BEGIN_MS + batch * 1000 + at} for at, each in enumerate(records)], partition)
+    # In the middle of a batch.
+    delete_records(cluster, topic, 1, 6)
+    create_topic(cluster, f"deleted-{name}")
+    send(producer, f"deleted-{name}", [{"value": "deleted"}])
+    results(cluster.admin.delete_topics([f"deleted-{name}"]))
+
+
+def commit(cluster: Cluster, group: str, positions: list[Any]) -> None:
+    with closing(Consumer(cluster.client(group_id=group))) as consumer:
+        for position in positions:
+            retried(consumer.commit, offsets=[position], asynchronous=False)
+
+
+def write_groups(cluster: Cluster, name: str) -> None:
+    topic = f"events-{name}"
+    with closing(static_member(cluster, f"billing-{name}", topic)) as member:
+        wait_for("the member has its partitions", lambda: member.poll(1))
+        retried(member.commit, offsets=[TopicPartition(topic, 0, 7, "seven", 0), TopicPartition(topic, 1, 20)], asynchronous=False)
+    for group in (f"audit-{name}", f"deleted-{name}"):
+        commit(cluster, group, [TopicPartition(topic, 0, 3, "without members")])
+    results(cluster.admin.delete_consumer_groups([f"deleted-{name}"]))
+
+
+def write_transactions(cluster: Cluster, name: str) -> None:
+    """Each transaction commits an offset too. The open one has a topic of its own, with a plain record behind it."""
+    closed, pending = f"transactions-{name}", f"pending-{name}"
+    create_topic(cluster, closed, 2)
+    create_topic(cluster, pending)
+    producer = new_producer(cluster, transactional_id=f"writer-{name}", transaction_timeout_ms=TRANSACTION_TIMEOUT_S * 1000)
+    producer.init_transactions(DEADLINE_S)
+    with closing(Consumer(cluster.client(group_id=f"pipeline-{name}"))) as consumer:
+        for offset, outcome in enumerate(["committed", "aborted", "committed", "aborted", "open"], 1):
+            producer.begin_transaction()
+            for topic, partition in [(pending, 0)] if outcome == "open" else [(closed, 0), (closed, 1), (pending, 0)]:
+                send(producer, topic, [{"value": outcome}], partition)
+            producer.send_offsets_to_transaction([TopicPartition(f"events-{name}", 0, offset)], consumer.consumer_group_metadata())
+            if outcome == "committed":
+                producer.commit_transaction(DEADLINE_S)
+            elif outcome == "aborted":
+                producer.abort_transaction(DEADLINE_S)
+    send(new_producer(cluster), pending, [{"value": "plain"}])
+    wait_for("the markers are written", lambda: not unstable(cluster, [closed]))
+
+
+def write_fork(cluster: Cluster, name: str) -> None:
+    cluster.klamm("topic", "fork", f"events-{name}@12", f"fork-{name}")
+    producer = new_producer(cluster)
+    for topic in (f"events-{name}", f"fork-{name}"):
+        send(producer, topic, [{"value": f"only in {topic}"}])
+
+
+def write_security(cluster: Cluster, name: str) -> None:
+    for user in (f"alice-{name}", f"deleted-{name}"):
+        cluster.klamm("user", "set", user, "--password", PASSWORD)
+    cluster.klamm("user", "delete", f"deleted-{name}")
+    cluster.klamm("acl", "allow", f"alice-{name}", "read,write", "topic:events-*")
+    cluster.klamm("acl", "allow", f"alice-{name}", "read", f"group:billing-{name}")
+    cluster.klamm("acl", "deny", f"alice-{name}", "write", f"topic:events-{name}")
+    cluster.klamm("quota", "set", "--user", f"alice-{name}", "--produce", "1000000", "--fetch", "5000000")
+    cluster.klamm("quota", "set", "--user", "*", "--client", f"batch-{name}", "--requests", "50.5", "--mutations", "5")
+    cluster.klamm("config", "set", "num.partitions=4" if name == "snapshot" else "message.max.bytes=1500000")
+
+
+def write_compacted(cluster: Cluster) -> None:
+    century_ms = str(100 * 365 * 86_400_000)
+    config = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "delete.retention.ms": century_ms}
+    create_topic(cluster, "compacted", config=config)
+    producer = new_producer(cluster)
+    for batch in ["a=a1 b=b1", "a=a2 c=c1 d=d1", "b= a=a3"]:
+        send(producer, "compacted", [{"key": pair[0], "value": pair[2:] or None} for pair in batch.split()])
+
+
+def is_compacted(cluster: Cluster) -> bool:
+    return values(cluster, "compacted") == [b"c1", b"d1", None, b"a3"]
+
+
+def send_orders(cluster: Cluster, orders: list[tuple[int, str, int]]) -> None:
+    """Each order is a second since BEGIN_MS, an item and a price."""
+    rows = [{"ms": BEGIN_MS + second * 1000, "item": item, "price": price} for second, item, price in orders]
+    send(new_producer(cluster), "orders", [{"value": json.dumps(row)} for row in rows])
+    wait_for("the view has read all orders", lambda: view_has_read_all(cluster))
+
+
+def write_sql(cluster: Cluster) -> None:
+    """The view has emitted its first minute, and has two open groups in the second."""
+    cluster.klamm("user", "set", "analyst", "--password", PASSWORD)
+    cluster.sql(
+        "CREATE TABLE customers (id BIGINT PRIMARY KEY, name TEXT NOT NULL, score DOUBLE DEFAULT 0.5)",
+        "INSERT INTO customers (id, name) VALUES (1, 'Frieda'), (2, 'Olga'), (3, 'Amalia')",
+        "UPDATE customers SET score = 2.25 WHERE id = 2",
+        "DELETE FROM customers WHERE id = 3",
+        "CREATE VIEW best AS SELECT name FROM customers WHERE score > 1",
+        "CREATE TABLE orders (ms BIGINT, item TEXT, price BIGINT) WITH (format = 'json', partitions = 1)",
+        "CREATE MATERIALIZED VIEW revenue WITH (topic = 'revenue-by-minute', partitions = 1, emit = 'final') AS "
+        "SELECT window_start, item, count(*) AS n, sum(price) AS total, avg(price) AS mean, count(DISTINCT price) AS prices "
+        "FROM TUMBLE(orders, ms, INTERVAL '1 minute') GROUP BY window_start, item",
+    )
+    send_orders(cluster, [(10, "lamp", 10), (20, "lamp", 30), (70, "lamp", 5), (75, "lamp", 7), (80, "pen", 2)])
+    wait_for("the view's table has the first minute", lambda: cluster.sql("SELECT * FROM revenue"))
+
+
+def pad_partitions(cluster: Cluster) -> None:
+    """Fills a journal file in each shard of partitions, and deletes the padding before it."""
+    producer = new_producer(cluster, batch_size=200_000)
+    for partition in range(len(cluster.plain)):
+        delete_records(cluster, "padding", partition, OFFSET_END)
+        send(producer, "padding", [{"value": value} for value in PADDING], partition)
+        send(producer, "padding", [{"value": "in the next file"}], partition)
+
+
+def pad_metadata(cluster: Cluster) -> None:
+    key = "leader.replication.throttled.replicas"
+    for value in [*(f"{number}:1" + ",0:1" * 7800 for number in range(len(PADDING))), "0:1"]:
+        change = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
+        results(cluster.admin.incremental_alter_configs([ConfigResource(ResourceType.TOPIC, "padding", incremental_configs=[change])]))
+
+
+def padding_groups(cluster: Cluster) -> list[str]:
+    """The hashes of these names choose each of the four shards of groups. A broker with a data folder has one."""
+    return [f"padding-{number}" for number in ([0, 1, 10, 11] if cluster.server or cluster.backend.replicas else [0])]
+
+
+def pad_groups(cluster: Cluster) -> None:
+    for group in padding_groups(cluster):
+        commit(cluster, group, [TopicPartition("padding", 0, 1, text) for text in [*PADDING, ""]])
+
+
+def write_round(cluster: Cluster, name: str) -> None:
+    write_records(cluster, name)
+    if not cluster.is_first:
+        write_fork(cluster, name)
+        write_security(cluster, name)
+        write_transactions(cluster, name)
+    write_groups(cluster, name)
+
+
+def replicated_shards(cluster: Cluster) -> int:
+    return len({row["shard"] for row in json.loads(cluster.klamm("cluster", "shards", "-o", "json")) if row["holds"] == "replicated"})
+
+
+def write_snapshots(cluster: Cluster) -> None:
+    """Starts the brokers, and stops them."""
+    cluster.start(compacts=True)
+    if len(cluster.plain) > 1:
+        wait_for("there is a shard of partitions for each broker", lambda: replicated_shards(cluster) == len(cluster.plain))
+    # As the first topic, it gets a partition in each shard.
+    create_topic(cluster, "padding", len(cluster.plain))
+    if not cluster.is_first:
+        write_compacted(cluster)
+        if cluster.backend.has_sql:
+            write_sql(cluster)
+    write_round(cluster, "snapshot")
+    pad_partitions(cluster)
+    if not cluster.is_first:
+        wait_for("the sealed segment is compacted", lambda: is_compacted(cluster))
+    # On a remote store, a rewritten segment is durable two checkpoints later.
+    for pad in [pad_partitions, pad_metadata, pad_partitions, pad_groups, pad_partitions]:
+        pad(cluster)
+    cluster.stop()
+
+
+def write_tail(cluster: Cluster) -> None:
+    """Starts the brokers, and leaves them running."""
+    cluster.start()
+    if not cluster.is_first and not is_compacted(cluster):
+        raise RuntimeError("the compacted segment was not durable before the restart; try again")
+    write_round(cluster, "tail")
