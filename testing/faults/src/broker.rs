@@ -71,6 +71,11 @@ impl Broker {
         Self { address, wrapper, ..self }
     }
 
+    /// The program of its next starts.
+    pub(crate) fn set_binary(&mut self, binary: &Path) {
+        self.binary = binary.to_owned();
+    }
+
     /// Where clients reach it, in all its lives.
     pub(crate) fn address(&self) -> &str {
         &self.address

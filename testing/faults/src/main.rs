@@ -19,9 +19,14 @@ mod planted;
 mod report;
 mod rows;
 mod stop;
+mod transactions;
 mod trial;
 
-use std::{path::PathBuf, process::ExitCode, time::Instant};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::Instant,
+};
 
 use clap::Parser;
 
@@ -82,6 +87,10 @@ struct Cli {
     /// Looks for the bugs that are planted in a build of the broker with its feature `planted`, or for one of them.
     #[arg(long, value_name = "BUG", num_args = 0..=1, default_missing_value = "all")]
     planted: Option<String>,
+    /// In place of the faults, rolling upgrades from this released binary, over Raft and over S3: forward, back, forward, and
+    /// `klamm cluster upgrade`.
+    #[arg(long, value_name = "OLD_BINARY", conflicts_with = "planted")]
+    upgrade_from: Option<PathBuf>,
     /// The broker; by default KLAMM_BIN, or `klamm` beside this program.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
@@ -123,6 +132,7 @@ fn main() -> ExitCode {
     let bench = Bench::new(cli.binary.clone(), cli.seed);
     match bench {
         Ok(mut bench) if let Some(only) = &cli.planted => return planted::hunt(&mut bench, only),
+        Ok(mut bench) if let Some(old) = &cli.upgrade_from => upgrade(&mut bench, old, &mut report),
         Ok(mut bench) => run(&mut bench, cli.counts(), &mut report),
         Err(why) => {
             for (row, _) in ROWS.iter().zip(cli.counts()).filter(|(_, count)| *count > 0) {
@@ -141,6 +151,19 @@ fn run(bench: &mut Bench, wanted: [u32; ROWS.len()], report: &mut Report) {
         let result = (row.run)(bench, count, &mut counts);
         let signalled = matches!(result, Err(Stop::Signal));
         report.add(row.name, counts, began.elapsed().as_secs_f64(), Verdict::of(result));
+        if signalled {
+            return;
+        }
+    }
+}
+
+fn upgrade(bench: &mut Bench, old: &Path, report: &mut Report) {
+    for (name, is_s3) in [("upgrade, Raft", false), ("upgrade, S3", true)] {
+        println!("{name}");
+        let (mut counts, began) = (Counts::default(), Instant::now());
+        let result = rows::upgrades::run(bench, old, is_s3, &mut counts);
+        let signalled = matches!(result, Err(Stop::Signal));
+        report.add(name, counts, began.elapsed().as_secs_f64(), Verdict::of(result));
         if signalled {
             return;
         }

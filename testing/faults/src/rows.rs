@@ -11,6 +11,7 @@ mod pauses;
 mod pipelines;
 mod power_cuts;
 mod restarts;
+pub(crate) mod upgrades;
 
 use crate::{bench::Bench, folder::Folder, stop::Stop, trial::Counts};
 
