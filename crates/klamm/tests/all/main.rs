@@ -8,6 +8,8 @@ mod common;
 mod docs;
 mod embedded;
 mod facade;
+#[path = "../../../../testing/interfaces/programs/default/mod.rs"]
+mod frozen;
 mod help;
 mod log;
 mod stores;

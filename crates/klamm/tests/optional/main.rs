@@ -3,6 +3,8 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+#[path = "../../../../testing/interfaces/programs/sql/mod.rs"]
+mod frozen;
 #[path = "../all/help.rs"]
 mod help;
 mod sql;
