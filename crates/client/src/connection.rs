@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes};
 use klamm_env::Env;
 use klamm_protocol::{
     ApiKey, ApiVersionsRequest, Decode as _, Decoder, ErrorCode, Request, decode_response_header,
@@ -37,6 +37,8 @@ const CONNECT_WAIT_MAX: Duration = Duration::from_secs(10);
 const CALLS_MAX: usize = 64;
 /// The longest answer that is believed.
 const FRAME_BYTES_MAX: usize = 1 << 30;
+/// The most memory that is reserved for a response before its bytes have come.
+const RESERVED_BYTES_MAX: usize = 16 << 20;
 
 /// Why a connection broke that ended without an error.
 const CLOSED: &str = "closed by the peer";
@@ -210,6 +212,46 @@ impl Connection {
         let correlation = self.correlation.fetch_add(1, Ordering::Relaxed);
         let frame = encode_request_frame(version, correlation, Some(&self.client_id), request)
             .map_err(|error| Error::Other(format!("the {} request can't be written: {error}", R::API)))?;
+        self.exchange(R::API.name(), correlation, frame, answered, wait_max).await
+    }
+
+    /// See [`crate::Client::call_extension`].
+    pub(crate) async fn call_extension(
+        &self,
+        key: i16,
+        version: i16,
+        mut frame: Vec<Bytes>,
+        wait_max: Duration,
+    ) -> Result<Option<Bytes>> {
+        if !self.versions.has(key, version) {
+            return Ok(None);
+        }
+        let correlation = self.correlation.fetch_add(1, Ordering::Relaxed);
+        let length = 10 + self.client_id.len() + frame.iter().map(Bytes::len).sum::<usize>();
+        let (Ok(length), Ok(id_bytes)) = (i32::try_from(length), i16::try_from(self.client_id.len())) else {
+            return Err(Error::Other(format!("a request of API {key} is too large for a frame")));
+        };
+        let mut header = Vec::<u8>::new();
+        header.put_i32(length);
+        header.put_i16(key);
+        header.put_i16(version);
+        header.put_i32(correlation);
+        header.put_i16(id_bytes);
+        header.put_slice(self.client_id.as_bytes());
+        frame.insert(0, header.into());
+        let response = self.exchange("a request", correlation, frame, true, wait_max).await?;
+        Ok(Some(response.slice(4..)))
+    }
+
+    /// Sends a frame, and waits for its response. `name` is for errors.
+    async fn exchange(
+        &self,
+        name: &str,
+        correlation: i32,
+        frame: Vec<Bytes>,
+        answered: bool,
+        wait_max: Duration,
+    ) -> Result<Bytes> {
         let (reply, answer) = oneshot::channel();
         let call = Call { correlation, frame, answered, reply };
         let done = async {
@@ -224,7 +266,7 @@ impl Connection {
             }
             Err(_) => {
                 self.is_late.store(true, Ordering::Relaxed);
-                let what = format!("{} at {}", R::API, self.address);
+                let what = format!("{name} at {}", self.address);
                 Err(Error::TimedOut { what, after: wait_max, last: None })
             }
         }
@@ -297,8 +339,8 @@ async fn read_frame(reader: &mut (impl tokio::io::AsyncRead + Unpin), correlatio
     let length = reader.read_i32().await?;
     let length = usize::try_from(length).ok().filter(|length| (4..=FRAME_BYTES_MAX).contains(length));
     let length = length.ok_or_else(|| io::Error::other("invalid response length"))?;
-    let mut frame = Vec::new();
-    // Grows with what comes, not with what is announced.
+    // Beyond a limit it grows with what comes, not with what is announced.
+    let mut frame = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
     let read = reader.take(length as u64).read_to_end(&mut frame).await?;
     if read < length {
         return Err(io::ErrorKind::UnexpectedEof.into());

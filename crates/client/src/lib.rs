@@ -44,6 +44,7 @@ mod coordinator;
 mod decode;
 mod direct;
 mod error;
+mod extension;
 mod fetcher;
 mod group;
 pub mod json;

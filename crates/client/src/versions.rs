@@ -26,6 +26,11 @@ impl Versions {
         self.0.contains_key(&api.key())
     }
 
+    /// Whether the broker has this version of an API that need not be Kafka's.
+    pub(crate) fn has(&self, key: i16, version: i16) -> bool {
+        self.0.get(&key).is_some_and(|&(min, max)| (min..=max).contains(&version))
+    }
+
     /// The highest common version up to `cap`.
     pub(crate) fn pick(&self, api: ApiKey, cap: i16) -> Result<i16, Missing> {
         let &(min, max) = self.0.get(&api.key()).ok_or(Missing::Api)?;
