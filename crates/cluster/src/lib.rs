@@ -15,6 +15,7 @@ mod moving;
 mod naming;
 mod owners;
 mod record;
+mod restore;
 mod security;
 mod snapshot;
 mod state;

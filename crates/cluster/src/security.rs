@@ -104,6 +104,23 @@ impl SecurityChange {
         )
     }
 
+    /// Its persisted form, which backups hold too.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut out = PayloadWriter::default();
+        self.encode(&mut out);
+        out.finish().concat()
+    }
+
+    /// Reads [`Self::to_bytes`].
+    ///
+    /// # Errors
+    /// If these are other bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, Corrupt> {
+        let mut input = PayloadReader::new(bytes::Bytes::copy_from_slice(bytes));
+        let change = Self::decode(&mut input)?;
+        input.finish().map(|()| change)
+    }
+
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
         match self {
             Self::AddAcl(acl) => {

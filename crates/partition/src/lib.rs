@@ -14,6 +14,7 @@ mod machine;
 mod moving;
 mod producer;
 mod record;
+mod restoring;
 mod snapshot;
 mod state;
 #[cfg(test)]

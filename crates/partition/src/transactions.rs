@@ -52,6 +52,24 @@ impl Transactions {
         self.open.get(&producer).copied()
     }
 
+    /// The open transactions, by producer.
+    pub fn all_open(&self) -> impl Iterator<Item = (ProducerId, OpenTransaction)> {
+        self.open.iter().map(|(producer, open)| (*producer, *open))
+    }
+
+    /// None are open, and these were aborted: each is its producer, its first offset and that of its marker.
+    pub(crate) fn of_aborted(mut all: Vec<(ProducerId, Offset, Offset)>) -> Self {
+        all.sort_unstable_by_key(|(_, _, last_offset)| *last_offset);
+        all.dedup_by_key(|(_, _, last_offset)| *last_offset);
+        let (mut aborted, mut first_of_later) = (Vector::new(), Offset::MAX);
+        for (producer, first_offset, last_offset) in all.into_iter().rev() {
+            let stable = first_of_later.min(last_offset.saturating_add(1));
+            aborted.push_front(AbortedTransaction { producer, first_offset, last_offset, stable });
+            first_of_later = first_of_later.min(first_offset);
+        }
+        Self { open: BTreeMap::new(), aborted }
+    }
+
     /// The last stable offset of a log that ends at `end`: the first record that may still be committed or aborted, or the end.
     pub fn stable_end(&self, end: Offset) -> Offset {
         if planted(Bug::ShowUndecided) {

@@ -17,7 +17,7 @@ use crate::{
     file_access::Files,
     gc,
     shared::{Limits, Shared},
-    store::Store,
+    store::{Store, StoreFiles},
     threads::Threads,
 };
 
@@ -80,6 +80,11 @@ impl Database {
         }
         of_views.handle().spawn(gc::sweep_periodically(Arc::clone(&shared)));
         Ok(Self { shared, _threads: [threads, of_views] })
+    }
+
+    /// The files of the catalog and the tables, for backups; None without a store.
+    pub fn store_files(&self) -> Option<StoreFiles> {
+        self.shared.store.as_ref().map(Store::files)
     }
 
     /// A session of the caller. `dialect` adds the habits of another database.

@@ -47,4 +47,4 @@ pub use progress::Progress;
 pub use scope::CATALOG;
 pub use session::{Answer, Description, Session, parameter};
 pub use shared::Limits;
-pub use store::OpenStore;
+pub use store::{OpenStore, StoreFiles};

@@ -6,9 +6,12 @@
 //! _locks/, _gc/           empty objects of statements in progress: see `crate::lock` and `crate::gc`
 //! ```
 //!
+//! Backups know this layout, too (`crates/backup/src/tables.rs`).
+//!
 //! Contract: any number of processes may use one store. A name is taken by a put that succeeds only if its object is absent.
 
 mod bridge;
+mod files;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,6 +32,7 @@ use parking_lot::Mutex;
 use url::Url;
 
 pub(crate) use self::bridge::Bridge;
+pub use self::files::StoreFiles;
 use crate::{ErrorKind, delta::Delta, entry::Entry};
 
 /// Opens the bucket that a URL such as `s3://bucket/prefix` names, and tells the prefix. The error is for people.
@@ -82,6 +86,10 @@ impl Store {
         let objects: Arc<dyn ObjectStore> = Arc::new(Bridge(Arc::new(PrefixStore::new(bucket, prefix))));
         runtime.register_object_store(&Url::parse(ROOT).expect("it is a URL"), Arc::clone(&objects));
         Ok(Self { objects, is_folder: folder.is_some() && place.is_some(), place, tables: Mutex::default() })
+    }
+
+    pub(crate) fn files(&self) -> StoreFiles {
+        StoreFiles(Arc::clone(&self.objects))
     }
 
     pub(crate) async fn names(&self) -> Result<Vec<String>> {

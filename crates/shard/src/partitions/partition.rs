@@ -1,5 +1,7 @@
 //! One partition as readers see it.
 
+use std::ops::Range;
+
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
 use klamm_partition::{OpenTransaction, Phase, Transactions, epochs};
 use parking_lot::Mutex;
@@ -58,6 +60,12 @@ impl PartitionView {
     /// The partition's transactions. Readers ask for them before they read: compaction forgets what it has removed.
     pub fn transactions(&self) -> Transactions {
         self.state.lock().transactions.clone()
+    }
+
+    /// The offsets from the log start to the high watermark, and the transactions at the same moment.
+    pub fn offsets_and_transactions(&self) -> (Range<Offset>, Transactions) {
+        let state = self.state.lock();
+        (state.log_start..state.high_watermark, state.transactions.clone())
     }
 
     /// Whether the partition is on its way to another shard, or from one. Then this is not the place to ask where it ends.
