@@ -1,6 +1,10 @@
 //! The broker: shards, images, and what handlers share. No sockets: a [`crate::Session`] is given frames.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use klamm_cluster::Topic;
@@ -13,7 +17,8 @@ use klamm_shard::{PartitionView, ShardError, ShardState};
 use tokio::sync::Notify;
 
 use crate::{
-    Authorizer, GroupShard, Listener, Listeners, Loggers, Logins, PartitionShard, Parts, Tunables,
+    Authorizer, GroupShard, Listener, Listeners, Loggers, Logins, PartitionShard, Parts, TableStore,
+    Tunables,
     cluster::{
         departed::Departed, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::Freshness,
     },
@@ -21,6 +26,7 @@ use crate::{
     observability::{metrics::Requests, request_log::RequestLog, telemetry::Telemetry, traffic::Traffic},
     produce::producer_ids::ProducerIds,
     request::quotas::Accounts,
+    transactions::CommitGate,
 };
 
 /// What the handlers go by.
@@ -79,6 +85,9 @@ pub struct Broker {
     pub(crate) traffic: Traffic,
     pub(crate) accounts: Accounts,
     pub(crate) telemetry: Telemetry,
+    pub(crate) commit_gate: CommitGate,
+    /// Where SQL keeps its tables, if it does; not set while the broker starts.
+    pub(crate) table_store: OnceLock<Option<Arc<dyn TableStore>>>,
     /// Limits the log's lines about logins that failed.
     pub(crate) login_lines: LogLimit,
     /// Limits the log's lines about offsets of topics in memory that can't be reserved.
@@ -111,6 +120,8 @@ impl Broker {
             traffic: Traffic::default(),
             accounts: Accounts::default(),
             telemetry: Telemetry::default(),
+            commit_gate: CommitGate::default(),
+            table_store: OnceLock::new(),
             config,
             env,
             authorizer,

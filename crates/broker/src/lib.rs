@@ -7,6 +7,7 @@
 //! This crate has no sockets, no files and no storage semantics.
 
 mod auth;
+mod backup;
 mod broker;
 mod cluster;
 mod config;
@@ -24,6 +25,7 @@ mod tests;
 
 pub use auth::authentication::{Identity, LoginError, Proof};
 pub use auth::authorizer::{AllowClients, Authorizer, ByAcls, Operation, Principal, Resource};
+pub use backup::tables::TableStore;
 pub use broker::{Broker, BrokerConfig};
 pub use cluster::followers::Followers;
 pub use cluster::local_shards::{PartitionShard, Parts};

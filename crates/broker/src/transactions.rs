@@ -1,6 +1,7 @@
 //! Transactions, for the handlers. The rules are in `klamm-transaction`; here its machine is asked, at this broker or at the one that
 //! coordinates the transactional id. `marker_sender` tells the participants of a transaction that it ended.
 
+mod commit_gate;
 mod endings;
 mod marker_sender;
 mod producing;
@@ -15,6 +16,7 @@ use klamm_transaction::{Command, Participants, Producer, Reply, Request, Transac
 
 use crate::{Broker, cluster::peer_rpc::JOIN, groups::coordinators::ask_transactions};
 
+pub(crate) use commit_gate::{CommitGate, LEASE};
 pub(crate) use marker_sender::run;
 pub(crate) use producing::join;
 
@@ -115,7 +117,12 @@ impl Broker {
             tokio::pin!(ended);
             ended.as_mut().enable();
             let command = Command { id: id.into(), request: request.clone() };
+            let permit = match request {
+                Request::End { commit: true, .. } => Some(self.commit_gate.enter(&*self.env.clock).await),
+                _ => None,
+            };
             let reply = ask_transactions(&shard.shard, command).await;
+            drop(permit);
             match reply.map_err(|_| ErrorCode::NOT_COORDINATOR)? {
                 Reply::NeedsProducerId => request = with_producer_id(request, self.producer_id().await?),
                 Reply::Refused(TransactionError::ConcurrentTransactions)

@@ -31,7 +31,11 @@ pub(crate) async fn handle<'a>(
         return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
     }
     incoming.login.set_software(&request.client_software_name, &request.client_software_version);
-    let api_keys = served().iter().map(|served| row(served.key)).collect();
+    let mut api_keys: Vec<_> = served().iter().map(|served| row(served.key)).collect();
+    if &*incoming.client.name == klamm_backup_api::CLIENT_ID {
+        let (api_key, version) = (klamm_backup_api::API_KEY, klamm_backup_api::API_VERSION);
+        api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
+    }
     Ok(ApiVersionsResponse {
         api_keys,
         supported_features: supported(incoming),

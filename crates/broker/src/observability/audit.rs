@@ -115,6 +115,18 @@ pub fn catalog_changed(principal: &Principal, address: IpAddr, change: &str, kin
     tracing::info!(target: TARGET, change, kind, name, %principal, %address, "SQL catalog changed");
 }
 
+/// A step of a backup or of a restore was taken.
+pub(crate) fn backup_step(principal: &Principal, address: SocketAddr, step: &str, subject: &str) {
+    tracing::info!(target: TARGET, step, subject, %principal, %address, "backup or restore");
+}
+
+/// A call of a backup or of a restore lacked a right.
+pub(crate) fn backup_denied(broker: &Broker, why: &str, address: SocketAddr) {
+    if broker.login_lines.allows(broker.env.clock.monotonic()) {
+        tracing::warn!(target: TARGET, why, %address, "backup or restore denied");
+    }
+}
+
 /// A group and its offsets were deleted.
 pub(crate) fn group_deleted(incoming: &Incoming, group: &str) {
     audit!(incoming, "group deleted", group);

@@ -7,6 +7,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::{
+    FutureExt as _,
+    future::{self, BoxFuture, Either},
+};
 use klamm_model::{Bug, planted};
 use klamm_protocol::{
     ApiKey, ApiVersionsResponse, Decoder, ErrorCode, decode_request_header, encode_response_frame,
@@ -17,6 +21,7 @@ use tracing::{Instrument as _, Span, field::Empty, trace_span};
 use crate::{
     Broker, Listener, Others, Principal, Served,
     auth::sasl::{FAILURE_DELAY, Login, Refused, Step},
+    backup,
     cluster::peer_rpc::Forwarded,
     handlers,
     observability::audit,
@@ -28,6 +33,7 @@ use crate::{
         dispatch,
         listener::Endpoint,
         quotas::Muted,
+        restoring,
     },
 };
 
@@ -112,9 +118,10 @@ async fn answer(incoming: Incoming) -> Answer {
         tokio::time::sleep(wait).await;
     }
     let began = broker.env.clock.monotonic();
-    let answered = match forwards(&incoming) {
-        Some(others) => forward(&incoming, &others).await,
-        None => match is_fresh(&incoming).await {
+    let answered = match (restoring::refusal(&incoming), forwards(&incoming)) {
+        (Some(why), _) => Answered { answer: Answer::Close(why), error: ErrorCode::BROKER_NOT_AVAILABLE },
+        (None, Some(others)) => forward(&incoming, &others).await,
+        (None, None) => match is_fresh(&incoming).await {
             Ok(()) => dispatch::dispatch(&incoming).await,
             Err(error) => {
                 let why = format!(
@@ -208,6 +215,9 @@ impl Session {
     /// Takes a request up. The flag says whether it may run beside others of the connection.
     pub fn call(&mut self, frame: Bytes) -> (bool, impl Future<Output = Answer> + Send + use<>) {
         let is_raw = self.login.is_raw();
+        if !is_raw && backup::is_call(&frame) {
+            return (false, Either::Left(self.call_backup(frame)));
+        }
         let (overlaps, taken) = match is_raw {
             true => (false, Err(self.take_token(&frame))),
             false => match self.take_up(frame) {
@@ -230,7 +240,21 @@ impl Session {
                 }
             }
         };
-        (overlaps, answer)
+        (overlaps, Either::Right(answer))
+    }
+
+    /// Takes up a call of the private API for backups.
+    fn call_backup(&self, frame: Bytes) -> BoxFuture<'static, Answer> {
+        let principal = self.login.principal(self.broker.env.clock.monotonic());
+        let why = match (principal, backup::parse(frame)) {
+            (Some(principal), Some((correlation_id, call))) => {
+                let caller = backup::Caller { broker: Arc::clone(&self.broker), principal, peer: self.peer };
+                return backup::respond(caller, correlation_id, call).boxed();
+            }
+            (None, _) => "a backup call came before the client logged in",
+            (_, None) => "a malformed backup call",
+        };
+        future::ready(self.refuse(why.to_owned())).boxed()
     }
 
     /// How long requests wait for what the client did before.

@@ -151,6 +151,10 @@ impl Klamm {
         });
         #[cfg(feature = "sql")]
         let sql = Served::start(config, &stores.plan, &env, &broker, &certificates).await?;
+        #[cfg(feature = "sql")]
+        broker.set_table_store(sql.as_ref().and_then(Served::table_store));
+        #[cfg(not(feature = "sql"))]
+        broker.set_table_store(None);
         let watched = Watched {
             broker: Arc::clone(&broker),
             server: Arc::clone(&server),

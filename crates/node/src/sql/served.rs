@@ -1,14 +1,15 @@
 //! The database of a broker. Its callers reach topics through the broker's own handlers, and its tables obey the broker's access control lists.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use klamm_broker::{Broker, INSIDE, Operation, Principal, Resource, audit};
+use bytes::Bytes;
+use klamm_broker::{Broker, INSIDE, Operation, Principal, Resource, TableStore, audit};
 use klamm_client::{Client, Options};
 use klamm_env::{Connection, Env, Listener, Net};
 use klamm_model::StorageClass;
 use klamm_postgres::Postgres;
-use klamm_sql::{Access, Caller, Database, FileAccess, Host, Limits, Settings};
+use klamm_sql::{Access, Caller, Database, FileAccess, Host, Limits, Settings, StoreFiles};
 use tokio::runtime::Handle;
 
 use crate::{
@@ -66,6 +67,28 @@ impl Served {
             http: klamm_http::Sql { database, web: given(&config.sql_web).map(Into::into) },
             postgres,
         }))
+    }
+
+    /// The store of the tables, as backups reach it.
+    pub(crate) fn table_store(&self) -> Option<Arc<dyn TableStore>> {
+        Some(Arc::new(Tables(self.http.database.store_files()?)))
+    }
+}
+
+struct Tables(StoreFiles);
+
+#[async_trait]
+impl TableStore for Tables {
+    async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>, String> {
+        self.0.list(folder).await.map_err(|error| error.to_string())
+    }
+
+    async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, String> {
+        self.0.read(path, range).await.map_err(|error| error.to_string())
+    }
+
+    async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<(), String> {
+        self.0.write(path, chunk, chunks, bytes).await.map_err(|error| error.to_string())
     }
 }
 

@@ -1,0 +1,157 @@
+//! The private API for backup and restore (`klamm-backup-api`, `docs/adr/0026`). Its key is no [`ApiKey`](klamm_protocol::ApiKey),
+//! so it has its own dispatch.
+//!
+//! Contract: every call needs ClusterAction or Alter on the cluster, and those of a restore need Alter. Records, offsets and
+//! tables also need the rights of their topic or group. Quotas do not apply.
+//!
+//! Code map: `catalog`, `cut` and `read` serve a backup; `restore` and `import` a restore; `tables` both.
+
+mod catalog;
+mod cut;
+mod import;
+mod read;
+mod restore;
+pub(crate) mod tables;
+
+use std::{net::SocketAddr, sync::Arc};
+
+use bytes::{Buf as _, Bytes};
+use klamm_backup_api::{self as api, Call, Envelope, Failure, PartitionKey};
+use klamm_model::{PartitionId, TopicId};
+use prost::Message;
+
+use crate::{Answer, Broker, Operation, Principal, Resource, observability::audit};
+
+/// Who calls.
+pub(crate) struct Caller {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) principal: Principal,
+    pub(crate) peer: SocketAddr,
+}
+
+/// Whether a frame is a call of this API.
+pub(crate) fn is_call(frame: &[u8]) -> bool {
+    frame.starts_with(&api::API_KEY.to_be_bytes())
+}
+
+/// The correlation id and the envelope of a call.
+pub(crate) fn parse(mut frame: Bytes) -> Option<(i32, Envelope)> {
+    let (_key, version) = (frame.try_get_i16().ok()?, frame.try_get_i16().ok()?);
+    let correlation_id = frame.try_get_i32().ok()?;
+    let client_id_bytes = usize::try_from(frame.try_get_i16().ok()?).unwrap_or(0);
+    if version != api::API_VERSION || frame.len() < client_id_bytes {
+        return None;
+    }
+    frame.advance(client_id_bytes);
+    Some((correlation_id, Envelope::decode(frame)?))
+}
+
+/// Responds to a call.
+pub(crate) async fn respond(caller: Caller, correlation_id: i32, call: Envelope) -> Answer {
+    let mut pieces = match dispatch(&caller, call).await {
+        Ok(pieces) => pieces,
+        Err(failure) => Envelope::encode(api::FAILURE, &failure, Vec::new()),
+    };
+    let Ok(length) = i32::try_from(4 + pieces.iter().map(Bytes::len).sum::<usize>()) else {
+        return Answer::Close("the response to a backup call is too large for a frame".to_owned());
+    };
+    pieces.insert(0, Bytes::from([length.to_be_bytes(), correlation_id.to_be_bytes()].concat()));
+    Answer::Frame(pieces)
+}
+
+async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure> {
+    if !caller.may(Operation::ClusterAction, Resource::Cluster) {
+        caller.require(Operation::Alter, Resource::Cluster)?;
+    }
+    let Envelope { tag, message, payload } = call;
+    Ok(match tag {
+        api::Probe::METHOD => reply(&catalog::probe(&caller.broker)?),
+        api::ExportCatalog::METHOD => reply(&catalog::export(caller, request(message)?).await?),
+        api::Hold::METHOD => reply(&cut::hold(caller, request(message)?).await?),
+        api::Release::METHOD => reply(&cut::release(&caller.broker, request(message)?).await?),
+        api::ReadGroups::METHOD => reply(&cut::groups(caller)?),
+        api::ReadEnds::METHOD => reply(&cut::ends(&caller.broker).await),
+        api::Read::METHOD => {
+            let (batches, pieces) = read::read(caller, request(message)?).await?;
+            Envelope::encode(api::REPLY, &batches, pieces)
+        }
+        api::ListFiles::METHOD => reply(&tables::list(&caller.broker, request(message)?).await?),
+        api::ReadFile::METHOD => {
+            let bytes = tables::read(caller, request(message)?).await?;
+            let chunk = api::FileChunk { is_missing: bytes.is_none() };
+            Envelope::encode(api::REPLY, &chunk, Vec::from_iter(bytes))
+        }
+        api::Begin::METHOD => reply(&restore::begin(caller, request(message)?).await?),
+        api::CreateTopic::METHOD => reply(&restore::create_topic(caller, request(message)?).await?),
+        api::Import::METHOD => reply(&import::batches(caller, request(message)?, payload).await?),
+        api::CommitGroups::METHOD => reply(&import::groups(caller, request(message)?).await?),
+        api::WriteFile::METHOD => reply(&tables::write(caller, request(message)?, payload).await?),
+        api::Finish::METHOD => reply(&restore::finish(caller, request(message)?).await?),
+        other => {
+            return Err(Failure::fatal(format!("this broker does not know backup call {other}; upgrade it")));
+        }
+    })
+}
+
+fn request<C: Call>(message: Bytes) -> Result<C, Failure> {
+    C::decode(message).map_err(|error| Failure::fatal(format!("a malformed backup call: {error}")))
+}
+
+fn reply(message: &impl Message) -> Vec<Bytes> {
+    Envelope::encode(api::REPLY, message, Vec::new())
+}
+
+fn topic_id(bytes: &[u8]) -> Result<TopicId, Failure> {
+    <[u8; 16]>::try_from(bytes).map(TopicId).map_err(|_| Failure::fatal("a topic's id has 16 bytes"))
+}
+
+fn partition_id(key: &PartitionKey) -> Result<PartitionId, Failure> {
+    Ok(PartitionId { topic: topic_id(&key.topic_id)?, index: key.index })
+}
+
+fn not_leader() -> Failure {
+    Failure::retriable("this broker does not lead the partition")
+}
+
+fn no_space() -> Failure {
+    Failure::fatal("the broker's store is full; make room, and run the restore again")
+}
+
+impl Caller {
+    fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.broker.authorizer.allows(&self.principal, self.peer.ip(), operation, resource)
+    }
+
+    /// Refuses a caller who lacks a right. Nothing is left out in its place.
+    fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Failure> {
+        if self.may(operation, resource) {
+            return Ok(());
+        }
+        let on = match resource {
+            Resource::Topic(name) => format!("topic:{name}"),
+            Resource::Group(name) => format!("group:{name}"),
+            _ => "cluster".to_owned(),
+        };
+        let why = format!("{} lacks the right {} on {on}", self.principal, operation.name());
+        audit::backup_denied(&self.broker, &why, self.peer);
+        Err(Failure::fatal(format!("{why}; `klamm acl allow` grants it")))
+    }
+
+    /// Refuses a call of a restore unless the cluster is restoring that backup.
+    fn require_restoring(&self, backup: &str) -> Result<(), Failure> {
+        self.require(Operation::Alter, Resource::Cluster)?;
+        let image = self.broker.parts.image.load();
+        if image.restoring() == Some(backup) {
+            Ok(())
+        } else if image.restored() == Some(backup) {
+            Err(Failure::fatal("another run has finished this restore"))
+        } else {
+            // A follower may not have heard of it yet.
+            Err(Failure::retriable(format!("this cluster is not restoring backup {backup}")))
+        }
+    }
+
+    fn audit(&self, step: &str, subject: &str) {
+        audit::backup_step(&self.principal, self.peer, step, subject);
+    }
+}

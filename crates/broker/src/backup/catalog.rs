@@ -1,0 +1,106 @@
+//! Exports the metadata of shard 0.
+
+use klamm_backup_api::{self as api, Failure};
+use klamm_cluster::{Cluster, ConfigOwner, SecurityChange, topic_config::Configs};
+use klamm_protocol::Uuid;
+
+use super::Caller;
+use crate::{Broker, LogConfig, Operation, Resource};
+
+pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
+    let image = broker.parts.image.load();
+    let live = image.brokers().filter(|known| known.is_live());
+    let mut brokers: Vec<_> = live.map(|known| known.registration.id).collect();
+    if brokers.is_empty() {
+        brokers.push(broker.config.id);
+    }
+    Ok(api::Status {
+        brokers,
+        group_shards: image.group_shards().map(|shard| shard.0).collect(),
+        groups: broker.group_count() as u64,
+        restoring: image.restoring().unwrap_or_default().to_owned(),
+        has_table_store: broker.table_store()?.is_some(),
+    })
+}
+
+pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Result<api::Catalog, Failure> {
+    let broker = &caller.broker;
+    broker.parts.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
+    let (image, tunables) = (broker.parts.image.load(), broker.tunables());
+    if let Some(backup) = image.restoring() {
+        return Err(Failure::fatal(format!(
+            "the restore of backup {backup} into this cluster is unfinished"
+        )));
+    }
+    let mut catalog = api::Catalog {
+        cluster_id: cluster_id(&image),
+        next_producer_id: image.next_producer_id(),
+        ..api::Catalog::default()
+    };
+    for topic in image.topics() {
+        caller.require(Operation::Read, Resource::Topic(topic.name.as_str()))?;
+        catalog.topics.push(api::Topic {
+            name: topic.name.as_str().to_owned(),
+            id: topic.id.0.to_vec(),
+            partitions: topic.partitions.len() as i32,
+            configs: topic.configs.clone(),
+            retention: retention(&tunables.log.with(&topic.configs)),
+        });
+    }
+    for (owner, configs) in image.config_owners() {
+        let configs = Configs::clone(configs);
+        match owner {
+            ConfigOwner::Brokers => catalog.broker_configs = configs,
+            ConfigOwner::ClientMetrics(name) => {
+                catalog.subscriptions.push(api::Subscription { name: name.clone(), configs });
+            }
+            ConfigOwner::Broker(id) => {
+                let keys: Vec<_> = configs.into_keys().collect();
+                catalog
+                    .omitted
+                    .push(format!("the dynamic configuration of broker {id} ({})", keys.join(", ")));
+            }
+            ConfigOwner::Features => {}
+        }
+    }
+    if image.tokens().next().is_some() {
+        catalog.omitted.push("delegation tokens".to_owned());
+    }
+    if request.with_security {
+        catalog.security = security(&image).iter().map(SecurityChange::to_bytes).collect();
+        caller.audit("metadata and credentials exported", &catalog.cluster_id);
+    }
+    Ok(catalog)
+}
+
+/// As Metadata has it.
+pub(super) fn cluster_id(image: &Cluster) -> String {
+    Uuid(image.id().unwrap_or_default()).to_string()
+}
+
+/// The configurations that decide which records are deleted.
+pub(super) fn retention(log: &LogConfig) -> Configs {
+    let policies = [log.cleanup_compact.then_some("compact"), log.cleanup_delete.then_some("delete")];
+    let policies: Vec<_> = policies.into_iter().flatten().collect();
+    let bytes = log.retention_bytes.map_or_else(|| "-1".to_owned(), |bytes| bytes.to_string());
+    Configs::from([
+        ("cleanup.policy".to_owned(), policies.join(",")),
+        ("retention.bytes".to_owned(), bytes),
+        ("retention.ms".to_owned(), log.retention_ms.unwrap_or(-1).to_string()),
+    ])
+}
+
+/// The changes that give another cluster the same users, ACLs and quotas.
+fn security(image: &Cluster) -> Vec<SecurityChange> {
+    let mut changes: Vec<_> = image.acls().iter().cloned().map(SecurityChange::AddAcl).collect();
+    for (user, mechanism, credential) in image.credentials() {
+        let (user, credential) = (user.to_string(), credential.as_ref().clone());
+        changes.push(SecurityChange::SetCredential { user, mechanism, credential });
+    }
+    for (owner, quotas) in image.quotas().iter() {
+        for (quota, rate) in quotas {
+            changes.push(SecurityChange::SetQuota { owner: owner.clone(), quota: *quota, rate: Some(*rate) });
+        }
+    }
+    changes
+}

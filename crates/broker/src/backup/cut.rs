@@ -1,0 +1,160 @@
+//! A broker's part in the cut of a backup: it holds back commits, and reports its groups and the ends of its partitions.
+//!
+//! Invariant: if [`hold`] and [`release`] name a shard with the same epoch, it decided no commit between them, and all
+//! participants of its earlier commits had their markers before [`hold`] returned.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures_util::future::join_all;
+use klamm_backup_api::{self as api, Failure};
+use klamm_model::{PartitionId, ShardId};
+use klamm_partition::Phase;
+use klamm_shard::{PartitionView, ShardError, ShardState};
+use klamm_transaction::Stage;
+use tokio::time::{sleep, timeout};
+
+use super::Caller;
+use crate::{Broker, GroupShard, Operation, Resource, transactions::LEASE};
+
+/// How often a hold looks whether the markers have arrived.
+const POLL: Duration = Duration::from_millis(2);
+
+pub(super) async fn hold(caller: &Caller, request: api::Hold) -> Result<api::Coordinators, Failure> {
+    let broker = &caller.broker;
+    if !broker.commit_gate.close(request.lease, broker.env.clock.monotonic()) {
+        return Err(Failure::retriable("too many backups are taking their cuts"));
+    }
+    caller.audit("commits held", &format!("lease {:016x}", request.lease));
+    let epochs = epochs(broker);
+    let why = match timeout(LEASE, drain(broker, &epochs)).await {
+        Ok(Ok(())) => return Ok(api::Coordinators { epochs }),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "a committed transaction can't write its markers; see `klamm txn list`".to_owned(),
+    };
+    broker.commit_gate.open(request.lease, broker.env.clock.monotonic());
+    Err(Failure::retriable(why))
+}
+
+pub(super) async fn release(broker: &Broker, request: api::Release) -> Result<api::Coordinators, Failure> {
+    if !broker.commit_gate.open(request.lease, broker.env.clock.monotonic()) {
+        return Err(Failure::retriable(format!("the cut took longer than {} s", LEASE.as_secs())));
+    }
+    // Another broker may have taken a shard over, and decided commits there.
+    let (epochs, shards) = (epochs(broker), broker.parts.groups());
+    let mut proofs = Vec::new();
+    for id in epochs.keys() {
+        let groups = shards.get(&ShardId(*id));
+        proofs.push(groups.ok_or_else(|| Failure::retriable(ShardError::NotServing))?.shard.proven());
+    }
+    let proofs: Result<Vec<()>, ShardError> = join_all(proofs).await.into_iter().collect();
+    proofs.map_err(Failure::retriable)?;
+    if self::epochs(broker) != epochs {
+        return Err(Failure::retriable(ShardError::NotServing));
+    }
+    Ok(api::Coordinators { epochs })
+}
+
+/// The shards of groups that serve here.
+fn epochs(broker: &Broker) -> BTreeMap<u32, u32> {
+    let mut epochs = BTreeMap::new();
+    for (id, groups) in broker.parts.groups().iter() {
+        if let ShardState::Serving(epoch) = groups.shard.state() {
+            epochs.insert(id.0, epoch.0);
+        }
+    }
+    epochs
+}
+
+async fn drain(broker: &Broker, epochs: &BTreeMap<u32, u32>) -> Result<(), ShardError> {
+    broker.commit_gate.drained().await;
+    let shards = broker.parts.groups();
+    let mut drains = Vec::new();
+    for id in epochs.keys() {
+        drains.push(drain_shard(shards.get(&ShardId(*id)).ok_or(ShardError::NotServing)?));
+    }
+    join_all(drains).await.into_iter().collect()
+}
+
+async fn drain_shard(groups: &GroupShard) -> Result<(), ShardError> {
+    // A request whose connection broke has returned its permit, and may have left its decision in the queue.
+    groups.shard.settled().await?;
+    while has_unfinished_commit(groups) {
+        sleep(POLL).await;
+    }
+    Ok(())
+}
+
+fn has_unfinished_commit(groups: &GroupShard) -> bool {
+    let image = groups.image();
+    image.transactions.ending().any(|(_, transaction)| transaction.stage == Stage::PrepareCommit)
+}
+
+pub(super) fn groups(caller: &Caller) -> Result<api::Groups, Failure> {
+    let mut groups = Vec::new();
+    for shard in caller.broker.parts.groups().values() {
+        if !matches!(shard.shard.state(), ShardState::Serving(_)) {
+            continue;
+        }
+        let image = shard.image();
+        for (id, _) in image.groups.iter() {
+            caller.require(Operation::Describe, Resource::Group(id.as_str()))?;
+            let offsets =
+                image.groups.offsets(id.as_str()).map(|(topic, partition, committed)| api::GroupOffset {
+                    topic: topic.as_str().to_owned(),
+                    topic_id: committed.topic_id.0.to_vec(),
+                    partition,
+                    offset: committed.offset,
+                    metadata: committed.metadata.to_string(),
+                });
+            groups.push(api::Group { name: id.as_str().to_owned(), offsets: offsets.collect() });
+        }
+    }
+    Ok(api::Groups { groups })
+}
+
+/// Leaves out partitions whose shard can't prove that it is served here.
+pub(super) async fn ends(broker: &Broker) -> api::Ends {
+    let (image, mut shards) = (broker.parts.image.load(), Vec::new());
+    for (id, known) in image.shards() {
+        shards.extend(broker.parts.shard(id).filter(|_| known.partitions > 0).map(|shard| (id, shard)));
+    }
+    // The proof also makes durable what was acknowledged with acks=1.
+    let mut proofs = Vec::new();
+    for (_, shard) in &shards {
+        proofs.push(timeout(LEASE, shard.shard.proven()));
+    }
+    let proofs = join_all(proofs).await;
+    let (mut proven, mut logs) = (BTreeMap::new(), Vec::new());
+    for ((id, shard), proof) in shards.iter().zip(proofs) {
+        if matches!(proof, Ok(Ok(()))) {
+            proven.insert(*id, shard);
+        }
+    }
+    for topic in image.topics() {
+        for (index, place) in (0..).zip(&topic.partitions) {
+            let Some(shard) = proven.get(&place.shard) else { continue };
+            // The view first: one that is taken while its shard loads is not complete.
+            let Some(view) = shard.view.get(PartitionId { topic: topic.id, index }) else { continue };
+            if matches!(shard.shard.state(), ShardState::Serving(_)) && view.phase() == Phase::Serving {
+                logs.push(log_end(&view));
+            }
+        }
+    }
+    api::Ends { logs }
+}
+
+fn log_end(view: &PartitionView) -> api::LogEnd {
+    let (offsets, transactions) = view.offsets_and_transactions();
+    let open = transactions.all_open().map(|(producer_id, open)| api::Open {
+        producer_id,
+        producer_epoch: open.epoch.into(),
+        first_offset: open.first_offset,
+    });
+    api::LogEnd {
+        partition: api::PartitionKey { topic_id: view.id.topic.0.to_vec(), index: view.id.index },
+        start: offsets.start,
+        stable: transactions.stable_end(offsets.end).max(offsets.start),
+        end: offsets.end,
+        open: open.collect(),
+    }
+}

@@ -1,0 +1,160 @@
+//! Imports the batches and the committed offsets of a backup.
+//!
+//! A partition takes batches by the steps of a move. It is created with the number 0, and arrives again with the number 1. So a
+//! repeated import finds the earlier one, and its `Forget` comes too late to do harm. Real moves have higher numbers.
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use klamm_backup_api::{self as api, Failure};
+use klamm_group::{Answer, Commit, Event, GroupError, NewOffset};
+use klamm_model::{PartitionId, TopicId};
+use klamm_partition::{Command, Move, Phase, Reply, Standing, Step};
+use klamm_records::{BatchError, Limits, ValidBatch, field, validate};
+use klamm_shard::Ack;
+
+use super::{Caller, no_space, not_leader, partition_id};
+use crate::{Operation, PartitionShard, Resource};
+
+/// The number of a partition that nothing was imported into.
+const CREATED: u64 = 0;
+/// The number of the import.
+const IMPORT: u64 = 1;
+
+pub(super) async fn batches(
+    caller: &Caller,
+    request: api::Import,
+    payload: Bytes,
+) -> Result<api::Position, Failure> {
+    caller.require_restoring(&request.backup)?;
+    let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
+    let image = broker.parts.image.load();
+    let (topic, place) = image.topic(id.topic).zip(image.partition(id)).ok_or_else(not_leader)?;
+    caller.require(Operation::Write, Resource::Topic(topic.name.as_str()))?;
+    let shard = broker.parts.shard(place.shard).ok_or_else(not_leader)?;
+    let mut batches =
+        in_epoch_zero(&payload).map_err(|error| Failure::fatal(format!("a bad batch: {error}")))?;
+    if request.start < 0 {
+        return Err(Failure::fatal("a partition can't begin below offset 0"));
+    }
+
+    let stored = PartitionId { topic: TopicId(broker.env.entropy.bytes16()), index: id.index };
+    let arrive =
+        || Move { partition: id, number: IMPORT, step: Step::Arrive { stored, start: request.start } };
+    let forget = Move { partition: id, number: CREATED, step: Step::Forget };
+    let mut standing = submit(&shard, vec![forget, arrive()]).await?;
+    if standing.partition.phase != Phase::Arriving || standing.partition.next_offset < request.after {
+        return Ok(position(&standing));
+    }
+    batches.retain(|batch| batch.header().base_offset >= standing.partition.next_offset);
+    if !batches.is_empty() {
+        let mut steps = Vec::with_capacity(batches.len() + 1);
+        for batch in batches {
+            steps.push(Move { partition: id, number: IMPORT, step: Step::Import(batch) });
+        }
+        // It changes nothing, and reports where the partition ends.
+        steps.push(arrive());
+        standing = submit(&shard, steps).await?;
+    }
+
+    let Some(seal) = &request.seal else { return Ok(position(&standing)) };
+    let has = standing.partition.log_start_offset..=standing.partition.next_offset;
+    if seal.end != *has.end() || !has.contains(&seal.start) {
+        let (name, start, end) = (&topic.name, seal.start, seal.end);
+        return Err(Failure::fatal(format!("{name}[{}] has offsets {has:?}, not {start}..={end}", id.index)));
+    }
+    if place.reserved_end < seal.end {
+        return Err(Failure::retriable("this broker has not heard of the partition's reserved offsets yet"));
+    }
+    let aborted =
+        seal.aborted.iter().map(|one| (one.producer_id, one.first_offset, one.last_offset)).collect();
+    let from = Standing::restored(seal.start..seal.end, aborted, seal.next_producer_id);
+    let step = Step::Serve { from, reserved_end: place.reserved_end };
+    Ok(position(&submit(&shard, vec![Move { partition: id, number: IMPORT, step }]).await?))
+}
+
+fn position(standing: &Standing) -> api::Position {
+    let partition = &standing.partition;
+    api::Position { next_offset: partition.next_offset, is_sealed: partition.phase != Phase::Arriving }
+}
+
+/// The batches with leader epoch 0 ([`Standing::restored`]). Their CRCs do not cover it.
+fn in_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
+    let (mut copy, mut at) = (payload.to_vec(), 0);
+    for batch in klamm_records::batches(payload) {
+        let bytes = batch?.bytes().len();
+        copy[at + field::PARTITION_LEADER_EPOCH..at + field::MAGIC].fill(0);
+        at += bytes;
+    }
+    klamm_records::batches(&Bytes::from(copy)).map(|batch| validate(batch?, &Limits::broker())).collect()
+}
+
+/// The partition after these steps.
+async fn submit(shard: &PartitionShard, steps: Vec<Move>) -> Result<Standing, Failure> {
+    let bytes = steps.iter().map(Move::bytes).sum();
+    let commands = steps.into_iter().map(Command::Move).collect();
+    let mut last = None;
+    for reply in shard.shard.submit_shared(commands, Ack::Durable, bytes).await.map_err(Failure::retriable)? {
+        last = match reply {
+            Reply::Standing(standing) => standing,
+            Reply::Imported => None,
+            Reply::Full => return Err(no_space()),
+            _ => return Err(Failure::fatal("a batch or a partition's state is too large for the journal")),
+        };
+    }
+    last.ok_or_else(|| Failure::retriable("the partition changed during its import"))
+}
+
+pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Result<api::Committed, Failure> {
+    caller.require_restoring(&request.backup)?;
+    let mut commits = Vec::new();
+    for group in request.groups {
+        if caller.broker.groups_of(&group.name).is_ok() {
+            commits.push(commit(caller, group));
+        }
+    }
+    let groups: Result<Vec<String>, Failure> = join_all(commits).await.into_iter().collect();
+    Ok(api::Committed { groups: groups? })
+}
+
+/// Returns the group's name.
+async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
+    let api::Group { name, offsets: wanted } = group;
+    caller.require(Operation::Read, Resource::Group(&name))?;
+    let (image, mut offsets) = (caller.broker.parts.image.load(), Vec::new());
+    for one in wanted {
+        let topic = image.topic_named(&one.topic).filter(|topic| topic.has(one.partition));
+        let topic =
+            topic.ok_or_else(|| Failure::retriable(format!("this broker lacks topic {}", one.topic)))?;
+        offsets.push(NewOffset {
+            topic: topic.name.clone(),
+            topic_id: topic.id,
+            partition: one.partition,
+            offset: one.offset,
+            // An epoch of the other cluster would look like a truncated log to consumers.
+            leader_epoch: -1,
+            metadata: one.metadata.into(),
+        });
+    }
+    let commit = Commit {
+        group: name.as_str().into(),
+        member: "".into(),
+        instance: None,
+        generation: -1,
+        retention_ms: None,
+        knows_missing_group: false,
+        transaction: None,
+        offsets,
+    };
+    let error = match caller.broker.ask_group(&name, move |token| Event::Commit(token, commit)).await {
+        Ok(Answer::Offsets(Ok(results))) => results.into_iter().find_map(Result::err),
+        Ok(Answer::Offsets(Err(error))) => Some(error),
+        Ok(_) | Err(_) => Some(GroupError::NotCoordinator),
+    };
+    let Some(error) = error else { return Ok(name) };
+    // A member that joined just before the restore is removed once its session ends.
+    let is_retriable = matches!(
+        error,
+        GroupError::NotCoordinator | GroupError::CoordinatorNotAvailable | GroupError::UnknownMemberId
+    );
+    Err(Failure { message: format!("group {name}: {}", crate::groups::code(error)), is_retriable })
+}

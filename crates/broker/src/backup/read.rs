@@ -1,0 +1,68 @@
+//! Reads batches for a backup. Unlike Fetch, it keeps batches without records, reads across segments, and reports how far the
+//! log was compacted.
+
+use bytes::Bytes;
+use klamm_backup_api::{self as api, Failure};
+use klamm_shard::{ReadError, Room};
+
+use super::{Caller, not_leader, partition_id};
+use crate::{Operation, Resource};
+
+/// The most reads for one call; each may be a request to a remote store.
+const READS_MAX: usize = 128;
+
+pub(super) async fn read(caller: &Caller, request: api::Read) -> Result<(api::Batches, Vec<Bytes>), Failure> {
+    let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
+    let topic = broker.parts.image.load().topic(id.topic).cloned();
+    let Some(topic) = topic else {
+        return Ok((api::Batches { is_deleted: true, ..api::Batches::default() }, Vec::new()));
+    };
+    caller.require(Operation::Read, Resource::Topic(topic.name.as_str()))?;
+    let delete_retention_ms = broker.tunables().log.with(&topic.configs).delete_retention_ms;
+    let located = broker.locate(topic, id.index).map_err(|_| not_leader())?;
+    let (view, epoch) = located.leading_view(-1).map_err(|_| not_leader())?;
+
+    let compacted = view.dirt().compacted;
+    let (offsets, transactions) = view.offsets_and_transactions();
+    let stable = transactions.stable_end(offsets.end).max(offsets.start);
+    let from = request.offset.max(offsets.start);
+    let end = if request.until < 0 { stable } else { request.until.min(offsets.end) };
+    let mut room = request.bytes_max.min(api::PAYLOAD_BYTES_MAX as u64) as usize;
+    let (mut next, mut pieces) = (from, Vec::new());
+    for _ in 0..READS_MAX {
+        let is_first = pieces.is_empty();
+        if next >= end || (room == 0 && !is_first) {
+            break;
+        }
+        let fetched =
+            match located.shard.view.read(&view, next, Room { end, ..Room::from(room) }, is_first).await {
+                Ok(fetched) => fetched,
+                Err(ReadError::Storage(why)) => return Err(Failure::retriable(why)),
+                Err(ReadError::OutOfRange | ReadError::Dropped) => return Err(not_leader()),
+            };
+        if fetched.bytes == 0 {
+            break;
+        }
+        (next, room) = (fetched.end, room.saturating_sub(fetched.bytes));
+        pieces.extend(fetched.pieces);
+    }
+    if view.dirt().compacted != compacted {
+        return Err(Failure::retriable("the partition was compacted while it was read"));
+    }
+    let aborted = if next > from { transactions.aborted(from, next) } else { Vec::new() };
+    let aborted = aborted.into_iter().map(|aborted| api::Aborted {
+        producer_id: aborted.producer,
+        first_offset: aborted.first_offset,
+        last_offset: aborted.last_offset,
+    });
+    let batches = api::Batches {
+        is_deleted: false,
+        log_start: offsets.start,
+        stable,
+        aborted: aborted.collect(),
+        compacted,
+        leader_epoch: epoch.0,
+        delete_retention_ms,
+    };
+    Ok((batches, pieces))
+}

@@ -1,0 +1,276 @@
+//! The controller's part in a restore: it checks and marks the cluster, creates the topics, and restores users, ACLs and quotas
+//! together with the end of the mark.
+
+use std::collections::BTreeSet;
+
+use klamm_backup_api::{self as api, Failure};
+use klamm_cluster::{
+    Cluster, Command, ConfigChange, ConfigOwner, ConfigsChange, NewTopic, OFFSETS_RESERVED, Reply,
+    SecurityChange,
+    topic_config::{Configs, STORAGE_CLASS},
+};
+use klamm_model::{PartitionId, ProducerId, StorageClass};
+use klamm_protocol::ErrorCode;
+use klamm_shard::Ack;
+
+use super::{
+    Caller,
+    catalog::{cluster_id, retention},
+    no_space, tables, topic_id,
+};
+use crate::{Broker, Operation, Resource, observability::telemetry};
+
+/// Changes of security in one record.
+const SECURED_AT_ONCE: usize = 1000;
+/// Producer ids stay below this, so that every client's numbers hold them.
+const PRODUCER_ID_MAX: ProducerId = 1 << 52;
+/// The longest id of a backup, in bytes.
+const ID_BYTES_MAX: usize = 64;
+
+pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::Notes, Failure> {
+    let broker = &caller.broker;
+    broker.parts.cluster().map_err(Failure::retriable)?.proven().await.map_err(Failure::retriable)?;
+    check_rights(caller, &request)?;
+    check_contents(broker, &request)?;
+    let image = broker.parts.image.load();
+    let is_resumed = image.restoring() == Some(request.backup.as_str());
+    if !is_resumed {
+        check_empty(&image, &request.catalog)?;
+    }
+    if !request.sql_entries.is_empty() {
+        let store = tables::store(broker)?;
+        if !is_resumed && !store.list(tables::CATALOG).await.map_err(Failure::fatal)?.is_empty() {
+            return Err(not_empty("SQL tables or views in its sql.store"));
+        }
+    }
+    let (configure, notes) = configurations(broker, &image, &request.catalog);
+    if request.validate_only {
+        return Ok(api::Notes::default());
+    }
+
+    submit(broker, vec![Command::set_restoring(Some(&request.backup))]).await?;
+    if !is_resumed && broker.topic_count() > 0 {
+        submit(broker, vec![Command::set_restoring(None)]).await?;
+        return Err(not_empty("a topic that a client has just created"));
+    }
+    caller.audit("restore begun", &request.backup);
+    submit(broker, configure).await?;
+    skip_producer_ids(broker, request.catalog.next_producer_id).await?;
+    Ok(api::Notes { notes })
+}
+
+/// All that the later calls need, so that none of them is denied half way.
+fn check_rights(caller: &Caller, request: &api::Begin) -> Result<(), Failure> {
+    for operation in [Operation::Alter, Operation::AlterConfigs, Operation::Create] {
+        caller.require(operation, Resource::Cluster)?;
+    }
+    for topic in &request.catalog.topics {
+        caller.require(Operation::Write, Resource::Topic(&topic.name))?;
+    }
+    for entry in &request.sql_entries {
+        caller.require(Operation::Write, Resource::Topic(tables::table_of(entry)?))?;
+    }
+    request.groups.iter().try_for_each(|group| caller.require(Operation::Read, Resource::Group(group)))
+}
+
+fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> {
+    let is_plain = request.backup.bytes().all(|byte| byte.is_ascii_graphic());
+    if !is_plain || !(1..=ID_BYTES_MAX).contains(&request.backup.len()) {
+        return Err(Failure::fatal("the backup's id is malformed"));
+    }
+    if request.catalog.next_producer_id > PRODUCER_ID_MAX {
+        return Err(Failure::fatal("the backup's producer ids are out of range"));
+    }
+    let needed = 2 * api::PAYLOAD_BYTES_MAX;
+    if broker.config.request_bytes_max < needed {
+        return Err(Failure::fatal(format!("a restore needs socket.request.max.bytes of {needed} or more")));
+    }
+    for topic in &request.catalog.topics {
+        plan(broker, topic)?;
+    }
+    security(&request.catalog.security).map(drop)
+}
+
+fn check_empty(image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
+    if let Some(other) = image.restoring() {
+        return Err(Failure::fatal(format!(
+            "the restore of backup {other} into this cluster is unfinished; finish it with --backup {other}, or \
+             restore into a new cluster"
+        )));
+    }
+    // Also if their topics were deleted since: segments may still hold batches under the same ids.
+    if let Some(earlier) = image.restored() {
+        return Err(not_empty(&format!("been restored from backup {earlier} completely")));
+    }
+    if cluster_id(image) == catalog.cluster_id {
+        return Err(Failure::fatal("the backup is of this very cluster; restore into a new one"));
+    }
+    image.topics().next().map_or(Ok(()), |topic| Err(not_empty(&format!("the topic {}", topic.name))))
+}
+
+fn not_empty(what: &str) -> Failure {
+    Failure::fatal(format!("the cluster is not empty: it has {what}; restore into a new cluster"))
+}
+
+/// The commands for the dynamic configurations that fit this cluster, and notes about the others.
+fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (Vec<Command>, Vec<String>) {
+    let brokers = image.brokers().count().max(1);
+    let check = |owner: &ConfigOwner, name: &str, value: &str| -> Result<(), String> {
+        if *owner != ConfigOwner::Brokers {
+            return telemetry::check(name, value).map_err(|(_, why)| why);
+        }
+        if name == "default.replication.factor" && value.parse::<usize>().is_ok_and(|wanted| wanted > brokers)
+        {
+            return Err("this cluster has too few brokers".to_owned());
+        }
+        (broker.config.check_change)(name, value)
+    };
+    let mut owners: Vec<(ConfigOwner, &Configs)> = vec![(ConfigOwner::Brokers, &catalog.broker_configs)];
+    for subscription in &catalog.subscriptions {
+        owners.push((ConfigOwner::ClientMetrics(subscription.name.clone()), &subscription.configs));
+    }
+    let (mut commands, mut notes) = (Vec::new(), Vec::new());
+    for (owner, configs) in owners {
+        let mut changes = Vec::new();
+        for (name, value) in configs {
+            match check(&owner, name, value) {
+                Ok(()) => changes.push((name.clone(), ConfigChange::Set(value.clone()))),
+                Err(why) => notes.push(format!("{name}={value} is not restored: {why}")),
+            }
+        }
+        commands.push(Command::Configure { owner, change: ConfigsChange::Each(changes) });
+    }
+    (commands, notes)
+}
+
+/// Has new producers get ids from `next` on.
+async fn skip_producer_ids(broker: &Broker, next: ProducerId) -> Result<(), Failure> {
+    // Only a reservation shows where a new cluster's ids begin.
+    submit(broker, vec![Command::ReserveProducerIds { count: 1 }]).await?;
+    let count = next.saturating_sub(broker.parts.image.load().next_producer_id());
+    if count > 0 {
+        submit(broker, vec![Command::ReserveProducerIds { count }]).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> Result<api::Notes, Failure> {
+    caller.require_restoring(&request.backup)?;
+    caller.require(Operation::Create, Resource::Cluster)?;
+    let broker = &caller.broker;
+    let (new, notes) = plan(broker, &request.topic)?;
+    let (id, name) = (new.id, new.name.clone());
+    if broker.parts.image.load().topic(id).is_some_and(|known| known.name != name) {
+        return Err(Failure::fatal(format!("another topic has the id of {name}")));
+    }
+    match broker.create_topic(new).await {
+        Ok(()) => caller.audit("topic restored", name.as_str()),
+        Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) if broker.parts.image.load().topic(id).is_some() => {}
+        Err((ErrorCode::REQUEST_TIMED_OUT, why)) => return Err(Failure::retriable(why)),
+        Err((_, why)) => return Err(Failure::fatal(why)),
+    }
+    // Only a partition in memory has a limit to its offsets.
+    let (image, mut reserve) = (broker.parts.image.load(), Vec::new());
+    for (index, end) in (0..).zip(&request.ends) {
+        let (partition, end) = (PartitionId { topic: id, index }, end.saturating_add(OFFSETS_RESERVED));
+        if image.partition(partition).is_some_and(|place| place.reserved_end < end) {
+            reserve.push(Command::ReserveOffsets { partition, end });
+        }
+    }
+    if !reserve.is_empty() {
+        submit(broker, reserve).await?;
+    }
+    Ok(api::Notes { notes })
+}
+
+/// A topic as this cluster can have it, and notes about what differs.
+fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec<String>), Failure> {
+    let (name, default) = (&topic.name, broker.config.storage_class);
+    let (image, mut configs, mut notes) = (broker.parts.image.load(), topic.configs.clone(), Vec::new());
+    let has_class =
+        |class: &str| StorageClass::parse(class).and_then(|class| image.shard_for(class)).is_some();
+    if let Some(class) = topic.configs.get(STORAGE_CLASS).filter(|class| !has_class(class)) {
+        notes.push(format!("topic {name} has storage class {}: this cluster lacks {class}", default.name()));
+        configs.remove(STORAGE_CLASS);
+    }
+    // Other defaults must not delete what the backed-up cluster kept.
+    let here = retention(&broker.tunables().log.with(&configs));
+    for (key, value) in &topic.retention {
+        if here.get(key) != Some(value) {
+            notes.push(format!("topic {name} now sets {key}={value}: this cluster has another default"));
+            configs.insert(key.clone(), value.clone());
+        }
+    }
+    let new = broker.plan_topic(name, topic.partitions, configs, default);
+    let new = new.map_err(|(_, why)| Failure::fatal(format!("topic {name} can't be restored: {why}")))?;
+    Ok((NewTopic { id: topic_id(&topic.id)?, ..new }, notes))
+}
+
+pub(super) async fn finish(caller: &Caller, request: api::Finish) -> Result<api::Notes, Failure> {
+    let broker = &caller.broker;
+    let image = broker.parts.image.load();
+    if image.restoring().is_none() && image.restored() == Some(request.backup.as_str()) {
+        return Ok(api::Notes::default());
+    }
+    caller.require_restoring(&request.backup)?;
+    caller.require(Operation::AlterConfigs, Resource::Cluster)?;
+    let users: BTreeSet<String> = image.credentials().map(|(user, ..)| user.to_string()).collect();
+    let (mut changes, mut kept, mut has_acls) = (Vec::new(), BTreeSet::new(), false);
+    for change in security(&request.security)? {
+        has_acls |= matches!(change, SecurityChange::AddAcl(_));
+        match change {
+            SecurityChange::SetCredential { user, .. } if users.contains(&user) => drop(kept.insert(user)),
+            change => changes.push(change),
+        }
+    }
+    // In one request: the restored ACLs may deny the caller a second one.
+    let mut commands: Vec<_> =
+        changes.chunks(SECURED_AT_ONCE).map(|some| Command::Secure(some.to_vec())).collect();
+    commands.push(Command::set_restored(&request.backup));
+    submit(broker, commands).await?;
+    caller.audit("restore finished, with users, ACLs and quotas", &request.backup);
+
+    let mut notes: Vec<_> = kept
+        .iter()
+        .map(|user| format!("user {user} keeps the password that it has in this cluster"))
+        .collect();
+    if has_acls && !broker.authorizer.has_acls() {
+        notes.push("the restored ACLs have no effect: this cluster does not authorize clients".to_owned());
+    }
+    if !caller.may(Operation::Alter, Resource::Cluster) {
+        notes.push(format!(
+            "under the restored ACLs, {} may not alter the cluster any more; super.users overrides them",
+            caller.principal
+        ));
+    }
+    Ok(api::Notes { notes })
+}
+
+fn security(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, Failure> {
+    let mut changes = Vec::with_capacity(encoded.len());
+    for bytes in encoded {
+        match SecurityChange::from_bytes(bytes) {
+            Ok(
+                change @ (SecurityChange::AddAcl(_)
+                | SecurityChange::SetCredential { .. }
+                | SecurityChange::SetQuota { .. }),
+            ) => changes.push(change),
+            _ => return Err(Failure::fatal("the backup has a user, ACL or quota of a newer Klamm; upgrade")),
+        }
+    }
+    Ok(changes)
+}
+
+/// Changes shard 0, and waits until the other brokers know.
+async fn submit(broker: &Broker, commands: Vec<Command>) -> Result<(), Failure> {
+    let cluster = broker.parts.cluster().map_err(Failure::retriable)?;
+    for reply in cluster.submit(commands, Ack::Durable).await.map_err(Failure::retriable)? {
+        match reply {
+            Reply::Done | Reply::ProducerIds(_) | Reply::Configured(Ok(())) => {}
+            Reply::Full => return Err(no_space()),
+            other => return Err(Failure::fatal(format!("the controller refused a change: {other:?}"))),
+        }
+    }
+    broker.followers.have(cluster.durable()).await;
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! The files of SQL's catalog and tables. They go through a broker, because their store may be a folder of its machine.
+//! A file has the rights of the topic that is named as its table.
+
+use std::{ops::Range, sync::Arc};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use klamm_backup_api::{self as api, Failure};
+
+use super::Caller;
+use crate::{Broker, Operation, Resource};
+
+/// The folder of the catalog's entries.
+pub(super) const CATALOG: &str = "_catalog";
+
+/// The store of SQL's catalog and tables. Errors are for a person.
+#[async_trait]
+pub trait TableStore: Send + Sync {
+    /// The files below a folder, by path: each with its size, and the time of its writing in milliseconds.
+    async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>, String>;
+    /// A range of a file; None if there is no such file.
+    async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, String>;
+    /// Writes one of the `chunks` of a file. They come in order, and the file appears with the last.
+    async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<(), String>;
+}
+
+impl Broker {
+    /// Says where SQL keeps its tables, or that it keeps none. Backups and restores wait for this.
+    pub fn set_table_store(&self, store: Option<Arc<dyn TableStore>>) {
+        let _ = self.table_store.set(store);
+    }
+
+    pub(super) fn table_store(&self) -> Result<Option<Arc<dyn TableStore>>, Failure> {
+        self.table_store.get().cloned().ok_or_else(|| Failure::retriable("the broker is starting"))
+    }
+}
+
+pub(super) fn store(broker: &Broker) -> Result<Arc<dyn TableStore>, Failure> {
+    broker.table_store()?.ok_or_else(|| {
+        Failure::fatal(
+            "the backup has SQL tables or views, and this cluster has no store for them: start it with SQL and \
+             sql.store, or pass --without-sql",
+        )
+    })
+}
+
+/// The table of `_catalog/NAME.json` or `NAME-ID/…`.
+pub(super) fn table_of(path: &str) -> Result<&str, Failure> {
+    let name = match path.split_once('/') {
+        Some((CATALOG, entry)) => entry.strip_suffix(".json"),
+        Some((folder, _)) => folder.rsplit_once('-').map(|(name, _)| name),
+        None => None,
+    };
+    name.ok_or_else(|| Failure::fatal(format!("{} is no file of a SQL table", path.escape_debug())))
+}
+
+pub(super) async fn list(broker: &Broker, request: api::ListFiles) -> Result<api::Files, Failure> {
+    let store = store(broker)?;
+    let listed = store.list(&request.folder).await.map_err(Failure::fatal)?;
+    let files = listed.into_iter().map(|(path, bytes, modified_ms)| api::File { path, bytes, modified_ms });
+    Ok(api::Files { files: files.collect() })
+}
+
+pub(super) async fn read(caller: &Caller, request: api::ReadFile) -> Result<Option<Bytes>, Failure> {
+    caller.require(Operation::Read, Resource::Topic(table_of(&request.path)?))?;
+    let store = store(&caller.broker)?;
+    let end = request.position.saturating_add(request.bytes.min(api::PAYLOAD_BYTES_MAX as u64));
+    store.read(&request.path, request.position..end).await.map_err(Failure::fatal)
+}
+
+pub(super) async fn write(
+    caller: &Caller,
+    request: api::WriteFile,
+    bytes: Bytes,
+) -> Result<api::Notes, Failure> {
+    caller.require_restoring(&request.backup)?;
+    let table = table_of(&request.path)?;
+    caller.require(Operation::Write, Resource::Topic(table))?;
+    if request.chunk >= request.chunks {
+        return Err(Failure::fatal("a chunk lies beyond the end of its file"));
+    }
+    let store = store(&caller.broker)?;
+    store.write(&request.path, request.chunk, request.chunks, bytes).await.map_err(Failure::fatal)?;
+    if request.path.split('/').next() == Some(CATALOG) {
+        caller.audit("SQL catalog entry restored", table);
+    }
+    Ok(api::Notes::default())
+}
