@@ -1,0 +1,184 @@
+//! An archive: the backups in a folder or in an object store. Both have the same layout, and a put is atomic and durable in both.
+//!
+//! ```text
+//! klamm-backup/manifests/CLUSTER/ID
+//! klamm-backup/parts/CLUSTER/TOPIC_ID/PARTITION/PART
+//! klamm-backup/parts/CLUSTER/sql/TABLE/PART
+//! ```
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use klamm_backup_api::Aborted;
+use klamm_env::Env;
+use klamm_store::Blobs as _;
+use klamm_store_object::ObjectBlobs;
+use url::Url;
+
+use crate::{
+    Error, Result,
+    manifest::{Manifest, Summary, Unreadable},
+    part::Part,
+};
+
+const ROOT: &str = "klamm-backup";
+const MANIFESTS: &str = "manifests";
+/// How long a call to the store may take. Several parts share the disk or the network.
+const DEADLINE: Duration = Duration::from_secs(120);
+
+/// The backups at one location.
+pub struct Archive {
+    blobs: ObjectBlobs,
+    /// For people; without the parameters of a URL.
+    location: String,
+}
+
+fn is_url(location: &str) -> bool {
+    location.contains("://")
+}
+
+impl Archive {
+    /// Opens a folder, or a URL such as `s3://bucket/prefix`. Credentials come from the environment, as a broker's do.
+    ///
+    /// # Errors
+    /// If there is no such folder, or the URL is wrong.
+    pub async fn open(env: &Env, location: &str) -> Result<Self> {
+        // A URL's errors name it without its parameters and credentials.
+        let shown = if is_url(location) { "the archive" } else { location };
+        let failed = |why: &dyn Display| Error::Archive { location: shown.to_owned(), why: why.to_string() };
+        let mut url = location.to_owned();
+        if !is_url(location) {
+            let folder = std::path::absolute(location).map_err(|error| failed(&error))?;
+            env.disk.list(&folder).await.map_err(|error| failed(&error))?;
+            url = Url::from_directory_path(&folder).map_err(|()| failed(&"not a folder"))?.to_string();
+        }
+        let variables: BTreeMap<String, String> = std::env::vars_os()
+            .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
+            .filter(|(name, _)| klamm_store_object::reads_variable(name))
+            .collect();
+        let objects = klamm_store_object::objects(&url, &variables).map_err(|error| failed(&error))?;
+        Ok(Self {
+            location: if is_url(location) { objects.place } else { location.to_owned() },
+            blobs: ObjectBlobs::new(objects.store, objects.prefix.join(ROOT)).with_deadline(DEADLINE),
+        })
+    }
+
+    /// [`Self::open`], which creates a missing folder.
+    ///
+    /// # Errors
+    /// If the folder can't be created, or the URL is wrong.
+    pub async fn open_or_create(env: &Env, location: &str) -> Result<Self> {
+        if !is_url(location) {
+            let created = env.disk.create_folder(std::path::Path::new(location)).await;
+            created
+                .map_err(|error| Error::Archive { location: location.to_owned(), why: error.to_string() })?;
+        }
+        Self::open(env, location).await
+    }
+
+    fn failed(&self, why: impl Display) -> Error {
+        Error::Archive { location: self.location.clone(), why: why.to_string() }
+    }
+
+    fn damaged(&self, name: &str, fault: &str) -> Error {
+        Error::Damaged(vec![format!("{}/{ROOT}/{name} {fault}", self.location.trim_end_matches('/'))])
+    }
+
+    /// The id and the cluster of each backup, oldest first.
+    async fn ids(&self) -> Result<Vec<(String, String)>> {
+        let listed = self.blobs.list(MANIFESTS).await.map_err(|error| self.failed(error))?;
+        let mut ids = Vec::new();
+        for blob in listed {
+            let words: Vec<&str> = blob.name.split('/').collect();
+            if let [_, cluster, id] = words[..]
+                && id.starts_with(|first: char| first.is_ascii_digit())
+            {
+                ids.push((id.to_owned(), cluster.to_owned()));
+            }
+        }
+        ids.sort_unstable();
+        Ok(ids)
+    }
+
+    /// All backups, oldest first: each with its id, and its figures or why its manifest can't be read.
+    ///
+    /// # Errors
+    /// If the store can't be listed.
+    pub async fn list(&self) -> Result<Vec<(String, Result<Summary>)>> {
+        let mut all = Vec::new();
+        for (id, cluster) in self.ids().await? {
+            let summary = self.read_manifest(&cluster, &id).await.map(|manifest| manifest.summary());
+            all.push((id, summary));
+        }
+        Ok(all)
+    }
+
+    /// The backup with this id, else the newest. An older one never stands in for a damaged one.
+    pub(crate) async fn manifest(&self, id: Option<&str>) -> Result<Manifest> {
+        let ids = self.ids().await?;
+        let clusters: BTreeSet<&String> = ids.iter().map(|(_, cluster)| cluster).collect();
+        let found = match id {
+            Some(id) => ids.iter().find(|(known, _)| known == id),
+            None if clusters.len() > 1 => {
+                return Err(self.failed(
+                    "there are backups of several clusters; choose one from `klamm backup list` with --backup",
+                ));
+            }
+            None => ids.last(),
+        };
+        let Some((found, cluster)) = found else {
+            return Err(match id {
+                Some(id) => self.failed(format!("there is no backup {id}; `klamm backup list` shows them")),
+                None => self.failed("there is no backup"),
+            });
+        };
+        self.read_manifest(cluster, found).await
+    }
+
+    async fn read_manifest(&self, cluster: &str, id: &str) -> Result<Manifest> {
+        let name = format!("{MANIFESTS}/{cluster}/{id}");
+        let bytes = self.blobs.get(&name).await.map_err(|error| self.failed(error))?;
+        match Manifest::from_bytes(&bytes.ok_or_else(|| self.damaged(&name, "is missing"))?) {
+            Ok(manifest) => Ok(manifest),
+            Err(Unreadable::Damaged) => Err(self.damaged(&name, "does not match its checksum")),
+            Err(Unreadable::Newer(version)) => {
+                Err(self.failed(format!("backup {id} has format {version}, of a newer Klamm; use that one")))
+            }
+        }
+    }
+
+    pub(crate) async fn put_manifest(&self, manifest: &Manifest) -> Result<()> {
+        let name = format!("{MANIFESTS}/{}/{}", manifest.catalog.cluster_id, manifest.id);
+        self.blobs
+            .put(&name, vec![Bytes::from(manifest.to_bytes())])
+            .await
+            .map_err(|error| self.failed(error))
+    }
+
+    /// The parts in a folder that have the size which their names say.
+    pub(crate) async fn parts(&self, folder: &str) -> Result<Vec<Part>> {
+        let listed = self.blobs.list(folder).await.map_err(|error| self.failed(error))?;
+        let parts = listed.into_iter().filter_map(|blob| {
+            Part::named(blob.name.rsplit('/').next()?).filter(|part| part.bytes == blob.bytes)
+        });
+        Ok(parts.collect())
+    }
+
+    pub(crate) async fn put_part(&self, folder: &str, part: &Part, contents: Vec<Bytes>) -> Result<()> {
+        let name = format!("{folder}/{}", part.name());
+        self.blobs.put(&name, contents).await.map_err(|error| self.failed(error))
+    }
+
+    /// The body of a part, and its aborted transactions. `of` says whose data it has.
+    pub(crate) async fn part(&self, folder: &str, part: &Part, of: &str) -> Result<(Bytes, Vec<Aborted>)> {
+        let name = format!("{folder}/{}", part.name());
+        let contents = self.blobs.get(&name).await.map_err(|error| self.failed(error))?;
+        let contents = contents.ok_or_else(|| self.damaged(&name, &format!("is missing ({of})")))?;
+        part.open(&contents)
+            .ok_or_else(|| self.damaged(&name, &format!("does not match its checksum ({of})")))
+    }
+}

@@ -1,0 +1,192 @@
+//! Creates a backup: copies what the archive lacks, takes a cut, copies the little that came before it, and writes the manifest.
+//!
+//! Invariant: most data are copied before the cut. Compaction and retention after the cut could remove what it needs; if they
+//! do so in the rest, another cut is taken.
+
+mod chain;
+mod cut;
+mod files;
+mod log;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use chrono::{DateTime, Datelike as _, Timelike as _};
+use klamm_backup_api::{ExportCatalog, File, LogEnd, PartitionKey, ReadEnds};
+use klamm_client::Options;
+use klamm_env::Env;
+
+use self::{cut::Cut, log::LogCopy};
+use crate::{
+    Archive, Error, Progress, Result, Summary,
+    cluster::Cluster,
+    concurrently,
+    manifest::{Log, Manifest, topic_names},
+    tables,
+};
+
+/// How many cuts are taken before the backup fails.
+const CUTS_MAX: usize = 10;
+/// The most passes over all partitions before a cut.
+const PASSES_MAX: usize = 3;
+/// A pass that copies less was short, so little is new.
+const SHORT_PASS_BYTES: u64 = 64 << 20;
+
+/// What the steps of a backup share.
+struct Run<'a> {
+    cluster: &'a Cluster,
+    cluster_id: String,
+    archive: &'a Archive,
+    progress: &'a Progress,
+}
+
+type Copies = BTreeMap<PartitionKey, LogCopy>;
+
+/// Backs up the cluster that `options` name.
+///
+/// # Errors
+/// If the cluster or the archive fails, or a right is missing. Earlier backups stay good, and the next run uses what this one copied.
+pub async fn create(env: Env, options: Options, archive: &Archive, progress: &Progress) -> Result<Summary> {
+    progress.begin("copying", None);
+    let cluster = Cluster::connect(env, options).await?;
+    let (catalog, _) = cluster.ask(&ExportCatalog { with_security: false }, Bytes::new()).await?;
+    let run = Run { cluster: &cluster, cluster_id: catalog.cluster_id, archive, progress };
+    let (mut copies, mut cuts) = (Copies::new(), 0);
+    loop {
+        for _ in 0..PASSES_MAX {
+            let before = progress.done_bytes();
+            copies = Box::pin(run.catch_up(copies)).await?;
+            if progress.done_bytes() - before < SHORT_PASS_BYTES {
+                break;
+            }
+        }
+        let mut cut = cluster.retry(async || cut::take(&cluster).await).await?;
+        if cut.catalog.cluster_id != run.cluster_id {
+            return Err(Error::Changed("another cluster took this one's address".to_owned()));
+        }
+        let notes = std::mem::take(&mut cut.notes);
+        cuts += 1;
+        match Box::pin(run.complete(cut, &mut copies)).await {
+            Ok(manifest) => {
+                archive.put_manifest(&manifest).await?;
+                progress.note(notes);
+                progress.note([manifest.omissions()]);
+                return Ok(manifest.summary());
+            }
+            Err(Error::Changed(_)) if cuts < CUTS_MAX => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+impl Run<'_> {
+    /// Copies all records that are decided by now, and all files of tables.
+    async fn catch_up(&self, mut copies: Copies) -> Result<Copies> {
+        let cluster = self.cluster;
+        let (catalog, _) = cluster.ask(&ExportCatalog { with_security: false }, Bytes::new()).await?;
+        let (has_tables, ends) = cluster.retry(async || ends(cluster).await).await?;
+        let (names, mut work) = (topic_names(&catalog), Vec::new());
+        for offsets in ends.values() {
+            if let Some(topic) = names.get(offsets.partition.topic_id.as_slice()) {
+                let copy = copies.remove(&offsets.partition).unwrap_or_default();
+                work.push((copy, *topic, offsets));
+            }
+        }
+        let work = work.into_iter().map(|(copy, topic, offsets)| self.catch_up_log(copy, topic, offsets));
+        copies.extend(concurrently(work).await?);
+        if has_tables {
+            match self.catch_up_tables().await {
+                // The cut sees what became of them.
+                Ok(()) | Err(Error::Changed(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(copies)
+    }
+
+    async fn catch_up_log(
+        &self,
+        mut copy: LogCopy,
+        topic: &str,
+        offsets: &LogEnd,
+    ) -> Result<(PartitionKey, LogCopy)> {
+        copy.catch_up(self, topic, offsets).await?;
+        Ok((offsets.partition.clone(), copy))
+    }
+
+    async fn catch_up_tables(&self) -> Result<()> {
+        for table in tables::of_entries(&tables::entries(self.cluster).await?) {
+            let listed = tables::files(self.cluster, &table).await?;
+            files::copy(self, &table.folder, &listed).await?;
+        }
+        Ok(())
+    }
+
+    /// Copies the rest up to a cut. [`Error::Changed`] if the cluster does not have it any more.
+    async fn complete(&self, cut: Cut, copies: &mut Copies) -> Result<Manifest> {
+        // First, while nothing that the tables' versions need can have been vacuumed.
+        let listings = cut.tables.iter().map(|table| self.list_table(table));
+        let mut listings = concurrently(listings).await?;
+        listings.sort_unstable_by_key(|(folder, _)| *folder);
+
+        let names = topic_names(&cut.catalog);
+        let name_of =
+            |offsets: &LogEnd| names.get(offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
+        copies.retain(|key, _| cut.ends.contains_key(key));
+        for key in cut.ends.keys() {
+            copies.entry(key.clone()).or_default();
+        }
+        // Both have the same keys.
+        let work = copies.values_mut().zip(cut.ends.values());
+        let work = work.map(|(copy, offsets)| copy.reach(self, name_of(offsets), offsets));
+        let lost = concurrently(work).await?.into_iter().flatten().next();
+        if let Some(why) = lost {
+            return Err(Error::Changed(why));
+        }
+        let mut table_files = Vec::new();
+        for (folder, listed) in &listings {
+            table_files.extend(files::copy(self, folder, listed).await?);
+        }
+
+        let logs = copies.values().zip(cut.ends.values());
+        let logs = logs.map(|(copy, offsets)| Log { offsets: offsets.clone(), parts: copy.parts().to_vec() });
+        Ok(Manifest {
+            id: new_id(cut.created_ms, self.cluster.env().entropy.u64()),
+            created_ms: cut.created_ms,
+            logs: logs.collect(),
+            catalog: cut.catalog.clone(),
+            groups: cut.groups,
+            entries: cut.entries,
+            files: table_files,
+            copied_bytes: self.progress.done_bytes(),
+            held_ms: cut.held_ms,
+        })
+    }
+
+    async fn list_table<'t>(&self, table: &'t tables::Table) -> Result<(&'t str, Vec<File>)> {
+        Ok((table.folder.as_str(), tables::files(self.cluster, table).await?))
+    }
+}
+
+/// Whether the cluster has a store for tables, and where the partitions end that have a leader.
+async fn ends(cluster: &Cluster) -> Result<(bool, BTreeMap<PartitionKey, LogEnd>)> {
+    let status = cluster.status().await?;
+    let logs = cluster.call_each(&status.brokers, &ReadEnds {}).await?.into_iter().flat_map(|ends| ends.logs);
+    Ok((status.has_table_store, logs.map(|log| (log.partition.clone(), log)).collect()))
+}
+
+/// The time in UTC, and a random number. Ids sort by their time.
+fn new_id(time_ms: i64, random: u64) -> String {
+    let time = DateTime::from_timestamp_millis(time_ms).unwrap_or_default();
+    let date = format!("{:04}{:02}{:02}", time.year(), time.month(), time.day());
+    let clock = format!("{:02}{:02}{:02}", time.hour(), time.minute(), time.second());
+    format!("{date}-{clock}.{:03}-{:06}", time_ms.rem_euclid(1000), random % 1_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn ids_begin_with_their_time() {
+        assert_eq!(super::new_id(1_795_256_130_250, 1_000_042), "20261121-101530.250-000042");
+    }
+}

@@ -1,0 +1,160 @@
+//! Takes a cut: the metadata, the committed offsets and the ends of all partitions, while no broker decides a commit.
+//!
+//! Invariant: a transaction has its commit markers before the ends of all its partitions and its offsets in its groups, or none of
+//! them. A view's table has all results that the view's state has dropped, and no uncommitted ones.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::future::try_join;
+use klamm_backup_api::{
+    Catalog, Coordinators, ExportCatalog, Group, Hold, LogEnd, PartitionKey, ReadEnds, ReadGroups, Release,
+    Status, Topic,
+};
+
+use crate::{
+    Error, Result,
+    cluster::Cluster,
+    concurrently,
+    manifest::Entry,
+    tables::{self, Table},
+};
+
+/// A cluster at one moment.
+#[derive(Default)]
+pub(super) struct Cut {
+    /// Wall clock.
+    pub(super) created_ms: i64,
+    pub(super) held_ms: u64,
+    pub(super) catalog: Catalog,
+    pub(super) groups: Vec<Group>,
+    /// Exactly the partitions of the catalog.
+    pub(super) ends: BTreeMap<PartitionKey, LogEnd>,
+    pub(super) entries: Vec<Entry>,
+    pub(super) tables: Vec<Table>,
+    pub(super) notes: Vec<String>,
+}
+
+/// One try.
+pub(super) async fn take(cluster: &Cluster) -> Result<Cut> {
+    let (env, status) = (cluster.env(), cluster.status().await?);
+    let entries = if status.has_table_store { tables::entries(cluster).await? } else { Vec::new() };
+    let (lease, began) = (env.entropy.u64(), env.clock.monotonic());
+    let read = Box::pin(hold_and_read(cluster, &status, lease, tables::of_entries(&entries))).await;
+    let released = cluster.call_each(&status.brokers, &Release { lease }).await;
+    let held_ms = (env.clock.monotonic() - began).as_millis() as u64;
+    let (held, mut cut) = read?;
+    if released? != held {
+        return Err(Error::Changed("a coordinator moved during the cut".to_owned()));
+    }
+    if !status.has_table_store {
+        cut.catalog.omitted.push("SQL tables, as the cluster has no store for them".to_owned());
+    } else if tables::entries(cluster).await? != entries {
+        return Err(Error::Changed("SQL's catalog changed during the cut".to_owned()));
+    }
+    cut.notes = fit_offsets(&mut cut.groups, &cut.catalog.topics, &cut.ends);
+    Ok(Cut { entries, held_ms, ..cut })
+}
+
+async fn hold_and_read(
+    cluster: &Cluster,
+    status: &Status,
+    lease: u64,
+    tables: Vec<Table>,
+) -> Result<(Vec<Coordinators>, Cut)> {
+    let held = cluster.call_each(&status.brokers, &Hold { lease }).await?;
+    let mut shards: Vec<u32> = held.iter().flat_map(|broker| broker.epochs.keys().copied()).collect();
+    shards.sort_unstable();
+    if shards != status.group_shards {
+        return Err(Error::Changed("a shard of groups and transactions has no coordinator".to_owned()));
+    }
+    let pinning = concurrently(tables.into_iter().map(|table| pin_view(cluster, table)));
+    let (cut, tables) = try_join(read(cluster, &status.brokers), pinning).await?;
+    Ok((held, Cut { tables, ..cut }))
+}
+
+/// Other tables take part in no transaction, so their versions need not be read while commits wait.
+async fn pin_view(cluster: &Cluster, mut table: Table) -> Result<Table> {
+    if table.is_view {
+        table.version = Some(tables::version(cluster, &table.folder).await?);
+    }
+    Ok(table)
+}
+
+/// In this order: what an offset refers to is in the catalog, and before the end of its log.
+async fn read(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
+    let created_ms = cluster.env().clock.wall_ms();
+    let groups =
+        cluster.call_each(brokers, &ReadGroups {}).await?.into_iter().flat_map(|broker| broker.groups);
+    let (catalog, _) = cluster.ask(&ExportCatalog { with_security: true }, Bytes::new()).await?;
+    let logs = cluster.call_each(brokers, &ReadEnds {}).await?.into_iter().flat_map(|broker| broker.logs);
+    let mut found: BTreeMap<PartitionKey, LogEnd> = logs.map(|log| (log.partition.clone(), log)).collect();
+    let mut ends = BTreeMap::new();
+    for topic in &catalog.topics {
+        for index in 0..topic.partitions {
+            let key = PartitionKey { topic_id: topic.id.clone(), index };
+            let Some(log) = found.remove(&key) else {
+                return Err(Error::Changed(format!("{}[{index}] has no leader", topic.name)));
+            };
+            ends.insert(key, log);
+        }
+    }
+    Ok(Cut { created_ms, groups: groups.collect(), catalog, ends, ..Cut::default() })
+}
+
+/// Drops the offsets of deleted topics, and lowers those beyond the end of their log. Returns notes about the latter.
+fn fit_offsets(
+    groups: &mut Vec<Group>,
+    topics: &[Topic],
+    ends: &BTreeMap<PartitionKey, LogEnd>,
+) -> Vec<String> {
+    let ids: BTreeMap<&str, &Vec<u8>> = topics.iter().map(|topic| (topic.name.as_str(), &topic.id)).collect();
+    let mut notes = Vec::new();
+    for Group { name, offsets } in groups.iter_mut() {
+        offsets.retain_mut(|committed| {
+            let Some(&id) = ids.get(committed.topic.as_str()) else { return false };
+            let is_of_topic = committed.topic_id == *id || committed.topic_id.iter().all(|byte| *byte == 0);
+            let key = PartitionKey { topic_id: id.clone(), index: committed.partition };
+            let Some(log) = ends.get(&key).filter(|_| is_of_topic) else { return false };
+            if committed.offset > log.end {
+                let (topic, index, offset, end) = (&committed.topic, key.index, committed.offset, log.end);
+                notes.push(format!(
+                    "group {name} has committed {offset}, beyond the end of {topic}[{index}]; the backup has {end}"
+                ));
+                committed.offset = end;
+            }
+            true
+        });
+    }
+    groups.retain(|group| !group.offsets.is_empty());
+    groups.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_backup_api::GroupOffset;
+
+    use super::*;
+
+    #[test]
+    fn offsets_are_of_the_backups_topics_and_within_their_logs() {
+        let topics = [Topic { name: "t".to_owned(), id: vec![1; 16], partitions: 1, ..Topic::default() }];
+        let key = PartitionKey { topic_id: vec![1; 16], index: 0 };
+        let ends = BTreeMap::from([(key, LogEnd { end: 10, ..LogEnd::default() })]);
+        let group = |name: &str, id: u8, offset: i64| {
+            let committed = GroupOffset {
+                topic: "t".to_owned(),
+                topic_id: vec![id; 16],
+                offset,
+                ..GroupOffset::default()
+            };
+            Group { name: name.to_owned(), offsets: vec![committed] }
+        };
+        let mut groups =
+            vec![group("beyond", 1, 11), group("no id", 0, 10), group("of a deleted topic", 2, 5)];
+        let notes = fit_offsets(&mut groups, &topics, &ends);
+        assert_eq!(groups, [group("beyond", 1, 10), group("no id", 0, 10)]);
+        assert_eq!(notes, ["group beyond has committed 11, beyond the end of t[0]; the backup has 10"]);
+    }
+}

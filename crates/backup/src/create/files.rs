@@ -1,0 +1,46 @@
+//! Copies the files of a SQL table. They never change, so a chunk that the archive has is not copied again.
+
+use std::collections::BTreeMap;
+
+use klamm_backup_api::File;
+
+use super::Run;
+use crate::{
+    Result, concurrently,
+    manifest::{TableFile, table_folder},
+    part::{Part, hash},
+    tables,
+};
+
+/// The archive's chunks, by the identity of their file and their position.
+type Stored = BTreeMap<(u64, i64), Part>;
+
+pub(super) async fn copy(run: &Run<'_>, table: &str, files: &[File]) -> Result<Vec<TableFile>> {
+    let folder = table_folder(&run.cluster_id, table);
+    let parts = run.archive.parts(&folder).await?;
+    let stored: Stored = parts.into_iter().map(|part| ((part.parent, part.from), part)).collect();
+    let mut copied = concurrently(files.iter().map(|file| copy_file(run, &folder, &stored, file))).await?;
+    copied.sort_unstable_by(|a, b| a.path.cmp(&b.path));
+    Ok(copied)
+}
+
+async fn copy_file(run: &Run<'_>, folder: &str, stored: &Stored, file: &File) -> Result<TableFile> {
+    let identity = hash(format!("{} {} {}", file.bytes, file.modified_ms, file.path).as_bytes());
+    let (mut chunks, mut from) = (Vec::<Part>::new(), 0_i64);
+    while chunks.is_empty() || from.cast_unsigned() < file.bytes {
+        let part = match stored.get(&(identity, from)) {
+            Some(part) => *part,
+            None => {
+                let body = tables::read(run.cluster, file, from.cast_unsigned()).await?;
+                let part = Part { from, end: from + body.len() as i64, parent: identity, ..Part::default() };
+                let (part, contents) = part.seal(body, Vec::new());
+                run.archive.put_part(folder, &part, contents).await?;
+                run.progress.add(part.bytes);
+                part
+            }
+        };
+        from = part.end;
+        chunks.push(part);
+    }
+    Ok(TableFile { path: file.path.clone(), chunks })
+}

@@ -1,0 +1,37 @@
+//! Backs up a running cluster, and restores a backup into a new one (`docs/adr/0026`). It is a client of the brokers' private
+//! API (`klamm-backup-api`), so it works with every store.
+//!
+//! Contract: a backup exists once its manifest does, and then all its parts are durable. Nothing in an archive is changed or
+//! deleted, so any number of runs may use it at once, and each may be killed. Memory holds the metadata and a few parts.
+//!
+//! Code map: [`create()`], [`verify()`] and [`restore()`] are the procedures. `archive` reads and writes the formats `manifest`
+//! and `part`. `cluster` calls brokers, and `tables` finds SQL's files.
+
+mod archive;
+mod cluster;
+mod create;
+mod error;
+mod manifest;
+mod part;
+mod progress;
+mod restore;
+mod tables;
+mod verify;
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+pub use archive::Archive;
+pub use create::create;
+pub use error::{Error, Result};
+pub use manifest::Summary;
+pub use progress::Progress;
+pub use restore::{RestoreOptions, restore};
+pub use verify::verify;
+
+/// How many partitions or files are worked on at a time. Each holds at most two parts in memory.
+const CONCURRENCY: usize = 8;
+
+/// Runs some of the work at a time, up to the first failure. The results come in any order.
+async fn concurrently<T, F: Future<Output = Result<T>>>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>> {
+    stream::iter(work).buffer_unordered(CONCURRENCY).try_collect().await
+}

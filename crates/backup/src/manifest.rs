@@ -1,0 +1,195 @@
+//! A manifest: all metadata of one backup, and the parts that have its data. This is a persisted format. Pure.
+//!
+//! ```text
+//! KLAMMBAK, the version in four bytes, a Manifest, XXH3 of all that in eight bytes
+//! ```
+//!
+//! Every version keeps this frame, so that a newer manifest is told apart from a damaged one.
+
+use std::collections::BTreeMap;
+
+use klamm_backup_api::{Catalog, Group, LogEnd, PartitionKey};
+use prost::Message;
+use serde::Serialize;
+
+use crate::part::{Part, hash};
+
+const MAGIC: &[u8] = b"KLAMMBAK";
+/// Rises with any addition that a restore must not ignore.
+const VERSION: u32 = 1;
+
+/// One backup.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Manifest {
+    #[prost(string, tag = "1")]
+    pub(crate) id: String,
+    /// The time of its cut, wall clock.
+    #[prost(int64, tag = "2")]
+    pub(crate) created_ms: i64,
+    #[prost(message, required, tag = "3")]
+    pub(crate) catalog: Catalog,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) groups: Vec<Group>,
+    /// One for each partition of the catalog.
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) logs: Vec<Log>,
+    /// SQL's catalog.
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) entries: Vec<Entry>,
+    /// The files of SQL's tables.
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) files: Vec<TableFile>,
+    /// What this backup wrote to the archive, without the manifest.
+    #[prost(uint64, tag = "8")]
+    pub(crate) copied_bytes: u64,
+    /// How long its cut held back commits.
+    #[prost(uint64, tag = "9")]
+    pub(crate) held_ms: u64,
+}
+
+/// A partition.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Log {
+    /// Its offsets at the cut.
+    #[prost(message, required, tag = "1")]
+    pub(crate) offsets: LogEnd,
+    /// Each continues the one before it. The first may begin before the log's start.
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) parts: Vec<Part>,
+}
+
+/// An entry of SQL's catalog.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Entry {
+    #[prost(string, tag = "1")]
+    pub(crate) path: String,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) json: Vec<u8>,
+}
+
+/// A file of a SQL table.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct TableFile {
+    #[prost(string, tag = "1")]
+    pub(crate) path: String,
+    /// At least one.
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) chunks: Vec<Part>,
+}
+
+/// A backup in figures.
+#[derive(Debug, Clone, Serialize)]
+pub struct Summary {
+    /// Its id, which begins with the time of its cut in UTC.
+    pub id: String,
+    /// The id of its cluster.
+    pub cluster: String,
+    /// The time of its cut, in milliseconds since 1970.
+    pub created_ms: i64,
+    /// How many topics it has.
+    pub topics: usize,
+    /// How many partitions.
+    pub partitions: usize,
+    /// How many groups with committed offsets.
+    pub groups: usize,
+    /// How many SQL tables and views.
+    pub sql_entries: usize,
+    /// The size of all its parts.
+    pub bytes: u64,
+    /// What it wrote itself; the archive had the rest.
+    pub copied_bytes: u64,
+    /// How long its cut held back commits, in milliseconds.
+    pub held_ms: u64,
+}
+
+/// Why bytes are no manifest.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Unreadable {
+    Damaged,
+    Newer(u32),
+}
+
+/// The archive's folder for the parts of a partition.
+pub(crate) fn log_folder(cluster: &str, partition: &PartitionKey) -> String {
+    let topic: Vec<String> = partition.topic_id.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("parts/{cluster}/{}/{}", topic.concat(), partition.index)
+}
+
+/// The archive's folder for the parts of a table, given its folder or one of its files.
+pub(crate) fn table_folder(cluster: &str, path: &str) -> String {
+    format!("parts/{cluster}/sql/{}", path.split('/').next().unwrap_or_default())
+}
+
+/// The names of a catalog's topics, by id.
+pub(crate) fn topic_names(catalog: &Catalog) -> BTreeMap<&[u8], &str> {
+    catalog.topics.iter().map(|topic| (topic.id.as_slice(), topic.name.as_str())).collect()
+}
+
+fn frame(version: u32, message: &[u8]) -> Vec<u8> {
+    let mut bytes = [MAGIC, &version.to_be_bytes()[..], message].concat();
+    let checksum = hash(&bytes);
+    bytes.extend(checksum.to_be_bytes());
+    bytes
+}
+
+impl Manifest {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
+        frame(VERSION, &self.encode_to_vec())
+    }
+
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, Unreadable> {
+        let (rest, checksum) = bytes.split_last_chunk::<8>().ok_or(Unreadable::Damaged)?;
+        let rest = rest.strip_prefix(MAGIC).filter(|_| hash(rest) == u64::from_be_bytes(*checksum));
+        let (version, message) =
+            rest.and_then(|rest| rest.split_first_chunk::<4>()).ok_or(Unreadable::Damaged)?;
+        match u32::from_be_bytes(*version) {
+            VERSION => Self::decode(message).map_err(|_| Unreadable::Damaged),
+            version => Err(Unreadable::Newer(version)),
+        }
+    }
+
+    /// Says what the backup does not hold.
+    pub(crate) fn omissions(&self) -> String {
+        let mut omitted =
+            vec!["the brokers' own configuration", "transactional ids", "the members of groups"];
+        omitted.extend(self.catalog.omitted.iter().map(String::as_str));
+        format!("not in the backup: {}", omitted.join("; "))
+    }
+
+    pub(crate) fn summary(&self) -> Summary {
+        let of_logs = self.logs.iter().flat_map(|log| &log.parts);
+        let parts = of_logs.chain(self.files.iter().flat_map(|file| &file.chunks));
+        Summary {
+            id: self.id.clone(),
+            cluster: self.catalog.cluster_id.clone(),
+            created_ms: self.created_ms,
+            topics: self.catalog.topics.len(),
+            partitions: self.logs.len(),
+            groups: self.groups.len(),
+            sql_entries: self.entries.len(),
+            bytes: parts.map(|part| part.bytes).sum(),
+            copied_bytes: self.copied_bytes,
+            held_ms: self.held_ms,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_manifest_is_not_a_damaged_one() {
+        let manifest = Manifest { id: "one".to_owned(), created_ms: 5, ..Manifest::default() };
+        let bytes = manifest.to_bytes();
+        assert_eq!(bytes[..bytes.len() - 8], *b"KLAMMBAK\0\0\0\x01\x0a\x03one\x10\x05\x1a\0");
+        assert_eq!(Manifest::from_bytes(&bytes), Ok(manifest));
+        assert_eq!(Manifest::from_bytes(&frame(2, b"anything")), Err(Unreadable::Newer(2)));
+        for at in 0..bytes.len() {
+            let mut changed = bytes.clone();
+            changed[at] ^= 2;
+            assert_eq!(Manifest::from_bytes(&changed), Err(Unreadable::Damaged), "byte {at}");
+            assert_eq!(Manifest::from_bytes(&bytes[..at]), Err(Unreadable::Damaged), "cut at {at}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! A part: an immutable file with a range of a partition's batches, or of a table's file. This is a persisted format. Pure.
+//!
+//! ```text
+//! name       FROM-END-PARENT-LAST_BATCH-BYTES-CHECKSUM.part, or .open if it is provisional
+//! contents   the body, a Trailer, the trailer's length in four bytes
+//! ```
+//!
+//! Invariant: the name has all that a later backup needs to use the part again, and never stands for other contents.
+
+use bytes::Bytes;
+use klamm_backup_api::Aborted;
+use prost::Message;
+use twox_hash::XxHash3_64;
+
+/// What the name of a part says.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Part {
+    /// The first offset that it stands for, or its position in the file.
+    #[prost(int64, tag = "1")]
+    pub(crate) from: i64,
+    /// The offset or position after it.
+    #[prost(int64, tag = "2")]
+    pub(crate) end: i64,
+    /// The checksum of the part that it continues, or 0. In a file, a hash of the file's identity.
+    #[prost(fixed64, tag = "3")]
+    pub(crate) parent: u64,
+    /// A hash of its last batch's header, which has the batch's offset, leader epoch and CRC.
+    #[prost(fixed64, tag = "4")]
+    pub(crate) last_batch: u64,
+    /// Its size.
+    #[prost(uint64, tag = "5")]
+    pub(crate) bytes: u64,
+    /// XXH3 of its contents and its place.
+    #[prost(fixed64, tag = "6")]
+    pub(crate) checksum: u64,
+    /// Whether it has records whose transaction was open when they were read. No other backup builds on it.
+    #[prost(bool, tag = "7")]
+    pub(crate) is_provisional: bool,
+}
+
+#[derive(Message)]
+struct Trailer {
+    /// They are kept with their records, because the cluster forgets them once it has compacted the records.
+    #[prost(message, repeated, tag = "1")]
+    aborted: Vec<Aborted>,
+}
+
+/// The hash of checksums and identities.
+pub(crate) fn hash(bytes: &[u8]) -> u64 {
+    XxHash3_64::oneshot(bytes)
+}
+
+impl Part {
+    /// The part with its size and its checksum, and its contents.
+    pub(crate) fn seal(mut self, body: Bytes, aborted: Vec<Aborted>) -> (Self, Vec<Bytes>) {
+        let mut trailer = Trailer { aborted }.encode_to_vec();
+        self.checksum = self.checksum_of(&body, &trailer);
+        let length = trailer.len() as u32;
+        trailer.extend(length.to_be_bytes());
+        self.bytes = (body.len() + trailer.len()) as u64;
+        (self, vec![body, Bytes::from(trailer)])
+    }
+
+    /// The body and the aborted transactions; None unless these are the part's contents.
+    pub(crate) fn open(&self, contents: &Bytes) -> Option<(Bytes, Vec<Aborted>)> {
+        let (rest, length) = contents.split_last_chunk::<4>()?;
+        let (body, trailer) = rest.split_at(rest.len().checked_sub(u32::from_be_bytes(*length) as usize)?);
+        if contents.len() as u64 != self.bytes || self.checksum_of(body, trailer) != self.checksum {
+            return None;
+        }
+        Some((contents.slice(..body.len()), Trailer::decode(trailer).ok()?.aborted))
+    }
+
+    fn checksum_of(&self, body: &[u8], trailer: &[u8]) -> u64 {
+        let mut rest = trailer.to_vec();
+        for number in [self.from.cast_unsigned(), self.end.cast_unsigned(), self.parent, hash(body)] {
+            rest.extend(number.to_be_bytes());
+        }
+        hash(&rest)
+    }
+
+    pub(crate) fn name(&self) -> String {
+        let Self { from, end, parent, last_batch, bytes, checksum, is_provisional } = *self;
+        let suffix = if is_provisional { "open" } else { "part" };
+        format!("{from:020}-{end:020}-{parent:016x}-{last_batch:016x}-{bytes}-{checksum:016x}.{suffix}")
+    }
+
+    /// Reads [`Self::name`].
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        let (numbers, suffix) = name.split_once('.')?;
+        let numbers: Vec<&str> = numbers.split('-').collect();
+        let [from, end, parent, last_batch, bytes, checksum] = numbers[..] else { return None };
+        let hex = |text: &str| u64::from_str_radix(text, 16).ok();
+        let part = Self {
+            from: from.parse().ok()?,
+            end: end.parse().ok()?,
+            parent: hex(parent)?,
+            last_batch: hex(last_batch)?,
+            bytes: bytes.parse().ok()?,
+            checksum: hex(checksum)?,
+            is_provisional: suffix == "open",
+        };
+        (part.name() == name).then_some(part)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_change_of_a_part_is_detected() {
+        let aborted = vec![Aborted { producer_id: 7, first_offset: 10, last_offset: 12 }];
+        let (part, pieces) = Part { from: 10, end: 13, parent: 99, ..Part::default() }
+            .seal(Bytes::from_static(b"batches"), aborted.clone());
+        let contents = Bytes::from(pieces.concat());
+        assert_eq!(part.open(&contents), Some((Bytes::from_static(b"batches"), aborted)));
+        assert_eq!(Part::named(&part.name()), Some(part));
+        assert_eq!(Part::named(&format!("{}#1", part.name())), None);
+        assert_eq!(Part { parent: 98, ..part }.open(&contents), None);
+        for at in 0..contents.len() {
+            let mut changed = contents.to_vec();
+            changed[at] ^= 1;
+            assert_eq!(part.open(&Bytes::from(changed)), None, "byte {at}");
+            assert_eq!(part.open(&contents.slice(..at)), None, "cut at {at}");
+        }
+    }
+}

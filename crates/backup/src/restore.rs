@@ -1,0 +1,207 @@
+//! Restores a backup into a new cluster: checks both, closes the cluster to clients, imports topics, tables and offsets, and opens
+//! it again with the backup's users and ACLs.
+//!
+//! Invariant: every step may be repeated, and the cluster itself knows how far it is. So a restore that was killed is run again.
+
+mod log;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use klamm_backup_api::{Begin, CommitGroups, CreateTopic, Finish, Group, Topic, WriteFile};
+use klamm_client::Options;
+use klamm_env::Env;
+
+use crate::{
+    Archive, Error, Progress, Result, Summary,
+    cluster::Cluster,
+    concurrently,
+    manifest::{Entry, Manifest, TableFile, table_folder, topic_names},
+    verify::check_parts,
+};
+
+/// The groups in one call.
+const GROUPS_AT_ONCE: usize = 64;
+
+/// What to restore, and how.
+#[derive(Debug, Clone, Default)]
+pub struct RestoreOptions {
+    /// The backup's id; None for the newest.
+    pub backup: Option<String>,
+    /// Whether SQL's catalog and tables are left out.
+    pub without_sql: bool,
+    /// Whether all topics get `retention.ms=-1` and `retention.bytes=-1`.
+    pub no_retention: bool,
+    /// Whether parts are checked only as they are imported, and not all before the cluster is changed.
+    pub no_verify: bool,
+}
+
+/// What the steps of a restore share.
+struct Run<'a> {
+    cluster: &'a Cluster,
+    archive: &'a Archive,
+    manifest: &'a Manifest,
+    progress: &'a Progress,
+}
+
+/// Restores a backup into the cluster that `options` name.
+///
+/// # Errors
+/// If the backup is damaged, the cluster is not empty, a right is missing, or either fails. After the checks have passed, the
+/// cluster serves no clients until a run succeeds.
+pub async fn restore(
+    env: Env,
+    options: Options,
+    archive: &Archive,
+    how: &RestoreOptions,
+    progress: &Progress,
+) -> Result<Summary> {
+    let mut manifest = archive.manifest(how.backup.as_deref()).await?;
+    let notes = adapt(&mut manifest, how, env.clock.wall_ms());
+    let cluster = Cluster::connect(env, options).await?;
+    let mut begin = Begin {
+        backup: manifest.id.clone(),
+        catalog: manifest.catalog.clone(),
+        groups: manifest.groups.iter().map(|group| group.name.clone()).collect(),
+        sql_entries: manifest.entries.iter().map(|entry| entry.path.clone()).collect(),
+        validate_only: true,
+    };
+    let status = cluster.retry(async || cluster.status().await).await?;
+    cluster.ask(&begin, Bytes::new()).await?;
+    let is_resumed = !status.restoring.is_empty();
+    if !is_resumed && status.groups > 0 {
+        return Err(Error::HasGroups);
+    }
+    progress.note(notes);
+    if is_resumed {
+        progress.note(["an earlier run began this restore; it goes on".to_owned()]);
+    } else if !how.no_verify {
+        Box::pin(check_parts(archive, &manifest, progress)).await?;
+    }
+
+    let summary = manifest.summary();
+    progress.begin("restoring", Some(summary.bytes));
+    begin.validate_only = false;
+    progress.note(cluster.ask(&begin, Bytes::new()).await?.0.notes);
+    Box::pin(Run { cluster: &cluster, archive, manifest: &manifest, progress }.import()).await?;
+    let finish = Finish { backup: manifest.id.clone(), security: manifest.catalog.security.clone() };
+    progress.note(cluster.ask(&finish, Bytes::new()).await?.0.notes);
+    progress.note([manifest.omissions()]);
+    Ok(summary)
+}
+
+/// Applies the options to a manifest. Returns notes about data that the restored cluster will lack.
+fn adapt(manifest: &mut Manifest, how: &RestoreOptions, now_ms: i64) -> Vec<String> {
+    let mut notes = Vec::new();
+    if how.without_sql && !manifest.entries.is_empty() {
+        notes.push(format!("{} SQL tables and views are left out", manifest.entries.len()));
+        (manifest.entries, manifest.files) = (Vec::new(), Vec::new());
+    }
+    let age_ms = now_ms - manifest.created_ms;
+    for topic in &mut manifest.catalog.topics {
+        if how.no_retention {
+            for key in ["retention.ms", "retention.bytes"] {
+                topic.configs.insert(key.to_owned(), "-1".to_owned());
+                topic.retention.insert(key.to_owned(), "-1".to_owned());
+            }
+        }
+        let deletes = topic.retention.get("cleanup.policy").is_some_and(|policy| policy.contains("delete"));
+        let retention_ms = topic.retention.get("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
+        if deletes && retention_ms.is_some_and(|ms| (0..age_ms).contains(&ms)) {
+            notes.push(format!(
+                "the backup is older than the retention.ms of topic {}, which will delete its records; a restore \
+                 with --no-retention keeps them",
+                topic.name
+            ));
+        }
+    }
+    notes
+}
+
+impl Run<'_> {
+    async fn import(&self) -> Result<()> {
+        let manifest = self.manifest;
+        let mut ends = BTreeMap::<&[u8], Vec<i64>>::new();
+        // The logs of a topic are in the order of their indexes.
+        for one in &manifest.logs {
+            ends.entry(one.offsets.partition.topic_id.as_slice()).or_default().push(log::end(&one.offsets));
+        }
+        let topics = manifest.catalog.topics.iter();
+        let topics =
+            topics.map(|topic| self.topic(topic, ends.get(topic.id.as_slice()).cloned().unwrap_or_default()));
+        concurrently(topics).await?;
+        self.cluster.retry(async || self.cluster.refresh().await).await?;
+
+        let names = topic_names(&manifest.catalog);
+        let logs = manifest.logs.iter().map(|one| {
+            let topic = names.get(one.offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
+            log::import(self, topic, one)
+        });
+        concurrently(logs).await?;
+        concurrently(manifest.groups.chunks(GROUPS_AT_ONCE).map(|groups| self.groups(groups))).await?;
+        // A table appears with its entry, once it has all its files.
+        concurrently(manifest.files.iter().map(|file| self.file(file))).await?;
+        concurrently(manifest.entries.iter().map(|entry| self.entry(entry))).await?;
+        Ok(())
+    }
+
+    async fn topic(&self, topic: &Topic, ends: Vec<i64>) -> Result<()> {
+        let request = CreateTopic { backup: self.manifest.id.clone(), topic: topic.clone(), ends };
+        self.progress.note(self.cluster.ask(&request, Bytes::new()).await?.0.notes);
+        Ok(())
+    }
+
+    async fn groups(&self, groups: &[Group]) -> Result<()> {
+        let request = CommitGroups { backup: self.manifest.id.clone(), groups: groups.to_vec() };
+        self.cluster.retry(async || self.commit(&request).await).await
+    }
+
+    /// Each broker takes the groups that it coordinates.
+    async fn commit(&self, request: &CommitGroups) -> Result<()> {
+        let brokers = self.cluster.status().await?.brokers;
+        let replies = self.cluster.call_each(&brokers, request).await?;
+        let done: BTreeSet<String> = replies.into_iter().flat_map(|reply| reply.groups).collect();
+        match request.groups.iter().find(|group| !done.contains(&group.name)) {
+            Some(group) => Err(Error::Changed(format!("group {} has no coordinator", group.name))),
+            None => Ok(()),
+        }
+    }
+
+    async fn file(&self, file: &TableFile) -> Result<()> {
+        let folder = table_folder(&self.manifest.catalog.cluster_id, &file.path);
+        for (chunk, part) in (0..).zip(&file.chunks) {
+            let (body, _) = self.archive.part(&folder, part, &file.path).await?;
+            self.write(&file.path, chunk, file.chunks.len() as u32, body).await?;
+            self.progress.add(part.bytes);
+        }
+        Ok(())
+    }
+
+    async fn entry(&self, entry: &Entry) -> Result<()> {
+        self.write(&entry.path, 0, 1, Bytes::from(entry.json.clone())).await
+    }
+
+    async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<()> {
+        let request = WriteFile { backup: self.manifest.id.clone(), path: path.to_owned(), chunk, chunks };
+        self.cluster.ask(&request, bytes).await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expired_backup_is_reported_or_kept() {
+        let retention = [("cleanup.policy", "delete"), ("retention.ms", "1000")];
+        let retention =
+            retention.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let mut manifest = Manifest::default();
+        manifest.catalog.topics.push(Topic { name: "t".to_owned(), retention, ..Topic::default() });
+        assert!(adapt(&mut manifest, &RestoreOptions::default(), 1000).is_empty());
+        assert!(adapt(&mut manifest, &RestoreOptions::default(), 1001)[0].contains("--no-retention"));
+        let how = RestoreOptions { no_retention: true, ..RestoreOptions::default() };
+        assert!(adapt(&mut manifest, &how, 1001).is_empty());
+        assert_eq!(manifest.catalog.topics[0].configs["retention.ms"], "-1");
+    }
+}

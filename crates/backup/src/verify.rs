@@ -1,0 +1,61 @@
+//! Reads all parts of a backup, and compares them with their checksums.
+
+use crate::{
+    Archive, Error, Progress, Result, Summary, concurrently,
+    manifest::{Manifest, log_folder, table_folder, topic_names},
+    part::Part,
+};
+
+/// So many damaged parts are named.
+const NAMED_MAX: usize = 100;
+
+/// Verifies the backup with this id, else the newest.
+///
+/// # Errors
+/// [`Error::Damaged`] names the parts that are missing or damaged.
+pub async fn verify(archive: &Archive, id: Option<&str>, progress: &Progress) -> Result<Summary> {
+    let manifest = archive.manifest(id).await?;
+    check_parts(archive, &manifest, progress).await?;
+    Ok(manifest.summary())
+}
+
+pub(crate) async fn check_parts(archive: &Archive, manifest: &Manifest, progress: &Progress) -> Result<()> {
+    progress.begin("verifying", Some(manifest.summary().bytes));
+    let (cluster, names) = (&manifest.catalog.cluster_id, topic_names(&manifest.catalog));
+    let mut owners: Vec<(String, String, &[Part])> = Vec::new();
+    for log in &manifest.logs {
+        let key = &log.offsets.partition;
+        let topic = names.get(key.topic_id.as_slice()).copied().unwrap_or_default();
+        owners.push((log_folder(cluster, key), format!("{topic}[{}]", key.index), log.parts.as_slice()));
+    }
+    for file in &manifest.files {
+        owners.push((table_folder(cluster, &file.path), file.path.clone(), file.chunks.as_slice()));
+    }
+    let checks = owners.iter().flat_map(|(folder, of, parts)| {
+        parts.iter().map(move |part| check(archive, folder, part, of, progress))
+    });
+    let mut faults = concurrently(checks).await?.concat();
+    faults.sort_unstable();
+    if faults.len() > NAMED_MAX {
+        let more = faults.split_off(NAMED_MAX).len();
+        faults.push(format!("and {more} more"));
+    }
+    if faults.is_empty() { Ok(()) } else { Err(Error::Damaged(faults)) }
+}
+
+/// What is wrong with a part.
+async fn check(
+    archive: &Archive,
+    folder: &str,
+    part: &Part,
+    of: &str,
+    progress: &Progress,
+) -> Result<Vec<String>> {
+    let read = archive.part(folder, part, of).await;
+    progress.add(part.bytes);
+    match read {
+        Ok(_) => Ok(Vec::new()),
+        Err(Error::Damaged(faults)) => Ok(faults),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,218 @@
+//! `klamm backup create|list|verify` and `klamm restore`. `klamm-backup` does the work.
+
+use std::{
+    io::{IsTerminal as _, Write as _},
+    pin::pin,
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use klamm::Env;
+use klamm_backup::{Archive, Progress, RestoreOptions, Summary};
+use rustix::{fs::Mode, process::umask};
+use serde_json::{Value, json};
+
+use super::{
+    Remote, Stop,
+    listing::{ListArgs, Listing, Shape, print, print_json},
+    say::{plural, say},
+};
+
+/// How often notes and progress are looked at.
+const TICK: Duration = Duration::from_secs(1);
+/// A log gets a line of progress after so many ticks; a terminal after each.
+const TICKS_PER_LOG_LINE: u64 = 10;
+
+/// What to do with backups.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Back up a running cluster; only what the location lacks is copied
+    #[command(after_help = "\
+Examples:
+  klamm backup create backups                    into a directory
+  klamm backup create backups -o json
+  klamm backup create s3://bucket/prefix         into an object store
+
+A backup holds records, committed offsets, configurations, users, ACLs, quotas, and SQL's tables and views.
+It has the users' salted passwords, and is not encrypted.")]
+    Create(ArchiveArgs),
+    /// List the backups at a location
+    #[command(after_help = "\
+Examples:
+  klamm backup list backups")]
+    List {
+        /// A directory, or a URL such as s3://BUCKET/PREFIX
+        location: String,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Read a backup, and compare it with its checksums
+    #[command(after_help = "\
+Examples:
+  klamm backup verify backups                    the newest backup")]
+    Verify {
+        #[command(flatten)]
+        archive: ArchiveArgs,
+        /// The backup [default: the newest]
+        #[arg(long, value_name = "ID")]
+        backup: Option<String>,
+    },
+}
+
+/// Where the backups are, and what is printed.
+#[derive(Debug, Args)]
+pub(crate) struct ArchiveArgs {
+    /// A directory, or a URL such as s3://BUCKET/PREFIX
+    location: String,
+    /// Do not print progress on standard error
+    #[arg(short, long)]
+    quiet: bool,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+/// What to restore.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  klamm restore backups                          the newest backup in a directory
+  klamm restore backups --no-retention           an old one, whose records retention would delete
+  klamm restore s3://bucket/prefix
+
+The cluster must be new; its stores and its number of brokers may differ from the original's.
+It serves no clients until the restore is complete. If the command is interrupted, run it again.")]
+pub(crate) struct RestoreArgs {
+    #[command(flatten)]
+    archive: ArchiveArgs,
+    /// The backup [default: the newest]
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+    /// Leave out SQL's tables and views
+    #[arg(long)]
+    without_sql: bool,
+    /// Set retention.ms and retention.bytes of all topics to -1
+    #[arg(long)]
+    no_retention: bool,
+    /// Check each part only as it is imported, and not the whole backup first
+    #[arg(long)]
+    no_verify: bool,
+}
+
+/// Runs `klamm backup`.
+pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), Stop> {
+    let (env, progress) = (Env::os(), Progress::default());
+    match command {
+        BackupCommand::Create(args) => {
+            let options = remote.options().await?;
+            // The archive has salted passwords.
+            umask(Mode::RWXG | Mode::RWXO);
+            let archive = Archive::open_or_create(&env, &args.location).await.map_err(Stop::failed)?;
+            let work = Box::pin(klamm_backup::create(env, options, &archive, &progress));
+            let summary = watch(work, &progress, args.quiet).await?;
+            let line =
+                format!("created {}, of which {} were copied", describe(&summary), mib(summary.copied_bytes));
+            report(&line, &summary, &progress, &args.list)
+        }
+        BackupCommand::List { location, list: args } => {
+            list(&Archive::open(&env, &location).await.map_err(Stop::failed)?, &args).await
+        }
+        BackupCommand::Verify { archive: args, backup } => {
+            let archive = Archive::open(&env, &args.location).await.map_err(Stop::failed)?;
+            let work = Box::pin(klamm_backup::verify(&archive, backup.as_deref(), &progress));
+            let summary = watch(work, &progress, args.quiet).await?;
+            report(&format!("verified {}", describe(&summary)), &summary, &progress, &args.list)
+        }
+    }
+}
+
+/// Runs `klamm restore`.
+pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), Stop> {
+    let RestoreArgs { archive: args, backup, without_sql, no_retention, no_verify } = args;
+    let how = RestoreOptions { backup, without_sql, no_retention, no_verify };
+    let (env, progress, options) = (Env::os(), Progress::default(), remote.options().await?);
+    let archive = Archive::open(&env, &args.location).await.map_err(Stop::failed)?;
+    let work = Box::pin(klamm_backup::restore(env, options, &archive, &how, &progress));
+    let summary = watch(work, &progress, args.quiet).await?;
+    report(&format!("restored {}", describe(&summary)), &summary, &progress, &args.list)
+}
+
+/// Lists the readable backups, and fails if there are others.
+async fn list(archive: &Archive, args: &ListArgs) -> Result<(), Stop> {
+    let mut listing = Listing::new(&["id", "cluster", "topics", "groups", "size", "copied"]);
+    let (mut summaries, mut faults) = (Vec::new(), Vec::new());
+    for (id, summary) in archive.list().await.map_err(Stop::failed)? {
+        match summary {
+            Ok(one) => {
+                let (size, copied) = (mib(one.bytes), mib(one.copied_bytes));
+                listing.push(vec![
+                    json!(id),
+                    json!(one.cluster),
+                    json!(one.topics),
+                    json!(one.groups),
+                    json!(size),
+                    json!(copied),
+                ]);
+                summaries.push(one);
+            }
+            Err(error) => faults.push(format!("{id}: {error}")),
+        }
+    }
+    match args.output {
+        Shape::Table => listing.print(args)?,
+        Shape::Json => print_json(&json!(summaries))?,
+    }
+    if faults.is_empty() { Ok(()) } else { Err(Stop::failed(faults.join("\n"))) }
+}
+
+/// Awaits a procedure, and prints its notes and its progress meanwhile.
+async fn watch(
+    work: impl Future<Output = klamm_backup::Result<Summary>>,
+    progress: &Progress,
+    quiet: bool,
+) -> Result<Summary, Stop> {
+    let is_terminal = std::io::stderr().is_terminal();
+    let (mut work, mut noted, mut ticks) = (pin!(work), 0, 0_u64);
+    loop {
+        let outcome = tokio::time::timeout(TICK, work.as_mut()).await;
+        if is_terminal && !quiet {
+            // Erases the last progress.
+            let _ = write!(std::io::stderr(), "\r\x1b[K");
+        }
+        for note in progress.notes(noted) {
+            say(format_args!("note: {}", note.replace(char::is_control, "\u{fffd}")));
+            noted += 1;
+        }
+        if let Ok(outcome) = outcome {
+            return outcome.map_err(Stop::failed);
+        }
+        ticks += 1;
+        let (phase, done, total) = progress.now();
+        if !quiet && !phase.is_empty() && (is_terminal || ticks.is_multiple_of(TICKS_PER_LOG_LINE)) {
+            let of = total.map_or_else(String::new, |total| format!(" of {}", mib(total)));
+            let end = if is_terminal { "" } else { "\n" };
+            let _ = write!(std::io::stderr(), "progress: {phase}, {}{of}{end}", mib(done));
+        }
+    }
+}
+
+fn report(line: &str, summary: &Summary, progress: &Progress, args: &ListArgs) -> Result<(), Stop> {
+    if args.output == Shape::Table {
+        return print(&format!("{line}\n"));
+    }
+    let mut value: Value = json!(summary);
+    value["notes"] = json!(progress.notes(0));
+    print_json(&value)
+}
+
+fn describe(summary: &Summary) -> String {
+    let (topics, groups) = (plural(summary.topics, "topic"), plural(summary.groups, "group"));
+    let sql = match summary.sql_entries {
+        0 => String::new(),
+        entries => format!(", {}", plural(entries, "SQL table")),
+    };
+    format!("backup {}: {topics}, {groups}{sql}, {}", summary.id, mib(summary.bytes))
+}
+
+fn mib(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1_u32 << 20))
+}
