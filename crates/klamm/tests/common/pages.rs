@@ -8,13 +8,13 @@ use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
 use super::{binary, search_path};
 
 /// A command and what the page shows of its output.
-struct Example {
-    line: String,
-    output: Vec<String>,
+pub(crate) struct Example {
+    pub(crate) line: String,
+    pub(crate) output: Vec<String>,
 }
 
 /// The console blocks of a page.
-fn examples(page: &str) -> Vec<Example> {
+pub(crate) fn examples(page: &str) -> Vec<Example> {
     let mut examples: Vec<Example> = Vec::new();
     let mut inside = false;
     for line in page.lines() {
@@ -32,7 +32,7 @@ fn examples(page: &str) -> Vec<Example> {
 }
 
 /// A line without what differs from run to run: numbers, ids, the width of columns.
-fn plain(line: &str) -> String {
+pub(crate) fn plain(line: &str) -> String {
     let words = line.split_whitespace().map(|word| {
         let word = if word.len() >= 22 && word.ends_with(')') { "ID)" } else { word };
         let mut plain = String::new();

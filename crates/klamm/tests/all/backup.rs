@@ -1,0 +1,181 @@
+//! `klamm backup` and `klamm restore` with real brokers. Here are the helpers.
+
+mod contents;
+mod faults;
+mod incremental;
+mod page;
+mod refusals;
+mod transactions;
+
+use std::{
+    fs,
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    path::{Path, PathBuf},
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use klamm::{
+    Env,
+    client::{Client, Options},
+    protocol::{
+        Decode as _, Decoder, DeleteRecordsRequest, Request, decode_response_header,
+        delete_records::{DeleteRecordsPartition, DeleteRecordsTopic},
+        encode_request_frame,
+    },
+};
+use klamm_testing::{
+    Process, TempDir, command,
+    servers::{environment, free_port},
+};
+use serde_json::Value;
+
+use crate::{
+    KLAMM,
+    common::stores::{Broker, LIMIT},
+};
+
+/// A folder for brokers and for an archive.
+struct Site {
+    folder: TempDir,
+    archive: String,
+}
+
+fn launch(flags: &str) -> Process {
+    let mut serve = command(KLAMM);
+    serve.args(flags.split_whitespace()).args(["-c", "klamm.log=warn"]).env("KLAMM_HTTP", "");
+    if !flags.contains("--listen") {
+        serve.args(["--listen", "127.0.0.1:0"]);
+    }
+    Process::spawn(serve.envs(environment())).expect("it starts")
+}
+
+fn ready(mut process: Process) -> Broker {
+    let address = process.ready(LIMIT).expect("it is ready");
+    Broker { process, address, http: String::new() }
+}
+
+/// An empty broker that keeps everything in memory.
+fn in_memory() -> Broker {
+    ready(launch("serve --store memory:"))
+}
+
+impl Site {
+    fn new() -> Self {
+        let folder = TempDir::new();
+        Self { archive: folder.file("archive").display().to_string(), folder }
+    }
+
+    /// A broker with the data folder of this name.
+    fn broker(&self, name: &str, flags: &str) -> Broker {
+        let data = self.folder.file(name);
+        ready(launch(&format!("serve --data {} -c klamm.journal.file.bytes=1MiB {flags}", data.display())))
+    }
+
+    /// Three brokers that replicate with Raft.
+    fn three_brokers(&self) -> Vec<Broker> {
+        let list = [(); 3].map(|()| format!("127.0.0.1:{}", free_port())).join(",");
+        let start = |id: usize| {
+            let data = self.folder.file(&format!("node-{id}"));
+            launch(&format!("serve --cluster {list} -c node.id={id} --data {}", data.display()))
+        };
+        let launched: Vec<_> = (1..=3).map(start).collect();
+        launched.into_iter().map(ready).collect()
+    }
+
+    fn back_up(&self, broker: &Broker) -> Value {
+        json(broker, &format!("klamm backup create {}", self.archive))
+    }
+
+    fn restore(&self, broker: &Broker, flags: &str) -> Value {
+        json(broker, &format!("klamm restore {} {flags}", self.archive))
+    }
+
+    /// The archive's files in a folder, sorted. So the parts of a partition are in order.
+    fn files(&self, folder: &str) -> Vec<PathBuf> {
+        let mut found = Vec::new();
+        walk(&Path::new(&self.archive).join("klamm-backup").join(folder), &mut found);
+        found.sort();
+        found
+    }
+}
+
+fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        match entry.path() {
+            path if path.is_dir() => walk(&path, found),
+            path => found.push(path),
+        }
+    }
+}
+
+/// The output of a command with `-o json`.
+fn json(broker: &Broker, line: &str) -> Value {
+    serde_json::from_str(&broker.run(&format!("{line} -o json"))).expect("it is JSON")
+}
+
+/// Runs a command that must fail, and say all these words.
+fn fails(broker: &Broker, line: &str, words: &[&str]) {
+    let said = broker.run(&format!("! {line} 2>&1"));
+    assert!(words.iter().all(|word| said.contains(word)), "{line}: {said}");
+}
+
+fn assert_noted(report: &Value, words: &str) {
+    let notes = report["notes"].as_array().expect("there are notes");
+    assert!(
+        notes.iter().any(|note| note.as_str().is_some_and(|note| note.contains(words))),
+        "{words}: {notes:?}"
+    );
+}
+
+/// Each record of a topic with its partition, offset, timestamp, key and headers. Flags may follow the topic's name.
+fn records(broker: &Broker, topic: &str) -> Vec<String> {
+    let read = broker.run(&format!("klamm consume {topic} -e -Z -f '%p %o %T %k %h %s\\n' 2> /dev/null"));
+    let mut lines: Vec<_> = read.lines().map(str::to_owned).collect();
+    lines.sort();
+    lines
+}
+
+fn assert_same(source: &Broker, target: &Broker, topic: &str, count: usize) {
+    let (wanted, found) = (records(source, topic), records(target, topic));
+    assert_eq!((wanted.len(), found.len()), (count, count), "{topic}");
+    assert_eq!(wanted.iter().zip(&found).find(|(one, other)| one != other), None, "{topic}");
+}
+
+fn client(broker: &Broker) -> Client {
+    Client::new(Env::os(), Options { bootstrap: vec![broker.address.clone()], ..Options::default() })
+}
+
+fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
+    let deadline = Instant::now() + 2 * LIMIT;
+    while !is_true() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        sleep(Duration::from_millis(5));
+    }
+}
+
+/// A broker's response; None if it closes the connection.
+fn ask<R: Request>(broker: &Broker, version: i16, request: &R) -> Option<R::Response<'static>> {
+    let mut stream = TcpStream::connect(&broker.address).unwrap();
+    stream.write_all(&encode_request_frame(version, 1, None, request).unwrap().concat()).unwrap();
+    let mut decoder = Decoder::trusting(read_frame(&mut stream)?.leak());
+    decode_response_header(&mut decoder, R::API, version).unwrap();
+    Some(R::Response::decode_all(decoder, version).unwrap())
+}
+
+fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length).ok()?;
+    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut frame).ok()?;
+    Some(frame)
+}
+
+/// Moves the start of a topic's first partition.
+fn delete_records(broker: &Broker, topic: &str, offset: i64) {
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+    let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
+    let response = ask(broker, 1, &DeleteRecordsRequest { topics, timeout_ms: 60_000 }).unwrap();
+    assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
+}

@@ -1,0 +1,117 @@
+//! What is refused before anything changes: targets that are not new, missing rights, and brokers without the API.
+
+use std::{
+    io::Write as _,
+    net::{TcpListener, TcpStream},
+    thread,
+};
+
+use klamm::protocol::{
+    ApiKey, ApiVersionsResponse, Decoder, MetadataResponse, api_versions::ApiVersion, decode_request_header,
+    encode_response_frame, metadata::MetadataResponseBroker,
+};
+use klamm_testing::command;
+
+use super::{Site, assert_noted, fails, in_memory, json, read_frame};
+use crate::KLAMM;
+
+const SASL: &str = "--listen SASL_PLAINTEXT://127.0.0.1:0 -c sasl.first.user=admin";
+
+#[test]
+fn only_a_new_cluster_takes_a_backup() {
+    let site = Site::new();
+    let (source, target) = (site.broker("source", ""), in_memory());
+    let restore = format!("klamm restore {}", site.archive);
+    fails(&target, &restore, &[site.archive.as_str()]);
+    source.run("seq 10 | klamm produce numbers -q");
+    site.back_up(&source);
+    source.run("klamm topic delete numbers");
+    fails(&source, &restore, &["this very cluster"]);
+
+    target.run("echo mine | klamm produce notes -q");
+    fails(&target, &restore, &["not empty", "notes"]);
+    assert_eq!(target.run("klamm consume notes -e 2> /dev/null"), "mine\n");
+    target.run("klamm topic delete notes");
+    fails(&target, &format!("{restore} --backup 7"), &["there is no backup 7"]);
+    target.run(&restore);
+    fails(&target, &restore, &["not empty", "completely"]);
+}
+
+#[test]
+fn rights_are_needed_and_passwords_survive() {
+    let site = Site::new();
+    let source = site.broker("source", &format!("{SASL}:old"));
+    let as_admin = |line: &str| source.run(&format!("set -e; export KLAMM_USER=admin:old; {line}"));
+    as_admin("seq 10 | klamm produce orders -q; klamm user set keeper --password k");
+    as_admin("klamm group reset billing --topic orders --to earliest --execute");
+    let create = format!("klamm backup create {} --as keeper:k", site.archive);
+    for (lacks, grant) in [
+        ("Alter on cluster", "clusteraction cluster"),
+        ("Read on topic:orders", "read 'topic:*'"),
+        ("Describe on group:billing", "describe 'group:*'"),
+    ] {
+        fails(&source, &create, &[lacks]);
+        as_admin(&format!("klamm acl allow keeper {grant}"));
+    }
+    assert!(site.files("manifests").is_empty());
+    as_admin("klamm acl deny mover alter cluster");
+    source.run(&create);
+
+    let target = site.broker("target", &format!("{SASL}:new"));
+    let as_admin = |line: &str| target.run(&format!("set -e; export KLAMM_USER=admin:new; {line}"));
+    as_admin("klamm user set mover --password m; klamm acl allow mover clusteraction cluster");
+    let restore = format!("klamm restore {} --as mover:m", site.archive);
+    for (lacks, grant) in [
+        ("Alter on cluster", "alter,alterconfigs,create cluster"),
+        ("Write on topic:orders", "write 'topic:*'"),
+        ("Read on group:billing", "read 'group:*'"),
+    ] {
+        fails(&target, &restore, &[lacks]);
+        as_admin(&format!("klamm acl allow mover {grant}"));
+    }
+    let report = json(&target, &restore);
+    assert_noted(&report, "user admin keeps the password");
+    assert_noted(&report, "User:mover may not alter the cluster any more");
+    assert!(as_admin("klamm acl list").contains("User:keeper"));
+    assert_eq!(target.run("klamm consume orders -e --as keeper:k 2> /dev/null").lines().count(), 10);
+}
+
+/// Responds to ApiVersions and Metadata as a broker without the private API.
+fn serve_old(mut stream: TcpStream) {
+    let port = i32::from(stream.local_addr().unwrap().port());
+    while let Some(frame) = read_frame(&mut stream) {
+        let header = decode_request_header(&mut Decoder::new(&frame)).unwrap();
+        let (version, id) = (header.api_version, header.correlation_id);
+        let response = if header.api_key == ApiKey::ApiVersions.key() {
+            let api_keys =
+                vec![ApiVersion { api_key: ApiKey::Metadata.key(), min_version: 0, max_version: 12 }];
+            encode_response_frame(version, id, &ApiVersionsResponse { api_keys, ..Default::default() })
+        } else {
+            let brokers =
+                vec![MetadataResponseBroker { node_id: 4, host: "127.0.0.1".into(), port, rack: None }];
+            encode_response_frame(
+                version,
+                id,
+                &MetadataResponse { brokers, controller_id: 4, ..Default::default() },
+            )
+        };
+        stream.write_all(&response.unwrap().0.concat()).unwrap();
+    }
+}
+
+#[test]
+fn a_broker_without_the_api_is_named() {
+    let (site, listener) = (Site::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = listener.local_addr().unwrap().to_string();
+    thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            thread::spawn(move || serve_old(stream));
+        }
+    });
+    let output = command(KLAMM)
+        .args(["backup", "create", site.archive.as_str(), "-b", address.as_str()])
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("broker 4 does not serve backups"), "{said}");
+}
