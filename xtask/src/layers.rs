@@ -17,6 +17,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         "klamm",
         &[
             "klamm-node",
+            "klamm-backup",
             "klamm-sql",
             "klamm-client",
             "klamm-store-raft",
@@ -58,6 +59,18 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-store",
             "klamm-env",
             "klamm-model",
+        ],
+    ),
+    // Backups and their restore: a client of the brokers, and of the archive's object store.
+    (
+        "klamm-backup",
+        &[
+            "klamm-client",
+            "klamm-store-object",
+            "klamm-store",
+            "klamm-backup-api",
+            "klamm-records",
+            "klamm-env",
         ],
     ),
     // SQL by PostgreSQL's protocol.
@@ -110,6 +123,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-transaction",
             "klamm-cluster",
             "klamm-machine",
+            "klamm-backup-api",
             "klamm-bearer",
             "klamm-security",
             "klamm-filter",
@@ -155,6 +169,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-store", &["klamm-model"]),
     // TLS around listeners and connections.
     ("klamm-tls", &["klamm-env"]),
+    // The messages of the private API for backups.
+    ("klamm-backup-api", &[]),
     // Tokens of identity providers.
     ("klamm-bearer", &[]),
     // Who someone is, and what they may do.

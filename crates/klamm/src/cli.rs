@@ -6,6 +6,7 @@
 //! away, the command ends quietly.
 
 mod acl;
+mod backup;
 mod cert;
 mod cluster;
 mod config;
@@ -109,6 +110,11 @@ pub(crate) enum Command {
     /// Check the stores, and measure their cost
     #[command(subcommand)]
     Storage(storage::StorageCommand),
+    /// Create, list and verify backups
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Restore a backup into a new cluster
+    Restore(backup::RestoreArgs),
     /// Show the throughput of topics and the lag of consumer groups
     Top(top::TopArgs),
     /// Check this machine for running a broker: ports, disk, limits, certificates, stores
@@ -208,6 +214,8 @@ pub(crate) async fn run(Invocation { command, remote }: Invocation) -> Result<()
         Command::Config(command) => config::run(command, &remote).await,
         Command::Context(command) => context::run(command, &remote).await,
         Command::Storage(command) => storage::run(command).await,
+        Command::Backup(command) => Box::pin(backup::run(command, &remote)).await,
+        Command::Restore(args) => Box::pin(backup::restore(args, &remote)).await,
         Command::Top(args) => top::run(&args, &remote).await,
         Command::Doctor(args) => doctor::run(&args).await,
         Command::Completion(args) => pages::complete(&args, Cli::command()),

@@ -74,6 +74,8 @@ enum Servers {
     TwoClasses,
     /// A broker with these flags ran, and is gone.
     Stopped(&'static str),
+    /// An empty broker, and another one's backup at this location.
+    BackedUp(&'static str),
     /// A plain broker, and one with TLS and SASL.
     Secure,
     /// A cluster of this many brokers.
@@ -126,6 +128,11 @@ const FIXTURES: &[Fixture] = &[
     ("storage check", "", Servers::Stopped("--config klamm.toml"), ""),
     ("storage cost", "s3://", Servers::Nothing, ""),
     ("storage cost", "", Servers::Nothing, ""),
+    ("backup", "s3://", ORDERS, ""),
+    ("backup", "", ORDERS, "klamm backup create backups"),
+    ("restore", "s3://", Servers::BackedUp("\"$BUCKET\""), ""),
+    ("restore", "--no-retention", Servers::BackedUp("backups"), ""),
+    ("restore", "", Servers::BackedUp("backups"), ""),
     ("top", "", ORDERS, ""),
     ("doctor", "", Servers::Nothing, CLOCK),
     (
@@ -391,6 +398,12 @@ impl Sandbox {
             Servers::Stopped(flags) => {
                 self.serve(flags)?;
                 self.brokers.clear();
+            }
+            Servers::BackedUp(location) => {
+                self.start(ORDERS)?;
+                self.run(&format!("klamm backup create {location}"))?;
+                self.brokers.clear();
+                self.start(EMPTY)?;
             }
             Servers::Secure => {
                 self.start(EMPTY)?;

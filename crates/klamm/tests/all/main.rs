@@ -1,6 +1,7 @@
 //! Tests of the binary and the library with their default features.
 #![allow(clippy::disallowed_methods, reason = "tests start processes, make folders and wait")]
 
+mod backup;
 mod cli;
 mod client;
 #[path = "../common/mod.rs"]

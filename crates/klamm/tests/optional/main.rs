@@ -1,6 +1,7 @@
 //! Tests of the features that are not built by default.
 #![allow(clippy::disallowed_methods, reason = "tests start processes, make folders and wait")]
 
+mod backup;
 #[path = "../common/mod.rs"]
 mod common;
 #[path = "../../../../testing/interfaces/programs/sql/mod.rs"]
