@@ -10,6 +10,7 @@ mod command;
 mod configure;
 mod forking;
 mod format_level;
+mod lenient;
 mod machine;
 mod moving;
 mod naming;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::OrdMap;
-use klamm_model::{Offset, TopicId, TopicName};
+use klamm_model::{Offset, ProducerId, TopicId, TopicName};
 
 use crate::{GroupId, InstanceId, MemberId, transactional::TransactionalOffsets};
 
@@ -133,6 +133,11 @@ impl Groups {
     /// Whether an open transaction commits an offset for a partition (KIP-447): the committed one may be old soon.
     pub fn is_unstable(&self, group: &str, topic: &TopicName, partition: i32) -> bool {
         self.transactional.is_unstable(&group.into(), topic, partition)
+    }
+
+    /// The groups for which open transactions commit offsets, with the producer of each transaction.
+    pub fn pending_transactions(&self) -> impl Iterator<Item = &(GroupId, ProducerId)> {
+        self.transactional.pending()
     }
 
     /// All committed offsets of a group, by topic and partition; none if there is no such group.

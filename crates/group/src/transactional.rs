@@ -81,6 +81,11 @@ impl TransactionalOffsets {
         self.writers.iter().filter(|(_, writer)| has_topic(writer)).map(|(key, _)| key.clone()).collect()
     }
 
+    /// The groups and producers with pending offsets.
+    pub(crate) fn pending(&self) -> impl Iterator<Item = &(GroupId, ProducerId)> {
+        self.writers.iter().filter(|(_, writer)| !writer.offsets.is_empty()).map(|(key, _)| key)
+    }
+
     /// Whether the offset of a partition depends on an open transaction.
     pub(crate) fn is_unstable(&self, group: &GroupId, topic: &TopicName, partition: i32) -> bool {
         let key = (topic.clone(), partition);

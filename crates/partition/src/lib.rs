@@ -10,6 +10,7 @@ mod ending;
 pub mod epochs;
 mod forking;
 pub mod layers;
+mod lenient;
 mod machine;
 mod moving;
 mod producer;

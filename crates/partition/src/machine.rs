@@ -42,6 +42,10 @@ impl Partitions {
         self.partitions.get(&id)
     }
 
+    pub(crate) fn get_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
+        self.partitions.get_mut(&id).map(Arc::make_mut)
+    }
+
     /// Begins a partition.
     pub(crate) fn insert(&mut self, id: PartitionId, partition: Partition) {
         let old = self.partitions.insert(id, Arc::new(partition));

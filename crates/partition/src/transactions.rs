@@ -70,6 +70,20 @@ impl Transactions {
         Self { open: BTreeMap::new(), aborted }
     }
 
+    /// Forgets a producer's open transaction, so its records count as committed.
+    pub(crate) fn forget(&mut self, producer: ProducerId) {
+        self.open.remove(&producer);
+    }
+
+    /// Aborts a producer's open transaction with a marker below the log's end.
+    pub(crate) fn abort_at(&mut self, producer: ProducerId, last_offset: Offset) {
+        let Some(OpenTransaction { first_offset, .. }) = self.open.remove(&producer) else { return };
+        let (Ok(at) | Err(at)) =
+            self.aborted.binary_search_by_key(&last_offset, |aborted| aborted.last_offset);
+        // The last stable offset of that time is not known. A lower one only makes searches longer.
+        self.aborted.insert(at, AbortedTransaction { producer, first_offset, last_offset, stable: 0 });
+    }
+
     /// The last stable offset of a log that ends at `end`: the first record that may still be committed or aborted, or the end.
     pub fn stable_end(&self, end: Offset) -> Offset {
         if planted(Bug::ShowUndecided) {
