@@ -10,6 +10,8 @@
 //! its own epoch. So an owner that was replaced, and does not know it yet, deletes nothing that its successor's
 //! checkpoints need.
 
+mod offline;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut as _, Bytes, BytesMut};

@@ -7,7 +7,8 @@
 //! and stages them in the `writer`. `flush` writes what is `staged` and makes it durable, many entries with one `fdatasync`.
 //! `preallocation` keeps as much space ahead of the writer as `ahead` says. `catalog` and `keys` are the index in
 //! memory, which can be rebuilt. `driver`, `segments` and `snapshots` implement the three traits of `klamm-store`.
-//! `merge` writes what is needed of several segments into one. `read` fetches bytes.
+//! `merge` writes what is needed of several segments into one. `read` fetches bytes. [`offline`] reads and
+//! encodes single files for repairs.
 //!
 //! Invariants: A file is named `<first slot>.log` only when its header is durable. A put is answered with Ok only
 //! after `sync_data` has returned for it. A failed write or sync ends the process, with one exception: a full disk,
@@ -26,6 +27,7 @@ mod format;
 mod keys;
 mod look;
 mod merge;
+pub mod offline;
 mod open;
 mod open_merged;
 mod placing;

@@ -24,7 +24,8 @@ pub struct Head {
 }
 
 impl Head {
-    pub(crate) fn encode(&self) -> Bytes {
+    /// The persisted form.
+    pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(FIXED_BYTES + self.checkpoint.len() + CRC_BYTES);
         out.put_u8(VERSION);
         out.put_u64(self.slot.0);
@@ -44,7 +45,7 @@ impl Head {
     }
 
     /// None if it is damaged, or of a later release.
-    pub(crate) fn decode(bytes: &Bytes) -> Option<Self> {
+    pub fn decode(bytes: &Bytes) -> Option<Self> {
         let body = bytes.len().checked_sub(CRC_BYTES)?;
         let mut input = bytes.clone();
         let mut crc = input.split_off(body);
