@@ -16,14 +16,14 @@ use crate::{
     wire::bytes,
 };
 
-const FILE: &str = "identity";
+pub(crate) const FILE: &str = "identity";
 const VERSION: u8 = 2;
 
 /// The disks of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cluster {
     pub(crate) id: [u8; 16],
-    /// Those with which it began.
+    /// Those with which it began. A recovered cluster has the disks of its predecessors here, marked as leaving (`docs/adr/0027`).
     pub(crate) founders: Seats,
     /// Those that it has.
     pub(crate) seats: Seats,
@@ -77,6 +77,11 @@ pub(crate) enum Step {
 }
 
 impl Cluster {
+    /// Whether a disk belongs to a cluster that this one was recovered from.
+    pub(crate) fn supersedes(&self, disk: u64) -> bool {
+        self.founders.get(&disk).is_some_and(|seat| seat.is_leaving)
+    }
+
     fn encode(&self, out: &mut PayloadWriter) {
         out.raw(&self.id);
         out.u64(self.version);
@@ -121,7 +126,12 @@ impl Identity {
         env.disk.replace(&folder.join(FILE), &self.encode()).await
     }
 
-    fn encode(&self) -> Bytes {
+    /// Reads a disk's identity, and creates none.
+    pub(crate) async fn read(env: &Env, folder: &Path) -> io::Result<Self> {
+        Self::decode(env.disk.read(&folder.join(FILE)).await?.into()).map_err(io::Error::other)
+    }
+
+    pub(crate) fn encode(&self) -> Bytes {
         bytes(|out| {
             out.u8(VERSION);
             out.u64(self.disk);

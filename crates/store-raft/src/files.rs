@@ -35,6 +35,11 @@ impl Files {
         Ok(Arc::new(Self { env: env.clone(), folder: folder.to_owned() }))
     }
 
+    /// The folder as it is, for reading.
+    pub(crate) fn unchanged(env: &Env, folder: &Path) -> Self {
+        Self { env: env.clone(), folder: folder.to_owned() }
+    }
+
     /// Writes a value, and gives its number. Durable when it returns.
     pub(crate) async fn put(&self, value: &[u8]) -> io::Result<u64> {
         let number = self.env.entropy.u64();

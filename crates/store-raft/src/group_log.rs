@@ -3,6 +3,8 @@
 //! Each record in the shared log says which group it is of. After a start, the records are replayed in order, and give the
 //! same index.
 
+pub(crate) mod forced;
+
 use std::{
     collections::BTreeMap,
     fmt::Debug,

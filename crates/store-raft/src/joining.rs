@@ -33,6 +33,8 @@ const GREET: Duration = Duration::from_secs(5);
 const SAVED_EACH: u32 = 6;
 /// Addresses that a broker remembers.
 const KNOWN_MAX: usize = 1000;
+const SUPERSEDED: &str = "the cluster was recovered without this disk (`klamm cluster recover`); move the data folder away, because it \
+                          may have records that the cluster lost, and start the broker with an empty one";
 
 impl Node {
     /// Finds the cluster or founds it, and greets the others from then on.
@@ -84,6 +86,10 @@ impl Node {
 
     /// Answers a broker that introduces itself.
     pub(crate) async fn introduced(&self, other: Introduction) -> Told {
+        if self.known_cluster().is_some_and(|cluster| cluster.supersedes(other.disk)) {
+            // Without a cluster in it: the caller ignores answers of other clusters, and must not learn of this one's disks.
+            return Told { by: self.introduction(), cluster: None, refusal: SUPERSEDED.to_owned() };
+        }
         self.meet(&other);
         let refusal = if other.disk == 0 { String::new() } else { self.judge(&other).await };
         if other.disk != 0 && refusal.is_empty() {

@@ -15,6 +15,7 @@
 //! cluster, joining  how brokers find each other and become a cluster
 //! roster, keeper    which disks have a group's replicas, and how they get them
 //! node, operator    calls between the brokers, and from whoever changes the cluster
+//! survivor          one disk read offline, and made a cluster of its own
 //! ```
 //!
 //! Contract: a command is durable on a majority of a group's disks when it is answered. Votes are durable before they are given.
@@ -44,6 +45,7 @@ mod roster;
 mod runtime;
 mod shard;
 mod state;
+mod survivor;
 #[cfg(test)]
 mod tests;
 mod tidying;
@@ -76,6 +78,10 @@ use crate::{
 };
 
 pub use operator::{Operator, Seated};
+pub use survivor::{Forced, LocalReplica, LogFiles, RaftLogs, Survivor};
+
+const REPLACE: &str =
+    "; start with an empty data folder and run `klamm cluster replace-disk`, or see docs/recovery.md";
 
 /// The shard number of the log that all groups share: no shard of a cluster has it.
 pub const LOG_SHARD: ShardId = ShardId(u32::MAX);
@@ -136,7 +142,10 @@ pub async fn open(
         let (group, record) = group_log::group_of(record).map_err(|corrupt| corrupt.to_string())?;
         found.entry(group).or_default().replay(slot, record).map_err(|corrupt| corrupt.to_string())
     });
-    let log = log.await.map_err(|why| ConnectError::Refused(format!("{}: {why}", what())))?;
+    let log = log.await.map_err(|why| {
+        let remedy = if why.contains("is damaged") { REPLACE } else { "" };
+        ConnectError::Refused(format!("{}: {why}{remedy}", what()))
+    })?;
     // The folder is created before the first record of a group.
     if !found.is_empty()
         && !env.disk.list(folder).await.map_err(refused(what()))?.iter().any(|name| name == "values")
@@ -196,7 +205,8 @@ impl Backend for Replicas {
                 let all: Vec<_> = cluster.seats.values().map(|seat| seat.address.as_str()).collect();
                 let needed = all.len() / 2 + 1;
                 format!(
-                    "the cluster needs {needed} of the {} brokers at {}; start the others",
+                    "the cluster needs {needed} of the {} brokers at {}; start the others. If their disks are lost for good, \
+                     stop this broker and run `klamm cluster recover`",
                     all.len(),
                     all.join(", ")
                 )

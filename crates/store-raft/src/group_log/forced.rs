@@ -1,0 +1,103 @@
+//! A group's log outside of Raft: all of its entries applied, and the records that give the group to one new disk.
+
+use std::{collections::BTreeSet, io};
+
+use klamm_machine::PayloadReader;
+use klamm_model::Slot;
+use klamm_store::{Value, value_bytes};
+use openraft::EntryPayload;
+
+use super::{Index, RECORD_BYTES, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, VALUES, record};
+use crate::{
+    roster::{Seat, Seats},
+    state::{Piece, Place, State, Stored},
+    survivor::LogFiles,
+    types::{LogId, Membership, SnapshotMeta, StoredMembership, Vote},
+    wire,
+};
+
+/// A group after the last entry that this disk has.
+#[derive(Debug, Default)]
+pub(crate) struct Replayed {
+    pub(crate) state: State,
+    pub(crate) members: Seats,
+    /// No vote and no entry on this disk has a higher term.
+    pub(crate) term: u64,
+    /// No entry on this disk has a higher index.
+    pub(crate) index: u64,
+}
+
+fn seats_of(membership: &Membership) -> Seats {
+    membership.nodes().map(|(disk, seat)| (*disk, seat.clone())).collect()
+}
+
+impl Index {
+    /// Applies all entries. The disk does not say which were committed, and any of them may have been.
+    pub(crate) async fn apply_all(&self, log: &dyn LogFiles) -> io::Result<Replayed> {
+        let (mut replayed, mut last) = (Replayed::default(), None::<LogId>);
+        if let Some(saved) = &self.saved {
+            replayed.state = (*saved.state).clone();
+            replayed.members = seats_of(saved.meta.last_membership.membership());
+            last = saved.meta.last_log_id;
+        }
+        while let Some(located) = self.entries.get(&last.map_or(0, |last| last.index() + 1)) {
+            let bytes =
+                log.payload(located.slot, located.start as u64, (located.end - located.start) as u64).await?;
+            let entry = wire::read_entry(&mut PayloadReader::new(bytes)).map_err(io::Error::other)?;
+            match &entry.payload {
+                EntryPayload::Normal(command) => {
+                    let bytes = command.value().iter().map(|piece| piece.len()).sum();
+                    replayed.state.apply(command, self.value_of(located.log_id.index(), bytes));
+                }
+                EntryPayload::Membership(membership) => replayed.members = seats_of(membership),
+                EntryPayload::Blank => {}
+            }
+            last = Some(located.log_id);
+        }
+        replayed.term = self.vote.map_or(0, |vote| vote.leader_id.term);
+        let newest = self.entries.last_key_value().map(|(_, located)| located.log_id);
+        for id in [last, newest, self.purged].into_iter().flatten() {
+            replayed.term = replayed.term.max(**id.committed_leader_id());
+            replayed.index = replayed.index.max(id.index());
+        }
+        Ok(replayed)
+    }
+}
+
+/// A record for `slot` of the shared log with the bytes of a value, and the value's place in it.
+pub(crate) fn value_record(group: u32, slot: Slot, value: &Value) -> (Value, Stored) {
+    let mut out = record(group, VALUES);
+    let piece = Piece { place: Place::Log { slot, at: out.len() as u64 }, bytes: value_bytes(value) as u64 };
+    value.iter().for_each(|bytes| out.shared(bytes));
+    (out.finish(), Stored::new([piece]))
+}
+
+/// The records of a snapshot at `term` and `index` whose only member is `disk`. It purges the log, so no old membership is applied again.
+pub(crate) fn snapshot_records(
+    group: u32,
+    state: &State,
+    (term, index): (u64, u64),
+    (disk, seat): (u64, &Seat),
+) -> Vec<Value> {
+    let id = LogId::new_term_index(term, index);
+    let membership = Membership::new(vec![BTreeSet::from([disk])], Seats::from([(disk, seat.clone())]));
+    let membership = membership.expect("its only voter has a seat");
+    let meta =
+        SnapshotMeta { last_log_id: Some(id), last_membership: StoredMembership::new(Some(id), membership) };
+    let (mut parts, mut records) = (state.parts(RECORD_BYTES), Vec::<Value>::new());
+    let last = parts.pop().expect("there is at least one");
+    for part in parts {
+        let mut out = record(group, SNAPSHOT_PART);
+        out.u8(u8::from(!records.is_empty()));
+        part.iter().for_each(|piece| out.shared(piece));
+        records.push(out.finish());
+    }
+    let mut out = record(group, if records.is_empty() { SNAPSHOT } else { SNAPSHOT_END });
+    out.u8(1);
+    wire::write_vote(&mut out, &Vote::new_committed(term, disk));
+    wire::write_log_id(&mut out, Some(&id));
+    wire::write_snapshot_meta(&mut out, &meta);
+    last.iter().for_each(|piece| out.shared(piece));
+    records.push(out.finish());
+    records
+}

@@ -1,0 +1,257 @@
+//! The last disk of a cluster, read while no broker runs, and what makes it a cluster of its own (`docs/adr/0027`). Nothing here writes.
+//!
+//! Invariant: the new cluster has another id, and the disk another number. So no call of an old broker is addressed to it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+    sync::Arc,
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use klamm_env::Env;
+use klamm_machine::Corrupt;
+use klamm_model::{BrokerId, ShardId, Slot};
+use klamm_store::{
+    Driver, DriverError, Entry, Listing, Name, PutError, Value, Written, flatten, value_bytes,
+};
+
+use crate::{
+    Seated,
+    cluster::{self, Cluster, Identity},
+    command::ValueName,
+    files::Files,
+    group_log::{
+        Index,
+        forced::{Replayed, snapshot_records, value_record},
+        group_of,
+    },
+    roster::{Seat, Seats, encode_seats, place},
+    state::{Place, State},
+    wire::bytes,
+};
+
+/// How far the new logs begin above the old ones. Of two clusters, an empty broker joins the one whose membership has the higher index.
+const INDEX_MARGIN: u64 = 1 << 32;
+/// The metadata's group has the first members of each other group under this prefix.
+const FOUNDERS: &str = "founders/";
+
+/// The files of the log that all groups share.
+#[async_trait]
+pub trait LogFiles: Send + Sync + 'static {
+    /// Bytes of the payload of an entry.
+    async fn payload(&self, slot: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
+    /// Bytes of the file that begins with a slot.
+    async fn file(&self, first: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
+}
+
+/// The Raft logs of a disk, while its shared log is read.
+#[derive(Debug, Default)]
+pub struct RaftLogs(BTreeMap<u32, Index>);
+
+impl RaftLogs {
+    /// Takes in the payload of the next entry with records.
+    ///
+    /// # Errors
+    /// If this release can't read it.
+    pub fn replay(&mut self, slot: Slot, payload: Bytes) -> Result<(), Corrupt> {
+        let (group, record) = group_of(payload)?;
+        self.0.entry(group).or_default().replay(slot, record)
+    }
+}
+
+/// A disk of a cluster.
+pub struct Survivor {
+    disk: u64,
+    seat: Seat,
+    cluster: Cluster,
+    groups: BTreeMap<u32, Replayed>,
+    log: Arc<dyn LogFiles>,
+    files: Arc<Files>,
+}
+
+/// What is to be written so that a disk is a cluster of its own.
+pub struct Forced {
+    /// The payloads of the next entries of the shared log.
+    pub records: Vec<Value>,
+    /// The new bytes of the file [`Survivor::IDENTITY`].
+    pub identity: Bytes,
+}
+
+impl Survivor {
+    /// The file in the replicas' folder that says which disk of which cluster this is.
+    pub const IDENTITY: &'static str = cluster::FILE;
+
+    /// Reads the replicas in a folder.
+    ///
+    /// # Errors
+    /// If they can't be read, or the disk is no member of a cluster.
+    pub async fn read(env: &Env, folder: &Path, logs: RaftLogs, log: Arc<dyn LogFiles>) -> io::Result<Self> {
+        let identity = Identity::read(env, folder).await;
+        let identity =
+            identity.map_err(|error| io::Error::other(format!("its identity can't be read: {error}")))?;
+        let cluster = identity.cluster.ok_or_else(|| io::Error::other("it has never been in a cluster"))?;
+        let seat = cluster.seats.get(&identity.disk).cloned();
+        let seat = seat.ok_or_else(|| io::Error::other("it was removed from its cluster"))?;
+        let mut groups = BTreeMap::new();
+        for (id, index) in &logs.0 {
+            groups.insert(*id, index.apply_all(&*log).await?);
+        }
+        let files = Arc::new(Files::unchanged(env, &folder.join("values")));
+        Ok(Self { disk: identity.disk, seat, cluster, groups, log, files })
+    }
+
+    /// The id of the broker that has this disk.
+    pub fn broker(&self) -> BrokerId {
+        self.seat.broker
+    }
+
+    /// All disks that the identity or a group names.
+    fn seats(&self) -> Seats {
+        let members = self.groups.values().flat_map(|group| &group.members);
+        members.chain(&self.cluster.seats).map(|(disk, seat)| (*disk, seat.clone())).collect()
+    }
+
+    /// The other disks of the cluster, by broker.
+    pub fn others(&self) -> Vec<Seated> {
+        let others = self.seats().into_iter().filter(|(disk, _)| *disk != self.disk);
+        let mut others: Vec<_> =
+            others.map(|(disk, seat)| Seated { broker: seat.broker, disk, address: seat.address }).collect();
+        others.sort_by_key(|other| other.broker);
+        others
+    }
+
+    /// The other brokers that should have a replica of a shard.
+    pub fn placement(&self, shard: ShardId) -> BTreeSet<BrokerId> {
+        let disks = place(&self.cluster.seats, shard.0).into_iter().filter(|disk| *disk != self.disk);
+        disks.map(|disk| self.cluster.seats[&disk].broker).collect()
+    }
+
+    /// The shards of which this disk has a journal.
+    pub fn shards(&self) -> BTreeSet<ShardId> {
+        let has_journal = |state: &State| matches!(state.values.keys().next(), Some(ValueName::Journal(_)));
+        self.groups
+            .iter()
+            .filter(|(_, group)| has_journal(&group.state))
+            .map(|(id, _)| ShardId(*id))
+            .collect()
+    }
+
+    /// This disk's replica of a shard; an empty one if it has none.
+    pub fn replica(&self, shard: ShardId) -> LocalReplica {
+        let state = self.groups.get(&shard.0).map(|group| group.state.clone()).unwrap_or_default();
+        LocalReplica { state, log: Arc::clone(&self.log), files: Arc::clone(&self.files) }
+    }
+
+    /// Makes this disk the only member of all groups, and appends entries to the journals of shards. A shard that has no replica here gets
+    /// one. The first record goes to slot `first` of the shared log.
+    pub fn force(mut self, env: &Env, first: Slot, journals: &BTreeMap<ShardId, Vec<Entry>>) -> Forced {
+        let (disk, seat) = (env.entropy.u64().max(1), Seat { is_leaving: false, ..self.seat.clone() });
+        let seats = Seats::from([(disk, seat.clone())]);
+        let mut superseded = self.seats();
+        let earlier = self.cluster.founders.iter().filter(|(_, seat)| seat.is_leaving);
+        superseded.extend(earlier.map(|(disk, seat)| (*disk, seat.clone())));
+        superseded.values_mut().for_each(|seat| seat.is_leaving = true);
+
+        let mut values = Vec::<(u32, ValueName, Value)>::new();
+        for (shard, entries) in journals {
+            self.groups.entry(shard.0).or_default();
+            for entry in entries {
+                values.push((shard.0, ValueName::Journal(Name::Entry(entry.header.key)), entry.encode()));
+            }
+        }
+        // Without its founders, a joining broker would begin a group anew. With old ones, a new group would never begin.
+        for id in self.groups.keys().filter(|id| **id != 0) {
+            let name = ValueName::Blob(format!("{FOUNDERS}{id}").into());
+            values.push((0, name, vec![bytes(|out| encode_seats(out, &seats))]));
+        }
+        let zero = self.groups.entry(0).or_default();
+        zero.state
+            .values
+            .retain(|name, _| !matches!(name, ValueName::Blob(name) if name.starts_with(FOUNDERS)));
+        let version = zero.index + INDEX_MARGIN;
+
+        let mut records = Vec::new();
+        for (id, name, value) in values {
+            let (record, stored) = value_record(id, Slot(first.0 + records.len() as u64), &value);
+            self.groups.entry(id).or_default().state.values.insert(name, stored);
+            records.push(record);
+        }
+        for (id, group) in &self.groups {
+            let at = (group.term + 1, group.index + INDEX_MARGIN);
+            records.extend(snapshot_records(*id, &group.state, at, (disk, &seat)));
+        }
+        let cluster = Cluster { id: env.entropy.bytes16(), founders: superseded, seats, version };
+        let identity = Identity { disk, cluster: Some(cluster), seen: BTreeMap::new() };
+        Forced { records, identity: identity.encode() }
+    }
+}
+
+/// The values of one group on a [`Survivor`]. As a journal's driver, it refuses changes.
+pub struct LocalReplica {
+    state: State,
+    log: Arc<dyn LogFiles>,
+    files: Arc<Files>,
+}
+
+impl LocalReplica {
+    /// A segment, an index or a snapshot chunk; None if there is none of this name.
+    ///
+    /// # Errors
+    /// If its bytes can't be read.
+    pub async fn blob(&self, name: &str) -> io::Result<Option<Bytes>> {
+        self.read(&ValueName::Blob(name.into())).await
+    }
+
+    async fn read(&self, name: &ValueName) -> io::Result<Option<Bytes>> {
+        let Some(stored) = self.state.values.get(name) else { return Ok(None) };
+        let mut value = Value::new();
+        for piece in stored.pieces() {
+            value.push(match piece.place {
+                Place::Log { slot, at } => self.log.payload(slot, at, piece.bytes).await?,
+                Place::Kept { file, at } => self.log.file(file, at, piece.bytes).await?,
+                Place::File { number, at } => self.files.read(number, at..at + piece.bytes).await?,
+            });
+        }
+        if value_bytes(&value) as u64 != stored.bytes() {
+            return Err(io::Error::other("a value of a replica has fewer bytes than were written"));
+        }
+        Ok(Some(flatten(value)))
+    }
+}
+
+const READ_ONLY: &str = "the replica is open for reading only";
+
+#[async_trait]
+impl Driver for LocalReplica {
+    async fn put(&self, _: Name, _: Value, _: Written) -> Result<(), PutError> {
+        Err(PutError::Refused(READ_ONLY.to_owned()))
+    }
+
+    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+        let name = ValueName::Journal(name);
+        let value =
+            self.read(&name).await.map_err(|error| DriverError::new("can't read the replica", error))?;
+        Ok(value.map(|bytes| vec![bytes]))
+    }
+
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        let names = self.state.values.keys().map_while(|name| match name {
+            ValueName::Journal(name) => Some(*name),
+            ValueName::Blob(_) => None,
+        });
+        let is_listed = |name: &Name| match (*name, listing) {
+            (Name::Head(_), Listing::Heads) => true,
+            (Name::Entry(key), Listing::EntriesBelow(slot)) => key.slot < slot,
+            (Name::Entry(key), Listing::EntriesFrom(from)) => key >= from,
+            _ => false,
+        };
+        Ok(names.filter(is_listed).collect())
+    }
+
+    async fn delete(&self, _: &[Name]) -> Result<(), DriverError> {
+        Err(DriverError(READ_ONLY.to_owned()))
+    }
+}
