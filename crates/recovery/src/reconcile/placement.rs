@@ -1,0 +1,185 @@
+//! Gives each durable partition of the metadata one copy that serves, in the shard that the metadata names, and removes all others.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use klamm_cluster::{ClusterRecord, EffectKind, topic_config::STORAGE_CLASS};
+use klamm_env::Env;
+use klamm_model::{Epoch, Offset, PartitionId, ProducerId, ShardId, TopicId};
+use klamm_partition::{Fork, PartitionRecord, Phase};
+
+use crate::{
+    Report,
+    chain::Owner,
+    shards::{Shards, partition_name},
+};
+
+/// The log end offsets of the partitions that may have lost their last records.
+pub(super) type Ends = BTreeMap<PartitionId, Offset>;
+
+pub(super) fn settle(shards: &mut Shards, env: &Env, owner: &Owner, report: &mut Report) -> Ends {
+    cancel_moves(shards, owner, report);
+    finish_forks(shards, owner);
+    let (cluster, mut ends) = (shards.metadata.machine.clone(), Ends::new());
+    for topic in cluster.topics() {
+        for (index, place) in (0..).zip(&topic.partitions) {
+            let (id, home) = (PartitionId { topic: topic.id, index }, place.shard);
+            let name = format!("{}-{index}", topic.name);
+            let Some(shard) = best_copy(shards, id, home) else {
+                if shards.partitions.contains_key(&home) {
+                    if !is_owed(shards, id) {
+                        report
+                            .lost
+                            .push(format!("{name}: all records; offsets from 0 on will be assigned again"));
+                    }
+                    create(shards, id, home, env, owner);
+                    ends.insert(id, 0);
+                }
+                continue;
+            };
+            let may_lack = |shard: ShardId| {
+                shards
+                    .partitions
+                    .get(&shard)
+                    .is_some_and(|state| state.loss.is_some() && !state.trace.complete.contains(&id))
+            };
+            let is_uncertain = may_lack(home) || may_lack(shard);
+            let copy = shards.partitions[&shard].machine.get(id).expect("it is a copy");
+            if is_uncertain {
+                let end = copy.next_offset;
+                report.at_risk.push(format!(
+                    "{name}: any records from offset {end} on; those offsets will be assigned again"
+                ));
+                ends.insert(id, end);
+            }
+            if copy.phase == Phase::Arriving {
+                report.lost.push(format!(
+                    "{name}: which transactions were aborted; it is an unfinished copy from a move"
+                ));
+            }
+            if shard != home {
+                relocate(shards, id, shard, owner);
+            }
+            serve(shards, id, shard, owner);
+        }
+    }
+    remove_strays(shards, owner, report);
+    ends
+}
+
+/// The two shards of a move may have stopped at different steps. The controller begins moves to another storage class anew.
+fn cancel_moves(shards: &mut Shards, owner: &Owner, report: &mut Report) {
+    let cluster = shards.metadata.machine.clone();
+    for (id, _) in cluster.moves() {
+        let Some(place) = cluster.partition(id) else { continue };
+        shards
+            .metadata
+            .amend(&ClusterRecord::Placed { topic: id.topic, places: vec![(id.index, place.shard)] }, owner);
+        report.changes.push(format!("the move of {} is cancelled", partition_name(&cluster, id)));
+    }
+}
+
+/// Carries out the pending forks whose sources have the records, before those are removed or appended to.
+fn finish_forks(shards: &mut Shards, owner: &Owner) {
+    let cluster = &shards.metadata.machine;
+    for (_, effect) in cluster.outbox().filter(|(_, effect)| cluster.topic(effect.topic).is_some()) {
+        let EffectKind::Fork { source, partitions } = &effect.kind else { continue };
+        let Some(state) = shards.partitions.get_mut(&effect.shard) else { continue };
+        for &(index, end, reserved_end) in partitions {
+            let (source, partition) =
+                (PartitionId { topic: *source, index }, PartitionId { topic: effect.topic, index });
+            let has_records = state.machine.get(source).is_some_and(|source| source.next_offset >= end);
+            if has_records && state.machine.get(partition).is_none() {
+                let fork = Fork { source, partition, end, reserved_end, forgotten_below: ProducerId::MAX };
+                state.amend(&PartitionRecord::Forked(fork), owner);
+            }
+        }
+    }
+}
+
+/// Whether the metadata still waits for the creation of a partition.
+fn is_owed(shards: &Shards, id: PartitionId) -> bool {
+    shards.metadata.machine.outbox().any(|(_, effect)| match &effect.kind {
+        EffectKind::Create(partitions) => {
+            effect.topic == id.topic && partitions.iter().any(|new| new.0 == id.index)
+        }
+        _ => false,
+    })
+}
+
+/// The shard whose copy of a partition reaches furthest.
+fn best_copy(shards: &Shards, id: PartitionId, home: ShardId) -> Option<ShardId> {
+    let is_durable = shards.partitions.contains_key(&home);
+    let ranked = shards.partitions.iter().filter_map(|(shard, state)| {
+        let copy = state.machine.get(id)?;
+        // A partition in memory has a durable copy only while it moves, unless the end of that move is lost.
+        let counts = is_durable || (shards.metadata.loss.is_some() && copy.phase == Phase::Serving);
+        counts.then_some((copy.next_offset, copy.phase != Phase::Arriving, *shard == home, *shard))
+    });
+    ranked.max().map(|(.., shard)| shard)
+}
+
+/// Tells the metadata that a partition is in another shard.
+fn relocate(shards: &mut Shards, id: PartitionId, to: ShardId, owner: &Owner) {
+    let metadata = &mut shards.metadata;
+    metadata.amend(&ClusterRecord::Placed { topic: id.topic, places: vec![(id.index, to)] }, owner);
+    metadata.amend(
+        &ClusterRecord::Moved { partition: id, reserved_end: Offset::MAX, leader_epoch: Epoch(0) },
+        owner,
+    );
+    // Otherwise the controller would move its records into memory.
+    let in_memory = metadata.machine.topic(id.topic).filter(|topic| !topic.class.is_durable()).cloned();
+    if let Some((topic, class)) = in_memory.zip(metadata.machine.class_of(to)) {
+        let mut configs = topic.configs.clone();
+        configs.insert(STORAGE_CLASS.to_owned(), class.name().to_owned());
+        metadata.amend(&ClusterRecord::ConfigsSet { topic: id.topic, class: Some(class), configs }, owner);
+    }
+}
+
+/// Begins an empty partition. Its batches get a new id in segments, so that none of an earlier copy is taken for them.
+fn create(shards: &mut Shards, id: PartitionId, shard: ShardId, env: &Env, owner: &Owner) {
+    let stored = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
+    let state = shards.partitions.get_mut(&shard).expect("the shard is durable");
+    state.amend(&PartitionRecord::Arriving { partition: id, number: 0, stored, start: 0 }, owner);
+    serve(shards, id, shard, owner);
+}
+
+/// Makes a copy serve, with the leader epoch that the metadata tells clients.
+fn serve(shards: &mut Shards, id: PartitionId, shard: ShardId, owner: &Owner) {
+    let state = shards.partitions.get_mut(&shard).expect("the shard is durable");
+    let before = state.machine.get(id).expect("the shard has a copy");
+    let mut after = before.clone();
+    if after.phase == Phase::Arriving {
+        // It remembers no producer, so each may go on with its sequence.
+        after.forgotten_below = ProducerId::MAX;
+    }
+    after.phase = Phase::Serving;
+    after.epoch_lead = shards.metadata.machine.epoch_lead(id);
+    if shards.metadata.loss.is_some() {
+        // The metadata will give out the numbers of lost moves again.
+        after.number = 0;
+    }
+    if after != *before {
+        state.amend(&PartitionRecord::Served { partition: id, state: Arc::new(after) }, owner);
+    }
+}
+
+/// Removes the copies that the metadata does not name, which is all that the pending effects of moves would do.
+fn remove_strays(shards: &mut Shards, owner: &Owner, report: &mut Report) {
+    let cluster = shards.metadata.machine.clone();
+    for (shard, state) in &mut shards.partitions {
+        let is_stray = |id: &PartitionId| cluster.partition(*id).is_none_or(|place| place.shard != *shard);
+        let strays: Vec<_> = state.machine.iter().map(|(id, _)| id).filter(is_stray).collect();
+        for id in strays {
+            state.amend(&PartitionRecord::Forgotten(id), owner);
+            let name = partition_name(&cluster, id);
+            report.changes.push(format!(
+                "shard {shard} drops its copy of {name}, which the metadata does not have there"
+            ));
+        }
+    }
+    for (sequence, effect) in cluster.outbox() {
+        if matches!(effect.kind, EffectKind::Forget(_) | EffectKind::Stay(_)) {
+            shards.metadata.amend(&ClusterRecord::EffectDone { sequence }, owner);
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Ends every open transaction, in partitions and in groups: no coordinator could, if it or a participant has lost entries. A transaction
+//! is committed if any shard says that it was, and aborted otherwise.
+
+use std::collections::BTreeMap;
+
+use klamm_broker::Either;
+use klamm_group::{GroupRecord, Transaction as GroupTransaction};
+use klamm_machine::Machine as _;
+use klamm_model::ProducerId;
+use klamm_partition::{Command, Ending};
+use klamm_transaction::{Transaction, TransactionRecord, TransactionalId};
+
+use crate::{
+    Report,
+    chain::Owner,
+    replay::LAST,
+    shards::{Shards, partition_name},
+};
+
+/// The transactional ids, by the producer id of their last transaction.
+type Coordinated = BTreeMap<ProducerId, (TransactionalId, Transaction)>;
+
+pub(super) fn end_all(shards: &mut Shards, owner: &Owner, report: &mut Report) {
+    let mut coordinated = Coordinated::new();
+    for state in shards.groups.values() {
+        for (id, transaction) in state.machine.transactions.iter() {
+            for producer in [transaction.producer.id, transaction.marker.id] {
+                coordinated.insert(producer, (id.clone(), Transaction::clone(transaction)));
+            }
+        }
+    }
+    end_in_partitions(shards, &coordinated, owner, report);
+    end_in_groups(shards, &coordinated, owner, report);
+    // Their epochs may have been given out already. A producer that starts anew gets a new producer id.
+    for state in shards.groups.values_mut() {
+        let ids: Vec<_> = state.machine.transactions.iter().map(|(id, _)| id.clone()).collect();
+        for id in ids {
+            state.amend(&Either::Transaction(TransactionRecord::Forgotten(id)), owner);
+        }
+    }
+    if !coordinated.is_empty() {
+        report.changes.push("all transactional ids are forgotten; restart their producers".to_owned());
+    }
+}
+
+fn producer_name(coordinated: &Coordinated, producer: ProducerId) -> String {
+    match coordinated.get(&producer) {
+        Some((id, _)) => id.as_str().escape_debug().to_string(),
+        None => format!("producer {producer}"),
+    }
+}
+
+fn end_in_partitions(shards: &mut Shards, coordinated: &Coordinated, owner: &Owner, report: &mut Report) {
+    let cluster = &shards.metadata.machine;
+    for state in shards.partitions.values_mut() {
+        let mut aborted = state.trace.aborted.clone();
+        let mut open = Vec::new();
+        for (id, partition) in state.machine.iter() {
+            open.extend(partition.transactions.all_open().map(|(producer, one)| (id, producer, one)));
+        }
+        for (partition, producer_id, one) in open {
+            let commit = shards.commits.contains(&(producer_id, one.number));
+            let ending = Ending {
+                producer_id,
+                producer_epoch: one.epoch,
+                number: Some(LAST),
+                commit,
+                coordinator_epoch: owner.epoch.leader_epoch(),
+            };
+            if let Some(marker) = state.machine.decide(Command::End { partition, ending }, owner.now()).record
+            {
+                state.amend(&marker, owner);
+            }
+            if commit {
+                let (name, producer) =
+                    (partition_name(cluster, partition), producer_name(coordinated, producer_id));
+                report
+                    .changes
+                    .push(format!("{name}: the transaction of {producer} is committed, as other shards say"));
+            } else {
+                aborted.push((partition, producer_id, one.first_offset));
+            }
+        }
+        for (partition, producer, first) in
+            aborted.into_iter().filter(|one| cluster.partition(one.0).is_some())
+        {
+            let (name, producer) = (partition_name(cluster, partition), producer_name(coordinated, producer));
+            report.lost.push(format!(
+                "{name}: the transaction of {producer} from offset {first} on is aborted, because no commit of it is recorded"
+            ));
+        }
+    }
+}
+
+/// A group does not know the number of the transaction that its pending offsets belong to. An abort only makes it read records again.
+fn end_in_groups(shards: &mut Shards, coordinated: &Coordinated, owner: &Owner, report: &mut Report) {
+    for state in shards.groups.values_mut() {
+        let pending: Vec<_> = state.machine.groups.pending_transactions().cloned().collect();
+        for (group, producer) in pending {
+            let commit = coordinated.get(&producer).is_some_and(|(_, transaction)| {
+                transaction.participants.groups.contains(group.as_str())
+                    && shards.commits.contains(&(producer, transaction.number))
+            });
+            if !commit {
+                let (group, producer) = (group.as_str().escape_debug(), producer_name(coordinated, producer));
+                report.lost.push(format!("group {group}: the offsets in the open transaction of {producer}"));
+            }
+            let transaction = GroupTransaction { producer, number: LAST };
+            state.amend(&Either::Group(GroupRecord::TransactionEnded { group, transaction, commit }), owner);
+        }
+    }
+}

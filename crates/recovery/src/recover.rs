@@ -1,0 +1,181 @@
+//! Plans the recovery of a cluster from one of its disks.
+//!
+//! Each shard is read as far as this disk has it, and may lack its last entries. The records that reconcile the shards and the
+//! snapshots that give all Raft groups to this disk go into one new file of the shared log. The disk also gets a new identity.
+
+mod replica;
+mod shared_log;
+
+use std::{collections::BTreeMap, path::Path, sync::Arc};
+
+use klamm_cluster::{Cluster, ClusterRecord, ShardRole};
+use klamm_env::Env;
+use klamm_model::{Replica, ShardId, StorageClass};
+use klamm_store::{EntryKind, SegmentId, Tail};
+use klamm_store_file::offline::{encode_journal, journal_path};
+use klamm_store_raft::{LOG_SHARD, Survivor};
+
+use self::shared_log::SharedLog;
+use crate::{
+    RecoveryError, Repair, Report,
+    chain::{Chain, Owner},
+    folder::{Folder, Kind, REPLICAS},
+    reconcile::reconcile,
+    repair::{Content, Exchange},
+    replay::Commits,
+    report,
+    shards::Shards,
+};
+
+/// The storage classes whose journals are on the disks of the brokers.
+const ON_DISKS: [StorageClass; 2] = [StorageClass::Replicated, StorageClass::Tiered];
+
+/// Plans to make the disk in `data` a cluster of one broker; None if it is the only disk of its cluster already. It changes nothing.
+/// `class` is the storage class of shards that the disk has and its metadata does not know yet.
+///
+/// # Errors
+/// If the folder is in use, a single broker's or a later release's, or the disk is damaged or lacks the metadata.
+pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Option<Repair>, RecoveryError> {
+    let folder = Folder::open(env, data).await?;
+    if folder.has(&Kind::Recover.marker()) {
+        return Repair::resume(env, Kind::Recover, vec![folder]).await.map(Some);
+    }
+    if !folder.has(REPLICAS) {
+        let is_empty = folder.shards().is_empty();
+        return Err(if is_empty {
+            RecoveryError::NoData(data.to_owned())
+        } else {
+            RecoveryError::NotReplicated(data.to_owned())
+        });
+    }
+    let replicas = data.join(REPLICAS);
+    let (log, raft_logs) = SharedLog::read(env, data, &replicas.join("log")).await?;
+    let (next, hash, is_taken) = (log.next, log.hash, log.has_file(log.next.slot));
+    let survivor = Survivor::read(env, &replicas, raft_logs, Arc::new(log)).await;
+    let survivor = survivor.map_err(|error| RecoveryError::survivor(data, error))?;
+    if survivor.others().is_empty() {
+        return Ok(None);
+    }
+
+    let (mut shards, tails) = Box::pin(read_shards(&survivor, data)).await?;
+    let (owner, mut report) = (shards.next_owner(env), describe(&survivor, &shards));
+    reconcile(&mut shards, class, env, &owner, &mut report);
+    remove_brokers(&mut shards, &survivor, env, &owner, &mut report);
+    let mut journals = BTreeMap::new();
+    for (shard, tail) in tails {
+        let mut chain = Chain::take_over(shard, owner, tail.next, tail.hash);
+        chain.push_records(shards.amendments(shard));
+        journals.insert(shard, chain.entries);
+    }
+
+    let mut chain = Chain::take_over(LOG_SHARD, Owner { epoch: next.epoch.next(), ..owner }, next, hash);
+    let forced = survivor.force(env, next.slot.next(), &journals);
+    forced.records.into_iter().for_each(|record| chain.push(EntryKind::Records, record));
+    let file = (0, format!("{REPLICAS}/log/{}", journal_path(SegmentId::sealed(next.slot))));
+    let mut exchange = Exchange::default();
+    // A file with this name has no entries.
+    exchange.keep.extend(is_taken.then(|| file.clone()));
+    exchange.install.push((file, Content::Bytes(encode_journal(LOG_SHARD, next.slot, &chain.entries))));
+    exchange.guard_with((0, format!("{REPLICAS}/{}", Survivor::IDENTITY)), true, forced.identity.to_vec());
+    Repair::plan(env, Kind::Recover, vec![folder], exchange, report).await.map(Some)
+}
+
+/// Reads all durable shards, with the ends of their journals. One that this disk has no replica of is empty.
+async fn read_shards(
+    survivor: &Survivor,
+    data: &Path,
+) -> Result<(Shards, BTreeMap<ShardId, Tail>), RecoveryError> {
+    let (metadata, tail) =
+        replica::read::<Cluster>(survivor, data, ShardId::CLUSTER, &mut Commits::new()).await?;
+    let cluster = metadata.machine.clone();
+    if cluster.id().is_none() {
+        let brokers = report::list(survivor.placement(ShardId::CLUSTER));
+        return Err(RecoveryError::survivor(
+            data,
+            format!("it has no replica of the metadata, which brokers {brokers} should have"),
+        ));
+    }
+    let (mut shards, mut tails) = (Shards::new(metadata), BTreeMap::from([(ShardId::CLUSTER, tail)]));
+    for id in cluster.group_shards() {
+        let (state, tail) = replica::read(survivor, data, id, &mut shards.commits).await?;
+        shards.add_groups(id, state);
+        tails.insert(id, tail);
+    }
+    let mut ids = survivor.shards();
+    ids.retain(|id| !tails.contains_key(id));
+    for (id, shard) in cluster.shards() {
+        match shard.role {
+            ShardRole::Partitions(class) if ON_DISKS.contains(&class) => ids.extend([id]),
+            ShardRole::Partitions(class) if class.is_durable() && shard.partitions > 0 => {
+                return Err(RecoveryError::Stores(format!(
+                    "the cluster has topics of the storage class {}; only a cluster whose journals are all on its disks is recovered",
+                    class.name()
+                )));
+            }
+            _ => {}
+        }
+    }
+    for id in ids {
+        let (state, tail) = replica::read(survivor, data, id, &mut shards.commits).await?;
+        shards.partitions.insert(id, state);
+        tails.insert(id, tail);
+    }
+    Ok((shards, tails))
+}
+
+/// The report's lines about the disks, the shards that this one lacks, and the object store.
+fn describe(survivor: &Survivor, shards: &Shards) -> Report {
+    let (cluster, present, mut report) = (&shards.metadata.machine, survivor.shards(), Report::default());
+    let others = survivor.others().into_iter().map(|other| format!("{} at {}", other.broker, other.address));
+    report.found.push(format!(
+        "this is the disk of broker {}; the other brokers are {}",
+        survivor.broker(),
+        report::list(others)
+    ));
+    report
+        .at_risk
+        .push("whatever the other brokers acknowledged while this disk was behind or stopped".to_owned());
+    for shard in
+        shards.groups.keys().chain(shards.partitions.keys()).filter(|shard| !present.contains(*shard))
+    {
+        let brokers = report::list(survivor.placement(*shard));
+        report
+            .found
+            .push(format!("shard {shard}: this disk has no replica; brokers {brokers} should have one"));
+        if shards.groups.contains_key(shard) {
+            report.lost.push(format!("shard {shard}: all of its groups, with their committed offsets; their names are not on this disk"));
+        }
+    }
+    if cluster.shard_for(StorageClass::Tiered).is_some() {
+        report.at_risk.push(
+            "tiered topics: the broker deletes the objects that this disk does not know, and misses those that were merged without it; \
+             copy the bucket before it starts"
+                .to_owned(),
+        );
+    }
+    report
+}
+
+/// Leaves the metadata with no broker but this one, which registers when it starts.
+fn remove_brokers(shards: &mut Shards, survivor: &Survivor, env: &Env, owner: &Owner, report: &mut Report) {
+    let (cluster, broker) = (shards.metadata.machine.clone(), survivor.broker());
+    for known in cluster.brokers() {
+        shards.metadata.amend(&ClusterRecord::Unregistered(known.registration.id), owner);
+    }
+    // The old brokers know the old secret, with which they could call this one.
+    let mut secret = [0; 32];
+    env.entropy.fill(&mut secret);
+    shards.metadata.amend(&ClusterRecord::Led { controller: broker, secret }, owner);
+    let durable = shards.groups.keys().chain(shards.partitions.keys()).copied().chain([ShardId::CLUSTER]);
+    let replicas = durable.map(|shard| (shard, vec![Replica { broker, is_in_sync: true }])).collect();
+    shards.metadata.amend(&ClusterRecord::ReplicasSet(replicas), owner);
+    report.changes.extend([
+        format!(
+            "broker {broker} becomes the only broker, and has the only copy of all data until others join"
+        ),
+        "the other brokers are removed, and their disks are refused from now on".to_owned(),
+    ]);
+    if cluster.tokens().next().is_some() {
+        report.lost.push("all delegation tokens stop working".to_owned());
+    }
+}

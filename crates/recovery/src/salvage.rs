@@ -1,0 +1,266 @@
+//! Plans the salvage of a single broker's folders.
+//!
+//! Every file of every shard is verified. A shard that is damaged, or that has to agree with a damaged one, gets a new snapshot and a new
+//! journal after its last slot. Its whole segments stay, and what is left of its other files becomes merged segments.
+
+mod gaps;
+mod sealed;
+mod shard;
+mod start;
+mod walk;
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use klamm_broker::Coordinators;
+use klamm_cluster::{Cluster, Command, Shard, ShardRole};
+use klamm_env::Env;
+use klamm_machine::{At, Machine as _, Now};
+use klamm_model::{Epoch, PartitionId, ShardId, Slot, StorageClass};
+use klamm_partition::Partitions;
+
+use self::{gaps::Gap, shard::ShardFiles};
+use crate::{
+    RecoveryError, Repair, Report,
+    folder::{FORMAT, Folder, Kind, REPLICAS},
+    reconcile::reconcile,
+    repair::Exchange,
+    replay::Commits,
+    report,
+    shards::{ShardState, Shards, partition_name},
+};
+
+/// Where a single broker keeps its data.
+#[derive(Debug, Clone)]
+pub struct Layout {
+    /// The folder of the metadata and the groups.
+    pub meta: PathBuf,
+    /// The folder of the records, if topics can be on disk. It may be the same one.
+    pub log: Option<PathBuf>,
+    /// The storage classes in the order of the configuration. They say what each shard holds if the metadata is lost.
+    pub classes: Vec<StorageClass>,
+}
+
+/// Plans a salvage; None if nothing is damaged. It changes nothing.
+///
+/// # Errors
+/// If a folder is in use, a cluster's or a later release's, or the disk refuses.
+pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, RecoveryError> {
+    let mut folders = vec![Folder::open(env, &layout.meta).await?];
+    if let Some(log) = layout.log.as_ref().filter(|log| **log != layout.meta) {
+        folders.push(Folder::open(env, log).await?);
+    }
+    if let Some(folder) = folders.iter().find(|folder| folder.has(REPLICAS)) {
+        return Err(RecoveryError::Replicated(folder.path.clone()));
+    }
+    if folders[0].has(&Kind::Salvage.marker()) {
+        return Repair::resume(env, Kind::Salvage, folders).await.map(Some);
+    }
+    if folders.iter().all(|folder| folder.shards().is_empty()) {
+        return Err(RecoveryError::NoData(layout.meta.clone()));
+    }
+    let mut report = Report::default();
+    for folder in folders.iter().filter(|folder| !folder.has_format() && !folder.shards().is_empty()) {
+        report.found.push(format!("{}: the file is damaged or missing", folder.path.join(FORMAT).display()));
+    }
+    let mut survey = Box::pin(Survey::of_metadata(env, layout, &folders, &mut report)).await?;
+    Box::pin(survey.read_others(env, layout, &folders)).await?;
+    report.found.extend(survey.files.values().flat_map(|files| files.found.iter().cloned()));
+    if report.found.is_empty() {
+        return Ok(None);
+    }
+    let mut exchange = survey.plan(env, &mut report);
+    for (number, folder) in folders.iter().enumerate() {
+        exchange.guard_with((number, FORMAT.to_owned()), folder.has(FORMAT), folder.new_format());
+    }
+    Repair::plan(env, Kind::Salvage, folders, exchange, report).await.map(Some)
+}
+
+/// What is left of all shards.
+struct Survey {
+    shards: Shards,
+    files: BTreeMap<ShardId, ShardFiles>,
+    gaps: Vec<(ShardId, Gap)>,
+}
+
+/// Carries a command out on metadata that goes into a new snapshot.
+fn tell(cluster: &mut Cluster, command: Command) {
+    if let Some(record) = cluster.decide(command, Now { epoch: Epoch(0), wall_ms: 0 }).record {
+        cluster.replay(&record, At { slot: Slot(0), epoch: Epoch(0), time_ms: 0 });
+    }
+}
+
+/// Only the metadata needs a beginning.
+fn unprepared<M>(_: &mut M) {}
+
+impl Survey {
+    /// Reads shard 0. If its beginning is lost, the cluster begins as a broker with this layout would begin it.
+    async fn of_metadata(
+        env: &Env,
+        layout: &Layout,
+        folders: &[Folder],
+        report: &mut Report,
+    ) -> Result<Self, RecoveryError> {
+        let id = env.entropy.bytes16();
+        let begin = |cluster: &mut Cluster| {
+            tell(cluster, Command::Begin { id, classes: layout.classes.clone(), groups: 1 })
+        };
+        let (mut state, mut files) =
+            ShardFiles::read::<Cluster>(env, (0, &folders[0]), ShardId::CLUSTER, &begin, &mut Commits::new())
+                .await?;
+        begin(&mut state.machine);
+        let others: Vec<_> =
+            folders.iter().flat_map(Folder::shards).filter(|shard| *shard != ShardId::CLUSTER).collect();
+        if state.machine.id() == Some(id) && (state.loss.is_some() || !others.is_empty()) {
+            if state.loss.is_none() {
+                files.note("the metadata is missing, although there are other shards");
+                state.lose();
+            }
+            if others.iter().any(|shard| state.machine.class_of(*shard) == Some(StorageClass::Memory)) {
+                let why = "the metadata is lost, and the shards do not fit the configured stores; give the stores in the order of the \
+                           broker's first start, or restore a backup";
+                return Err(RecoveryError::Stores(why.to_owned()));
+            }
+            if let Some(features) = Cluster::default().initial_features() {
+                tell(&mut state.machine, features);
+            }
+            report.changes.push("the cluster gets a new id".to_owned());
+        }
+        Ok(Self {
+            shards: Shards::new(state),
+            files: BTreeMap::from([(ShardId::CLUSTER, files)]),
+            gaps: Vec::new(),
+        })
+    }
+
+    async fn read_others(
+        &mut self,
+        env: &Env,
+        layout: &Layout,
+        folders: &[Folder],
+    ) -> Result<(), RecoveryError> {
+        let cluster = self.shards.metadata.machine.clone();
+        let known: BTreeMap<ShardId, Shard> = cluster.shards().collect();
+        let has_partitions = known.values().any(|shard| shard.partitions > 0);
+        // Such metadata may not know which shards were served, and may have partitions that were deleted.
+        let is_behind = self.shards.metadata.loss.is_some();
+        for id in cluster.group_shards() {
+            let (mut state, mut files) = ShardFiles::read::<Coordinators>(
+                env,
+                (0, &folders[0]),
+                id,
+                &unprepared,
+                &mut self.shards.commits,
+            )
+            .await?;
+            let recorded = known[&id].epoch;
+            files.compare(&mut state, recorded, is_behind || recorded > Epoch(0) || has_partitions);
+            self.shards.add_groups(id, state);
+            self.files.insert(id, files);
+        }
+        let is_configured = |class: StorageClass| {
+            class == StorageClass::Memory || (class == StorageClass::Disk && layout.log.is_some())
+        };
+        for shard in known.values().filter(|shard| shard.partitions > 0) {
+            if let ShardRole::Partitions(class) = shard.role
+                && !is_configured(class)
+            {
+                return Err(RecoveryError::Stores(format!(
+                    "the metadata has topics of the storage class {}; only folders are salvaged, and each must be named as for `klamm serve`",
+                    class.name()
+                )));
+            }
+        }
+        if layout.log.is_none() {
+            return Ok(());
+        }
+        let number = folders.len() - 1;
+        let mut ids: Vec<_> = cluster.shards_for(StorageClass::Disk).collect();
+        if is_behind {
+            let present = folders[number].shards().into_iter();
+            ids.extend(present.filter(|id| *id != ShardId::CLUSTER && !known.contains_key(id)));
+        }
+        for id in ids {
+            let (mut state, mut files) = ShardFiles::read::<Partitions>(
+                env,
+                (number, &folders[number]),
+                id,
+                &unprepared,
+                &mut self.shards.commits,
+            )
+            .await?;
+            if let Some(shard) = known.get(&id) {
+                // A separate folder of records may be exchanged once it has no partitions.
+                let is_needed = is_behind || shard.partitions > 0 || (number == 0 && shard.epoch > Epoch(0));
+                files.compare(&mut state, shard.epoch, is_needed);
+            }
+            if state.loss.is_none() && !is_behind && lacks_partitions(&cluster, id, &state) {
+                files.note("it lacks partitions that the metadata says it has");
+                state.lose();
+            }
+            self.gaps.extend(files.fill_gaps(&state.machine).into_iter().map(|gap| (id, gap)));
+            self.shards.partitions.insert(id, state);
+            self.files.insert(id, files);
+        }
+        Ok(())
+    }
+
+    /// Reconciles the shards, and plans their files.
+    fn plan(self, env: &Env, report: &mut Report) -> Exchange {
+        let Self { shards: before, files, gaps } = self;
+        let (mut shards, owner) = (before.clone(), before.next_owner(env));
+        if shards.has_loss() {
+            reconcile(&mut shards, StorageClass::Disk, env, &owner, report);
+        }
+        let cluster = &shards.metadata.machine;
+        let mut lost = Vec::new();
+        for (shard, gap) in gaps {
+            if cluster.partition(gap.partition).is_some_and(|place| place.shard == shard) {
+                let doubt =
+                    if gap.is_certain { "" } else { ", unless retention or compaction had removed them" };
+                lost.push(format!(
+                    "{}: {}{doubt}",
+                    partition_name(cluster, gap.partition),
+                    report::offsets(&gap.offsets)
+                ));
+            }
+        }
+        if !lost.is_empty() {
+            report.changes.push(
+                "consumers skip the lost offsets within a log; those are not assigned again".to_owned(),
+            );
+        }
+        lost.append(&mut report.lost);
+        report.lost = lost;
+
+        let (mut exchange, mut rewritten) = (Exchange::default(), Vec::new());
+        for (shard, files) in files {
+            let amendments = shards.amendments(shard);
+            if files.found.is_empty() && amendments.is_empty() {
+                continue;
+            }
+            match (before.groups.get(&shard), before.partitions.get(&shard)) {
+                (Some(state), _) => files.replace(&state.machine, amendments, owner, &mut exchange),
+                (_, Some(state)) => files.replace(&state.machine, amendments, owner, &mut exchange),
+                (None, None) => files.replace(&before.metadata.machine, amendments, owner, &mut exchange),
+            }
+            rewritten.push(shard);
+        }
+        if !rewritten.is_empty() {
+            report.changes.push(format!(
+                "these shards get a new snapshot and a new journal: {}",
+                report::list(rewritten)
+            ));
+        }
+        exchange
+    }
+}
+
+/// Whether a shard lacks a partition whose creation it has confirmed.
+fn lacks_partitions(cluster: &Cluster, shard: ShardId, state: &ShardState<Partitions>) -> bool {
+    let mut settled =
+        cluster.topics().filter(|topic| cluster.outbox().all(|(_, effect)| effect.topic != topic.id));
+    settled.any(|topic| {
+        let is_lacking = |index: i32| state.machine.get(PartitionId { topic: topic.id, index }).is_none();
+        (0..).zip(&topic.partitions).any(|(index, place)| place.shard == shard && is_lacking(index))
+    })
+}

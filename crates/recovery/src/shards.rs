@@ -1,0 +1,149 @@
+//! The state of all shards as far as it is left, and the records that a repair appends to each. Pure.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use klamm_broker::Coordinators;
+use klamm_cluster::Cluster;
+use klamm_env::Env;
+use klamm_machine::{At, Corrupt, Machine, PayloadReader, PayloadWriter, Record};
+use klamm_model::{Epoch, PartitionId, ShardId};
+use klamm_partition::Partitions;
+use klamm_store::{EntryKind, Header, Nonce};
+
+use crate::{
+    chain::Owner,
+    replay::{Commits, Trace, note_commit},
+    report::Window,
+};
+
+/// Takeovers that may be among the lost entries. Clients ignore a leader whose epoch is below one that they have seen.
+const EPOCH_MARGIN: u32 = 1000;
+
+/// One shard.
+#[derive(Clone)]
+pub(crate) struct ShardState<M> {
+    pub(crate) machine: M,
+    /// The highest epoch of its entries.
+    pub(crate) epoch: Epoch,
+    /// When the entries were written that its state may lack; None if the state is exact.
+    pub(crate) loss: Option<Window>,
+    pub(crate) trace: Trace,
+    /// The encoded records of the repair, which `machine` includes.
+    pub(crate) amendments: Vec<Bytes>,
+    last_ms: Option<i64>,
+}
+
+impl<M: Machine> ShardState<M> {
+    pub(crate) fn new(machine: M) -> Self {
+        Self {
+            machine,
+            epoch: Epoch(0),
+            loss: None,
+            trace: Trace::default(),
+            amendments: Vec::new(),
+            last_ms: None,
+        }
+    }
+
+    /// Entries may be missing after those that were replayed.
+    pub(crate) fn lose(&mut self) {
+        let after_ms = self.loss.map_or(self.last_ms, |loss| loss.after_ms);
+        self.loss = Some(Window { after_ms, until_ms: None });
+        self.trace.complete.clear();
+    }
+
+    /// Notes the next entry.
+    pub(crate) fn enter(&mut self, header: &Header) -> At {
+        self.epoch = self.epoch.max(header.epoch);
+        self.last_ms = Some(header.time_ms);
+        if let Some(loss) = &mut self.loss {
+            loss.until_ms = loss.until_ms.or(self.last_ms);
+        }
+        At { slot: header.key.slot, epoch: header.epoch, time_ms: header.time_ms }
+    }
+
+    /// Applies a record of the repair.
+    pub(crate) fn amend(&mut self, record: &M::Record, owner: &Owner) {
+        self.machine.replay(record, owner.at());
+        let mut out = PayloadWriter::default();
+        record.encode(&mut out);
+        self.amendments.push(Bytes::from(out.finish().concat()));
+    }
+}
+
+/// The records of an entry, each with its position in the payload.
+pub(crate) fn records<R: Record>(header: &Header, payload: &Bytes) -> Result<Vec<(usize, R)>, Corrupt> {
+    let (mut input, mut all) = (PayloadReader::new(payload.clone()), Vec::new());
+    while header.kind == EntryKind::Records && input.remaining() > 0 {
+        let position = payload.len() - input.remaining();
+        all.push((position, R::decode(&mut input)?));
+    }
+    Ok(all)
+}
+
+/// A partition as users know it.
+pub(crate) fn partition_name(cluster: &Cluster, id: PartitionId) -> String {
+    cluster.topic(id.topic).map_or_else(|| id.to_string(), |topic| format!("{}-{}", topic.name, id.index))
+}
+
+/// All durable shards.
+#[derive(Clone)]
+pub(crate) struct Shards {
+    pub(crate) metadata: ShardState<Cluster>,
+    pub(crate) groups: BTreeMap<ShardId, ShardState<Coordinators>>,
+    pub(crate) partitions: BTreeMap<ShardId, ShardState<Partitions>>,
+    pub(crate) commits: Commits,
+}
+
+impl Shards {
+    pub(crate) fn new(metadata: ShardState<Cluster>) -> Self {
+        Self { metadata, groups: BTreeMap::new(), partitions: BTreeMap::new(), commits: Commits::new() }
+    }
+
+    /// Adds a shard of groups. Add them before partitions are replayed, which need the outcomes of transactions.
+    pub(crate) fn add_groups(&mut self, shard: ShardId, state: ShardState<Coordinators>) {
+        for (_, transaction) in state.machine.transactions.iter() {
+            note_commit(&mut self.commits, transaction);
+        }
+        self.groups.insert(shard, state);
+    }
+
+    /// Whether the state of a shard may lack entries.
+    pub(crate) fn has_loss(&self) -> bool {
+        self.metadata.loss.is_some()
+            || self.groups.values().any(|state| state.loss.is_some())
+            || self.partitions.values().any(|state| state.loss.is_some())
+    }
+
+    /// The records that the repair appends to a shard.
+    pub(crate) fn amendments(&self, shard: ShardId) -> &[Bytes] {
+        match (self.groups.get(&shard), self.partitions.get(&shard)) {
+            (Some(state), _) => &state.amendments,
+            (_, Some(state)) => &state.amendments,
+            (None, None) => &self.metadata.amendments,
+        }
+    }
+
+    /// An owner whose epoch is above every leader epoch that a client can have seen.
+    pub(crate) fn next_owner(&self, env: &Env) -> Owner {
+        let cluster = &self.metadata.machine;
+        let mut epochs = vec![self.metadata.epoch, cluster.memory_epoch()];
+        epochs.extend(cluster.shards().map(|(_, shard)| shard.epoch));
+        epochs.extend(self.groups.values().map(|state| state.epoch));
+        let mut lead = 0;
+        for state in self.partitions.values() {
+            epochs.push(state.epoch);
+            for (id, partition) in state.machine.iter() {
+                epochs.extend(partition.epochs.last().map(|last| last.epoch));
+                lead = partition.epoch_lead.max(cluster.epoch_lead(id)).max(lead);
+            }
+        }
+        let highest = epochs.into_iter().max().unwrap_or_default();
+        Owner {
+            epoch: Epoch(highest.0 + lead + EPOCH_MARGIN),
+            time_ms: env.clock.wall_ms(),
+            nonce: Nonce(env.entropy.bytes16()),
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Shards whose journals end at different points agree after a repair.
+
+use klamm_broker::{Coordinators, Either};
+use klamm_cluster::{Cluster, Command as ClusterCommand, Reply};
+use klamm_env::Env;
+use klamm_group::{CommittedOffset, GroupRecord};
+use klamm_machine::Machine as _;
+use klamm_model::{Offset, ProducerId, StorageClass, TopicId};
+use klamm_partition::{Command, Ending, Partition, Partitions, Phase};
+use klamm_transaction::{Participants, Producer, TransactionRecord};
+
+use super::{GROUPS, ORDERS, OWNER, RECORDS, begun, created, metadata, orders, produce, tell};
+use crate::{
+    Report,
+    reconcile::reconcile,
+    replay::{Commits, Lenient as _},
+    shards::{ShardState, Shards},
+};
+
+/// Reconciles three shards, each of which may lack its last entries.
+fn reconciled(
+    mut metadata: ShardState<Cluster>,
+    mut partitions: ShardState<Partitions>,
+    mut groups: ShardState<Coordinators>,
+) -> (Shards, Report) {
+    metadata.lose();
+    partitions.lose();
+    groups.lose();
+    let (mut shards, mut report, env) = (Shards::new(metadata), Report::default(), Env::os());
+    shards.add_groups(GROUPS, groups);
+    shards.partitions.insert(RECORDS, partitions);
+    let owner = shards.next_owner(&env);
+    reconcile(&mut shards, StorageClass::Disk, &env, &owner, &mut report);
+    (shards, report)
+}
+
+fn partition(shards: &Shards) -> &Partition {
+    shards.partitions[&RECORDS].machine.get(ORDERS).expect("the shard has the partition")
+}
+
+fn committed(offset: Offset) -> CommittedOffset {
+    CommittedOffset {
+        topic_id: ORDERS.topic,
+        offset,
+        leader_epoch: 1,
+        metadata: "".into(),
+        committed_ms: 0,
+        expire_ms: None,
+    }
+}
+
+/// A shard in which the group `billing` has committed this offset of `orders`.
+fn billing_at(offset: Offset) -> ShardState<Coordinators> {
+    let mut state = ShardState::new(Coordinators::default());
+    let offsets = vec![(orders(), 0, committed(offset))];
+    state.amend(&Either::Group(GroupRecord::Committed { group: "billing".into(), offsets }), &OWNER);
+    state
+}
+
+fn offset_of(shards: &Shards, group: &str) -> Option<Offset> {
+    shards.groups[&GROUPS]
+        .machine
+        .groups
+        .offset(group, "orders", TopicId::ZERO, 0)
+        .map(|committed| committed.offset)
+}
+
+/// Begins the first transaction of an id, which commits offset 1 for the group of the same name.
+fn begin(state: &mut ShardState<Coordinators>, name: &str, producer: Producer) {
+    let participants = Participants { partitions: [ORDERS].into(), groups: [name.into()].into() };
+    let offsets = vec![(orders(), 0, committed(1))];
+    let records = [
+        Either::Transaction(TransactionRecord::Begun {
+            id: name.into(),
+            producer,
+            before: None,
+            timeout_ms: 60_000,
+        }),
+        Either::Transaction(TransactionRecord::Joined { id: name.into(), participants }),
+        Either::Group(GroupRecord::CommittedInTransaction {
+            group: name.into(),
+            producer: producer.id,
+            offsets,
+        }),
+    ];
+    records.iter().for_each(|record| state.amend(record, &OWNER));
+}
+
+fn aborted(partition: &Partition) -> Vec<(ProducerId, Offset, Offset)> {
+    let all = partition.transactions.aborted(0, Offset::MAX);
+    all.iter().map(|one| (one.producer, one.first_offset, one.last_offset)).collect()
+}
+
+#[test]
+fn open_transactions_end_as_their_coordinator_decided() {
+    let (decided, open) = (Producer { id: 10, epoch: 0 }, Producer { id: 11, epoch: 0 });
+    let (mut partitions, mut groups) = (created(), ShardState::new(Coordinators::default()));
+    for (name, producer) in [("decided", decided), ("open", open)] {
+        begin(&mut groups, name, producer);
+        tell(&mut partitions, produce(name, Some((producer.id, 0, 1))));
+    }
+    let ending = TransactionRecord::Ending {
+        id: "decided".into(),
+        commit: true,
+        producer: decided,
+        before: None,
+        marker: decided,
+    };
+    groups.amend(&Either::Transaction(ending), &OWNER);
+
+    let (shards, report) = reconciled(metadata(), partitions, groups);
+    assert_eq!(partition(&shards).transactions.stable_end(4), 4);
+    assert_eq!(aborted(partition(&shards)), [(11, 1, 3)]);
+    assert_eq!([offset_of(&shards, "decided"), offset_of(&shards, "open")], [Some(1), None]);
+    let coordinators = &shards.groups[&GROUPS].machine;
+    assert_eq!(
+        (coordinators.groups.pending_transactions().count(), coordinators.transactions.iter().count()),
+        (0, 0)
+    );
+    let lost = [
+        "orders-0: the transaction of open from offset 1 on is aborted, because no commit of it is recorded",
+        "group open: the offsets in the open transaction of open",
+    ];
+    assert_eq!(report.lost, lost);
+}
+
+#[test]
+fn a_lost_marker_does_not_join_two_transactions() {
+    let end = |number, commit| Command::End {
+        partition: ORDERS,
+        ending: Ending {
+            producer_id: 10,
+            producer_epoch: 0,
+            number: Some(number),
+            commit,
+            coordinator_epoch: 1,
+        },
+    };
+    let commands =
+        [produce("a", Some((10, 0, 1))), end(1, false), produce("b", Some((10, 1, 2))), end(2, true)];
+    let mut whole = created();
+    let mut records = Vec::from(commands.map(|command| tell(&mut whole, command)));
+    records.remove(1);
+    let mut state = created();
+    for record in &records {
+        assert!(state.machine.replay_leniently(record, OWNER.at(), &mut state.trace, &mut Commits::new()));
+    }
+    let partition = state.machine.get(ORDERS).unwrap();
+    assert_eq!((partition.next_offset, aborted(partition)), (4, vec![(10, 0, 1)]));
+}
+
+#[test]
+fn an_offset_beyond_its_log_goes_back() {
+    let mut partitions = created();
+    tell(&mut partitions, produce("a", None));
+    let (shards, report) = reconciled(metadata(), partitions, billing_at(5));
+    assert_eq!(offset_of(&shards, "billing"), Some(1));
+    assert_eq!(report.lost, ["orders-0: offsets 1 to 4, which group billing has read"]);
+}
+
+#[test]
+fn a_partition_that_its_shard_lacks_begins_empty() {
+    let (shards, report) = reconciled(metadata(), ShardState::new(Partitions::default()), billing_at(0));
+    assert_eq!((partition(&shards).phase, partition(&shards).next_offset), (Phase::Serving, 0));
+    assert_eq!(report.lost, ["orders-0: all records; offsets from 0 on will be assigned again"]);
+}
+
+#[test]
+fn metadata_that_is_behind_adopts_topics_and_skips_producer_ids() {
+    let (mut partitions, producer) = (created(), 1 << 45);
+    tell(&mut partitions, produce("a", Some((producer, 0, 1))));
+    let (shards, _) = reconciled(begun(), partitions, billing_at(0));
+    let cluster = &shards.metadata.machine;
+    assert_eq!(cluster.topic_named("orders").map(|topic| topic.id), Some(ORDERS.topic));
+    assert_eq!(cluster.partition(ORDERS).map(|place| place.shard), Some(RECORDS));
+    let reserved = cluster.decide(ClusterCommand::ReserveProducerIds { count: 1 }, OWNER.now()).reply;
+    assert!(matches!(reserved, Reply::ProducerIds(next) if next > producer), "{reserved:?}");
+}
