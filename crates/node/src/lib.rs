@@ -3,7 +3,7 @@
 //! Code map: [`Klamm`] starts and stops a broker; a process may have several. `config` reads the settings. `stores`
 //! is the only module that names concrete backends. `service` connects the network to the broker. `watch` checks the
 //! disk's space, and `storage_metrics` reports it. `jwks` fetches the keys that verify tokens. `dynamic_config` applies
-//! what is configured while the broker runs.
+//! what is configured while the broker runs. [`recovery`] repairs the folders of a broker that does not run.
 
 mod certificates;
 pub mod config;
@@ -11,6 +11,7 @@ mod dynamic_config;
 pub mod embedded;
 mod jwks;
 mod node;
+pub mod recovery;
 mod service;
 #[cfg(feature = "sql")]
 pub mod sql;

@@ -69,7 +69,7 @@ pub enum OpenError {
         known: u8,
     },
     /// Bytes that are not what was written.
-    #[error("{} is damaged at byte {position}: {what}", path.display())]
+    #[error("{} is damaged at byte {position}: {what}; see `klamm storage salvage`", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,

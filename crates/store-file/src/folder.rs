@@ -54,7 +54,7 @@ impl DataFolder {
                 Err(what) => return Err(FolderError::Format { path: format, what }),
             }
         } else if names.iter().any(|name| name.starts_with("shard-")) {
-            let what = "the file is missing, yet there are shards; restore it from a backup".to_owned();
+            let what = "the file is missing, yet there are shards; restore it from a backup, or run `klamm storage salvage`".to_owned();
             return Err(FolderError::Format { path: format, what });
         } else {
             write_format(disk, &format).await.map_err(failed("write the format into"))?;

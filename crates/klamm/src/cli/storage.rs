@@ -9,6 +9,7 @@ use serde_json::json;
 use super::{
     ServeArgs, Stop,
     listing::{ListArgs, Listing},
+    recovery::{self, RepairArgs},
 };
 
 /// What to do with the stores.
@@ -26,6 +27,15 @@ a broker did not finish before it was killed. A broker removes them about a minu
     Check(Box<CheckArgs>),
     /// Measure what records cost in an object store: requests, and their prices
     Cost(cost::CostArgs),
+    /// Make a single broker start again whose data directory is damaged, at the cost of what is damaged
+    #[command(after_help = "\
+Stop the broker first, and give the flags that name its directories. The command verifies every file, prints what is lost, and asks before
+it changes anything. The damaged files are kept. See docs/recovery.md.
+
+Examples:
+  klamm storage salvage --data /data --dry-run      only show what is lost
+  klamm storage salvage --data /data --yes          do not ask")]
+    Salvage(Box<RepairArgs>),
 }
 
 /// Which stores, and how to show it.
@@ -42,6 +52,7 @@ pub(super) async fn run(command: StorageCommand) -> Result<(), Stop> {
     match command {
         StorageCommand::Check(args) => check(*args).await,
         StorageCommand::Cost(args) => cost::run(args).await,
+        StorageCommand::Salvage(args) => Box::pin(recovery::salvage(&args)).await,
     }
 }
 

@@ -56,7 +56,7 @@ fn remedy(why: &str) -> &'static str {
     if is_newer(why) {
         ""
     } else {
-        "; restore it from a backup, or start over with another directory or store"
+        "; restore it from a backup, run `klamm storage salvage` on a damaged folder, or start over with another directory or store"
     }
 }
 

@@ -46,8 +46,7 @@ const SIGNATURES: &[(&str, &[&str])] = &[
 /// Tells an interrupted first start from a folder whose shards were all deleted.
 const FIRST_START: &str = "first-start";
 
-const RESTORE: &str =
-    "put it back, or restore all stores from a backup; to start over, use empty directories";
+const RESTORE: &str = "put it back, or restore all stores from a backup; to go on without it, run `klamm storage salvage`; to start over, use empty directories";
 const REPLACE: &str =
     "put it back, or start with an empty data directory and run `klamm cluster replace-disk`";
 
@@ -76,6 +75,8 @@ enum LayoutError {
         shard.display()
     )]
     Orphan { shard: PathBuf, meta: String },
+    #[error("`{command}` was interrupted in {}; run it again", folder.display())]
+    Unfinished { folder: PathBuf, command: &'static str },
 }
 
 impl From<LayoutError> for StoreError {
@@ -92,6 +93,9 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &Plan) -> Result<(), St
     for folder in folders {
         // Opening the folder creates it, or reports why it can't be listed.
         let Ok(names) = disk.list(folder).await else { continue };
+        if let Some(command) = klamm_recovery::unfinished(&names) {
+            return Err(LayoutError::Unfinished { folder: folder.to_owned(), command }.into());
+        }
         check_owner(folder, &names)?;
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         if has("format") {

@@ -217,7 +217,7 @@ impl View<Machine> for PartitionsView {
                 state.phase == Phase::Serving && state.layers.iter().all(|layer| layer.stored == *id);
             if is_original && let Some(offsets) = state.first_gap() {
                 tracing::error!(topic_id = %id.topic, partition = id.index, ?offsets,
-                    "a segment is missing, and readers skip its records; stop the broker and put it back");
+                    "a segment is missing, and readers skip its records; stop the broker and put it back, or run `klamm storage salvage`");
             }
         }
     }

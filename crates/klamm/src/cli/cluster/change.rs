@@ -1,4 +1,4 @@
-//! `klamm cluster init`, `join`, `remove` and `replace-disk`: changes to a cluster that keeps everything on its own disks.
+//! `klamm cluster init`, `join`, `remove`, `replace-disk` and `recover`: changes to a cluster that keeps everything on its own disks.
 
 use std::time::Duration;
 
@@ -7,7 +7,12 @@ use klamm::Env;
 use klamm_store_raft::{Operator, Seated};
 use tokio::time::sleep;
 
-use crate::cli::{ServeArgs, Stop, listing::print, say::say};
+use crate::cli::{
+    ServeArgs, Stop,
+    listing::print,
+    recovery::{self, RepairArgs},
+    say::say,
+};
 
 /// Between two looks at what has happened.
 const LOOK: Duration = Duration::from_millis(500);
@@ -82,6 +87,15 @@ Examples:
         #[command(flatten)]
         at: Where,
     },
+    /// Make a cluster of the one disk that is left, when most disks are lost for good
+    #[command(after_help = "\
+Stop all brokers first, and recover only one disk. The command prints what may be lost, and asks before it changes anything. Afterwards
+the broker starts alone, new brokers can join it, and the old disks are refused. See docs/recovery.md.
+
+Examples:
+  klamm cluster recover --data /data --dry-run      only show what may be lost
+  klamm cluster recover --data /data --yes          do not ask")]
+    Recover(Box<RepairArgs>),
 }
 
 /// Carries it out.
@@ -152,6 +166,7 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             }
             print(&format!("broker {broker} has all copies\n"))
         }
+        Change::Recover(args) => Box::pin(recovery::recover(&args)).await,
     }
 }
 

@@ -1,0 +1,70 @@
+//! `klamm storage salvage` and `klamm cluster recover`: print the report, ask for a confirmation, repair.
+
+use std::io::{IsTerminal as _, Write as _};
+
+use clap::Args;
+use klamm::{
+    Env,
+    recovery::{self, Repair},
+};
+
+use super::{ServeArgs, Stop, listing::print, say::say};
+
+/// Which folders, and whether to change them.
+#[derive(Debug, Args)]
+pub(crate) struct RepairArgs {
+    /// Accept the losses without being asked
+    #[arg(long)]
+    yes: bool,
+    /// Only print the report
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    #[command(flatten)]
+    serve: ServeArgs,
+}
+
+/// Runs `klamm storage salvage`.
+pub(super) async fn salvage(args: &RepairArgs) -> Result<(), Stop> {
+    let env = Env::os();
+    let config = args.serve.configure(&*env.disk).await?.0;
+    match recovery::salvage(&config, &env).await.map_err(Stop::failed)? {
+        Some(repair) => carry_out(repair, args, "salvaged").await,
+        None => print("nothing to salvage\n"),
+    }
+}
+
+/// Runs `klamm cluster recover`.
+pub(super) async fn recover(args: &RepairArgs) -> Result<(), Stop> {
+    let env = Env::os();
+    let config = args.serve.configure(&*env.disk).await?.0;
+    match recovery::recover(&config, &env).await.map_err(Stop::failed)? {
+        Some(repair) => carry_out(repair, args, "recovered").await,
+        None => print("nothing to recover: this is the only disk of its cluster\n"),
+    }
+}
+
+async fn carry_out(repair: Repair, args: &RepairArgs, done: &str) -> Result<(), Stop> {
+    // A closed pipe must not look like a success.
+    print(&repair.report().to_string())
+        .map_err(|_| Stop::failed("nothing was changed: the report can't be written"))?;
+    if args.dry_run {
+        say("nothing was changed: this was a dry run");
+        return Ok(());
+    }
+    if !args.yes {
+        confirm()?;
+    }
+    let kept = Box::pin(repair.apply()).await.map_err(Stop::failed)?;
+    print(&format!("{done}; the broker can start. This report is in {}\n", kept.display()))
+}
+
+fn confirm() -> Result<(), Stop> {
+    let input = std::io::stdin();
+    if !input.is_terminal() {
+        return Err(Stop::failed("nothing was changed; add --yes to accept these losses"));
+    }
+    let _ = write!(std::io::stderr(), "Type yes to accept these losses: ");
+    let mut answer = String::new();
+    input.read_line(&mut answer).map_err(|error| Stop::failed(format!("can't read the answer: {error}")))?;
+    if answer.trim() == "yes" { Ok(()) } else { Err(Stop::failed("nothing was changed")) }
+}

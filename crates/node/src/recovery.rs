@@ -1,0 +1,65 @@
+//! Offline repairs of the folders that a configuration names (`docs/recovery.md`). Each function only reads, and returns a [`Repair`]
+//! to look at and to apply.
+
+use klamm_env::Env;
+use klamm_model::StorageClass;
+use klamm_recovery::Layout;
+pub use klamm_recovery::{RecoveryError, Repair, Report};
+
+use crate::{
+    Config,
+    stores::{Place, Plan},
+};
+
+fn plan_of(config: &Config) -> Result<Plan, RecoveryError> {
+    Plan::of(config).map_err(|error| RecoveryError::Stores(error.to_string()))
+}
+
+/// Plans the salvage of a single broker's damaged folders; None if nothing is damaged.
+///
+/// # Errors
+/// If a folder is in use, a cluster's or a later release's, or a store is not a folder.
+pub async fn salvage(config: &Config, env: &Env) -> Result<Option<Repair>, RecoveryError> {
+    let plan = plan_of(config)?;
+    if let Some(cluster) = &plan.cluster {
+        return Err(RecoveryError::Replicated(cluster.folder.clone()));
+    }
+    let unsupported = || {
+        RecoveryError::Stores(format!(
+            "{plan} can't be salvaged: only folders can, with their snapshots in them; use the store's own tools, or restore a backup"
+        ))
+    };
+    let Place::Folder(meta) = &plan.meta else { return Err(unsupported()) };
+    let has_remote = plan.logs.iter().any(|log| matches!(log, Place::Remote(..)));
+    if has_remote || (plan.index != plan.meta && !plan.logs.contains(&plan.index)) {
+        return Err(unsupported());
+    }
+    let log = match plan.log(StorageClass::Disk) {
+        Some(Place::Folder(log)) => Some(log.clone()),
+        _ => None,
+    };
+    let layout = Layout { meta: meta.clone(), log, classes: plan.classes() };
+    Box::pin(klamm_recovery::salvage(env, &layout)).await
+}
+
+/// Plans to make this broker's disk a cluster of its own; None if its cluster has no other disk.
+///
+/// # Errors
+/// If the folder is in use, a single broker's or a later release's, or the disk is damaged or lacks the metadata.
+pub async fn recover(config: &Config, env: &Env) -> Result<Option<Repair>, RecoveryError> {
+    let plan = plan_of(config)?;
+    let is_replicated = |place: &Place| place.class() == StorageClass::Replicated;
+    let data = match (&plan.cluster, &plan.meta) {
+        (Some(cluster), meta) if is_replicated(meta) && is_replicated(&plan.index) => &cluster.folder,
+        // The flags of the cluster may be left out.
+        (None, Place::Folder(folder)) => folder,
+        _ => {
+            return Err(RecoveryError::Stores(format!(
+                "{plan} can't be recovered: only a cluster that keeps its metadata and its snapshots on its own disks can"
+            )));
+        }
+    };
+    let is_tiered = plan.classes()[0] == StorageClass::Tiered;
+    let class = if is_tiered { StorageClass::Tiered } else { StorageClass::Replicated };
+    Box::pin(klamm_recovery::recover(env, data, class)).await
+}
