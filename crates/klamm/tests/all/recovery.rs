@@ -1,0 +1,243 @@
+//! `klamm storage salvage` and `klamm cluster recover`, on folders that real brokers have written.
+
+mod cluster;
+mod guards;
+mod page;
+mod records;
+mod shards;
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::Stdio,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use klamm_testing::{Process, TempDir, command, servers::free_port};
+
+use crate::{
+    KLAMM,
+    common::stores::{Broker, LIMIT},
+};
+
+/// The first file of the shard of partitions in a single broker's folder.
+const FIRST_FILE: &str = "data/shard-0001/journal/00000000000000000000.log";
+
+/// A working directory with data folders. A single broker's is `data`.
+struct Site(TempDir);
+
+impl Site {
+    fn new() -> Self {
+        Self(TempDir::new())
+    }
+
+    /// With the folder of a single broker that was killed after this script.
+    fn after(script: &str) -> Self {
+        let site = Self::new();
+        site.start().run(script);
+        site
+    }
+
+    /// Another site with a copy of `data`.
+    fn copy(&self) -> Self {
+        let copy = Self::new();
+        assert!(
+            command("cp").arg("-a").arg(self.path("data")).arg(copy.path("data")).status().unwrap().success()
+        );
+        copy
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.file(name)
+    }
+
+    fn launch(&self, data: &str, flags: &[&str]) -> Process {
+        let mut serve = command(KLAMM);
+        serve.args([
+            "serve",
+            "--listen",
+            "127.0.0.1:0",
+            "--http",
+            "",
+            "--data",
+            data,
+            "-c",
+            "klamm.log=warn",
+        ]);
+        serve
+            .args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"])
+            .args(flags);
+        serve.current_dir(self.0.path()).stderr(File::create(self.path(&format!("{data}.log"))).unwrap());
+        Process::spawn(&mut serve).expect("it starts")
+    }
+
+    /// What the last broker on a folder has logged.
+    fn log(&self, data: &str) -> String {
+        fs::read_to_string(self.path(&format!("{data}.log"))).unwrap()
+    }
+
+    fn ready(&self, data: &str, mut process: Process) -> Broker {
+        let address = process.ready(LIMIT).unwrap_or_else(|why| panic!("{why}\n{}", self.log(data)));
+        Broker { process, address, http: String::new() }
+    }
+
+    fn start(&self) -> Broker {
+        self.ready("data", self.launch("data", &[]))
+    }
+
+    /// The error of a broker that must not start.
+    fn refusal(&self, data: &str, mut process: Process) -> String {
+        assert!(process.ready(LIMIT).is_err(), "the broker starts");
+        let log = self.log(data);
+        log.lines()
+            .find(|line| line.starts_with("klamm: "))
+            .unwrap_or_else(|| panic!("no error: {log}"))
+            .to_owned()
+    }
+
+    /// A single broker refuses `data`, and names the remedy.
+    fn check_refused(&self) {
+        let error = self.refusal("data", self.launch("data", &[]));
+        assert!(error.contains("`klamm storage salvage`"), "{error}");
+    }
+
+    /// Runs a command without a terminal: its standard output, or its standard error if it fails.
+    fn klamm(&self, line: &str) -> Result<String, String> {
+        let output = command(KLAMM)
+            .args(line.split(' '))
+            .current_dir(self.0.path())
+            .stdin(Stdio::null())
+            .output()
+            .unwrap();
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    }
+
+    /// Salvages `data`, which is whole afterwards, and has lost no byte. Returns the report.
+    fn salvage(&self) -> String {
+        let before = self.files("data");
+        let report = self.klamm("storage salvage --data data --yes").unwrap();
+        let kept =
+            report.trim_end().rsplit_once("This report is in ").unwrap_or_else(|| panic!("{report}")).1;
+        let (kept, after) = (self.files(kept), self.files("data"));
+        for (name, bytes) in &before {
+            assert!(
+                after.get(name) == Some(bytes) || kept.get(name) == Some(bytes),
+                "{name:?} is gone\n{report}"
+            );
+        }
+        assert_eq!(
+            self.klamm("storage salvage --data data --yes").unwrap(),
+            "nothing to salvage\n",
+            "{report}"
+        );
+        report
+    }
+
+    /// The files below a folder, by their paths in it.
+    fn files(&self, folder: &str) -> BTreeMap<PathBuf, Vec<u8>> {
+        let root = self.path(folder);
+        let (mut files, mut folders) = (BTreeMap::new(), vec![root.clone()]);
+        while let Some(folder) = folders.pop() {
+            for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+                if path.is_dir() {
+                    folders.push(path);
+                } else {
+                    files.insert(path.strip_prefix(&root).unwrap().to_owned(), fs::read(&path).unwrap());
+                }
+            }
+        }
+        files
+    }
+
+    /// The paths in a folder whose names end so, sorted.
+    fn list(&self, folder: &str, suffix: &str) -> Vec<PathBuf> {
+        let all = fs::read_dir(self.path(folder)).unwrap().map(|entry| entry.unwrap().path());
+        let mut paths: Vec<_> = all.filter(|path| path.to_string_lossy().ends_with(suffix)).collect();
+        paths.sort();
+        paths
+    }
+}
+
+/// Brokers on their own disks. Broker 1 has the folder `data-1`, and so on.
+struct Disks<'a> {
+    site: &'a Site,
+    peers: Vec<String>,
+}
+
+impl<'a> Disks<'a> {
+    fn new(site: &'a Site, count: usize) -> Self {
+        Self { site, peers: (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect() }
+    }
+
+    /// Starts a broker on any folder, with the flags of the cluster's first start.
+    fn launch(&self, id: usize, data: &str) -> Process {
+        self.site.launch(data, &["--cluster", &self.peers.join(","), "-c", &format!("node.id={id}")])
+    }
+
+    fn start(&self, ids: &[usize]) -> Vec<Broker> {
+        let data = |id: &usize| format!("data-{id}");
+        let launched: Vec<_> = ids.iter().map(|id| (data(id), self.launch(*id, &data(id)))).collect();
+        launched.into_iter().map(|(data, process)| self.site.ready(&data, process)).collect()
+    }
+}
+
+/// Flips a bit of the byte that `position` chooses.
+fn flip(file: &Path, position: impl FnOnce(&[u8]) -> usize) {
+    let mut bytes = fs::read(file).unwrap();
+    let at = position(&bytes);
+    bytes[at] ^= 1;
+    fs::write(file, bytes).unwrap();
+}
+
+/// Where a text begins.
+fn find(bytes: &[u8], text: &str) -> usize {
+    bytes
+        .windows(text.len())
+        .position(|window| window == text.as_bytes())
+        .unwrap_or_else(|| panic!("no {text}"))
+}
+
+/// Flips a bit of the first such text in a file.
+fn flip_text(file: &Path, text: &str) {
+    flip(file, |bytes| find(bytes, text));
+}
+
+fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
+    let deadline = Instant::now() + LIMIT;
+    while !is_true() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
+        sleep(Duration::from_millis(20));
+    }
+}
+
+/// Creates a topic whose records are on all three replicas when they are acknowledged. That holds once the metadata names the replicas.
+fn create_on_all(broker: &Broker, topic: &str, partitions: usize) {
+    broker.run(&format!("klamm topic create {topic} -p {partitions} -c min.insync.replicas=3"));
+    let is_in_sync =
+        |row: &&str| row.split_whitespace().nth(4).is_some_and(|isr| isr.split(',').count() == 3);
+    wait_until("three replicas", || {
+        broker.run(&format!("klamm topic describe {topic} || true")).lines().filter(is_in_sync).count()
+            == partitions
+    });
+}
+
+/// The lines of a report under a title.
+fn section<'a>(report: &'a str, title: &str) -> Vec<&'a str> {
+    let lines = report.lines().skip_while(|line| line.strip_suffix(':') != Some(title)).skip(1);
+    lines.map_while(|line| line.strip_prefix("  ")).collect()
+}
+
+/// The values of a topic, one on each line.
+fn read(broker: &Broker, topic: &str) -> String {
+    broker.run(&format!("klamm consume {topic} -e 2> /dev/null"))
+}
+
+/// The offset that a group has committed for the only partition of a topic.
+fn committed(broker: &Broker, group: &str, topic: &str) -> i64 {
+    let described = broker.run(&format!("klamm group describe {group}"));
+    let row = described.lines().find(|line| line.split_whitespace().next() == Some(topic));
+    row.and_then(|row| row.split_whitespace().nth(2)?.parse().ok()).unwrap_or_else(|| panic!("{described}"))
+}

@@ -1,0 +1,112 @@
+//! A cluster is recovered from one of its disks.
+
+use std::fs;
+
+use klamm::Env;
+use klamm_store_raft::Operator;
+
+use super::{Disks, Site, committed, create_on_all, section, wait_until};
+use crate::common::stores::{FILL, all_of};
+
+/// Waits until all disks are members, and have all their replicas.
+fn wait_until_settled(disks: &Disks<'_>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let operator = runtime.block_on(async { Operator::new(Env::os(), disks.peers.clone(), "") });
+    wait_until("all replicas", || {
+        runtime.block_on(async {
+            let are_members = operator.disks().await.is_ok_and(|all| all.len() == disks.peers.len());
+            are_members && operator.is_settled().await == Ok(true)
+        })
+    });
+}
+
+fn check_old_disk_refused(disks: &Disks<'_>, id: usize) {
+    let error = disks.site.refusal("old", disks.launch(id, "old"));
+    assert!(error.contains("the cluster was recovered without this disk"), "{error}");
+}
+
+#[test]
+fn one_disk_of_three_becomes_a_cluster_of_three_again() {
+    let site = Site::new();
+    let disks = Disks::new(&site, 3);
+    let brokers = disks.start(&[1, 2, 3]);
+    create_on_all(&brokers[0], "numbers", 6);
+    create_on_all(&brokers[0], "filler", 1);
+    brokers[0].run(
+        "seq 1 3 | klamm produce few -q && klamm group reset billing --topic few --to offset 2 --execute",
+    );
+    brokers[0].run("seq 1 300 | klamm produce numbers -q --batch-bytes 100");
+    // The disks have snapshots and segments then, and a log that was trimmed.
+    brokers[0].run(FILL);
+    brokers[0].run("seq 301 600 | klamm produce numbers -q --batch-bytes 100");
+    drop(brokers);
+    fs::rename(site.path("data-1"), site.path("old")).unwrap();
+    fs::remove_dir_all(site.path("data-3")).unwrap();
+
+    let alone = disks.launch(2, "data-2");
+    wait_until("the advice", || site.log("data-2").contains("`klamm cluster recover`"));
+    assert!(site.klamm("cluster recover --data data-2 --yes").unwrap_err().contains("is in use"));
+    drop(alone);
+    let before = site.files("data-2");
+    assert!(site.klamm("storage salvage --data data-2 --yes").unwrap_err().contains("replace-disk"));
+    assert!(site.klamm("cluster recover --data data-2").unwrap_err().contains("add --yes"));
+    let planned = site.klamm("cluster recover --data data-2 --dry-run").unwrap();
+    assert!(site.files("data-2") == before, "the folder changed without a confirmation");
+
+    let report = site.klamm("cluster recover --data data-2 --yes").unwrap();
+    assert!(report.starts_with(&planned) && section(&report, "Lost").is_empty(), "{report}");
+    assert!(report.contains("few-0: any records from offset 3 on"), "{report}");
+    let (after, kept) = (site.files("data-2"), site.files("data-2/recover-1"));
+    assert!(
+        before.iter().all(|(name, bytes)| after.get(name) == Some(bytes) || kept.get(name) == Some(bytes))
+    );
+    assert!(site.klamm("cluster recover --data data-2 --yes").unwrap().starts_with("nothing to recover"));
+
+    let survivor = disks.start(&[2]).remove(0);
+    assert_eq!(all_of(&survivor, "numbers"), Vec::from_iter(1..=600));
+    assert_eq!(survivor.run("klamm consume filler -e 2> /dev/null | wc -l").trim(), "4000");
+    assert_eq!(committed(&survivor, "billing", "few"), 2);
+    assert_eq!(survivor.run("klamm cluster brokers").lines().count(), 2, "a heading, and one broker");
+    survivor.run("seq 4 6 | klamm produce few -q");
+    check_old_disk_refused(&disks, 1);
+
+    let joined = disks.start(&[1, 3]);
+    wait_until_settled(&disks);
+    joined[0].run("seq 601 900 | klamm produce numbers -q --batch-bytes 100");
+    drop(survivor);
+    check_old_disk_refused(&disks, 2);
+    assert_eq!(all_of(&joined[1], "numbers"), Vec::from_iter(1..=900));
+    assert_eq!(all_of(&joined[0], "few"), Vec::from_iter(1..=6));
+}
+
+#[test]
+fn partitions_that_the_disk_lacks_are_named_and_begin_empty() {
+    let site = Site::new();
+    let disks = Disks::new(&site, 4);
+    let brokers = disks.start(&[1, 2, 3, 4]);
+    let write = |add: u32| {
+        format!(
+            "for p in $(seq 0 7); do echo $((p + {add})) | klamm produce numbers -q -p $p || exit 1; done"
+        )
+    };
+    create_on_all(&brokers[0], "numbers", 8);
+    brokers[0].run(&write(0));
+    wait_until_settled(&disks);
+    drop(brokers);
+
+    // Each shard is on three of the four disks.
+    let lacks = |id: &usize| {
+        site.klamm(&format!("cluster recover --data data-{id} --dry-run"))
+            .is_ok_and(|report| report.contains(": all records"))
+    };
+    let id = (1..=4).find(lacks).expect("some disk lacks a partition");
+    let report = site.klamm(&format!("cluster recover --data data-{id} --yes")).unwrap();
+    assert!(report.contains("this disk has no replica"), "{report}");
+    let left = (0..8).filter(|partition| !report.contains(&format!("numbers-{partition}: all records")));
+
+    let survivor = disks.start(&[id]).remove(0);
+    survivor.run(&write(100));
+    assert_eq!(all_of(&survivor, "numbers"), Vec::from_iter(left.chain(100..108)), "{report}");
+    let read = survivor.run("klamm consume numbers --group readers --from-beginning -c 8 2> /dev/null");
+    assert_eq!(read.lines().count(), 8);
+}

@@ -1,0 +1,216 @@
+//! Each kind of damage in a shard of partitions: the report names exactly the records that can't be read afterwards.
+
+use std::{collections::BTreeMap, fs, path::PathBuf};
+
+use klamm::{
+    Env,
+    client::{Client, Error, Options, Origin, Producer, ProducerOptions, Record},
+};
+
+use super::{FIRST_FILE, Site, committed, find, flip, flip_text, read, section, wait_until};
+use crate::common::stores::Broker;
+
+const JOURNAL: &str = "data/shard-0001/journal";
+const SNAPSHOTS: &str = "data/shard-0001/snapshots";
+const HEAD: &str = "data/shard-0001/head";
+
+/// Nine runs of 300 kB fill two files and begin a third. Each record of the tail is an entry of its own.
+const FILL: &str = "for run in $(seq 9); do seq -f \"$run-%0998g\" 300 | klamm produce t -q; done; \
+                    for number in $(seq 5); do echo tail-$number | klamm produce t -q; done; \
+                    klamm group reset billing --topic t --to offset 2703 --execute";
+
+/// The records of `t` by offset, without the zeros that fill them.
+fn records(broker: &Broker) -> BTreeMap<i64, String> {
+    let lines = broker.run("klamm consume t -e -f '%o %s\\n' 2> /dev/null | sed 's/-0*/-/'");
+    let all = lines.lines().map(|line| line.split_once(' ').unwrap());
+    all.map(|(offset, value)| (offset.parse().unwrap(), value.to_owned())).collect()
+}
+
+/// A folder with two segments, a snapshot and an active file, and its records.
+struct Filled {
+    site: Site,
+    records: BTreeMap<i64, String>,
+}
+
+impl Filled {
+    fn new() -> Self {
+        let site = Site::new();
+        let broker = site.start();
+        broker.run(FILL);
+        let records = records(&broker);
+        let files = site.list(JOURNAL, ".log");
+        assert_eq!((records.len(), files.len()), (2705, 3));
+        // A chunk's name has its slot. The chunks of the checkpoint before it are deleted after the head has moved.
+        let active: u64 = files[2].file_stem().unwrap().to_string_lossy().parse().unwrap();
+        let is_current = |chunk: &PathBuf| {
+            chunk.extension().is_none() && chunk.to_string_lossy().contains(&format!("-{active:016x}-"))
+        };
+        wait_until("the second checkpoint", || {
+            let chunks = site.list(SNAPSHOTS, "");
+            site.path(HEAD).exists() && !chunks.is_empty() && chunks.iter().all(is_current)
+        });
+        drop(broker);
+        Self { site, records }
+    }
+
+    /// A copy with damage, which is given the three files of the journal.
+    fn damaged(&self, damage: impl FnOnce(&Site, &[PathBuf])) -> Site {
+        let site = self.site.copy();
+        damage(&site, &site.list(JOURNAL, ".log"));
+        site
+    }
+
+    /// The broker refuses the folder. See [`Self::check`].
+    fn check_refused(&self, site: &Site) -> usize {
+        site.check_refused();
+        self.check(site)
+    }
+
+    /// Salvages a copy, and compares the report with what a broker then serves. Returns how many records are lost.
+    fn check(&self, site: &Site) -> usize {
+        let report = site.salvage();
+        let number =
+            |line: &str, word: usize| line.split([' ', ',']).nth(word).unwrap().parse::<i64>().unwrap();
+        let (mut expected, mut end) = (self.records.clone(), self.records.len() as i64);
+        for line in section(&report, "Lost") {
+            assert!(line.starts_with("t-0: offsets "), "{report}");
+            let lost = number(line, 2)..=number(line, 4);
+            expected.retain(|offset, _| !lost.contains(offset));
+        }
+        for line in section(&report, "May be lost") {
+            if line.starts_with("t-0: any records from offset ") {
+                end = number(line, 5);
+            }
+        }
+        expected.retain(|offset, _| *offset < end);
+        let lost = self.records.len() - expected.len();
+
+        let broker = site.start();
+        broker.run("echo new | klamm produce t -q");
+        expected.insert(end, "new".to_owned());
+        assert!(records(&broker) == expected, "other records are lost than these:\n{report}");
+        assert_eq!(committed(&broker, "billing", "t"), end.min(2703), "{report}");
+        assert!(!site.log("data").contains("ERROR"), "{}", site.log("data"));
+        lost
+    }
+}
+
+#[test]
+fn a_damaged_journal_loses_only_its_damaged_entries() {
+    let filled = Filled::new();
+    let active = filled.damaged(|_, files| flip_text(&files[2], "tail-3"));
+    assert_eq!(filled.check_refused(&active), 1);
+
+    let header = filled.damaged(|_, files| flip(&files[2], |_| 10));
+    assert_eq!(filled.check_refused(&header), 0);
+
+    // As after a crash before the first checkpoint was complete.
+    let unsealed = filled.damaged(|site, files| {
+        fs::remove_file(site.path(HEAD)).unwrap();
+        fs::remove_dir_all(site.path(SNAPSHOTS)).unwrap();
+        let bytes = fs::read(&files[1]).unwrap();
+        fs::write(&files[1], &bytes[..bytes.len() - 64]).unwrap();
+        flip_text(&files[1], "6-0000000000");
+    });
+    assert!((1..=300).contains(&filled.check_refused(&unsealed)));
+
+    let missing = filled.damaged(|_, files| fs::remove_file(&files[2]).unwrap());
+    assert!((5..=1200).contains(&filled.check_refused(&missing)));
+}
+
+#[test]
+fn a_damaged_head_snapshot_or_index_loses_nothing() {
+    let filled = Filled::new();
+    let all: [fn(&Site, &[PathBuf]); 5] = [
+        |site, _| flip(&site.path(HEAD), |_| 20),
+        |site, _| flip(&site.list(SNAPSHOTS, "")[0], |_| 20),
+        |site, _| fs::remove_file(site.path("data/format")).unwrap(),
+        // The trailer, and the directory before it.
+        |_, files| flip(&files[0], |bytes| bytes.len() - 1),
+        |_, files| flip(&files[0], |bytes| bytes.len() - 70),
+    ];
+    for damage in all {
+        assert_eq!(filled.check_refused(&filled.damaged(damage)), 0);
+    }
+}
+
+/// A broker starts on these, and fails or skips when it reads them.
+#[test]
+fn a_damaged_or_missing_segment_becomes_a_gap() {
+    let filled = Filled::new();
+    let batch = filled.damaged(|_, files| flip_text(&files[0], "2-0000000000"));
+    assert!((1..=300).contains(&filled.check(&batch)));
+
+    let missing = filled.damaged(|_, files| fs::remove_file(&files[1]).unwrap());
+    drop(missing.start());
+    assert!(missing.log("data").contains("`klamm storage salvage`"));
+    assert!((1000..1400).contains(&filled.check(&missing)));
+}
+
+#[test]
+fn merged_segments_are_salvaged_too() {
+    let filled = Filled::new();
+    // A salvage makes a merged segment of the active file.
+    let merged = filled.damaged(|_, files| flip(&files[2], |_| 10));
+    merged.salvage();
+
+    let trailer = merged.copy();
+    flip(&trailer.list(JOURNAL, ".seg")[0], |bytes| bytes.len() - 1);
+    assert_eq!(filled.check_refused(&trailer), 0);
+
+    let snapshot = merged.copy();
+    flip(&snapshot.list(SNAPSHOTS, "")[0], |_| 20);
+    assert_eq!(filled.check_refused(&snapshot), 0);
+
+    flip_text(&merged.list(JOURNAL, ".seg")[0], "tail-5");
+    assert_eq!(filled.check(&merged), 1);
+}
+
+/// Aborts one transaction, commits one, and leaves one open.
+fn transact(address: &str) -> Result<(), Error> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let client =
+            Client::new(Env::os(), Options { bootstrap: vec![address.to_owned()], ..Options::default() });
+        let options =
+            ProducerOptions { transactional_id: Some("payments".to_owned()), ..ProducerOptions::default() };
+        let mut producer = Producer::start(client, options, |_| {}).await?;
+        for value in ["is-aborted", "is-committed", "is-open"] {
+            producer.send("t", Some(0), &Record::new(value), Origin::default()).await?;
+            producer.flush().await?;
+            match value {
+                "is-aborted" => producer.abort().await?,
+                "is-committed" => producer.commit().await?,
+                _ => {}
+            }
+        }
+        Ok(())
+    })
+}
+
+#[test]
+fn a_lost_abort_marker_neither_shows_its_records_nor_blocks_readers() {
+    let site = Site::new();
+    let broker = site.start();
+    broker.run("klamm topic create t");
+    transact(&broker.address).unwrap();
+    drop(broker);
+    // The header of the entry after the aborted record.
+    flip(&site.path(FIRST_FILE), |bytes| {
+        let record = find(bytes, "is-aborted");
+        record + find(&bytes[record..], "KLJE") + 20
+    });
+    site.check_refused();
+    let report = site.salvage();
+    let lost = [
+        "t-0: offsets 1 to 1",
+        "t-0: the transaction of payments from offset 0 on is aborted, because no commit of it is recorded",
+        "t-0: the transaction of payments from offset 4 on is aborted, because no commit of it is recorded",
+    ];
+    assert_eq!(section(&report, "Lost"), lost);
+
+    let broker = site.start();
+    broker.run("echo plain | klamm produce t -q");
+    assert_eq!(read(&broker, "t"), "is-committed\nplain\n");
+    transact(&broker.address).unwrap();
+    assert_eq!(broker.run("klamm consume t -c 3 2> /dev/null"), "is-committed\nplain\nis-committed\n");
+}
