@@ -38,6 +38,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-http",
             "klamm-postgres",
             "klamm-sql",
+            "klamm-recovery",
             "klamm-member",
             "klamm-broker",
             "klamm-client",
@@ -71,6 +72,25 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-backup-api",
             "klamm-records",
             "klamm-env",
+        ],
+    ),
+    // Offline repairs of a data folder: it needs all machines, and the two carriers that keep files.
+    (
+        "klamm-recovery",
+        &[
+            "klamm-broker",
+            "klamm-shard",
+            "klamm-partition",
+            "klamm-group",
+            "klamm-transaction",
+            "klamm-cluster",
+            "klamm-store-file",
+            "klamm-store-raft",
+            "klamm-machine",
+            "klamm-store",
+            "klamm-records",
+            "klamm-env",
+            "klamm-model",
         ],
     ),
     // SQL by PostgreSQL's protocol.

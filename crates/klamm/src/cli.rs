@@ -25,6 +25,7 @@ mod log;
 mod pages;
 mod produce;
 mod quota;
+mod recovery;
 mod remote;
 mod reset;
 mod say;

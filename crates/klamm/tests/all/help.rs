@@ -86,6 +86,8 @@ enum Servers {
     Outsider,
     /// A cluster of three, whose broker 2 has lost its disk.
     LostDisk,
+    /// One of three disks, in `data`. No broker runs.
+    LostMajority,
 }
 
 /// A command, a fragment of its example, the servers, and a script that runs before the first example.
@@ -121,6 +123,7 @@ const FIXTURES: &[Fixture] = &[
     ("cluster join", "", Servers::Outsider, ""),
     ("cluster remove", "", Servers::Cluster(4), ""),
     ("cluster replace-disk", "", Servers::LostDisk, ""),
+    ("cluster recover", "", Servers::LostMajority, ""),
     ("cluster", "", Servers::Cluster(3), "klamm topic create orders -p 6"),
     ("config", "", EMPTY, ""),
     ("context", "", Servers::Secure, "klamm context set staging -b $BROKER"),
@@ -133,6 +136,7 @@ const FIXTURES: &[Fixture] = &[
     ("restore", "s3://", Servers::BackedUp("\"$BUCKET\""), ""),
     ("restore", "--no-retention", Servers::BackedUp("backups"), ""),
     ("restore", "", Servers::BackedUp("backups"), ""),
+    ("storage salvage", "", Servers::Stopped("--data \"$HOME/data\""), "rm -r data/shard-0003"),
     ("top", "", ORDERS, ""),
     ("doctor", "", Servers::Nothing, CLOCK),
     (
@@ -437,6 +441,11 @@ impl Sandbox {
                 drop(self.brokers.remove(1));
                 fs::remove_dir_all(self.home.file("data-2")).unwrap();
                 self.launch_peer(2, "--seeds $PEER_1")?;
+            }
+            Servers::LostMajority => {
+                self.start(Servers::Cluster(3))?;
+                self.brokers.clear();
+                fs::rename(self.home.file("data-1"), self.home.file("data")).unwrap();
             }
         }
         Ok(())

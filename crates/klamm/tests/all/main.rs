@@ -13,6 +13,7 @@ mod facade;
 mod frozen;
 mod help;
 mod log;
+mod recovery;
 mod stores;
 mod upgrading;
 
