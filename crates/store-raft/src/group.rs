@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use klamm_machine::{Corrupt, PayloadReader};
-use klamm_model::{Bug, ShardId, Slot, planted};
+use klamm_model::{Bug, Slot, planted};
 use klamm_store::{Value, flatten};
 use klamm_store_remote::{DEADLINE, Failure};
 use openraft::{
@@ -29,7 +29,6 @@ use tokio::{
 };
 
 use crate::{
-    cluster::Cluster,
     command::{Command, Outcome, ValueName},
     group_log::{GroupLog, Index},
     incoming::Incoming,
@@ -40,7 +39,7 @@ use crate::{
         VALUES, VOTE, about,
     },
     reach::{Away, PART_BYTES, Tried, elsewhere, read_tried, write_names, write_tried},
-    roster::{Seat, Seats, decode_seats, encode_seats, place},
+    roster::{Seat, Seats},
     state::{Piece, Place, Stored},
     timing::{ELECTION_MS, HEARTBEAT_MS},
     types::{Membership, Raft},
@@ -49,8 +48,6 @@ use crate::{
 
 /// The pause while a group has no leader.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a broker waits for the one before it to begin the cluster's metadata.
-const TURN: Duration = Duration::from_secs(1);
 /// How long one question to a leader may take.
 const ASK_MAX: Duration = Duration::from_secs(3);
 /// Between two wishes to lead.
@@ -70,7 +67,7 @@ pub(crate) struct Group {
     elsewhere: AtomicU32,
     /// When this broker wished to lead last.
     wished: Mutex<Option<Duration>>,
-    begun: OnceCell<()>,
+    pub(crate) begun: OnceCell<()>,
     /// What it copied for a snapshot of another replica.
     pub(crate) incoming: Incoming,
     /// One value is healed at a time.
@@ -89,7 +86,7 @@ impl NodeRef {
     }
 }
 
-fn unanswered(text: String) -> Failure {
+pub(crate) fn unanswered(text: String) -> Failure {
     Failure { text, refused: false }
 }
 
@@ -144,52 +141,6 @@ impl Group {
             readers: Default::default(),
             caught_up: Default::default(),
         }))
-    }
-
-    /// Begins a group that nobody used yet. If several brokers do that, they do the same. Whoever needs the group first leads it first;
-    /// one that is merely asked for its vote does not begin it, too.
-    pub(crate) async fn begin(&self, cluster: &Cluster) -> Result<(), Failure> {
-        let begin = async {
-            let failed = |error| unanswered(format!("a replica of shard {}: {error}", self.id));
-            if self.raft.is_initialized().await.map_err(failed)? {
-                return Ok(());
-            }
-            let founders = if self.id == ShardId::CLUSTER.0 {
-                // All brokers need it at the same moment. They go one after the other, so that there is one candidate.
-                let own = *self.raft.node_id();
-                let turn = cluster.founders.keys().take_while(|disk| **disk != own).count() as u32;
-                let wait = self.raft.wait(Some(TURN * turn));
-                let _ = wait.log_index_at_least(Some(0), "another broker begins it").await;
-                cluster.founders.clone()
-            } else {
-                self.founders(cluster).await?
-            };
-            if founders.contains_key(self.raft.node_id())
-                && !self.raft.is_initialized().await.map_err(failed)?
-            {
-                // It may have heard of a leader meanwhile.
-                let _ = self.raft.initialize(founders).await;
-            }
-            Ok(())
-        };
-        self.begun.get_or_try_init(|| begin).await.copied()
-    }
-
-    /// The disks with which the group begins: what somebody wrote first into the metadata's group.
-    async fn founders(&self, cluster: &Cluster) -> Result<Seats, Failure> {
-        let node = self.node.get()?;
-        let zero = Box::pin(node.reach(ShardId::CLUSTER.0)).await?;
-        let name = ValueName::Blob(format!("founders/{}", self.id).into());
-        let placed = place(&cluster.seats, self.id);
-        let seats = cluster.seats.iter().filter(|(disk, _)| placed.contains(disk));
-        let value = vec![bytes(|out| encode_seats(out, &seats.map(|(d, s)| (*d, s.clone())).collect()))];
-        zero.propose(Command::Put { name: name.clone(), value }).await?;
-        zero.catch_up().await?;
-        let written = zero.read(&name, 0..u64::MAX).await?.map(flatten);
-        let seats = written.map(|written| decode_seats(&mut PayloadReader::new(written)));
-        seats
-            .and_then(Result::ok)
-            .ok_or_else(|| unanswered("the founders of a group are not there".to_owned()))
     }
 
     /// Who has replicas now, or is about to.

@@ -161,6 +161,11 @@ impl Index {
         Ok(())
     }
 
+    /// Whether the replica has never had an entry or a snapshot. It may have voted.
+    pub(crate) fn lacks_founders(&self) -> bool {
+        self.entries.is_empty() && self.purged.is_none() && self.saved.is_none() && !self.is_blank
+    }
+
     fn forgotten(vote: Vote, slot: Slot) -> Self {
         Self { vote: Some(vote), first: Some(slot), is_forgotten: true, is_blank: true, ..Self::default() }
     }

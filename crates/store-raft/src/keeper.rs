@@ -126,7 +126,7 @@ impl Node {
         };
         if group.seems_elsewhere(is_elsewhere) >= LOOKS_MAX {
             match group.forget().await {
-                Ok(()) => self.remove(group.id),
+                Ok(()) => self.remove(group),
                 Err(error) => {
                     tracing::warn!(shard = group.id, %error, "can't delete a replica; trying again")
                 }

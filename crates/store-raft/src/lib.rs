@@ -27,6 +27,7 @@ mod cluster;
 mod command;
 mod driver;
 mod files;
+mod founding;
 mod group;
 mod group_log;
 mod incoming;

@@ -276,9 +276,9 @@ impl Node {
         self.groups.lock().values().filter_map(|cell| cell.get().cloned()).collect()
     }
 
-    /// Takes a group out, whose replica this broker does not have any more.
-    pub(crate) fn remove(&self, id: u32) {
-        self.groups.lock().remove(&id);
+    /// Takes out a replica that has stopped, and not one that was started in its place.
+    pub(crate) fn remove(&self, stopped: &Arc<Group>) {
+        self.groups.lock().retain(|_, cell| !cell.get().is_some_and(|group| Arc::ptr_eq(group, stopped)));
     }
 
     /// Lets others lead, and ends all groups.

@@ -1,6 +1,7 @@
 //! Three brokers over real sockets and disks.
 
 mod carrier;
+mod founding;
 
 use std::{path::Path, sync::Arc, time::Duration};
 

@@ -1,0 +1,99 @@
+//! How a group begins. Invariant: entry 0 of a group's log names its founders, and is the same on every disk.
+
+use std::{sync::Arc, time::Duration};
+
+use klamm_machine::PayloadReader;
+use klamm_model::ShardId;
+use klamm_store::flatten;
+use klamm_store_remote::Failure;
+use openraft::{
+    EntryPayload,
+    storage::{IOFlushed, RaftLogStorage as _},
+};
+
+use crate::{
+    cluster::Cluster,
+    command::{Command, ValueName},
+    group::{Group, unanswered},
+    roster::{Seats, decode_seats, encode_seats, place},
+    types::{Entry, LogId},
+    wire::bytes,
+};
+
+/// How long a broker waits for another one to begin a group.
+const TURN: Duration = Duration::from_secs(1);
+
+impl Group {
+    /// Begins a group that nobody used yet. If several brokers do that, they do the same. Whoever needs the group first leads it first;
+    /// one that is merely asked for its vote does not begin it, too.
+    pub(crate) async fn begin(self: &Arc<Self>, cluster: &Cluster) -> Result<(), Failure> {
+        let begin = async {
+            let failed = |error| unanswered(format!("a replica of shard {}: {error}", self.id));
+            if self.raft.is_initialized().await.map_err(failed)?
+                && !self.machine.log.index.lock().lacks_founders()
+            {
+                return Ok(());
+            }
+            let own = *self.raft.node_id();
+            let founders = if self.id == ShardId::CLUSTER.0 {
+                // All brokers need it at the same moment. They go one after the other, so that there is one candidate.
+                let turn = cluster.founders.keys().take_while(|disk| **disk != own).count() as u32;
+                self.await_log(TURN * turn).await;
+                cluster.founders.clone()
+            } else {
+                self.founders(cluster).await?
+            };
+            // Raft refuses once it has voted, or heard of a leader.
+            if !founders.contains_key(&own)
+                || self.raft.initialize(founders.clone()).await.is_ok()
+                || self.await_log(TURN).await
+            {
+                return Ok(());
+            }
+            // A caller that gives up must not leave the replica stopped.
+            let restarted = tokio::spawn(Arc::clone(self).restart_with(founders)).await;
+            restarted.map_err(|panic| unanswered(panic.to_string()))?
+        };
+        self.begun.get_or_try_init(|| begin).await.copied()
+    }
+
+    /// Whether the log gets an entry within this time.
+    async fn await_log(&self, within: Duration) -> bool {
+        self.raft.wait(Some(within)).log_index_at_least(Some(0), "another broker begins it").await.is_ok()
+    }
+
+    /// The candidate that this replica voted for has sent no entry, and may be lost. A replica without members never stands for
+    /// election. So it gets entry 0 while Raft is stopped, keeps its vote, and starts again at its next use.
+    async fn restart_with(self: Arc<Self>, founders: Seats) -> Result<(), Failure> {
+        let node = self.node.get()?;
+        self.stop().await;
+        let mut log = self.machine.log.clone();
+        let mut written = Ok(());
+        if log.index.lock().lacks_founders() {
+            let entry = Entry {
+                log_id: LogId::new_term_index(0, 0),
+                payload: EntryPayload::Membership(founders.into()),
+            };
+            written = log.append([entry], IOFlushed::noop()).await;
+        }
+        node.remove(&self);
+        written.map_err(|error| unanswered(format!("a replica of shard {}: {error}", self.id)))
+    }
+
+    /// The disks with which the group begins: what somebody wrote first into the metadata's group.
+    async fn founders(&self, cluster: &Cluster) -> Result<Seats, Failure> {
+        let node = self.node.get()?;
+        let zero = Box::pin(node.reach(ShardId::CLUSTER.0)).await?;
+        let name = ValueName::Blob(format!("founders/{}", self.id).into());
+        let placed = place(&cluster.seats, self.id);
+        let seats = cluster.seats.iter().filter(|(disk, _)| placed.contains(disk));
+        let value = vec![bytes(|out| encode_seats(out, &seats.map(|(d, s)| (*d, s.clone())).collect()))];
+        zero.propose(Command::Put { name: name.clone(), value }).await?;
+        zero.catch_up().await?;
+        let written = zero.read(&name, 0..u64::MAX).await?.map(flatten);
+        let seats = written.map(|written| decode_seats(&mut PayloadReader::new(written)));
+        seats
+            .and_then(Result::ok)
+            .ok_or_else(|| unanswered("the founders of a group are not there".to_owned()))
+    }
+}

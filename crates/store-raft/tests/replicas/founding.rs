@@ -1,0 +1,46 @@
+//! The loss of a broker while it founds a group.
+
+use std::time::Duration;
+
+use bytes::BufMut as _;
+use klamm_env::Env;
+use klamm_peer::{Limits, Member, NOBODY, PeerAddress, Peers, Secret};
+
+use crate::Three;
+
+const VOTE: u16 = 17;
+
+async fn disk_of(three: &Three, number: usize) -> u64 {
+    let identity = Env::os().disk.read(&three.folders[number].path().join("identity")).await;
+    u64::from_be_bytes(identity.expect("it has one")[1..9].try_into().expect("eight bytes"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_begins_although_its_first_candidate_is_lost() {
+    let mut three = Three::new().await;
+    for number in 0..3 {
+        three.backend(number).blobs().get("shard-0000/a").await.expect("it is in the cluster");
+    }
+    let candidate = disk_of(&three, 2).await;
+    three.stop(2).await;
+
+    // All that the others have heard of shard 7: a request for their votes in term 1, with the founding entry as its log.
+    let member = Member { id: NOBODY, secret: Secret::of_text("a secret"), limits: Limits::default() };
+    let peers = Peers::new(Env::os(), member);
+    for number in 0..2 {
+        let mut body = Vec::new();
+        body.put_u32(7);
+        body.put_u64(disk_of(&three, number).await);
+        body.put_u64(1);
+        body.put_u64(candidate);
+        body.put_slice(&[0, 1]);
+        body.put_slice(&[0; 17]);
+        let address = PeerAddress { id: NOBODY, address: three.addresses[number].clone() };
+        let response = peers.call(&address, VOTE, body.into(), Duration::from_secs(30)).await;
+        assert_eq!(response.expect("it responds").last(), Some(&1), "the vote is granted");
+    }
+
+    three.backend(0).blobs().put("shard-0007/a", vec!["a".into()]).await.expect("two of three are enough");
+    let read = three.backend(1).blobs().get("shard-0007/a").await;
+    assert_eq!(read.expect("it is read").as_deref(), Some(&b"a"[..]));
+}
