@@ -89,7 +89,7 @@ fn partitions_that_the_disk_lacks_are_named_and_begin_empty() {
             "for p in $(seq 0 7); do echo $((p + {add})) | klamm produce numbers -q -p $p || exit 1; done"
         )
     };
-    create_on_all(&brokers[0], "numbers", 8);
+    brokers[0].run("klamm topic create numbers -p 8");
     brokers[0].run(&write(0));
     wait_until_settled(&disks);
     drop(brokers);
@@ -102,11 +102,14 @@ fn partitions_that_the_disk_lacks_are_named_and_begin_empty() {
     let id = (1..=4).find(lacks).expect("some disk lacks a partition");
     let report = site.klamm(&format!("cluster recover --data data-{id} --yes")).unwrap();
     assert!(report.contains("this disk has no replica"), "{report}");
-    let left = (0..8).filter(|partition| !report.contains(&format!("numbers-{partition}: all records")));
+    // Two replicas acknowledge a record, so this one may lack it.
+    let left: Vec<_> = (0..8)
+        .filter(|partition| report.contains(&format!("numbers-{partition}: any records from offset 1 on")))
+        .collect();
 
     let survivor = disks.start(&[id]).remove(0);
     survivor.run(&write(100));
-    assert_eq!(all_of(&survivor, "numbers"), Vec::from_iter(left.chain(100..108)), "{report}");
+    assert_eq!(all_of(&survivor, "numbers"), Vec::from_iter(left.into_iter().chain(100..108)), "{report}");
     let read = survivor.run("klamm consume numbers --group readers --from-beginning -c 8 2> /dev/null");
     assert_eq!(read.lines().count(), 8);
 }
