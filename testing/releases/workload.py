@@ -205,7 +205,8 @@ def write_snapshots(cluster: Cluster) -> None:
     write_round(cluster, "snapshot")
     pad_partitions(cluster)
     if not cluster.is_first:
-        wait_for("the sealed segment is compacted", lambda: is_compacted(cluster))
+        # Over a remote store, d0f5763 serves the old records until it restarts.
+        wait_for("the sealed segment is compacted", lambda: any("partitions compacted" in log for log in cluster.logs().values()))
     # On a remote store, a rewritten segment is durable two checkpoints later.
     for pad in [pad_partitions, pad_metadata, pad_partitions, pad_groups, pad_partitions]:
         pad(cluster)
