@@ -30,6 +30,9 @@ pub struct Begin {
     /// Whether nothing is to be changed.
     #[prost(bool, tag = "5")]
     pub validate_only: bool,
+    /// The size of its largest part, which one call carries.
+    #[prost(uint64, tag = "6")]
+    pub part_bytes_max: u64,
 }
 
 /// Has the controller create a topic with its id.

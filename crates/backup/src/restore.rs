@@ -65,6 +65,13 @@ pub async fn restore(
         groups: manifest.groups.iter().map(|group| group.name.clone()).collect(),
         sql_entries: manifest.entries.iter().map(|entry| entry.path.clone()).collect(),
         validate_only: true,
+        part_bytes_max: manifest
+            .logs
+            .iter()
+            .flat_map(|log| &log.parts)
+            .map(|part| part.bytes)
+            .max()
+            .unwrap_or(0),
     };
     let status = cluster.retry(async || cluster.status().await).await?;
     cluster.ask(&begin, Bytes::new()).await?;

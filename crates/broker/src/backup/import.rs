@@ -151,6 +151,12 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
         Ok(_) | Err(_) => Some(GroupError::NotCoordinator),
     };
     let Some(error) = error else { return Ok(name) };
+    if error == GroupError::OffsetMetadataTooLarge {
+        return Err(Failure::fatal(format!(
+            "group {name} has longer metadata than offset.metadata.max.bytes allows here; raise that key on all brokers, and run \
+             the restore again"
+        )));
+    }
     // A member that joined just before the restore is removed once its session ends.
     let is_retriable = matches!(
         error,

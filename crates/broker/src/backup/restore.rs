@@ -34,7 +34,9 @@ pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::N
     check_contents(broker, &request)?;
     let image = broker.parts.image.load();
     let is_resumed = image.restoring() == Some(request.backup.as_str());
-    if !is_resumed {
+    if is_resumed {
+        check_retention(broker, &image, &request.catalog)?;
+    } else {
         check_empty(&image, &request.catalog)?;
     }
     if !request.sql_entries.is_empty() {
@@ -81,8 +83,8 @@ fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> 
     if request.catalog.next_producer_id > PRODUCER_ID_MAX {
         return Err(Failure::fatal("the backup's producer ids are out of range"));
     }
-    let needed = 2 * api::PAYLOAD_BYTES_MAX;
-    if broker.config.request_bytes_max < needed {
+    let needed = request.part_bytes_max.saturating_add(1 << 20).max(2 * api::PAYLOAD_BYTES_MAX as u64);
+    if (broker.config.request_bytes_max as u64) < needed {
         return Err(Failure::fatal(format!("a restore needs socket.request.max.bytes of {needed} or more")));
     }
     for topic in &request.catalog.topics {
@@ -106,6 +108,23 @@ fn check_empty(image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
         return Err(Failure::fatal("the backup is of this very cluster; restore into a new one"));
     }
     image.topics().next().map_or(Ok(()), |topic| Err(not_empty(&format!("the topic {}", topic.name))))
+}
+
+/// The topics of an earlier run keep their retention, which may have deleted records already.
+fn check_retention(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
+    for topic in &catalog.topics {
+        let Some(known) = image.topic(topic_id(&topic.id)?) else { continue };
+        let here = retention(&broker.tunables().log.with(&known.configs));
+        if let Some((key, value)) = topic.retention.iter().find(|(key, value)| here.get(*key) != Some(value))
+        {
+            return Err(Failure::fatal(format!(
+                "an earlier run created topic {} without {key}={value}; repeat that run's choice of --no-retention, or \
+                 restore into a new cluster",
+                topic.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn not_empty(what: &str) -> Failure {

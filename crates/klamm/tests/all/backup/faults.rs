@@ -69,6 +69,7 @@ fn an_unfinished_restore_serves_nobody_and_goes_on() {
     let another = format!("klamm restore {} --backup {}", site.archive, name(&manifests[0]));
     fails(&target, &another, &["unfinished", name(&manifests[2])]);
     fails(&target, &format!("klamm backup create {}", site.archive), &["unfinished"]);
+    fails(&target, &format!("klamm restore {} --no-retention", site.archive), &["without retention.ms=-1"]);
 
     flip(&parts[2]);
     assert_noted(&site.restore(&target, ""), "an earlier run");

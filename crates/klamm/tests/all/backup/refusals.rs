@@ -38,6 +38,18 @@ fn only_a_new_cluster_takes_a_backup() {
 }
 
 #[test]
+fn a_batch_beyond_the_largest_request_is_refused_first() {
+    let site = Site::new();
+    let (source, target) =
+        (site.broker("source", ""), site.broker("target", "-c socket.request.max.bytes=16MiB"));
+    source.run("klamm topic create large -c max.message.bytes=20000000");
+    source.run("head -c 17000000 /dev/zero | tr '\\0' x | klamm produce large -q");
+    site.back_up(&source);
+    fails(&target, &format!("klamm restore {}", site.archive), &["socket.request.max.bytes of 18"]);
+    target.run("klamm topic create still-open");
+}
+
+#[test]
 fn rights_are_needed_and_passwords_survive() {
     let site = Site::new();
     let source = site.broker("source", &format!("{SASL}:old"));
