@@ -6,7 +6,7 @@ use std::{
 };
 
 use klamm_env::{Disk, Env, FolderLock};
-use klamm_model::ShardId;
+use klamm_model::{FormatLevel, ShardId};
 use klamm_store_file::{DataFolder, FolderError};
 
 use crate::RecoveryError;
@@ -16,8 +16,6 @@ pub(crate) const FORMAT: &str = "format";
 /// Where a broker of a cluster keeps its replicas.
 pub(crate) const REPLICAS: &str = "replicas";
 const FORMAT_1: &[u8] = b"klamm data format 1\n";
-/// The first format with merged segments, which a salvage writes.
-const FORMAT_2: &[u8] = b"klamm data format 2\n";
 
 /// Which repair it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,8 +115,14 @@ impl Folder {
         self.format.is_some()
     }
 
-    /// The format file after a salvage.
-    pub(crate) fn new_format(&self) -> Vec<u8> {
-        self.format.as_deref().filter(|bytes| *bytes != FORMAT_1).unwrap_or(FORMAT_2).to_vec()
+    /// The format level that its format file shows the cluster to have reached.
+    pub(crate) fn level(&self) -> FormatLevel {
+        let mut levels = (FormatLevel::FIRST.0..=FormatLevel::NEWEST.0).map(FormatLevel);
+        levels.find(|level| self.format == Some(format_file(*level))).unwrap_or(FormatLevel::FIRST)
     }
+}
+
+/// The format file of a folder at a level (`docs/adr/0025`). Format 2 is the first with merged segments, which a salvage writes.
+pub(crate) fn format_file(level: FormatLevel) -> Vec<u8> {
+    format!("klamm data format {}\n", level.0 + 1).into_bytes()
 }

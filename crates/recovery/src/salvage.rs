@@ -12,16 +12,16 @@ mod walk;
 use std::{collections::BTreeMap, path::PathBuf};
 
 use klamm_broker::Coordinators;
-use klamm_cluster::{Cluster, Command, Shard, ShardRole};
+use klamm_cluster::{Cluster, ClusterRecord, Command, Shard, ShardRole};
 use klamm_env::Env;
 use klamm_machine::{At, Machine as _, Now};
-use klamm_model::{Epoch, PartitionId, ShardId, Slot, StorageClass};
+use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, Slot, StorageClass};
 use klamm_partition::Partitions;
 
 use self::{gaps::Gap, shard::ShardFiles};
 use crate::{
     RecoveryError, Repair, Report,
-    folder::{FORMAT, Folder, Kind, REPLICAS},
+    folder::{FORMAT, Folder, Kind, REPLICAS, format_file},
     reconcile::reconcile,
     repair::Exchange,
     replay::Commits,
@@ -68,9 +68,14 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
     if report.found.is_empty() {
         return Ok(None);
     }
-    let mut exchange = survey.plan(env, &mut report);
+    // The metadata and each format file have the level, and any of them may be lost.
+    let level = folders
+        .iter()
+        .map(Folder::level)
+        .fold(survey.shards.metadata.machine.format_level(), FormatLevel::max);
+    let mut exchange = survey.plan(env, level, &mut report);
     for (number, folder) in folders.iter().enumerate() {
-        exchange.guard_with((number, FORMAT.to_owned()), folder.has(FORMAT), folder.new_format());
+        exchange.guard_with((number, FORMAT.to_owned()), folder.has(FORMAT), format_file(level));
     }
     Repair::plan(env, Kind::Salvage, folders, exchange, report).await.map(Some)
 }
@@ -205,11 +210,14 @@ impl Survey {
     }
 
     /// Reconciles the shards, and plans their files.
-    fn plan(self, env: &Env, report: &mut Report) -> Exchange {
+    fn plan(self, env: &Env, level: FormatLevel, report: &mut Report) -> Exchange {
         let Self { shards: before, files, gaps } = self;
         let (mut shards, owner) = (before.clone(), before.next_owner(env));
         if shards.has_loss() {
             reconcile(&mut shards, StorageClass::Disk, env, &owner, report);
+        }
+        if shards.metadata.machine.format_level() < level {
+            shards.metadata.amend(&ClusterRecord::FormatLevelRaised(level), &owner);
         }
         let cluster = &shards.metadata.machine;
         let mut lost = Vec::new();

@@ -58,9 +58,12 @@ fn adopt(shards: &mut Shards, owner: &Owner, report: &mut Report) {
             report.changes.push(format!("topic {} has {} partitions again", topic.name, last + 1));
         } else if with_records.contains(&id) {
             let name = name_for(shards, id);
-            report
-                .lost
-                .push(format!("topic {name}: its name and configuration, unless the topic was deleted"));
+            let lost = if name.as_str() == format!("recovered-{id}") {
+                "name and configuration"
+            } else {
+                "configuration"
+            };
+            report.lost.push(format!("topic {name}: its {lost}, unless the topic was deleted"));
             report
                 .changes
                 .push(format!("topic {name} is created for those records, with unlimited retention"));

@@ -106,7 +106,7 @@ impl ShardFiles {
             self.note(if has_files {
                 "its journal ends before its last start"
             } else {
-                "its journal is missing"
+                "its journal is missing (if the broker runs with --meta or --log, stop here and give the same flags)"
             });
         }
         state.lose();

@@ -41,7 +41,7 @@ fn a_topic_that_the_metadata_lost_is_adopted() {
     let report = site.salvage();
     assert_eq!(
         section(&report, "Lost"),
-        ["topic topic-two: its name and configuration, unless the topic was deleted"]
+        ["topic topic-two: its configuration, unless the topic was deleted"]
     );
 
     let broker = site.start();
@@ -82,5 +82,19 @@ fn a_missing_shard_is_begun_anew() {
         assert!(name.starts_with("recovered-"), "{report}");
         broker.run(&format!("echo c | klamm produce {name} -q"));
         assert_eq!(read(&broker, name), "a\nb\nc\n");
+    }
+}
+
+#[test]
+fn the_format_level_stays() {
+    let whole = three_topics();
+    let format = fs::read(whole.path("data/format")).unwrap();
+    for lost in ["data/format", "data/shard-0000"] {
+        let site = whole.copy();
+        fs::remove_file(site.path(lost)).or_else(|_| fs::remove_dir_all(site.path(lost))).unwrap();
+        site.salvage();
+        assert_eq!(fs::read(site.path("data/format")).unwrap(), format, "{lost}");
+        let told = site.start().run("klamm cluster upgrade --dry-run -o json");
+        assert!(told.contains("unchanged"), "{lost}: {told}");
     }
 }
