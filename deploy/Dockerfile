@@ -4,7 +4,7 @@ WORKDIR /klamm
 COPY . .
 # Such as --build-arg FEATURES=sql.
 ARG FEATURES=
-RUN cargo build --release --locked --features "$FEATURES" && cp target/release/klamm /usr/local/bin/
+RUN cargo build --profile dist --locked --features "$FEATURES" && cp target/dist/klamm /usr/local/bin/
 
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/* \

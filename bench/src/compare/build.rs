@@ -52,7 +52,7 @@ fn beside() -> io::Result<PathBuf> {
 }
 
 fn profile(beside: &Path) -> &'static str {
-    if beside.ends_with("release") { "release" } else { "dev" }
+    ["release", "dist"].into_iter().find(|profile| beside.ends_with(profile)).unwrap_or("dev")
 }
 
 /// The broker: this binary, or one that is built now.
