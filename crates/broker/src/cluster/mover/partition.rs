@@ -104,7 +104,12 @@ impl Moving {
             let left = self.step(&self.from, Step::Leave).await?.ok_or(MoveError::Changed)?;
             let end = left.partition.next_offset;
             while next < end && !planted(Bug::MoveForgetsRest) {
-                (next, _) = self.copy(next).await?;
+                let (after, _) = self.copy(next).await?;
+                if after <= next {
+                    // The rest was deleted meanwhile. The next try begins at the log's new start.
+                    return Err(MoveError::Changed);
+                }
+                next = after;
             }
             let reserved_end = if self.in_memory { end + OFFSETS_RESERVED } else { Offset::MAX };
             let serve = Step::Serve { from: left, reserved_end };
