@@ -8,7 +8,8 @@ use crate::script::{PARTITIONS, Script, Told, counts, shared, state, unless_unsu
 with_each_client!(script, without: [Tool::Kafkajs, Tool::Rust]);
 
 fn script(run: &mut Script) -> Told {
-    let how = |instance: &str| -> Value { json!({"instance": instance, "session_ms": 30_000}) };
+    // The session outlasts the longest wait for a client's process to start and join.
+    let how = |instance: &str| -> Value { json!({"instance": instance, "session_ms": 180_000}) };
     run.write(3);
     run.join("a", how("first"))?;
     run.wait(&["a"], "a has all", |s| shared(s, 4));
