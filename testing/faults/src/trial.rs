@@ -49,6 +49,8 @@ pub(crate) struct Trial<'a> {
     refused: bool,
     /// When each partition took records last.
     acked: BTreeMap<Part, Instant>,
+    /// For each partition, how many values wait for their acknowledgement, and since when none of them got one.
+    pending: BTreeMap<Part, (u32, Instant)>,
     silence: Duration,
 }
 
@@ -96,6 +98,7 @@ impl<'a> Trial<'a> {
             last_read_began: None,
             refused: false,
             acked: BTreeMap::new(),
+            pending: BTreeMap::new(),
             silence: Duration::ZERO,
         };
         // Python and its first connection take their time; it is no fault's.
@@ -115,11 +118,19 @@ impl<'a> Trial<'a> {
 
     fn tell(&mut self, mut event: Event) {
         match &mut event {
+            Event::SendInvoke(values) => {
+                self.pending.entry(values.part).or_insert_with(|| (0, Instant::now())).0 += values.count;
+            }
             Event::SendOk { values, .. } => {
                 self.counts.acked += u64::from(values.count);
                 let now = Instant::now();
-                let before = self.acked.insert(values.part, now).unwrap_or(now);
-                self.silence = self.silence.max(now - before);
+                self.acked.insert(values.part, now);
+                if let Some((count, since)) = self.pending.remove(&values.part) {
+                    self.silence = self.silence.max(now - since);
+                    if count > values.count {
+                        self.pending.insert(values.part, (count - values.count, now));
+                    }
+                }
             }
             Event::Poll(poll) if poll.last => {
                 poll.begun = self.last_read_began;
@@ -132,7 +143,7 @@ impl<'a> Trial<'a> {
         self.history.push(event);
     }
 
-    /// The longest time for which a partition took no records, since this was asked last.
+    /// The longest time for which a partition took none of the records that waited for it, since this was asked last.
     pub(crate) fn take_silence(&mut self) -> Duration {
         std::mem::take(&mut self.silence)
     }
