@@ -21,7 +21,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaErr
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 TOPIC, PARTITIONS, WRITERS, RECORDS = "transactions", range(3), 2, 5
-# send_offsets_to_transaction can hang for ever after a broker came back (github.com/confluentinc/librdkafka/issues/5456).
+# send_offsets_to_transaction hangs if its cached coordinator has left the metadata (github.com/confluentinc/librdkafka/issues/5511).
 STUCK_S = 30
 DEADLINE_S = 60
 FAST = {"reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200, "retry.backoff.ms": 20, "log_level": 0}
