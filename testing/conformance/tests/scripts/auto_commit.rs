@@ -28,11 +28,7 @@ fn script(run: &mut Script) -> Told {
     expected.retain(|&(partition, offset)| read.iter().any(|&(of, at)| of == partition && at <= offset));
     assert_eq!(read, expected, "only what came after it");
 
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while run.committed().iter().filter(|(_, offset, _)| *offset == end).count() as i64 != PARTITIONS {
-        assert!(Instant::now() < deadline, "it commits by itself: {:?}", run.committed());
-        sleep(Duration::from_millis(100));
-    }
+    wait_for_commits(run, end);
     run.to("a", "leave", json!({}))?;
     lag(run, probed);
     run.write(2);
@@ -42,9 +38,19 @@ fn script(run: &mut Script) -> Told {
     run.join("b", how)?;
     let states = run.wait(&["b"], "b reads the rest", |s| s[0].records.len() >= 8);
     assert_eq!(sorted(&states), run.written_from(end), "from what was committed on");
+    // Not every library commits its last poll when it leaves.
+    wait_for_commits(run, end + 2);
     run.to("b", "leave", json!({}))?;
     lag(run, probed);
     Ok(())
+}
+
+fn wait_for_commits(run: &mut Script, end: i64) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while run.committed().iter().filter(|(_, offset, _)| *offset == end).count() as i64 != PARTITIONS {
+        assert!(Instant::now() < deadline, "it commits by itself: {:?}", run.committed());
+        sleep(Duration::from_millis(100));
+    }
 }
 
 /// Writes a record to each partition until `a` has read from all: the drivers do not tell when a member has found the ends.

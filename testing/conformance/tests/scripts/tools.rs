@@ -138,7 +138,7 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
 
 /// `line` without what differs by nature: addresses, names, ids, times, folders, the width of columns.
 fn normal(line: &str, address: &str, topic: &str, group: &str, dir: Option<&str>) -> String {
-    let line = line.replace(address, "ADDRESS").replace(topic, "{t}").replace(group, "{g}");
+    let line = with_sorted_keys(line).replace(address, "ADDRESS").replace(topic, "{t}").replace(group, "{g}");
     let line = line.replace(dir.expect("text"), "{d}");
     let mut words: Vec<&str> = line.split_whitespace().collect();
     for i in 0..words.len() {
@@ -147,6 +147,17 @@ fn normal(line: &str, address: &str, topic: &str, group: &str, dir: Option<&str>
         }
     }
     times(&without_folder(&words.join(" ")))
+}
+
+/// The verifiable clients print their events' keys in the order of Java's reflection, which differs from one process to the next.
+fn with_sorted_keys(line: &str) -> String {
+    match serde_json::from_str::<serde_json::Value>(line) {
+        Ok(mut event) if event.get("timestamp").is_some() => {
+            event.sort_all_objects();
+            event.to_string()
+        }
+        _ => line.to_owned(),
+    }
 }
 
 /// The lines of a table about transactions without the columns that differ by nature.
