@@ -6,6 +6,7 @@
 
 use std::{
     io::{self, IoSlice},
+    ops::Range,
     path::Path,
     sync::Arc,
 };
@@ -87,6 +88,15 @@ pub trait File: Send + Sync {
     }
     /// Reads up to `bytes` from `position` on; fewer only at the end of the file.
     async fn read_at(&self, position: u64, bytes: usize) -> io::Result<Bytes>;
+    /// Reads several ranges with one call, and returns their bytes in the same order; fewer only at the end of the file. The results
+    /// may share one buffer, which is freed with the last of them.
+    async fn read_ranges(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        let mut read = Vec::with_capacity(ranges.len());
+        for range in ranges {
+            read.push(self.read_at(range.start, range.end.saturating_sub(range.start) as usize).await?);
+        }
+        Ok(read)
+    }
     /// Makes everything written before the call durable.
     async fn sync_data(&self) -> io::Result<()>;
     /// The file's size in bytes.

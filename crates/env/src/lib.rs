@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "this crate is the adapter that the rule points to")]
 
 mod blocks;
+mod buffer_pool;
 mod busy;
 mod clock;
 mod config_file;
@@ -17,6 +18,7 @@ mod net;
 mod os_disk;
 mod os_net;
 mod process;
+mod range_reader;
 mod throttle;
 mod times;
 pub mod watch;

@@ -3,6 +3,7 @@
 use std::{
     fs, io,
     io::{IoSlice, Write as _},
+    ops::Range,
     os::unix::fs::{FileExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
@@ -13,13 +14,17 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 
-use crate::{Blocks, Counted, Disk, File, FolderLock, OpenMode, Space, Times, folders::Folders};
+use crate::{
+    Blocks, Counted, Disk, File, FolderLock, OpenMode, Space, Times, folders::Folders,
+    range_reader::RangeReader,
+};
 
 /// Files and folders of the operating system.
 #[derive(Debug, Default)]
 pub struct OsDisk {
     folders: Folders,
     syncs: Arc<Times>,
+    reader: RangeReader,
 }
 
 /// The kernel's limit on slices in one call.
@@ -152,14 +157,15 @@ impl Disk for OsDisk {
 
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let (folders, path): (Folders, PathBuf) = (self.folders.clone(), path.to_owned());
-        let syncs = Arc::clone(&self.syncs);
+        let (syncs, reader) = (Arc::clone(&self.syncs), self.reader.clone());
         blocking(move || {
             if mode == OpenMode::Create {
                 // Before there is a file: where no handle is left for the folder, none is made.
                 folders.open(parent(&path))?;
             }
             if mode == OpenMode::Append {
-                return Ok(Arc::new(OsFile { file: Arc::new(open_direct(&path)?), syncs }) as Arc<dyn File>);
+                let file = Arc::new(open_direct(&path)?);
+                return Ok(Arc::new(OsFile { file, syncs, reader }) as Arc<dyn File>);
             }
             let file = fs::OpenOptions::new()
                 .read(true)
@@ -173,7 +179,7 @@ impl Disk for OsDisk {
                 OpenMode::Write => rustix::fs::fadvise(&file, 0, None, Advice::Random)?,
                 OpenMode::Read | OpenMode::Append => {}
             }
-            Ok(Arc::new(OsFile { file: Arc::new(file), syncs }) as Arc<dyn File>)
+            Ok(Arc::new(OsFile { file: Arc::new(file), syncs, reader }) as Arc<dyn File>)
         })
         .await
     }
@@ -225,6 +231,7 @@ impl FolderLock for OsLock {}
 struct OsFile {
     file: Arc<fs::File>,
     syncs: Arc<Times>,
+    reader: RangeReader,
 }
 
 fn sync_data(file: &fs::File, syncs: &Times) -> io::Result<()> {
@@ -281,6 +288,10 @@ impl File for OsFile {
             Ok(Bytes::from(buffer))
         })
         .await
+    }
+
+    async fn read_ranges(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        self.reader.read(&self.file, ranges).await
     }
 
     async fn sync_data(&self) -> io::Result<()> {

@@ -337,6 +337,17 @@ impl File for Handle {
         Ok(Bytes::copy_from_slice(&all[from..all.len().min(from.saturating_add(bytes))]))
     }
 
+    async fn read_ranges(&self, ranges: &[std::ops::Range<u64>]) -> io::Result<Vec<Bytes>> {
+        begin(&self.disk, self.generation, Op::Read, &self.path).await?;
+        let content = self.content.lock();
+        let all = content.bytes();
+        let within = |position: u64| position.min(all.len() as u64) as usize;
+        Ok(ranges
+            .iter()
+            .map(|range| Bytes::copy_from_slice(&all[within(range.start)..within(range.end)]))
+            .collect())
+    }
+
     async fn sync_data(&self) -> io::Result<()> {
         let before = self.content.lock().written();
         begin(&self.disk, self.generation, Op::Sync, &self.path).await?;

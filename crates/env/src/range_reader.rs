@@ -1,0 +1,176 @@
+//! Reads many ranges of a file into one pooled buffer.
+//!
+//! Ranges in the page cache are copied by the calling task (`RWF_NOWAIT`): a hand-off to another thread costs more than copying a
+//! small batch. From the first range that would wait for the device, one blocking task reads the rest. Only that task reports errors
+//! and the end of the file, because kernels and file systems disagree on what a failed `RWF_NOWAIT` returns.
+
+use std::{fs, io, num::NonZeroU64, ops::Range, os::unix::fs::FileExt as _, sync::Arc};
+
+use bytes::Bytes;
+use rustix::fs::Advice;
+use tokio::sync::Semaphore;
+
+use crate::buffer_pool::{Buffer, BufferPool};
+
+/// How much is copied before other tasks may run.
+const YIELD_BYTES: usize = 512 << 10;
+/// A read below this size is not worth a yield of its own.
+const SMALL_READ_BYTES: usize = 32 << 10;
+/// A system call takes about as long as copying so many bytes.
+const CALL_BYTES: usize = 4 << 10;
+/// How many calls may wait for the device at a time. Syncs share its queue with them.
+const COLD_READS_MAX: usize = 8;
+/// Ranges up to this size are announced to the kernel, which then reads them in parallel. Larger ones are left to its read-ahead,
+/// which caches them in large folios that are cheaper to copy from.
+const ADVISED_BYTES_MAX: usize = 64 << 10;
+
+/// What the files of a disk share for reading ranges. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct RangeReader {
+    pool: BufferPool,
+    cold_reads: Arc<Semaphore>,
+}
+
+/// A range of the file, and its place in the buffer.
+struct Target {
+    position: u64,
+    at: usize,
+    bytes: usize,
+    filled: usize,
+}
+
+impl Target {
+    fn missing(&self) -> usize {
+        self.bytes - self.filled
+    }
+
+    /// The position in the file of the first missing byte, and the buffer for the missing bytes.
+    fn rest<'a>(&self, buffer: &'a mut Buffer) -> (u64, &'a mut [u8]) {
+        let memory: &mut [u8] = buffer.as_mut();
+        (self.position + self.filled as u64, &mut memory[self.at + self.filled..self.at + self.bytes])
+    }
+}
+
+impl Default for RangeReader {
+    fn default() -> Self {
+        Self { pool: BufferPool::default(), cold_reads: Arc::new(Semaphore::new(COLD_READS_MAX)) }
+    }
+}
+
+impl RangeReader {
+    /// See [`crate::File::read_ranges`].
+    pub(crate) async fn read(&self, file: &Arc<fs::File>, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        let (mut targets, mut total) = (Vec::with_capacity(ranges.len()), 0);
+        for range in ranges {
+            let bytes = range.end.saturating_sub(range.start) as usize;
+            targets.push(Target { position: range.start, at: total, bytes, filled: 0 });
+            total += bytes;
+        }
+        let mut buffer = self.pool.take(total);
+        if !read_cached(file, &mut buffer, &mut targets).await {
+            let permit = Arc::clone(&self.cold_reads).acquire_owned().await.map_err(io::Error::other)?;
+            let file = Arc::clone(file);
+            let task = tokio::task::spawn_blocking(move || {
+                let _permit = permit;
+                read_cold(&file, &mut buffer, &mut targets).map(|()| (buffer, targets))
+            });
+            (buffer, targets) = task.await.map_err(io::Error::other)??;
+        }
+        let bytes = Bytes::from_owner(buffer);
+        Ok(targets.iter().map(|target| bytes.slice(target.at..target.at + target.filled)).collect())
+    }
+}
+
+/// Fills targets from the page cache, up to the first miss. Returns whether all are filled.
+async fn read_cached(file: &fs::File, buffer: &mut Buffer, targets: &mut [Target]) -> bool {
+    let mut copied = 0;
+    for target in targets {
+        while target.missing() > 0 {
+            if copied >= YIELD_BYTES {
+                tokio::task::yield_now().await;
+                copied = 0;
+            }
+            let (position, rest) = target.rest(buffer);
+            let wanted = rest.len().min(YIELD_BYTES);
+            let read = read_nowait(file, position, &mut rest[..wanted]);
+            target.filled += read;
+            if read < wanted {
+                return false;
+            }
+            copied += read + CALL_BYTES;
+        }
+    }
+    // A caller that reads in a loop must not keep its thread. Small reads yield when the task's budget is used up.
+    if copied >= SMALL_READ_BYTES {
+        tokio::task::yield_now().await;
+    } else {
+        tokio::task::coop::consume_budget().await;
+    }
+    true
+}
+
+/// Returns how many bytes were read without waiting; 0 after any error.
+#[cfg(target_os = "linux")]
+fn read_nowait(file: &fs::File, position: u64, into: &mut [u8]) -> usize {
+    let flags = rustix::io::ReadWriteFlags::NOWAIT;
+    rustix::io::preadv2(file, &mut [io::IoSliceMut::new(into)], position, flags).unwrap_or(0)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_nowait(_: &fs::File, _: u64, _: &mut [u8]) -> usize {
+    0
+}
+
+/// Fills the targets as far as the file reaches. Blocks.
+fn read_cold(file: &fs::File, buffer: &mut Buffer, targets: &mut [Target]) -> io::Result<()> {
+    let missing = targets.iter().filter(|target| target.missing() > 0);
+    for target in missing.skip(1).filter(|target| target.bytes <= ADVISED_BYTES_MAX) {
+        let bytes = NonZeroU64::new(target.bytes as u64);
+        // Only a hint: the read below reports what is wrong.
+        let _ = rustix::fs::fadvise(file, target.position, bytes, Advice::WillNeed);
+    }
+    for target in targets {
+        while target.missing() > 0 {
+            let (position, rest) = target.rest(buffer);
+            match file.read_at(rest, position) {
+                Ok(0) => break,
+                Ok(read) => target.filled += read,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn ranges_are_the_same_from_the_page_cache_and_from_the_device() {
+        const END: u64 = 2_000_000;
+        let folder = klamm_testing::TempDir::new();
+        let content: Vec<u8> = (0..END).map(|at| (at % 251) as u8).collect();
+        fs::write(folder.file("file"), &content).unwrap();
+        let file = Arc::new(fs::File::open(folder.file("file")).unwrap());
+        file.sync_all().unwrap();
+        let reader = RangeReader::default();
+        let inside = vec![5..100, 90..90, 50..1_300_000, 1_900_000..1_916_000, 0..1];
+        // The buffer is reused, and its previous contents must not show beyond the end of the file.
+        let beyond = vec![7..1_200_000, END - 10..END + 100_000, END + 5..END + 9, 3..4];
+        for is_cold in [false, true] {
+            for ranges in [&inside, &beyond] {
+                if is_cold {
+                    rustix::fs::fadvise(&*file, 0, None, Advice::DontNeed).unwrap();
+                }
+                let read = reader.read(&file, ranges).await.unwrap();
+                assert_eq!(read.len(), ranges.len());
+                for (range, bytes) in ranges.iter().zip(read) {
+                    let expected = &content[range.start.min(END) as usize..range.end.min(END) as usize];
+                    assert!(bytes[..] == *expected, "{range:?}, cold: {is_cold}");
+                }
+            }
+        }
+    }
+}
