@@ -7,7 +7,7 @@
 //! and stages them in the `writer`. `flush` writes what is `staged` and makes it durable, many entries with one `fdatasync`.
 //! `preallocation` keeps as much space ahead of the writer as `ahead` says. `catalog` and `keys` are the index in
 //! memory, which can be rebuilt. `driver`, `segments` and `snapshots` implement the three traits of `klamm-store`.
-//! `merge` writes what is needed of several segments into one. `read` fetches bytes. [`offline`] reads and
+//! `merge` writes what is needed of several segments into one. `read` fetches bytes, in the ranges that `coalesce` plans. [`offline`] reads and
 //! encodes single files for repairs.
 //!
 //! Invariants: A file is named `<first slot>.log` only when its header is durable. A put is answered with Ok only
@@ -19,6 +19,7 @@
 
 mod ahead;
 mod catalog;
+mod coalesce;
 mod driver;
 mod error;
 mod flush;

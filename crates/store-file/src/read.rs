@@ -1,4 +1,4 @@
-//! Fetches bytes: entries with read-ahead, neighbouring batches with one read, index blocks through a cache. Only the
+//! Fetches bytes: entries with read-ahead, the batches of a file with one call, index blocks through a cache. Only the
 //! read itself copies bytes.
 
 use std::{
@@ -19,14 +19,14 @@ use quick_cache::{
     sync::{Cache, DefaultLifecycle},
 };
 
-use crate::{FileStore, Options, error::is_scarce};
+use crate::{
+    FileStore, Options,
+    coalesce::{FileRead, Want, coalesce},
+    error::is_scarce,
+};
 
 /// Entries are read in chunks of this size.
 const AHEAD_BYTES: u64 = 1 << 20;
-/// Neighbours are read together when no more bytes than these lie between them: copying them costs less than a call.
-const GAP_BYTES_MAX: u64 = 16 << 10;
-/// No more than this is read with one call, unless one batch is larger.
-const READ_BYTES_MAX: u64 = 4 << 20;
 const READS_AT_ONCE: usize = 8;
 /// The mean size of index blocks that the cache is laid out for.
 const BLOCK_BYTES_GUESS: u64 = 1 << 10;
@@ -63,14 +63,6 @@ pub(crate) enum Missing {
     /// For now: there was nothing to open it with.
     Scarce(String),
     Io(String),
-}
-
-/// A batch to read.
-struct Want {
-    id: SegmentId,
-    position: u64,
-    bytes: u64,
-    number: usize,
 }
 
 impl Reader {
@@ -207,25 +199,8 @@ impl FileStore {
 
     /// The bytes of batches, in the given order.
     pub(crate) async fn batches(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
-        let mut wants = self.wants(batches)?;
-        wants.sort_unstable_by_key(|want| (want.id, want.position));
-        let mut groups: Vec<(u64, u64, Vec<Want>)> = Vec::new();
-        for want in wants {
-            let end = want.position + want.bytes;
-            match groups.last_mut() {
-                Some((from, until, group))
-                    if group[0].id == want.id
-                        && want.position <= *until + GAP_BYTES_MAX
-                        && end.saturating_sub(*from) <= READ_BYTES_MAX =>
-                {
-                    *until = end.max(*until);
-                    group.push(want);
-                }
-                _ => groups.push((want.position, end, vec![want])),
-            }
-        }
         let reads: Vec<_> =
-            groups.into_iter().map(|(from, until, group)| self.read_group(from, until, group)).collect();
+            coalesce(self.wants(batches)?).into_iter().map(|read| self.read_file(read)).collect();
         let groups: Vec<Vec<(usize, Bytes)>> =
             futures_util::stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
         let mut values = vec![Value::new(); batches.len()];
@@ -260,30 +235,25 @@ impl FileStore {
         Ok(wants)
     }
 
-    async fn read_group(
-        &self,
-        from: u64,
-        until: u64,
-        group: Vec<Want>,
-    ) -> Result<Vec<(usize, Bytes)>, SegmentError> {
-        let id = group[0].id;
+    /// The batches of one call, each with its number.
+    async fn read_file(&self, read: FileRead) -> Result<Vec<(usize, Bytes)>, SegmentError> {
+        let FileRead { id, ranges, wants, .. } = read;
         let file = self.handle(id).await.map_err(|missing| segment_error(id, missing))?;
-        let read = file.read_at(from, (until - from) as usize).await;
-        let bytes = read.map_err(|error| {
-            SegmentError::Io(format!(
-                "cannot read {} at byte {from}: {error}",
-                self.shared.segment_path(id).display()
-            ))
+        let pieces = file.read_ranges(&ranges).await.map_err(|error| {
+            let (path, from) = (self.shared.segment_path(id), ranges[0].start);
+            SegmentError::Io(format!("cannot read {} at byte {from}: {error}", path.display()))
         })?;
-        if bytes.len() as u64 != until - from {
-            let what = format!("the file ends before byte {until}");
-            return Err(SegmentError::Damaged { id, what });
+        for (range, piece) in ranges.iter().zip(&pieces) {
+            if piece.len() as u64 != range.end - range.start {
+                let what = format!("the file ends before byte {}", range.end);
+                return Err(SegmentError::Damaged { id, what });
+            }
         }
-        let slice = |want: Want| {
-            let at = (want.position - from) as usize;
-            (want.number, bytes.slice(at..at + want.bytes as usize))
+        let slice = |(range, want): (usize, Want)| {
+            let at = (want.position - ranges[range].start) as usize;
+            (want.number, pieces[range].slice(at..at + want.bytes as usize))
         };
-        Ok(group.into_iter().map(slice).collect())
+        Ok(wants.into_iter().map(slice).collect())
     }
 }
 
