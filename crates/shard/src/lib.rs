@@ -32,8 +32,8 @@ pub use image::{Image, ImageView};
 pub use inspection::{Inspected, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication};
 pub use partitions::{
-    Compacted, CompactionPlan, Dirt, EraseError, Fetched, PartitionView, Partitions, PartitionsView,
-    ReadError, Room, SegmentFigures, TimestampQuery, Waiter, Watermarks,
+    Compacted, CompactionPlan, Dirt, EraseError, Fetched, PartitionRead, PartitionView, Partitions,
+    PartitionsView, ReadError, Room, SegmentFigures, TimestampQuery, Waiter, Watermarks, read_partitions,
 };
 pub use runtime::ShardConfig;
 pub use view::{Placed, Published, Served, View};

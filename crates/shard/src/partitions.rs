@@ -3,6 +3,8 @@
 
 mod compacting;
 mod erasure;
+mod fetch;
+mod fetch_plan;
 mod held;
 mod partition;
 mod policy;
@@ -21,6 +23,8 @@ use parking_lot::{Mutex, RwLock};
 pub use compacting::{Compacted, CompactionPlan, Dirt};
 pub use erasure::EraseError;
 pub(crate) use erasure::LiveOffsets;
+pub use fetch::read_partitions;
+pub use fetch_plan::PartitionRead;
 pub use held::SegmentFigures;
 pub use partition::{PartitionView, Watermarks};
 pub use read::{Fetched, ReadError, Room, TimestampQuery};

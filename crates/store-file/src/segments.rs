@@ -121,6 +121,10 @@ impl Segments for FileStore {
         self.batches(batches).await
     }
 
+    fn is_interleaved(&self) -> bool {
+        true
+    }
+
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
         self.merge_segments(merge).await
     }

@@ -250,6 +250,11 @@ pub trait Segments: Send + Sync + 'static {
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError>;
     /// The bytes of batches, in the given order. Neighbours are read together where that pays.
     async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError>;
+    /// Whether batches lie in the order in which they were written, with partitions mixed. A fetch then passes the batches of all
+    /// its partitions to one [`Segments::read`]. Otherwise it reads each partition with a call of its own, several at a time.
+    fn is_interleaved(&self) -> bool {
+        false
+    }
     /// Merges neighbouring segments into one that contains only the batches that are still needed. The
     /// journal must no longer need any of their slots. The new segment is durable when this returns. The
     /// inputs stay readable until they are deleted. If no batch is needed, nothing is written, and the result

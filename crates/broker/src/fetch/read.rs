@@ -6,13 +6,15 @@ use bytes::Bytes;
 use klamm_model::{ShardId, TopicId};
 use klamm_partition::{AbortedTransaction, Phase};
 use klamm_protocol::ErrorCode;
-use klamm_shard::{PartitionView, ReadError, Room, Waiter, Watermarks};
+use klamm_shard::{
+    Fetched, PartitionRead, PartitionView, ReadError, Room, Waiter, Watermarks, read_partitions,
+};
 
 use crate::{
     Broker, PartitionShard,
     auth::authorizer::Operation,
     fetch::{
-        filtered::{Range, Selection},
+        filtered::{Range, Selection, without_empty_batches},
         sessions::{PartitionKey, Wanted, WantedPartitions},
     },
     observability::traffic::Direction,
@@ -211,7 +213,37 @@ fn find(incoming: &Incoming, key: &PartitionKey, wanted: &Wanted) -> Result<Read
     Ok(Readable { id: located.shard_id, shard: located.shard, view })
 }
 
-/// Reads in order, until the response is full. The first batch of the first partition that has one comes whole. `known` is what the client
+/// Reads the records that a client selects, one partition after the other. `known` has the place of each, and the offset that the
+/// client asked for.
+async fn read_selected(
+    selection: &Selection,
+    reads: &[PartitionRead<'_>],
+    known: &[(usize, i64)],
+    bytes_max: usize,
+    passed: &mut Passed,
+) -> Vec<Result<Fetched, ReadError>> {
+    // Each partition has its share, so that one with little for the client does not hold up the others.
+    let share = (SCANNED_BYTES_MAX / reads.len().max(1)).max(SCANNED_BYTES_MIN);
+    let mut results = Vec::with_capacity(reads.len());
+    let mut left = Room { stored_bytes: STORED_BYTES_MAX, ..Room::from(bytes_max) };
+    for (read, &(place, known)) in reads.iter().zip(known) {
+        let room = Room { bytes: left.bytes.min(read.bytes_max), end: read.end, ..left };
+        let range = Range { from: read.offset, known, room, at_least_one: !passed.has_records };
+        let selected = selection.read(read.partitions, read.view, range, share).await;
+        results.push(selected.map(|selected| {
+            passed.has_records |= selected.has_records;
+            if selected.fetched.end > read.offset {
+                passed.ends.push((place, selected.fetched.end));
+            }
+            left.bytes = left.bytes.saturating_sub(selected.fetched.bytes);
+            left.stored_bytes = left.stored_bytes.saturating_sub(selected.fetched.stored_bytes);
+            selected.fetched
+        }));
+    }
+    results
+}
+
+/// Reads until the response is full. The first batch of the first partition that has one comes whole. `known` is what the client
 /// asked for; it may have been read further already.
 async fn read(
     selection: Option<&Selection>,
@@ -220,54 +252,41 @@ async fn read(
     bounds: &Bounds,
     passed: &mut Passed,
 ) -> (Vec<Outcome>, Vec<Volume>) {
-    // Each partition has its share, so that one with little for the client does not hold up the others.
-    let share = (SCANNED_BYTES_MAX / found.len().max(1)).max(SCANNED_BYTES_MIN);
-    let mut results = Vec::with_capacity(found.len());
-    let mut left = Room { stored_bytes: STORED_BYTES_MAX, ..Room::from(bounds.bytes_max) };
-    let mut volumes = Vec::new();
-    let mut nothing_yet = true;
+    let (mut reads, mut asked, mut snapshots) = (Vec::new(), Vec::new(), Vec::new());
     for (place, (found, wanted)) in found.iter().zip(wanted.values()).enumerate() {
-        let readable = match found {
-            Ok(readable) => readable,
+        let Ok(Readable { shard, view, .. }) = found else { continue };
+        // From before the read, and the high watermark from after it: no record of the answer lies outside of them.
+        let (before, transactions) = (view.watermarks(), bounds.committed.then(|| view.transactions()));
+        let end = if bounds.committed { before.last_stable_offset } else { i64::MAX };
+        let bytes_max = wanted.bytes_max.max(0).unsigned_abs() as usize;
+        reads.push(PartitionRead { partitions: &shard.view, view, offset: wanted.offset, end, bytes_max });
+        asked.push((place, known[place].offset));
+        snapshots.push((before, transactions));
+    }
+    let fetched: Vec<Result<Fetched, ReadError>> = match selection {
+        Some(selection) => read_selected(selection, &reads, &asked, bounds.bytes_max, passed).await,
+        None => {
+            let fetched = read_partitions(&reads, bounds.bytes_max, STORED_BYTES_MAX).await;
+            fetched.into_iter().map(|fetched| fetched.map(without_empty_batches)).collect()
+        }
+    };
+    let mut fetched = fetched.into_iter().zip(snapshots);
+    let (mut results, mut volumes) = (Vec::with_capacity(found.len()), Vec::new());
+    for (place, (found, wanted)) in found.iter().zip(wanted.values()).enumerate() {
+        let view = match found {
+            Ok(readable) => &readable.view,
             Err(error) => {
                 results.push(Outcome::error(place, *error));
                 continue;
             }
         };
-        let view = &readable.view;
-        // From before the read, and the high watermark from after it: no record of the answer lies outside of them.
-        let (before, transactions) = (view.watermarks(), bounds.committed.then(|| view.transactions()));
-        let bytes = left.bytes.min(wanted.bytes_max.max(0).unsigned_abs() as usize);
-        let end = if bounds.committed { before.last_stable_offset } else { i64::MAX };
-        let room = Room { bytes, end, ..left };
-        let read = match selection {
-            Some(selection) => {
-                let (from, known) = (wanted.offset, known[place].offset);
-                let range = Range { from, known, room, at_least_one: nothing_yet };
-                let selected = selection.read(&readable.shard.view, view, range, share).await;
-                selected.map(|selected| {
-                    passed.has_records |= selected.has_records;
-                    nothing_yet &= !selected.has_records;
-                    if selected.fetched.end > from {
-                        passed.ends.push((place, selected.fetched.end));
-                    }
-                    selected.fetched
-                })
-            }
-            None => {
-                let fetched = readable.shard.view.read(view, wanted.offset, room, nothing_yet).await;
-                nothing_yet &= fetched.as_ref().is_ok_and(|fetched| fetched.bytes == 0);
-                fetched.map(crate::fetch::filtered::without_empty_batches)
-            }
-        };
+        let (read, (before, transactions)) = fetched.next().expect("each readable partition was read");
         match read {
             Ok(fetched) => {
                 if fetched.bytes > 0 {
                     let offsets = fetched.end - known[place].offset;
                     volumes.push(Volume { topic: view.id.topic, bytes: fetched.bytes, offsets });
                 }
-                left.bytes = left.bytes.saturating_sub(fetched.bytes);
-                left.stored_bytes = left.stored_bytes.saturating_sub(fetched.stored_bytes);
                 let (after, log_start) = (view.watermarks(), before.log_start);
                 let aborted = match transactions {
                     Some(transactions) if fetched.bytes > 0 => {

@@ -7,12 +7,15 @@ use klamm_records::{
     BatchBuilder, Compression, DecompressCap, Limits, TimestampOffset, first_at_or_after, max_timestamp,
     single, validate,
 };
-use klamm_store::{BatchAt, Extent, SegmentError, SegmentId, flatten};
+use klamm_store::{BatchAt, Extent, SegmentError, SegmentId, Value, flatten};
 
 use super::{PartitionView, Partitions, state::Source};
+use crate::Served;
 
 /// How often a read is begun again because a file was sealed or trimmed under it.
 const TRIES_MAX: u32 = 8;
+/// How many bytes are checked before other tasks may run.
+const YIELD_BYTES: usize = 512 << 10;
 
 /// Whole batches from a partition.
 #[derive(Debug, Clone, Default)]
@@ -68,6 +71,54 @@ pub enum TimestampQuery {
     Max,
 }
 
+/// Where the batches of a read are.
+pub(super) enum Located {
+    /// No store is needed.
+    Done(Result<Fetched, ReadError>),
+    /// In the store.
+    Stored {
+        /// As many as there is room for, which may be none.
+        batches: Vec<BatchAt>,
+        /// How many index entries were decoded to find them.
+        decoded: usize,
+    },
+}
+
+/// Checks batches from a store. It yields now and then, so that a reader of old data does not hold up producers.
+#[derive(Default)]
+pub(super) struct Verifier {
+    bytes_since_yield: usize,
+}
+
+impl Verifier {
+    /// Checks the values that a store returned for these batches.
+    pub(super) async fn verify(
+        &mut self,
+        batches: &[BatchAt],
+        values: Vec<Value>,
+    ) -> Result<Fetched, SegmentError> {
+        let mut fetched = Fetched { pieces: Vec::with_capacity(batches.len()), ..Fetched::default() };
+        for (value, batch) in values.into_iter().zip(batches) {
+            if self.bytes_since_yield >= YIELD_BYTES {
+                tokio::task::yield_now().await;
+                self.bytes_since_yield = 0;
+            }
+            let bytes = flatten(value);
+            if !is_whole(batch, &bytes) {
+                let what = format!("the batch at offset {} does not match its checksum", batch.base_offset);
+                let id = batch.segment().unwrap_or(SegmentId::sealed(klamm_model::Slot(0)));
+                return Err(SegmentError::Damaged { id, what });
+            }
+            self.bytes_since_yield += bytes.len();
+            fetched.bytes += bytes.len();
+            fetched.end = batch.last_offset + 1;
+            fetched.pieces.push(bytes);
+        }
+        fetched.stored_bytes = fetched.bytes;
+        Ok(fetched)
+    }
+}
+
 impl Partitions {
     /// Batches from the one that contains `offset` on, as many as there is room for; the first comes whole even if it is
     /// larger, when `at_least_one`. At the end of the log: nothing.
@@ -78,46 +129,13 @@ impl Partitions {
         room: impl Into<Room>,
         at_least_one: bool,
     ) -> Result<Fetched, ReadError> {
-        let Room { bytes: bytes_max, stored_bytes, end } = room.into();
-        let stored_max = bytes_max.min(stored_bytes);
+        let room: Room = room.into();
         let (mut last, mut healed) = (String::new(), false);
         for _ in 0..TRIES_MAX {
-            let source = view.state.lock().locate(offset, end, bytes_max);
-            let batches = match source {
-                Source::OutOfRange => return Err(ReadError::OutOfRange),
-                Source::Dropped => return Err(ReadError::Dropped),
-                Source::End => return Ok(Fetched::default()),
-                Source::Tail(batches) => {
-                    let mut fetched = Fetched::default();
-                    for (last_offset, served) in batches {
-                        let bytes = served.first.len() + served.second.len();
-                        if fetched.bytes + bytes > bytes_max && !(at_least_one && fetched.bytes == 0) {
-                            break;
-                        }
-                        fetched.bytes += bytes;
-                        fetched.end = last_offset + 1;
-                        fetched.pieces.push(served.first);
-                        if !served.second.is_empty() {
-                            fetched.pieces.push(served.second);
-                        }
-                    }
-                    return Ok(fetched);
-                }
-                Source::Open(_) | Source::Sealed(..) if stored_max == 0 && !at_least_one => {
-                    return Ok(Fetched::default());
-                }
-                Source::Open(batches) => Ok(batches),
-                Source::Sealed(id, extent) => self.index(id, &extent).await.map(|mut batches| {
-                    batches.retain(|batch| batch.last_offset >= offset && batch.base_offset < end);
-                    batches
-                }),
-            };
-            let read = match batches {
-                Ok(batches) if batches.is_empty() => return Ok(trailing_gap(view, offset, end)),
-                Ok(mut batches) => {
-                    limit(&mut batches, stored_max, at_least_one);
-                    self.bytes_of(&batches).await
-                }
+            let read = match self.locate(view, offset, room, at_least_one).await {
+                Ok(Located::Done(result)) => return result,
+                Ok(Located::Stored { batches, .. }) if batches.is_empty() => return Ok(Fetched::default()),
+                Ok(Located::Stored { batches, .. }) => self.bytes_of(&batches).await,
                 Err(error) => Err(error),
             };
             match read {
@@ -130,16 +148,45 @@ impl Partitions {
                 {
                     healed = true;
                 }
-                Err(error) => {
-                    if view.is_news(offset) {
-                        let PartitionId { topic, index } = view.id;
-                        tracing::error!(topic_id = %topic, partition = index, offset, %error, "stored records can't be read");
-                    }
-                    return Err(ReadError::Storage(error.to_string()));
-                }
+                Err(error) => return Err(unreadable(view, offset, &error)),
             }
         }
         Err(ReadError::Storage(last))
+    }
+
+    /// Finds what [`Partitions::read`] returns. Of the store, it reads only an index.
+    pub(super) async fn locate(
+        &self,
+        view: &PartitionView,
+        offset: Offset,
+        room: Room,
+        at_least_one: bool,
+    ) -> Result<Located, SegmentError> {
+        let Room { bytes: bytes_max, stored_bytes, end } = room;
+        let stored_max = bytes_max.min(stored_bytes);
+        let source = view.state.lock().locate(offset, end, bytes_max);
+        let mut batches = match source {
+            Source::OutOfRange => return Ok(Located::Done(Err(ReadError::OutOfRange))),
+            Source::Dropped => return Ok(Located::Done(Err(ReadError::Dropped))),
+            Source::End => return Ok(Located::Done(Ok(Fetched::default()))),
+            Source::Tail(batches) => {
+                return Ok(Located::Done(Ok(from_tail(batches, bytes_max, at_least_one))));
+            }
+            Source::Open(_) | Source::Sealed(..) if stored_max == 0 && !at_least_one => {
+                return Ok(Located::Stored { batches: Vec::new(), decoded: 0 });
+            }
+            Source::Open(batches) => batches,
+            Source::Sealed(id, extent) => self.index(id, &extent).await?,
+        };
+        let decoded = batches.len();
+        batches.retain(|batch| batch.last_offset >= offset && batch.base_offset < end);
+        if batches.is_empty() {
+            return Ok(Located::Done(Ok(trailing_gap(view, offset, end))));
+        }
+        batches.truncate(fitting(&batches, stored_max).max(usize::from(at_least_one)));
+        // A fetch holds the batches of all its partitions at once.
+        batches.shrink_to_fit();
+        Ok(Located::Stored { batches, decoded })
     }
 
     /// The batches of an extent, and perhaps some before them.
@@ -150,20 +197,8 @@ impl Partitions {
     }
 
     async fn bytes_of(&self, batches: &[BatchAt]) -> Result<Fetched, SegmentError> {
-        let mut fetched = Fetched::default();
-        for (value, batch) in self.segments.read(batches).await?.into_iter().zip(batches) {
-            let bytes = flatten(value);
-            if !is_whole(batch, &bytes) {
-                let what = format!("the batch at offset {} does not match its checksum", batch.base_offset);
-                let id = batch.segment().unwrap_or(SegmentId::sealed(klamm_model::Slot(0)));
-                return Err(SegmentError::Damaged { id, what });
-            }
-            fetched.bytes += bytes.len();
-            fetched.end = batch.last_offset + 1;
-            fetched.pieces.push(bytes);
-        }
-        fetched.stored_bytes = fetched.bytes;
-        Ok(fetched)
+        let values = self.segments.read(batches).await?;
+        Verifier::default().verify(batches, values).await
     }
 
     /// Finds a record by time; with the leader epoch in which it was written. Compressed batches are read up to `cap`.
@@ -275,6 +310,33 @@ impl Partitions {
     }
 }
 
+/// The batches of the tail that fit.
+fn from_tail(batches: Vec<(Offset, Served)>, bytes_max: usize, at_least_one: bool) -> Fetched {
+    let mut fetched = Fetched::default();
+    for (last_offset, served) in batches {
+        let bytes = served.first.len() + served.second.len();
+        if fetched.bytes + bytes > bytes_max && !(at_least_one && fetched.bytes == 0) {
+            break;
+        }
+        fetched.bytes += bytes;
+        fetched.end = last_offset + 1;
+        fetched.pieces.push(served.first);
+        if !served.second.is_empty() {
+            fetched.pieces.push(served.second);
+        }
+    }
+    fetched
+}
+
+/// The error for a reader. It is logged once, however often the reader tries again.
+pub(super) fn unreadable(view: &PartitionView, offset: Offset, error: &SegmentError) -> ReadError {
+    if view.is_news(offset) {
+        let PartitionId { topic, index } = view.id;
+        tracing::error!(topic_id = %topic, partition = index, offset, %error, "stored records can't be read");
+    }
+    ReadError::Storage(error.to_string())
+}
+
 /// What is read where a fork's layer has no batch from `offset` on, because compaction removed them before the fork was made: a
 /// batch without records, which takes the reader to the layer's end.
 fn trailing_gap(view: &PartitionView, offset: Offset, end: Offset) -> Fetched {
@@ -296,13 +358,12 @@ pub(super) fn is_whole(batch: &BatchAt, bytes: &Bytes) -> bool {
     })
 }
 
-/// Cuts batches to a size.
-fn limit(batches: &mut Vec<BatchAt>, bytes_max: usize, at_least_one: bool) {
+/// How many of the first batches have at most `bytes_max` together.
+pub(super) fn fitting(batches: &[BatchAt], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let mut fits = |batch: &BatchAt| {
         bytes += batch.bytes as usize;
         bytes <= bytes_max
     };
-    let keep = batches.iter().take_while(|batch| fits(batch)).count();
-    batches.truncate(keep.max(usize::from(at_least_one)));
+    batches.iter().take_while(|batch| fits(batch)).count()
 }

@@ -407,6 +407,9 @@ impl Segments for Grudging {
     async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
         self.inner.read(batches).await
     }
+    fn is_interleaved(&self) -> bool {
+        self.inner.is_interleaved()
+    }
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
         self.refuse()?;
         self.inner.merge(merge).await

@@ -35,8 +35,12 @@ fn an_answer_has_a_bounded_part_of_it_and_the_next_goes_on() {
         answer.responses[0].partitions.iter().map(|p| records(p).len()).collect::<Vec<_>>()
     };
     assert!(5 * value.len() < STORED_BYTES_MAX && STORED_BYTES_MAX < 6 * value.len());
-    assert_eq!(counts([0, 0, 0]), [4, 1, 0]);
-    assert_eq!(counts([4, 1, 0]), [0, 3, 2]);
+    assert_eq!(
+        counts([0, 0, 0]),
+        [3, 1, 1],
+        "a batch for each partition, and the rest in the order of the file"
+    );
+    assert_eq!(counts([3, 1, 1]), [1, 3, 1]);
     assert_eq!(counts([4, 4, 2]), [0, 0, 2]);
     assert_eq!(counts([0, 0, 3]), [4, 1, 1], "what is in memory has room of its own");
 }
