@@ -2,7 +2,14 @@
 //! request; a block that is being read is waited for, not read again. Whoever reads from one block to the next gets the following
 //! ones ahead of time.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
 use klamm_store::{BlobError, Blobs};
@@ -42,6 +49,9 @@ pub struct BlockCache {
     blocks: Cache<Place, Block, Bytewise>,
     /// How many more blocks may be read ahead: a quarter of the cache is for them.
     ahead: Arc<Semaphore>,
+    /// Of readers only. The inner cache's counters miss `peek`, and count the look-ups of read-ahead.
+    hits: AtomicU64,
+    misses: AtomicU64,
 }
 
 /// Why bytes could not be had.
@@ -75,12 +85,13 @@ impl BlockCache {
         let options = options.build().expect("all of it is set");
         let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
         let blocks = Cache::with_options(options, Bytewise, hasher, lifecycle);
-        Arc::new(Self { blocks, ahead: Arc::new(Semaphore::new(room as usize / 4)) })
+        let ahead = Arc::new(Semaphore::new(room as usize / 4));
+        Arc::new(Self { blocks, ahead, hits: AtomicU64::new(0), misses: AtomicU64::new(0) })
     }
 
     /// How often a block was there that was wanted, and how often it was not.
     pub fn hits_and_misses(&self) -> (u64, u64) {
-        (self.blocks.hits(), self.blocks.misses())
+        (self.hits.load(Relaxed), self.misses.load(Relaxed))
     }
 
     /// Bytes of a value.
@@ -161,7 +172,12 @@ impl BlockCache {
         let (mut blocks, mut claimed) = (Vec::new(), Vec::new());
         for number in numbers {
             let place = (Arc::clone(name), number);
-            let found = match self.blocks.peek(&place) {
+            let cached = self.blocks.peek(&place);
+            if ahead.is_none() {
+                let counter = if cached.is_some() { &self.hits } else { &self.misses };
+                counter.fetch_add(1, Relaxed);
+            }
+            let found = match cached {
                 Some(block) => Ok(block),
                 None => self.blocks.get_value_or_guard_async(&place).await,
             };
@@ -217,8 +233,6 @@ type Claim<'a> = quick_cache::sync::PlaceholderGuard<
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
     use async_trait::async_trait;
     use klamm_store::{BlobInfo, Value};
 
@@ -270,6 +284,22 @@ mod tests {
         }
         let all = walkers as u64 * (TOTAL >> 20);
         (all / store.gets.load(Relaxed), 100 * (store.bytes.load(Relaxed) >> 20) / all)
+    }
+
+    #[tokio::test]
+    async fn hits_and_misses_count_the_blocks_that_readers_ask_for() {
+        const TOTAL: u64 = 4 * BLOCK_BYTES;
+        let (store, cache) = (Arc::new(Counted::default()), BlockCache::new(64 << 20));
+        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&store) as _, "value".into());
+        // The second block is read ahead, which is no miss.
+        for (at, expected) in [(0, (0, 1)), (100, (1, 1)), (BLOCK_BYTES, (2, 1))] {
+            let wanted = Wanted { range: at..at + 100, within: 0..TOTAL, total: TOTAL };
+            cache.read(&blobs, &name, wanted).await.unwrap();
+            while !cache.has(&name, 1) {
+                tokio::task::yield_now().await;
+            }
+            assert_eq!(cache.hits_and_misses(), expected, "at {at}");
+        }
     }
 
     #[tokio::test]
