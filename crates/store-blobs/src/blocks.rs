@@ -1,6 +1,6 @@
 //! The cache for reading segments. A segment is read in blocks of 1 MiB. Neighbouring blocks that are missing are read with one
 //! request; a block that is being read is waited for, not read again. Whoever reads from one block to the next gets the following
-//! ones ahead of time.
+//! ones ahead of time, with several requests in flight if the store is slower than the reader.
 
 use std::{
     ops::Range,
@@ -11,8 +11,8 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Bytes, BytesMut};
-use klamm_store::{BlobError, Blobs};
+use bytes::Bytes;
+use klamm_store::{BlobError, Blobs, Value, slice};
 use parking_lot::Mutex;
 use quick_cache::{
     DefaultHashBuilder, OptionsBuilder, Weighter,
@@ -22,8 +22,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The size of a block.
 const BLOCK_BYTES: u64 = 1 << 20;
-/// How many blocks are read ahead at most.
+/// How many blocks are read ahead while the store keeps up with the reader.
 const AHEAD_MAX: u64 = 8;
+/// How many blocks are read ahead at most when it does not.
+const PARALLEL_AHEAD_MAX: u64 = 32;
+/// The blocks of each further request then.
+const REQUEST_BLOCKS: u64 = AHEAD_MAX / 2;
 
 type Place = (Arc<str>, u64);
 
@@ -94,32 +98,26 @@ impl BlockCache {
         (self.hits.load(Relaxed), self.misses.load(Relaxed))
     }
 
-    /// Bytes of a value.
+    /// Bytes of a value, as slices of its blocks. Empty if the value ends before.
     pub(crate) async fn read(
         self: &Arc<Self>,
         blobs: &Arc<dyn Blobs>,
         name: &Arc<str>,
         Wanted { range, within, total }: Wanted,
-    ) -> Result<Bytes, BlockError> {
+    ) -> Result<Value, BlockError> {
         let (first, last) = (range.start / BLOCK_BYTES, range.end.saturating_sub(1) / BLOCK_BYTES);
         // At the beginning, or where somebody was in the block before, this may be a step of a long walk.
         if range.start == within.start || first > 0 && self.has(name, first - 1) {
-            self.read_ahead(blobs, name, last + 1..within.end.div_ceil(BLOCK_BYTES), total);
+            let is_scan = range.start == within.start && self.follows_other_partitions(name, &within);
+            let end = if is_scan { total } else { within.end };
+            self.read_ahead(blobs, name, last + 1..end.div_ceil(BLOCK_BYTES), total);
         }
         let blocks = self.blocks(blobs, name, total, first..last + 1, None).await?;
         blocks.iter().for_each(|block| drop(block.ahead.lock().take()));
         let skip = (range.start - first * BLOCK_BYTES) as usize;
         let want = (range.end - range.start) as usize;
-        if let [Block { bytes, .. }] = &blocks[..] {
-            return Ok(bytes.slice(skip.min(bytes.len())..(skip + want).min(bytes.len())));
-        }
-        let mut out = BytesMut::with_capacity(want);
-        for (number, Block { bytes, .. }) in blocks.iter().enumerate() {
-            let from = if number == 0 { skip.min(bytes.len()) } else { 0 };
-            let to = (from + want - out.len()).min(bytes.len());
-            out.extend_from_slice(&bytes[from..to]);
-        }
-        Ok(out.freeze())
+        let pieces: Value = blocks.into_iter().map(|block| block.bytes).collect();
+        Ok(slice(&pieces, skip, want).unwrap_or_default())
     }
 
     /// Forgets what was read of a value of this size.
@@ -133,12 +131,29 @@ impl BlockCache {
         self.blocks.peek(&(Arc::clone(name), block)).is_some()
     }
 
+    /// Whether a partition's part is too small for read-ahead of its own, and the parts before it were read. Then a consumer reads
+    /// partition after partition, and will want those behind it.
+    fn follows_other_partitions(&self, name: &Arc<str>, part: &Range<u64>) -> bool {
+        let first = part.start / BLOCK_BYTES;
+        let is_small = part.end - part.start <= REQUEST_BLOCKS * BLOCK_BYTES;
+        is_small && first >= 2 && self.has(name, first - 1) && self.has(name, first - 2)
+    }
+
     /// Begins to read what a walk will want next.
     fn read_ahead(self: &Arc<Self>, blobs: &Arc<dyn Blobs>, name: &Arc<str>, next: Range<u64>, total: u64) {
         let end = next.end.min(next.start + AHEAD_MAX);
         let Some(first) = (next.start..end).find(|block| !self.has(name, *block)) else { return };
+        if self.is_under_way(name, first) {
+            // The reader is catching up with the store: one more request.
+            let limit = next.end.min(next.start + PARALLEL_AHEAD_MAX);
+            let is_unclaimed = |block: &u64| !self.has(name, *block) && !self.is_under_way(name, *block);
+            if let Some(first) = (first..limit).find(is_unclaimed) {
+                self.spawn_read(blobs, name, first..next.end.min(first + REQUEST_BLOCKS), total);
+            }
+            return;
+        }
         // Half of what was read ahead is still to come: that is enough for now.
-        if first - next.start >= AHEAD_MAX / 2 || self.is_under_way(name, first) {
+        if first - next.start >= AHEAD_MAX / 2 {
             return;
         }
         let room = (self.ahead.available_permits() as u64).min(end - first);
@@ -146,12 +161,24 @@ impl BlockCache {
         if room < (end - first).min(AHEAD_MAX / 2) {
             return;
         }
-        let Ok(permit) = Arc::clone(&self.ahead).try_acquire_many_owned(room as u32) else { return };
+        self.spawn_read(blobs, name, first..first + room, total);
+    }
+
+    /// Reads blocks in the background, if the part of the cache for read-ahead has room for all of them.
+    fn spawn_read(
+        self: &Arc<Self>,
+        blobs: &Arc<dyn Blobs>,
+        name: &Arc<str>,
+        numbers: Range<u64>,
+        total: u64,
+    ) {
+        let count = (numbers.end - numbers.start) as u32;
+        let Ok(permit) = Arc::clone(&self.ahead).try_acquire_many_owned(count) else { return };
         let (cache, blobs, name) = (Arc::clone(self), Arc::clone(blobs), Arc::clone(name));
         // Nobody waits for it: an error is met again by whoever needs the blocks.
-        tokio::spawn(async move {
-            cache.blocks(&blobs, &name, total, first..first + room, Some(permit)).await.map(drop)
-        });
+        tokio::spawn(
+            async move { cache.blocks(&blobs, &name, total, numbers, Some(permit)).await.map(drop) },
+        );
     }
 
     /// Whether a block that is not there is being read.
@@ -234,7 +261,7 @@ type Claim<'a> = quick_cache::sync::PlaceholderGuard<
 #[cfg(test)]
 mod tests {
     use async_trait::async_trait;
-    use klamm_store::{BlobInfo, Value};
+    use klamm_store::{BlobInfo, value_bytes};
 
     use super::*;
 
@@ -243,6 +270,9 @@ mod tests {
     struct Counted {
         gets: AtomicU64,
         bytes: AtomicU64,
+        latency: Option<Duration>,
+        in_flight: AtomicU64,
+        in_flight_max: AtomicU64,
     }
 
     #[async_trait]
@@ -256,6 +286,11 @@ mod tests {
         async fn get_range(&self, _: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
             self.gets.fetch_add(1, Relaxed);
             self.bytes.fetch_add(range.end - range.start, Relaxed);
+            if let Some(latency) = self.latency {
+                self.in_flight_max.fetch_max(self.in_flight.fetch_add(1, Relaxed) + 1, Relaxed);
+                tokio::time::sleep(latency).await;
+                self.in_flight.fetch_sub(1, Relaxed);
+            }
             Ok(Some(vec![0; (range.end - range.start) as usize].into()))
         }
         async fn list(&self, _: &str) -> Result<Vec<BlobInfo>, BlobError> {
@@ -278,7 +313,7 @@ mod tests {
                 let range = at..(at + STEP).min(TOTAL);
                 let bytes = range.end - range.start;
                 let wanted = Wanted { range, within: 0..TOTAL, total: TOTAL };
-                assert_eq!(cache.read(&blobs, name, wanted).await.unwrap().len() as u64, bytes);
+                assert_eq!(value_bytes(&cache.read(&blobs, name, wanted).await.unwrap()) as u64, bytes);
                 tokio::task::yield_now().await;
             }
         }
@@ -300,6 +335,40 @@ mod tests {
             }
             assert_eq!(cache.hits_and_misses(), expected, "at {at}");
         }
+    }
+
+    /// Reads these parts of one value from a slow store, each in steps. Returns the MiB that were got, the gets, and the most of them
+    /// that were in flight.
+    async fn read_parts(parts: impl Iterator<Item = Range<u64>>) -> (u64, u64, u64) {
+        let store = Arc::new(Counted { latency: Some(Duration::from_millis(50)), ..Counted::default() });
+        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&store) as _, "value".into());
+        let cache = BlockCache::new(64 << 20);
+        for part in parts {
+            for at in part.clone().step_by(BLOCK_BYTES as usize) {
+                let wanted =
+                    Wanted { range: at..at + BLOCK_BYTES, within: part.clone(), total: 48 * BLOCK_BYTES };
+                assert_eq!(
+                    value_bytes(&cache.read(&blobs, &name, wanted).await.unwrap()) as u64,
+                    BLOCK_BYTES
+                );
+                tokio::task::yield_now().await;
+            }
+        }
+        (store.bytes.load(Relaxed) >> 20, store.gets.load(Relaxed), store.in_flight_max.load(Relaxed))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_store_gets_parallel_requests() {
+        let (mib, _, in_flight_max) = read_parts(std::iter::once(0..48 * BLOCK_BYTES)).await;
+        assert!(mib == 48 && (3..=6).contains(&in_flight_max), "{mib} MiB, {in_flight_max} gets in flight");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn read_ahead_crosses_partitions_only_for_a_reader_of_many() {
+        let part = |number: u64| number * BLOCK_BYTES..(number + 1) * BLOCK_BYTES;
+        let (mib, gets, _) = read_parts((0..48).map(part)).await;
+        assert!(mib == 48 && gets < 24, "{mib} MiB in {gets} gets");
+        assert_eq!(read_parts(std::iter::once(part(20))).await, (1, 1, 1));
     }
 
     #[tokio::test]

@@ -115,7 +115,7 @@ impl RemoteShard {
         Ok(info)
     }
 
-    async fn sealed(&self, id: SegmentId, range: Range<u64>) -> Result<Bytes, SegmentError> {
+    async fn sealed(&self, id: SegmentId, range: Range<u64>) -> Result<Value, SegmentError> {
         let stored = self.table.lock().get(id)?;
         let name = self.segment_name(&stored.written);
         let wanted = Wanted { within: stored.partition_at(range.start), range, total: stored.data_bytes };
@@ -128,14 +128,14 @@ impl RemoteShard {
         id: SegmentId,
         name: &Arc<str>,
         wanted: Wanted,
-    ) -> Result<Bytes, SegmentError> {
+    ) -> Result<Value, SegmentError> {
         let expected = wanted.range.end - wanted.range.start;
         let bytes = match self.cache.read(blobs, name, wanted).await {
             Err(BlockError::Gone) => return Err(self.missing(id, name).await),
             Err(BlockError::Store(error)) => return Err(io(error)),
             Ok(bytes) => bytes,
         };
-        if bytes.len() as u64 == expected {
+        if value_bytes(&bytes) as u64 == expected {
             return Ok(bytes);
         }
         let what = format!("{name} has fewer bytes than were written");
@@ -259,7 +259,7 @@ impl Segments for RemoteShard {
         let (name, range) =
             (self.index_name(&stored.written), extent.index_at..extent.index_at + block_bytes(extent));
         let wanted = Wanted { within: range.clone(), range, total: stored.index_bytes };
-        let block = self.cached(&self.index, id, &name, wanted).await?;
+        let block = flatten(self.cached(&self.index, id, &name, wanted).await?);
         check_block(extent, &block, stored.data_bytes)
             .map_err(|error| SegmentError::Damaged { id, what: format!("{name}: {error}") })?;
         Ok(decode_block(id, &block))
@@ -282,8 +282,11 @@ impl Segments for RemoteShard {
                 follows
             });
             let (run, after) = rest.split_at(run.count());
-            let mut bytes = self.sealed(id, position..end).await?;
-            values.extend(run.iter().map(|batch| vec![bytes.split_to(batch.bytes as usize)]));
+            let (pieces, mut at) = (self.sealed(id, position..end).await?, 0);
+            for batch in run {
+                values.push(slice(&pieces, at, batch.bytes as usize).expect("the whole run was read"));
+                at += batch.bytes as usize;
+            }
             rest = after;
         }
         Ok(values)
