@@ -154,6 +154,10 @@ impl Blobs for Tiers {
         self.far.get_range(name, range).await
     }
 
+    fn is_local(&self, name: &str) -> bool {
+        (self.has_near(name) || !self.has_far(name)) && self.near.is_local(name)
+    }
+
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
         if !self.has_far(name) {
             return self.near.heal(name).await;

@@ -154,6 +154,10 @@ impl Blobs for RaftBlobs {
         Ok(self.try_get(name, range).await?)
     }
 
+    fn is_local(&self, name: &str) -> bool {
+        self.0.has_replica(shard_of(name))
+    }
+
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
         Ok(match self.0.reach(shard_of(name)).await? {
             Reach::Here(group) => group.read_elsewhere(&ValueName::Blob(name.into()), 0..0).await.is_some(),

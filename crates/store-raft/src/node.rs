@@ -256,6 +256,12 @@ impl Node {
         Ok(group.takes_part().then_some(group))
     }
 
+    /// Whether this broker runs a replica of a group that takes part in it.
+    pub(crate) fn has_replica(&self, id: u32) -> bool {
+        let running = self.groups.lock().get(&id).and_then(|cell| cell.get().cloned());
+        running.is_some_and(|group| group.takes_part())
+    }
+
     /// Whether this broker should have a replica of a group. All have the metadata.
     pub(crate) fn is_placed(&self, cluster: &Cluster, id: u32) -> bool {
         id == 0 || place(&cluster.seats, id).contains(&self.disk)
