@@ -1,0 +1,82 @@
+"""A running cluster of one subject, and what its brokers use together."""
+
+import shutil
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from . import usage
+from .processes import Command, Server, free_ports
+from .subjects import BUCKET, Node, Subject, minio_environment, s3_environment, wait_for_minio
+from .tools import PACKAGE
+
+
+@dataclass
+class Cluster:
+    """Broker `id` is `brokers[id - 1]`. `helpers` are the proxy and MinIO, whose CPU time does not count."""
+
+    subject: Subject
+    brokers: list[Server]
+    helpers: list[Server]
+    bootstrap: str
+    data: Path
+    launched_at: float
+    start_s: float = 0
+
+    def check(self) -> None:
+        for server in (*self.helpers, *self.brokers):
+            server.check()
+
+    def pids(self) -> list[int]:
+        self.check()
+        return [broker.process.pid for broker in self.brokers]
+
+    def cpu_s(self) -> float:
+        return sum(map(usage.cpu_s, self.pids()))
+
+    def resident_bytes(self) -> int:
+        return sum(map(usage.resident_bytes, self.pids()))
+
+    def written_bytes(self) -> int:
+        return sum(map(usage.written_bytes, self.pids()))
+
+    def stored_bytes(self) -> int:
+        return usage.stored_bytes(self.data)
+
+
+@contextmanager
+def launch(subject: Subject, count: int, delay_ms: float | None, folder: Path) -> Iterator[Cluster]:
+    """Starts the processes in a new folder, and removes both at the end. The brokers may not serve yet."""
+    with ExitStack() as stack:
+        data = folder / "data"
+        data.mkdir(parents=True)
+        stack.callback(shutil.rmtree, folder)
+
+        def start(name: str, command: Command, environment: dict[str, str]) -> Server:
+            server = Server(command, folder / f"{name}.log", environment)
+            stack.callback(server.kill)
+            return server
+
+        ports = free_ports(4 * count + 1)
+        nodes = []
+        for index in range(count):
+            client, peer, proxy, controller = ports[4 * index : 4 * index + 4]
+            nodes.append(Node(index + 1, data / str(index + 1), client, peer, peer if delay_ms is None else proxy, controller))
+        helpers, endpoint = [], ""
+        if delay_ms is not None:
+            routes = [f"{node.advertised_peer_port}:{node.peer_port}" for node in nodes]
+            helpers.append(start("proxy", [sys.executable, "-I", PACKAGE / "proxy.py", str(delay_ms / 2), *routes], {}))
+        if subject.minio:
+            (data / "s3" / BUCKET).mkdir(parents=True)
+            address = f"127.0.0.1:{ports[-1]}"
+            endpoint = f"http://{address}"
+            minio: Command = [subject.minio, "server", "--quiet", "--address", address, data / "s3"]
+            helpers.append(start("minio", minio, minio_environment(folder)))
+            wait_for_minio(endpoint)
+        commands = [subject.command(node, nodes, endpoint) for node in nodes]
+        launched_at, environment = time.monotonic(), s3_environment(endpoint) if endpoint else {}
+        brokers = [start(f"broker-{index}", command, environment) for index, command in enumerate(commands, 1)]
+        yield Cluster(subject, brokers, helpers, ",".join(f"127.0.0.1:{node.client_port}" for node in nodes), data, launched_at)

@@ -1,0 +1,5 @@
+"""The harness's exception."""
+
+
+class BenchError(Exception):
+    """A broker, a load or a tool failed. Inside a round, it fails that round only."""

@@ -1,0 +1,65 @@
+"""Child processes on loopback: their environment, ports, logs and end."""
+
+import os
+import random
+import socket
+import subprocess
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from .errors import BenchError
+
+Command = Sequence[str | Path]
+# The user's settings for brokers and object stores must not reach the ones under test.
+ENVIRONMENT = {name: os.environ[name] for name in ("PATH", "JAVA_HOME", "LD_LIBRARY_PATH") if name in os.environ}
+# Below the ephemeral ports, because a JVM binds its port seconds after it was chosen.
+PORTS = range(12000, 20000)
+# Klamm may also listen on the port that is so far above its peer port; no other port is chosen there.
+PEER_PORT_OFFSET = 1000
+
+
+def free_ports(count: int) -> list[int]:
+    found: list[int] = []
+    for port in random.sample(PORTS, len(PORTS)):
+        if port // PEER_PORT_OFFSET % 2 == 0:
+            with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+                found.append(port)
+        if len(found) == count:
+            return found
+    raise BenchError(f"fewer than {count} ports from {PORTS.start} to {PORTS.stop} are free")
+
+
+def last_lines(log: Path) -> str:
+    return " / ".join(log.read_text(errors="replace").strip().splitlines()[-3:])[-600:] or "its log is empty"
+
+
+def run(command: Command, environment: Mapping[str, str] | None = None) -> str:
+    """Runs a tool to its end, and returns its output."""
+    done = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, text=True)
+    if done.returncode:
+        raise BenchError(f"{Path(command[0]).name} ended with status {done.returncode}: {(done.stdout + done.stderr).strip()[-1000:]}")
+    return done.stdout.strip()
+
+
+class Server:
+    """A process that runs in the folder of its log, and can be started again."""
+
+    def __init__(self, command: Command, log: Path, environment: Mapping[str, str] | None = None) -> None:
+        self.command, self.log, self.environment = command, log, ENVIRONMENT | dict(environment or {})
+        self.start()
+
+    def start(self) -> None:
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(
+                self.command, cwd=self.log.parent, env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+
+    def check(self) -> None:
+        if (status := self.process.poll()) is not None:
+            raise BenchError(f"{self.log.stem} ended with status {status}: {last_lines(self.log)}")
+
+    def kill(self) -> None:
+        """There is no orderly shutdown: the data is discarded, and the last broker of a quorum would wait for the others."""
+        self.process.kill()
+        self.process.wait()

@@ -1,0 +1,151 @@
+"""The rows that can be measured, as data. Rows with equal workloads share their rounds."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from fnmatch import fnmatchcase
+from typing import Literal
+
+from .errors import BenchError
+
+Client = Literal["librdkafka", "java"]
+Config = tuple[tuple[str, str], ...]
+
+
+class Metric(Enum):
+    """A figure of a round. The value is its label in the table; a GB is 10^9 bytes of uncompressed record values."""
+
+    PRODUCE_CPU = "produce, CPU s/GB"
+    PRODUCE_RATE = "produce, MB/s"
+    PRODUCER_LOAD = "the producer's own CPU, % of a core"
+    READ_CPU = "read, CPU s/GB"
+    READ_RATE = "read, MB/s"
+    MEMORY = "resident memory, MB"
+    PEER_BYTES = "bytes between brokers per byte"
+    DISK_WRITTEN = "bytes written to each disk per byte"
+    DISK_STORED = "bytes stored on each disk per byte"
+    IDLE_CPU = "% of a core"
+    START = "start to the first topic, s"
+    P50 = "p50, ms"
+    P99 = "p99, ms"
+    P999 = "p99.9, ms"
+    P99_WITH_READER = "p99 with the reader, ms"
+    P99_GROWTH = "p99 with the reader / alone"
+    OUTAGE = "slowest acknowledgement, s"
+
+
+class Scenario(Enum):
+    THROUGHPUT = auto()
+    IDLE = auto()
+    LATENCY = auto()
+    CATCH_UP = auto()
+    FAILOVER = auto()
+
+
+@dataclass(frozen=True)
+class Workload:
+    """What one round does. Producing ends at `megabytes` or `seconds`, whichever comes first."""
+
+    scenario: Scenario
+    brokers: int
+    partitions: int
+    megabytes: float = 300
+    seconds: float = 10
+    client: Client = "librdkafka"
+    record_bytes: int = 1000
+    # JSON text compresses; the alternative is random bytes.
+    json_values: bool = True
+    # Whether records go to the partitions in turn, and not by the client's partitioner.
+    round_robin: bool = False
+    producer: Config = ()
+    consumer: Config = ()
+    records_per_s: int = 0
+    # A lower bound on rounds than the command's, for figures that do not depend on warm-up.
+    rounds_max: int | None = None
+    # The round trip that a proxy adds between brokers. None: no proxy.
+    delay_ms: float | None = None
+
+
+@dataclass(frozen=True)
+class Row:
+    """Rounds must agree in the first of `metrics`."""
+
+    name: str
+    group: str
+    about: str
+    workload: Workload
+    metrics: tuple[Metric, ...]
+
+
+IDEMPOTENT: Config = (("enable.idempotence", "true"), ("acks", "all"))
+
+
+def full_batches(scenario: Scenario, brokers: int, partitions: int, batch_bytes: int, megabytes: float) -> Workload:
+    """Idempotent librdkafka. The long linger makes batches equally large however fast the broker is."""
+    producer = (*IDEMPOTENT, ("batch.size", str(batch_bytes)), ("linger.ms", "1000"), ("queue.buffering.max.kbytes", "65536"))
+    # By default librdkafka pauses for a second whenever its queue is full.
+    consumer = (("fetch.queue.backoff.ms", "2"),)
+    workload = Workload(scenario, brokers, partitions, megabytes, producer=producer, consumer=consumer)
+    return replace(workload, record_bytes=4000, json_values=False, round_robin=True)
+
+
+def table_rows() -> Iterator[Row]:
+    shapes = [("1m", 1, 6, 1000), ("16k", 1, 48, 500), ("1m", 3, 6, 500), ("16k", 3, 48, 300)]
+    for verb in ("produce", "read"):
+        for batch, brokers, partitions, megabytes in shapes:
+            batch_bytes, size = {"1m": (1_000_000, "1 MB"), "16k": (16384, "16 KiB")}[batch]
+            workload = full_batches(Scenario.THROUGHPUT, brokers, partitions, batch_bytes, megabytes)
+            produced = (Metric.PRODUCE_CPU, Metric.PRODUCE_RATE, Metric.MEMORY, *([Metric.PEER_BYTES] if brokers > 1 else []))
+            metrics = produced if verb == "produce" else (Metric.READ_CPU, Metric.READ_RATE)
+            yield Row(f"{verb}-{batch}-x{brokers}", "table", f"{verb} batches of {size}, {partitions} partitions", workload, metrics)
+    idle = replace(full_batches(Scenario.IDLE, 3, 48, 16384, 1), seconds=5, rounds_max=4)
+    yield Row("idle-x3", "table", "no clients, 48 partitions", idle, (Metric.IDLE_CPU, Metric.START))
+    disk = replace(full_batches(Scenario.THROUGHPUT, 3, 300, 16384, 200), seconds=5, rounds_max=3)
+    yield Row("disk-x3", "table", "produce batches of 16 KiB, 300 partitions", disk, (Metric.DISK_WRITTEN, Metric.DISK_STORED))
+
+
+def default_client_rows(brokers: int, client: Client) -> Iterator[Row]:
+    for codec in ("none", "lz4", "zstd"):
+        workload = Workload(Scenario.THROUGHPUT, brokers, 12, client=client, producer=(("compression.type", codec),))
+        metrics = (Metric.PRODUCE_CPU, Metric.PRODUCE_RATE, Metric.READ_CPU, Metric.READ_RATE)
+        yield Row(f"{client}-{codec}-x{brokers}", "clients", f"default settings, compression.type={codec}", workload, metrics)
+    for rate in (1000, 10_000):
+        workload = Workload(Scenario.LATENCY, brokers, 12, seconds=5, client=client, records_per_s=rate)
+        about = f"default settings, {rate:,} records/s"
+        yield Row(f"latency-{client}-{rate // 1000}k-x{brokers}", "latency", about, workload, (Metric.P99, Metric.P50, Metric.P999))
+
+
+def all_rows() -> Iterator[Row]:
+    yield from table_rows()
+    for brokers in (1, 3):
+        yield from default_client_rows(brokers, "librdkafka")
+        yield from default_client_rows(brokers, "java")
+        workload = Workload(Scenario.CATCH_UP, brokers, 12, megabytes=500, seconds=5, records_per_s=1000)
+        metrics = (Metric.P99_WITH_READER, Metric.P99, Metric.P99_GROWTH)
+        yield Row(f"catch-up-x{brokers}", "latency", "1,000 records/s while a reader catches up from disk", workload, metrics)
+    # Last, because it restarts a broker, which is then cold.
+    workload = Workload(Scenario.FAILOVER, 3, 6, seconds=6, producer=IDEMPOTENT, records_per_s=500, rounds_max=3)
+    yield Row("failover-x3", "failover", "500 records/s while a leader is killed", workload, (Metric.OUTAGE,))
+
+
+def select(patterns: Sequence[str]) -> list[Row]:
+    """The rows that any pattern names: a row, a glob, a group or `all`."""
+
+    def matches(row: Row, pattern: str) -> bool:
+        return pattern in ("all", row.group) or fnmatchcase(row.name, pattern)
+
+    for pattern in patterns:
+        if not any(matches(row, pattern) for row in all_rows()):
+            raise BenchError(f"no row matches {pattern!r}; --list shows the rows and groups")
+    return [row for row in all_rows() if any(matches(row, pattern) for pattern in patterns)]
+
+
+def with_delays(rows: Sequence[Row], delays_ms: Sequence[float]) -> list[Row]:
+    """Replaces each row of several brokers by one for each delay."""
+    result: list[Row] = []
+    for row in rows:
+        if row.workload.brokers == 1 or not delays_ms:
+            result.append(row)
+        else:
+            result += [replace(row, name=f"{row.name}+{ms:g}ms", workload=replace(row.workload, delay_ms=ms)) for ms in delays_ms]
+    return result

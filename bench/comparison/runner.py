@@ -1,0 +1,115 @@
+"""The order of a run: one cluster at a time, which serves all rows of its size and so stays warm."""
+
+import socket
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from . import perf
+from .cluster import Cluster, launch
+from .errors import BenchError
+from .report import Results, number
+from .rounds import Round, finished
+from .rows import Row, Scenario, Workload
+from .scenarios import SCENARIOS, Context, no_profile
+from .subjects import Subject
+from .topic import Loads, new_topic
+
+DISK_BYTES_MAX = 8e9
+# Room for what a broker stores beyond its replica of the records.
+STORED_PER_BYTE_MAX = 2
+RECLAIM_S = 60
+START_S = 120
+
+
+@dataclass(frozen=True)
+class Runner:
+    loads: Loads
+    results: Results
+    rounds_max: int
+    warm_seconds: float
+    perf_folder: Path | None
+    perf_arguments: Sequence[str]
+
+    def run(self, subjects: Sequence[Subject]) -> None:
+        shapes: dict[tuple[int, float | None], dict[Workload, list[Row]]] = {}
+        for row in self.results.rows:
+            shapes.setdefault((row.workload.brokers, row.workload.delay_ms), {}).setdefault(row.workload, []).append(row)
+        for (brokers, delay_ms), workloads in shapes.items():
+            for subject in subjects:
+                if brokers == 1 or not subject.minio:
+                    self.run_cluster(subject, brokers, delay_ms, workloads)
+
+    def run_cluster(self, subject: Subject, brokers: int, delay_ms: float | None, workloads: dict[Workload, list[Row]]) -> None:
+        with ExitStack() as stack:
+            try:
+                cluster = stack.enter_context(launch(subject, brokers, delay_ms, self.loads.folder / "cluster"))
+                wait_for_listeners(cluster)
+                with new_topic(cluster, self.loads, Workload(Scenario.IDLE, brokers, 1, json_values=False)):
+                    cluster.start_s = time.monotonic() - cluster.launched_at
+            except (BenchError, OSError) as error:
+                print(f"{subject.label} did not start: {error}", file=sys.stderr)
+                self.results.rounds.update({(subject.label, each): [Round(error=f"no start: {error}")] for each in workloads})
+                return
+            for workload, rows in workloads.items():
+                self.run_series(cluster, workload, rows)
+
+    def run_series(self, cluster: Cluster, workload: Workload, rows: list[Row]) -> None:
+        label, folder = cluster.subject.label, self.perf_folder
+        rounds = self.results.rounds.setdefault((label, workload), [])
+        rounds_max = min(self.rounds_max, workload.rounds_max or self.rounds_max)
+        while not finished(rounds, [row.metrics[0] for row in rows], rounds_max, self.warm_seconds):
+            rounds.append(self.run_round(cluster, rows, f"round {len(rounds) + 1}", no_profile))
+        if folder and cluster.subject.profiled and workload.scenario is not Scenario.FAILOVER:
+
+            def profile(phase: str) -> AbstractContextManager[None]:
+                return perf.record(cluster.pids(), folder / f"{label}.{rows[0].name}.{phase}.data", self.perf_arguments)
+
+            # Sampling costs CPU time, so this round's figures do not count. Its failure does.
+            if (profiled := self.run_round(cluster, rows, "profile", profile)).error is not None:
+                rounds.append(profiled)
+
+    def run_round(self, cluster: Cluster, rows: list[Row], name: str, profile: Callable[[str], AbstractContextManager[None]]) -> Round:
+        workload, result, began = rows[0].workload, Round(), time.monotonic()
+        wanted = [metric for row in rows for metric in row.metrics]
+        try:
+            wait_for_disk(cluster, workload)
+            SCENARIOS[workload.scenario](Context(cluster, self.loads, workload, wanted, result, profile))
+        except (BenchError, OSError) as error:
+            result.error = str(error)
+            try:
+                cluster.check()
+            except BenchError as cause:  # a broker that ended explains more than its client's timeout
+                result.error = str(cause)
+        result.seconds = time.monotonic() - began
+        figures = "; ".join(f"{metric.value} {number(result.figures.get(metric))}" for row in rows for metric in row.metrics[:2])
+        outcome = figures if result.error is None else f"FAILED: {result.error}"
+        print(f"{cluster.subject.label} {rows[0].name} {name} ({result.seconds:.0f} s): {outcome}", file=sys.stderr)
+        return result
+
+
+def wait_for_listeners(cluster: Cluster) -> None:
+    """A broker that refuses its configuration is reported at once, with its log."""
+    deadline = time.monotonic() + START_S
+    for address in cluster.bootstrap.split(","):
+        host, _, port = address.partition(":")
+        while True:
+            cluster.check()
+            with suppress(OSError), socket.create_connection((host, int(port))):
+                break
+            if time.monotonic() > deadline:
+                raise BenchError(f"nothing listens on {address} after {START_S} s")
+            time.sleep(0.05)
+
+
+def wait_for_disk(cluster: Cluster, workload: Workload) -> None:
+    """Waits until the brokers have removed enough of the deleted topics for the round to fit."""
+    needed = workload.megabytes * 1e6 * workload.brokers * STORED_PER_BYTE_MAX
+    deadline = time.monotonic() + RECLAIM_S
+    while (stored := cluster.stored_bytes()) > max(DISK_BYTES_MAX - needed, 1e9):
+        if time.monotonic() > deadline:
+            raise BenchError(f"the brokers still store {stored / 1e9:.1f} GB, {RECLAIM_S} s after their topics were deleted")
+        time.sleep(1)

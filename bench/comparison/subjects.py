@@ -1,0 +1,121 @@
+"""The brokers under test, and the command that starts each."""
+
+import time
+import urllib.request
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from .errors import BenchError
+from .processes import ENVIRONMENT, Command, run
+
+# Those of Kafka's bin/kafka-server-start.sh and bin/kafka-run-class.sh.
+KAFKA_JVM = (
+    "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 "
+    "-XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 -Djava.awt.headless=true"
+).split()
+QUIET_JAVA = "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"
+BUCKET = "bench"
+S3_KEY = "klamm-bench"
+
+
+@dataclass(frozen=True)
+class Node:
+    """One broker's folder and ports. `advertised_peer_port` is the proxy's, if there is one."""
+
+    id: int
+    data: Path
+    client_port: int
+    peer_port: int
+    advertised_peer_port: int
+    controller_port: int
+
+
+@dataclass(frozen=True)
+class Subject:
+    """`command` gets a node, all nodes, and the URL of the object store. A subject with `minio` runs as one broker only."""
+
+    label: str
+    version: str
+    command: Callable[[Node, list[Node], str], Command]
+    topic_config: dict[str, str] = field(default_factory=dict)
+    minio: Path | None = None
+    profiled: bool = False
+
+
+def klamm(label: str, binary: Path, settings: list[str], minio: Path | None = None) -> Subject:
+    def command(node: Node, nodes: list[Node], endpoint: str) -> Command:
+        words: list[str | Path] = [binary, "serve", "--listen", f"127.0.0.1:{node.client_port}", "--http", "", "--data", node.data]
+        if endpoint:
+            words += ["--store", f"s3://{BUCKET}/cluster?endpoint={endpoint}"]
+        if len(nodes) > 1:
+            words += ["--cluster", ",".join(f"127.0.0.1:{each.advertised_peer_port}" for each in nodes)]
+            words += ["-c", f"node.id={node.id}", "-c", f"peer.listen=127.0.0.1:{node.peer_port}"]
+        return [*words, *(word for setting in settings for word in ("-c", setting))]
+
+    version = ", ".join([run([binary, "--version"]).splitlines()[0], *settings, *(["over MinIO"] if minio else [])])
+    return Subject(label, version, command, minio=minio, profiled=True)
+
+
+def kafka_properties(node: Node, nodes: list[Node]) -> str:
+    """Defaults, but for the addresses, and that the files of deleted topics go after a second and not after a minute."""
+    clients = f"PLAINTEXT://127.0.0.1:{node.client_port}"
+    properties = {
+        "process.roles": "broker,controller",
+        "node.id": node.id,
+        "controller.quorum.voters": ",".join(f"{each.id}@127.0.0.1:{each.controller_port}" for each in nodes),
+        "listeners": f"{clients},PEER://127.0.0.1:{node.peer_port},CONTROLLER://127.0.0.1:{node.controller_port}",
+        "advertised.listeners": f"{clients},PEER://127.0.0.1:{node.advertised_peer_port}",
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,PEER:PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "inter.broker.listener.name": "PEER",
+        "controller.listener.names": "CONTROLLER",
+        "log.dirs": node.data,
+        "offsets.topic.replication.factor": len(nodes),
+        "log.segment.delete.delay.ms": 1000,
+        "log.initial.task.delay.ms": 1000,
+    }
+    return "".join(f"{key}={value}\n" for key, value in properties.items())
+
+
+def kafka(label: str, version: str, class_path: str, flush: bool) -> Subject:
+    def command(node: Node, nodes: list[Node], _endpoint: str) -> Command:
+        properties = node.data.parent.parent / f"kafka-{node.id}.properties"
+        properties.write_text(kafka_properties(node, nodes))
+        storage_tool = ["java", "-XX:TieredStopAtLevel=1", QUIET_JAVA, "-cp", class_path, "kafka.tools.StorageTool"]
+        run([*storage_tool, "format", "-t", "AAAAAAAAQACAAAAAAAAAAQ", "-c", properties], ENVIRONMENT)
+        return ["java", *KAFKA_JVM, QUIET_JAVA, "-cp", class_path, "kafka.Kafka", properties]
+
+    durability = "flush.messages=1" if flush else "does not sync"
+    return Subject(label, f"Apache Kafka {version}, {durability}", command, {"flush.messages": "1"} if flush else {})
+
+
+def nisshi(binary: Path, minio: Path) -> Subject:
+    """The flags are those in the source of nisshi 0.8.1. No binary of it was run with them."""
+
+    def command(node: Node, _nodes: list[Node], _endpoint: str) -> Command:
+        url = f"tcp://127.0.0.1:{node.client_port}"
+        return [binary, "broker", "--listener-url", url, "--advertised-listener-url", url, "--storage-engine", f"s3://{BUCKET}/"]
+
+    return Subject("nisshi", f"{binary.name}, over MinIO", command, minio=minio)
+
+
+def minio_environment(home: Path) -> dict[str, str]:
+    return {"MINIO_ROOT_USER": S3_KEY, "MINIO_ROOT_PASSWORD": S3_KEY, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "HOME": str(home)}
+
+
+def s3_environment(endpoint: str) -> dict[str, str]:
+    """With explicit keys, the S3 client never asks an instance metadata service."""
+    keys = {"AWS_ACCESS_KEY_ID": S3_KEY, "AWS_SECRET_ACCESS_KEY": S3_KEY}
+    return keys | {"AWS_ENDPOINT": endpoint, "AWS_ALLOW_HTTP": "true", "AWS_DEFAULT_REGION": "us-east-1"}
+
+
+def wait_for_minio(endpoint: str) -> None:
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"{endpoint}/minio/health/cluster", timeout=5).close()
+            return
+        except OSError as error:
+            if time.monotonic() > deadline:
+                raise BenchError(f"MinIO did not start: {error}") from error
+            time.sleep(0.1)

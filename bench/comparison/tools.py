@@ -1,0 +1,47 @@
+"""Where the programs are, and how they are built or downloaded."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from .errors import BenchError
+from .processes import run
+
+PACKAGE = Path(__file__).resolve().parent
+ROOT = PACKAGE.parent.parent
+TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve()
+CACHE = Path(os.environ.get("KLAMM_CACHE") or Path.home() / ".cache/klamm").resolve()
+
+
+def executable(path: Path) -> Path:
+    if not (path.is_file() and os.access(path, os.X_OK)):
+        raise BenchError(f"{path} is not an executable file")
+    return path.absolute()
+
+
+def klamm(build: bool) -> Path:
+    if build and subprocess.call(["cargo", "build", "--release", "-p", "klamm", "--target-dir", TARGET], cwd=ROOT):
+        raise BenchError("cargo did not build the broker (above)")
+    return executable(TARGET / "release/klamm")
+
+
+def installed(name: str, path: str, update: bool) -> Path:
+    """A program that the tests install too."""
+    if update or not (CACHE / path).exists():
+        run([ROOT / "testing/conformance/setup", name])
+    return executable(CACHE / path)
+
+
+def kafka_class_path(version: str) -> str:
+    """The jars of the oracle's POM at another version, in a folder that the tests do not use."""
+    jars = CACHE / f"bench/kafka-{version}"
+    if not jars.is_dir():
+        print(f"downloading Apache Kafka {version} to {jars}", file=sys.stderr)
+        partial = jars.with_name(f"{jars.name}.partial")
+        shutil.rmtree(partial, ignore_errors=True)
+        pom = ROOT / "testing/conformance/oracle/pom.xml"
+        run(["mvn", "-q", "-B", "-f", pom, f"-Dkafka.version={version}", f"-DoutputDirectory={partial}", "dependency:copy-dependencies"])
+        partial.rename(jars)
+    return f"{jars}/*"

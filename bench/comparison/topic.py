@@ -1,0 +1,99 @@
+"""A topic for one round: what is produced to it, and the check that the same is read back."""
+
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from .cluster import Cluster
+from .errors import BenchError
+from .loads import TIMEOUT_S, Load, Reply
+from .payloads import values_file
+from .rows import Client, Workload
+
+
+@dataclass(frozen=True)
+class Loads:
+    """`admin` is a second librdkafka process, which can work while a client does. `folder` has the files of values."""
+
+    clients: dict[Client, Load]
+    admin: Load
+    folder: Path
+
+
+class Topic:
+    def __init__(self, cluster: Cluster, loads: Loads, workload: Workload) -> None:
+        self.loads, self.workload, self.client = loads, workload, loads.clients[workload.client]
+        self.values = values_file(loads.folder, workload.record_bytes, workload.json_values)
+        self.job = {
+            "bootstrap": cluster.bootstrap,
+            "topic": f"bench-{uuid.uuid4().hex[:8]}",
+            "partitions": workload.partitions,
+            "replicas": workload.brokers,
+        }
+        self.acknowledged: Reply = {}
+
+    def describe(self) -> Reply:
+        return self.loads.admin.call({"operation": "describe", **self.job})
+
+    def start_producing(self) -> None:
+        workload = self.workload
+        records = workload.records_per_s * workload.seconds or workload.megabytes * 1e6 / workload.record_bytes
+        job = {
+            "operation": "produce",
+            "values": self.values,
+            "record_bytes": workload.record_bytes,
+            "records": max(1, round(records)),
+            "seconds": workload.seconds,
+            "rate": workload.records_per_s,
+            "round_robin": workload.partitions if workload.round_robin else 0,
+        }
+        self.client.submit(job | self.job, workload.producer)
+
+    def wait_for_timed_records(self) -> None:
+        """Returns once the load is past its untimed record for each partition, or has ended."""
+        deadline = time.monotonic() + TIMEOUT_S
+        while not self.client.done(0.1) and self.describe()["records"] <= self.workload.partitions:
+            if time.monotonic() > deadline:
+                raise BenchError(f"the load produced nothing within {TIMEOUT_S} s")
+
+    def finish_producing(self) -> Reply:
+        self.acknowledged = self.client.result(self.workload.seconds)
+        return self.acknowledged
+
+    def produce(self) -> Reply:
+        self.start_producing()
+        return self.finish_producing()
+
+    def read(self, verify: bool = False, load: Load | None = None) -> Reply:
+        """One pass over all acknowledged records."""
+        job = {"operation": "read", "records": int(self.acknowledged["records"]), "verify": int(verify), **self.job}
+        found = (load or self.client).call(job, self.workload.consumer)
+        for key in ("records", "bytes", *(["checksum"] if verify else [])):
+            if found[key] != self.acknowledged[key]:
+                raise BenchError(f"{key}: {self.acknowledged[key]:.0f} acknowledged, but {found[key]:.0f} read back")
+        return found
+
+    def verify(self) -> None:
+        """Records, bytes and the sum of the values' CRCs are as acknowledged, and the topic has no further records."""
+        self.read(verify=True)
+        if (stored := self.describe()["records"]) != self.acknowledged["records"]:
+            raise BenchError(f"{self.acknowledged['records']:.0f} records acknowledged, but the end offsets add up to {stored:.0f}")
+
+
+@contextmanager
+def new_topic(cluster: Cluster, loads: Loads, workload: Workload) -> Iterator[Topic]:
+    topic = Topic(cluster, loads, workload)
+    config = cluster.subject.topic_config | ({"min.insync.replicas": "2"} if workload.brokers > 1 else {})
+    cluster.check()
+    loads.admin.call({"operation": "create", **topic.job}, config.items())
+    try:
+        yield topic
+    except (BenchError, OSError):
+        with suppress(BenchError):  # the round's own error is the one to report
+            cluster.check()
+            loads.admin.call({"operation": "delete", **topic.job})
+        raise
+    loads.admin.call({"operation": "delete", **topic.job})

@@ -1,0 +1,59 @@
+"""What processes use of the machine, as Linux accounts for it."""
+
+import os
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+CPUCLOCK_SCHED = 2
+
+
+def cpu_s(pid: int) -> float:
+    """CPU time of all threads, by the clock of clock_getcpuclockid(3). /proc/PID/stat counts in steps of 10 ms, too coarse for idling."""
+    return time.clock_gettime((~pid << 3) | CPUCLOCK_SCHED)
+
+
+def resident_bytes(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE")
+
+
+def written_bytes(pid: int) -> int:
+    """Bytes that the process wrote to a disk, or made dirty in the page cache."""
+    return next(int(line.split()[1]) for line in Path(f"/proc/{pid}/io").read_text().splitlines() if line.startswith("write_bytes"))
+
+
+def loopback_bytes() -> int:
+    """Bytes that any process has sent over the loopback device."""
+    lines = Path("/proc/net/dev").read_text().splitlines()
+    return next(int(line.partition(":")[2].split()[0]) for line in lines if line.strip().startswith("lo:"))
+
+
+def files(folder: Path) -> Iterator[Path]:
+    return (Path(parent, name) for parent, _, names in os.walk(folder) for name in names)
+
+
+def stored_bytes(folder: Path) -> int:
+    """Allocated bytes, so Kafka's sparse index files count as what they hold. Brokers delete files meanwhile."""
+    blocks: dict[int, int] = {}
+    for path in files(folder):
+        with suppress(FileNotFoundError):
+            status = path.stat()
+            blocks[status.st_ino] = status.st_blocks
+    return sum(blocks.values()) * 512
+
+
+def evict(folder: Path, sync: bool) -> None:
+    """Drops the files from the page cache. Dirty pages stay unless `sync` is set."""
+    for path in files(folder):
+        with suppress(FileNotFoundError), path.open("rb") as file:
+            if sync:
+                os.fdatasync(file.fileno())
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def machine() -> str:
+    lines = Path("/proc/cpuinfo").read_text().splitlines()
+    model = next((line.partition(":")[2].strip() for line in lines if line.startswith("model name")), os.uname().machine)
+    memory_gb = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE") / 1e9
+    return f"{len(os.sched_getaffinity(0))} cores ({model}), {memory_gb:.0f} GB, Linux {os.uname().release}"
