@@ -106,7 +106,8 @@ impl Group {
             election_timeout_max: ELECTION_MS.end,
             max_payload_entries: 256,
             snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: 0,
+            // Entries stay as long as their file of the shared log does: see `Group::purge_below`.
+            max_in_snapshot_log_to_keep: u64::MAX,
             enable_pre_vote: Some(true),
             // The followers may have entries of its term that its own disk has lost.
             enable_leader_restore: Some(planted(Bug::LeadAgain)),
@@ -398,6 +399,21 @@ impl Group {
     pub(crate) fn needs(&self) -> Option<Slot> {
         let state = self.machine.applied.lock().state.needs();
         self.machine.log.index.lock().needs().into_iter().chain(state).chain(self.incoming.needs()).min()
+    }
+
+    /// Whether the shared log can begin at `horizon` only after a new snapshot.
+    pub(crate) fn needs_snapshot(&self, horizon: Slot) -> bool {
+        let state = self.machine.applied.lock().state.needs();
+        state.is_some_and(|slot| slot < horizon) || self.machine.log.index.lock().needs_snapshot(horizon)
+    }
+
+    /// Purges the entries below a slot of the shared log, as far as the snapshot covers them. Later ones stay for followers that lag.
+    pub(crate) async fn purge_below(&self, horizon: Slot) {
+        let last = self.machine.log.index.lock().last_below(horizon);
+        if let Some(last) = last {
+            // It fails only if Raft has ended, which `fatal_error` reports.
+            let _ = self.raft.trigger().purge_log(last).await;
+        }
     }
 
     /// Looks at all pieces of its values, and of those in its snapshot and in one that arrives; says of each whether the value is

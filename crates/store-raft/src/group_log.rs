@@ -81,6 +81,8 @@ pub(crate) struct Saved {
 pub(crate) struct Index {
     vote: Option<Vote>,
     purged: Option<LogId>,
+    /// The slot of the last record of a purge that this process appended.
+    pub(crate) purge_slot: Option<Slot>,
     entries: BTreeMap<u64, Located>,
     /// Of the entries in memory: their bytes, and an index below which there is none.
     recent_bytes: usize,
@@ -217,11 +219,26 @@ impl Index {
 
     /// The first slot of the shared log that the group needs, apart from its state.
     pub(crate) fn needs(&self) -> Option<Slot> {
-        let saved = match &self.saved {
+        self.entries.values().map(|located| located.slot).chain(self.snapshot_needs()).min()
+    }
+
+    /// The same, apart from the entries too.
+    fn snapshot_needs(&self) -> Option<Slot> {
+        match &self.saved {
             Some(saved) => Some(saved.state.needs().map_or(saved.slot, |slot| slot.min(saved.slot))),
             None => self.first,
-        };
-        self.entries.values().map(|located| located.slot).chain(saved).min()
+        }
+    }
+
+    /// The index of the last entry below a slot of the shared log. Later entries have later slots.
+    pub(crate) fn last_below(&self, horizon: Slot) -> Option<u64> {
+        self.entries.iter().take_while(|(_, located)| located.slot < horizon).map(|(index, _)| *index).last()
+    }
+
+    /// Whether the snapshot needs a slot below `horizon`, or does not cover the entries there.
+    pub(crate) fn needs_snapshot(&self, horizon: Slot) -> bool {
+        let covered = self.saved.as_ref().and_then(|saved| saved.meta.last_log_id).map(|last| last.index());
+        self.snapshot_needs().is_some_and(|slot| slot < horizon) || self.last_below(horizon) > covered
     }
 }
 
@@ -474,7 +491,7 @@ impl RaftLogStorage<Types> for GroupLog {
         wire::write_log_id(&mut out, Some(&up_to));
         let room = self.log.room().await?;
         let mut index = self.index.lock();
-        room.append(out.finish(), ignore());
+        index.purge_slot = Some(room.append(out.finish(), ignore()));
         index.purge(Some(up_to));
         index.recount();
         Ok(())

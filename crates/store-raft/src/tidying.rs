@@ -55,6 +55,15 @@ impl Node {
             if let Err(error) = self.tidy(&mut erasure).await {
                 tracing::warn!(%error, "can't free space of the replicas' log; trying again");
             }
+            self.purge_logs().await;
+        }
+    }
+
+    /// Purges the Raft entries in the files that leave the shared log. The next pass deletes the files.
+    async fn purge_logs(&self) {
+        let horizon = self.storage.leaving.lock().horizon;
+        for group in self.started() {
+            group.purge_below(horizon).await;
         }
     }
 
@@ -112,7 +121,7 @@ impl Node {
         }
         if horizon > log.start() {
             self.storage.leaving.lock().horizon = horizon;
-            for group in groups.iter().filter(|group| group.needs().is_some_and(|slot| slot < horizon)) {
+            for group in groups.iter().filter(|group| group.needs_snapshot(horizon)) {
                 group.move_on().await;
             }
         }
@@ -138,8 +147,10 @@ impl Node {
             }
             needed = index.lock().needs().into_iter().fold(needed, Slot::min);
         }
-        log.trim(needed).await?;
-        {
+        // Without the record of a purge, a start would find a gap before a group's first entry.
+        let durable = log.durable();
+        if groups.iter().all(|group| group.machine.log.index.lock().purge_slot < Some(durable)) {
+            log.trim(needed).await?;
             let mut leaving = self.storage.leaving.lock();
             leaving.positions = leaving.positions.split_off(&needed);
         }

@@ -2,6 +2,7 @@
 
 mod carrier;
 mod founding;
+mod storage;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
