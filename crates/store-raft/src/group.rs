@@ -38,11 +38,12 @@ use crate::{
         APPEND, GET, LEAD, LIST, MEMBERS, Node, PRE_VOTE, PROPOSE, READ, SEAT, SNAPSHOT, TRANSFER, VALUE,
         VALUES, VOTE, about,
     },
+    pieces::{Piece, Place, Stored},
     reach::{Away, PART_BYTES, Tried, elsewhere, read_tried, write_names, write_tried},
     roster::{Seat, Seats},
-    state::{Piece, Place, Stored},
     timing::{ELECTION_MS, HEARTBEAT_MS},
     types::{Membership, Raft},
+    values::Usage,
     wire::{self, bytes},
 };
 
@@ -387,7 +388,9 @@ impl Group {
         if let Ok(number) = self.machine.disk.files.put(&whole).await {
             let piece = Piece { place: Place::File { number, at: 0 }, bytes: whole.len() as u64 };
             let mut applied = self.machine.applied.lock();
-            applied.state.values.entry(name.clone()).and_modify(|stored| *stored = Stored::new([piece]));
+            if applied.state.values.contains_key(name) {
+                applied.state.values.insert(name.clone(), Stored::new([piece]));
+            }
         }
         // A start would find the old place otherwise.
         self.move_on().await;
@@ -416,24 +419,20 @@ impl Group {
         }
     }
 
-    /// Looks at all pieces of its values, and of those in its snapshot and in one that arrives; says of each whether the value is
-    /// there now.
-    pub(crate) fn visit(&self, mut visit: impl FnMut(&Piece, bool)) {
-        self.incoming.visit(|piece| visit(piece, false));
+    /// Looks at what its values use of the disk, and those in its snapshot and in one that arrives; says of each whether these are the
+    /// values that are there now.
+    pub(crate) fn visit(&self, mut visit: impl FnMut(&Usage, bool)) {
+        self.incoming.with_usage(|usage| visit(usage, false));
         let saved = self.machine.log.index.lock().saved.clone();
-        let applied = self.machine.applied.lock();
-        applied.state.values.values().flat_map(Stored::pieces).for_each(|piece| visit(piece, true));
-        let saved = saved.iter().flat_map(|saved| saved.state.values.values());
-        saved.flat_map(Stored::pieces).for_each(|piece| visit(piece, false));
+        visit(self.machine.applied.lock().state.values.usage(), true);
+        if let Some(saved) = saved {
+            visit(saved.state.values.usage(), false);
+        }
     }
 
     /// How many bytes of its values are in a part of the shared log.
     pub(crate) fn bytes_in(&self, slots: &Range<Slot>) -> u64 {
-        let applied = self.machine.applied.lock();
-        let pieces = applied.state.values.values().flat_map(Stored::pieces);
-        let within =
-            pieces.filter(|piece| matches!(piece.place, Place::Log { slot, .. } if slots.contains(&slot)));
-        within.map(|piece| piece.bytes).sum()
+        self.machine.applied.lock().state.values.usage().log.within(slots.clone())
     }
 
     /// Makes a snapshot, which moves values away from the oldest files of the shared log.

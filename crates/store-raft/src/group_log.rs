@@ -27,8 +27,9 @@ use rand::Rng as _;
 
 use crate::{
     log::{Done, SharedLog},
+    pieces::Place,
     runtime::Runtime,
-    state::{Place, State},
+    state::State,
     timing::ElectionPace,
     types::{Entry, LogId, SnapshotMeta, Types, Vote},
     wire,
@@ -73,7 +74,7 @@ pub(crate) struct Saved {
     pub(crate) meta: SnapshotMeta,
     pub(crate) state: Arc<State>,
     /// Where the shared log has it.
-    slot: Slot,
+    pub(crate) slot: Slot,
 }
 
 /// What the shared log has of a group.

@@ -15,9 +15,11 @@ use crate::{
     command::ValueName,
     group::Group,
     node::{VALUE, VALUES, about},
+    pieces::{Piece, Place, Stored},
     reach::PART_BYTES,
-    state::{Piece, Place, State, Stored},
+    state::State,
     types::Snapshot,
+    values::Usage,
     wire::{self, bytes},
 };
 
@@ -50,9 +52,9 @@ impl Incoming {
         self.state.lock().needs()
     }
 
-    /// Looks at all of its pieces.
-    pub(crate) fn visit(&self, visit: impl FnMut(&Piece)) {
-        self.state.lock().values.values().flat_map(Stored::pieces).for_each(visit);
+    /// Looks at what it uses of the disk.
+    pub(crate) fn with_usage<T>(&self, look: impl FnOnce(&Usage) -> T) -> T {
+        look(self.state.lock().values.usage())
     }
 
     /// Forgets what was copied if the replica got so far in another way.

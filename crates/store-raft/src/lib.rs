@@ -10,6 +10,7 @@
 //! readiness         whether this broker's replicas have caught up
 //! group, incoming   one replica: finds the leader, proposes, reads; copies what it lacks from another one
 //! machine, state    what commands do, and where this disk has the bytes
+//! values, pieces    the map of values with its counts of live bytes; the pieces of one value
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
 //! files, tidying    large values that stay for long; space that is free again
 //! cluster, joining  how brokers find each other and become a cluster
@@ -39,6 +40,7 @@ mod network;
 mod node;
 mod operator;
 mod origins;
+mod pieces;
 mod reach;
 mod readiness;
 mod replicas;
@@ -52,6 +54,7 @@ mod tests;
 mod tidying;
 mod timing;
 mod types;
+mod values;
 mod watching;
 mod wire;
 

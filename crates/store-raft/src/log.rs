@@ -139,6 +139,13 @@ impl SharedLog {
         *self.durable.borrow()
     }
 
+    /// Waits until a slot is durable.
+    pub(crate) async fn wait_durable(&self, slot: Slot) -> io::Result<()> {
+        let mut durable = self.durable.clone();
+        let written = durable.wait_for(|durable| *durable > slot).await.map(drop);
+        written.map_err(|_| io::Error::other("the log is closed"))
+    }
+
     /// Makes the next entry begin a new file, and returns its slot.
     pub(crate) fn roll(&self) -> Slot {
         let mut end = self.end.lock();
@@ -237,6 +244,12 @@ impl SharedLog {
         end.kept.iter().filter(|(_, slots)| slots.end <= start).map(|(file, _)| *file).collect()
     }
 
+    /// Whether one of them begins below a slot.
+    pub(crate) fn has_kept_below(&self, slot: Slot) -> bool {
+        let (start, end) = (self.start(), self.end.lock());
+        end.kept.values().next().is_some_and(|slots| slots.start < slot && slots.end <= start)
+    }
+
     /// Deletes a file that stayed.
     pub(crate) async fn delete(&self, file: Slot) -> Result<(), String> {
         let deleted = self.store.segments.delete(SegmentId::sealed(file)).await;
@@ -249,7 +262,7 @@ impl SharedLog {
     pub(crate) fn files(&self) -> Vec<(Range<Slot>, u64)> {
         let (unsealed, end) = (self.store.segments.unsealed(), self.end.lock());
         let start = end.files.first_key_value().map_or(Slot(0), |(slot, _)| *slot);
-        let kept = end.kept.values().filter(|slots| slots.start >= start).cloned();
+        let kept = end.kept.range(start..).map(|(_, slots)| slots.clone());
         let mut files: Vec<_> = unsealed.into_iter().chain(kept).collect();
         files.sort_unstable_by_key(|slots| slots.start);
         let bytes = |slots: &Range<Slot>| {

@@ -23,7 +23,8 @@ use crate::{
     files::Files,
     group_log::GroupLog,
     log::SharedLog,
-    state::{Piece, Place, State, Stored},
+    pieces::{Piece, Place, Stored},
+    state::State,
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
 };
 
@@ -116,7 +117,11 @@ impl Disk {
         stored: &Stored,
         payloads: &mut BTreeMap<Slot, Bytes>,
     ) -> io::Result<Value> {
-        let (mut value, wanted) = (Value::new(), stored.slots());
+        let slots = stored.pieces().iter().filter_map(|piece| match piece.place {
+            Place::Log { slot, .. } => Some(slot),
+            _ => None,
+        });
+        let (mut value, wanted) = (Value::new(), slots.collect::<BTreeSet<Slot>>());
         // The pieces of a segment of small batches lie near each other.
         let ahead = if wanted.len() > FEW { AHEAD_BYTES } else { 1 };
         for piece in stored.pieces() {
@@ -209,8 +214,8 @@ impl Machine {
     /// A value is at another place from now on, here and in the present state.
     fn moved(&self, state: &mut State, name: ValueName, before: &Stored, now: Stored) {
         let mut applied = self.applied.lock();
-        if let Some(stored) = applied.state.values.get_mut(&name).filter(|stored| *stored == before) {
-            *stored = now.clone();
+        if applied.state.values.get(&name) == Some(before) {
+            applied.state.values.insert(name.clone(), now.clone());
         }
         state.values.insert(name, now);
     }

@@ -3,134 +3,20 @@
 //! Invariant: the names and the bytes are the same on all replicas that applied the same commands. The places are each
 //! replica's own.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Range,
-    sync::Arc,
-};
-
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::Slot;
 use klamm_store::Value;
 
-use crate::command::{Command, Outcome, Part, ValueName};
-
-/// Where bytes are on this disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// In the payload of an entry of the log that all groups share.
-    Log { slot: Slot, at: u64 },
-    /// In a file of that log that stays although the log begins later: the file's first slot, and the position there.
-    Kept { file: Slot, at: u64 },
-    /// In a file of their own.
-    File { number: u64, at: u64 },
-}
-
-/// Bytes that lie together.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Piece {
-    pub(crate) place: Place,
-    pub(crate) bytes: u64,
-}
-
-/// A value: its pieces, in order.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stored(Arc<[Piece]>);
+use crate::{
+    command::{Command, Outcome, Part, ValueName},
+    pieces::{Piece, Place, Stored},
+    values::Values,
+};
 
 /// The values of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct State {
-    pub(crate) values: BTreeMap<ValueName, Stored>,
-}
-
-impl Place {
-    fn later(self, bytes: u64) -> Self {
-        match self {
-            Self::Log { slot, at } => Self::Log { slot, at: at + bytes },
-            Self::Kept { file, at } => Self::Kept { file, at: at + bytes },
-            Self::File { number, at } => Self::File { number, at: at + bytes },
-        }
-    }
-}
-
-impl Stored {
-    /// A value of these pieces; those that lie side by side become one.
-    pub(crate) fn new(pieces: impl IntoIterator<Item = Piece>) -> Self {
-        let mut joined = Vec::<Piece>::new();
-        for piece in pieces.into_iter().filter(|piece| piece.bytes > 0) {
-            match joined.last_mut() {
-                Some(last) if last.place.later(last.bytes) == piece.place => last.bytes += piece.bytes,
-                _ => joined.push(piece),
-            }
-        }
-        Self(joined.into())
-    }
-
-    pub(crate) fn bytes(&self) -> u64 {
-        self.0.iter().map(|piece| piece.bytes).sum()
-    }
-
-    pub(crate) fn pieces(&self) -> &[Piece] {
-        &self.0
-    }
-
-    /// Where these bytes of the value are; fewer if it ends before.
-    pub(crate) fn slice(&self, range: Range<u64>) -> Self {
-        let mut start = 0;
-        Self::new(self.0.iter().map(|piece| {
-            let from = range.start.clamp(start, start + piece.bytes) - start;
-            let to = range.end.clamp(start, start + piece.bytes) - start;
-            start += piece.bytes;
-            Piece { place: piece.place.later(from), bytes: to.saturating_sub(from) }
-        }))
-    }
-
-    fn in_log(&self) -> impl Iterator<Item = Slot> {
-        self.0.iter().filter_map(|piece| match piece.place {
-            Place::Log { slot, .. } => Some(slot),
-            Place::Kept { .. } | Place::File { .. } => None,
-        })
-    }
-
-    /// The slots of the shared log that have something of it.
-    pub(crate) fn slots(&self) -> BTreeSet<Slot> {
-        self.in_log().collect()
-    }
-
-    /// The first of them.
-    pub(crate) fn needs(&self) -> Option<Slot> {
-        self.in_log().min()
-    }
-
-    fn encode(&self, out: &mut PayloadWriter) {
-        out.u32(self.0.len() as u32);
-        for piece in &*self.0 {
-            let (kind, of, at) = match piece.place {
-                Place::Log { slot, at } => (0, slot.0, at),
-                Place::File { number, at } => (1, number, at),
-                Place::Kept { file, at } => (2, file.0, at),
-            };
-            out.u8(kind);
-            out.u64(of);
-            out.u64(at);
-            out.u64(piece.bytes);
-        }
-    }
-
-    fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let piece = |input: &mut PayloadReader| {
-            let (kind, of, at) = (input.u8()?, input.u64()?, input.u64()?);
-            let place = match kind {
-                0 => Place::Log { slot: Slot(of), at },
-                1 => Place::File { number: of, at },
-                2 => Place::Kept { file: Slot(of), at },
-                _ => return Err(Corrupt("an unknown kind of place")),
-            };
-            Ok(Piece { place, bytes: input.u64()? })
-        };
-        let pieces = (0..input.count(25)?).map(|_| piece(input)).collect::<Result<Vec<_>, _>>()?;
-        Ok(Self::new(pieces))
-    }
+    pub(crate) values: Values,
 }
 
 impl State {
@@ -143,7 +29,7 @@ impl State {
             }
             Command::Compose { name, parts } => (name, self.compose(parts)),
             Command::Delete { names } => {
-                names.iter().for_each(|name| drop(self.values.remove(name)));
+                names.iter().for_each(|name| self.values.remove(name));
                 return Outcome::Done;
             }
         };
@@ -169,7 +55,7 @@ impl State {
 
     /// The first slot of the shared log that its values need.
     pub(crate) fn needs(&self) -> Option<Slot> {
-        self.values.values().filter_map(Stored::needs).min()
+        self.values.usage().log.first()
     }
 
     /// Encodes it in parts of about so many bytes; at least one.
@@ -181,7 +67,7 @@ impl State {
             values.finish().iter().for_each(|piece| out.shared(piece));
             out.finish()
         };
-        for (name, stored) in &self.values {
+        for (name, stored) in self.values.iter() {
             if values.len() >= bytes_max {
                 parts.push(part(std::mem::take(&mut count), std::mem::take(&mut values)));
             }

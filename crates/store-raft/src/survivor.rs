@@ -28,8 +28,9 @@ use crate::{
         forced::{Replayed, snapshot_records, value_record},
         group_of,
     },
+    pieces::Place,
     roster::{Seat, Seats, encode_seats, place},
-    state::{Place, State},
+    state::State,
     wire::bytes,
 };
 

@@ -1,4 +1,7 @@
 //! Frees space of the log that all groups share, and erases the bytes of deleted values in it.
+//!
+//! A pass reads counts of live bytes, and visits no value. Snapshots and sweeps cost more when more is kept, so they become rarer in
+//! proportion: see [`stride`]. An idle broker makes no pass until its log grows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,12 +11,16 @@ use std::{
 };
 
 use klamm_model::Slot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use crate::{Replicas, group::Group, group_log::GroupLog, node::Node, state::Place};
+use crate::{Replicas, group::Group, group_log::GroupLog, node::Node};
 
 /// How often the shared log is looked after.
 const TIDY: Duration = Duration::from_secs(2);
+/// An idle broker looks this often: a follower may apply entries without a write.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// For each so many files that values use, the shared log grows by one more file between two snapshots.
+const FILES_PER_STRIDE: usize = 16_384;
 /// The shared log keeps so many complete files. Older ones go, after what is needed of them was moved.
 const FILES_MAX: usize = 4;
 /// The first erasure comes so soon, or a broker that restarts within each interval would never erase.
@@ -39,6 +46,52 @@ struct Erasure {
     applied: Option<Vec<(u32, u64)>>,
 }
 
+/// What decides which files are garbage. A sweep is due when it has changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Roots {
+    log_start: Slot,
+    /// Of each group: its id, the slot of its snapshot, and the bytes that it copied for another replica's snapshot.
+    groups: Vec<(u32, Option<Slot>, u64)>,
+    /// The live bytes in kept files.
+    kept_bytes: u64,
+}
+
+impl Roots {
+    fn of(log_start: Slot, groups: &[Arc<Group>]) -> Self {
+        let mut roots = Self { log_start, groups: Vec::new(), kept_bytes: 0 };
+        for group in groups {
+            let snapshot = group.machine.log.index.lock().saved.as_ref().map(|saved| saved.slot);
+            roots.groups.push((group.id, snapshot, group.incoming.with_usage(|usage| usage.files.total())));
+            roots.kept_bytes += group.machine.applied.lock().state.values.usage().kept.total();
+        }
+        roots
+    }
+
+    /// Whether they differ in more than `slack_bytes` of kept files.
+    fn differs(&self, other: &Self, slack_bytes: u64) -> bool {
+        self.log_start != other.log_start
+            || self.groups != other.groups
+            || self.kept_bytes.abs_diff(other.kept_bytes) > slack_bytes
+    }
+}
+
+/// How many files leave the shared log together, and how many kept files are emptied together, if values use so many files. Each time
+/// takes a snapshot of the groups, whose size grows with that number.
+fn stride(used_files: usize) -> usize {
+    1 + used_files / FILES_PER_STRIDE
+}
+
+/// How many of the complete files leave the shared log; None while they are fewer than `stride`.
+fn leaving_files(complete: usize, stride: usize) -> Option<usize> {
+    complete.checked_sub(FILES_MAX).filter(|leaving| *leaving >= stride)
+}
+
+fn used_files(group: &Group) -> usize {
+    let applied = group.machine.applied.lock();
+    let usage = applied.state.values.usage();
+    usage.kept.by_key().len() + usage.files.by_key().len()
+}
+
 impl Node {
     /// Looks after the shared log for as long as the node lives.
     pub(crate) async fn tidy_always(self: Arc<Self>) {
@@ -49,13 +102,22 @@ impl Node {
             next_file: (Slot(0), Duration::ZERO),
             applied: None,
         };
+        let (mut swept, mut written) = (None, Slot(0));
         loop {
             sleep(TIDY).await;
-            self.erase_if_due(&mut erasure);
-            if let Err(error) = self.tidy(&mut erasure).await {
-                tracing::warn!(%error, "can't free space of the replicas' log; trying again");
-            }
+            let durable = self.storage.log.durable();
+            let is_quiet = std::mem::replace(&mut written, durable) == durable;
+            let next_erasure = self.erase_if_due(&mut erasure);
+            let tidied = self.tidy(&mut erasure, &mut swept).await;
             self.purge_logs().await;
+            match tidied {
+                Ok(true) if is_quiet => {
+                    // Either end of the wait leads to the next pass.
+                    let _ = timeout(next_erasure.min(IDLE_MAX), self.storage.log.wait_durable(durable)).await;
+                }
+                Ok(_) => {}
+                Err(error) => tracing::warn!(%error, "can't free space of the replicas' log; trying again"),
+            }
         }
     }
 
@@ -67,12 +129,15 @@ impl Node {
         }
     }
 
-    /// Ends the active file if an erasure is due. An idle broker writes nothing.
-    fn erase_if_due(&self, last: &mut Erasure) {
+    /// Ends the active file if an erasure is due. An idle broker writes nothing. Returns how long none is due if nothing is written.
+    fn erase_if_due(&self, last: &mut Erasure) -> Duration {
         let (now, interval) = (self.env.clock.monotonic(), self.storage.leaving.lock().erase_interval);
         let wait = if last.applied.is_some() { interval } else { interval.min(FIRST_ERASURE_MAX) };
-        if interval.is_zero() || now < last.began + wait {
-            return;
+        if interval.is_zero() {
+            return Duration::MAX;
+        }
+        if now < last.began + wait {
+            return last.began + wait - now;
         }
         let applied: Option<Vec<_>> =
             Some(self.started().iter().map(|group| (group.id, group.last_applied())).collect());
@@ -82,14 +147,16 @@ impl Node {
             log.start() < last.below && log.files().iter().all(|(slots, _)| slots.end < last.below);
         if applied != last.applied || is_stuck {
             *last = Erasure { began: now, below: log.roll(), next_file: last.next_file, applied };
+            return interval;
         }
+        Duration::MAX
     }
 
     /// The kept file to empty now, within the rate for copies. Which of them have deleted records is not known after a restart. Files
     /// take turns, so that an unreadable one does not block the others.
     fn next_to_erase(&self, erasure: &mut Erasure) -> Option<Slot> {
         let (now, (from, not_before)) = (self.env.clock.monotonic(), erasure.next_file);
-        if now < not_before {
+        if now < not_before || !self.storage.log.has_kept_below(erasure.below) {
             return None;
         }
         let files = self.storage.log.kept().into_iter().filter(|file| *file < erasure.below);
@@ -99,13 +166,15 @@ impl Node {
         Some(file)
     }
 
-    /// Frees the oldest files of the shared log, and files that nobody refers to.
-    async fn tidy(&self, erasure: &mut Erasure) -> Result<(), String> {
+    /// Frees the oldest files of the shared log, and files that nobody refers to. `swept` is what the last sweep saw, unless it left
+    /// work. Returns whether nothing is left to do.
+    async fn tidy(&self, erasure: &mut Erasure, swept: &mut Option<Roots>) -> Result<bool, String> {
         let (log, groups) = (&self.storage.log, self.started());
         let files = log.files();
         let mut horizon = erasure.below;
-        if files.len() > FILES_MAX {
-            let (old, new) = files.split_at(files.len() - FILES_MAX);
+        let stride = stride(groups.iter().map(|group| used_files(group)).sum());
+        if let Some(leaving) = leaving_files(files.len(), stride) {
+            let (old, new) = files.split_at(leaving);
             horizon = horizon.max(new[0].0.start);
             let is_placed = |slots: &Range<Slot>| {
                 self.storage.leaving.lock().positions.range(slots.clone()).next().is_some()
@@ -133,7 +202,7 @@ impl Node {
             self.indexes.lock().iter().map(|(id, index)| (*id, Arc::clone(index))).collect();
         for (id, index) in indexes.into_iter().filter(|(id, _)| groups.iter().all(|group| group.id != *id)) {
             if !index.lock().is_forgotten {
-                return Ok(()); // what this group needs is not known
+                return Ok(false); // what this group needs is not known
             }
             let log = GroupLog {
                 group: id,
@@ -154,21 +223,36 @@ impl Node {
             let mut leaving = self.storage.leaving.lock();
             leaving.positions = leaving.positions.split_off(&needed);
         }
-        self.sweep(&groups, erasure).await
+        for group in &groups {
+            group.incoming.tidy(group.last_applied());
+        }
+        let (roots, erased) = (Roots::of(log.start(), &groups), self.next_to_erase(erasure));
+        let slack_bytes = (stride as u64 - 1) * self.settings.file_bytes;
+        if erased.is_some() || swept.as_ref().is_none_or(|swept| swept.differs(&roots, slack_bytes)) {
+            *swept = None;
+            if self.sweep(&groups, erased, stride).await? {
+                *swept = Some(roots);
+            }
+        }
+        Ok(swept.is_some() && log.start() >= horizon && !log.has_kept_below(erasure.below))
     }
 
-    /// Deletes files that nobody refers to.
-    async fn sweep(&self, groups: &[Arc<Group>], erasure: &mut Erasure) -> Result<(), String> {
+    /// Deletes files that nobody refers to, and has kept files emptied: `erased`, and those that are mostly garbage. Returns false if
+    /// it asked for snapshots.
+    async fn sweep(
+        &self,
+        groups: &[Arc<Group>],
+        erased: Option<Slot>,
+        stride: usize,
+    ) -> Result<bool, String> {
         let log = &self.storage.log;
-        let (mut files, mut kept) = (BTreeSet::new(), BTreeMap::<Slot, u64>::new());
+        let (mut files, mut kept) = (BTreeSet::<u64>::new(), BTreeMap::<Slot, u64>::new());
         for group in groups {
-            group.incoming.tidy(group.last_applied());
-            group.visit(|piece, is_there| match piece.place {
-                Place::File { number, .. } => drop(files.insert(number)),
-                Place::Kept { file, .. } => {
-                    *kept.entry(file).or_default() += if is_there { piece.bytes } else { 0 };
+            group.visit(|usage, is_there| {
+                files.extend(usage.files.by_key().keys());
+                for (file, bytes) in usage.kept.by_key() {
+                    *kept.entry(*file).or_default() += if is_there { *bytes } else { 0 };
                 }
-                Place::Log { .. } => {}
             });
         }
         self.storage.files.keep_only(&files).await.map_err(|error| error.to_string())?;
@@ -181,17 +265,55 @@ impl Node {
                 Some(_) => {}
             }
         }
-        leaving.extend(self.next_to_erase(erasure));
+        leaving.extend(erased);
         self.storage.leaving.lock().files = leaving.clone();
-        for group in groups.iter().filter(|_| !leaving.is_empty()) {
+        // Fewer wait for the next snapshot.
+        if erased.is_none() && leaving.len() < stride {
+            return Ok(true);
+        }
+        for group in groups {
             let mut is_affected = false;
-            group.visit(|piece, _| {
-                is_affected |= matches!(piece.place, Place::Kept { file, .. } if leaving.contains(&file));
+            group.visit(|usage, _| {
+                is_affected |= leaving.iter().any(|file| usage.kept.by_key().contains_key(file));
             });
             if is_affected {
                 group.move_on().await;
             }
         }
-        Ok(())
+        Ok(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each snapshot lists all files in use. Per file that is written, that must not grow with their number.
+    #[test]
+    fn snapshots_are_rare_in_proportion_to_their_size() {
+        for used in [0, 1000, 100_000, 10_000_000] {
+            let (mut complete, mut listed) = (FILES_MAX, 0);
+            for _ in 0..10_000 {
+                complete += 1;
+                if let Some(leaving) = leaving_files(complete, stride(used)) {
+                    complete -= leaving;
+                    listed += used;
+                    assert_eq!(complete, FILES_MAX);
+                }
+            }
+            assert!(listed / 10_000 <= FILES_PER_STRIDE, "{used}: {listed}");
+            assert!(complete < FILES_MAX + stride(used));
+        }
+        assert_eq!([4, 5, 7].map(|complete| leaving_files(complete, stride(1000))), [None, Some(1), Some(3)]);
+    }
+
+    #[test]
+    fn a_sweep_is_due_only_after_a_change() {
+        let swept = Roots { log_start: Slot(9), groups: vec![(1, Some(Slot(20)), 0)], kept_bytes: 1000 };
+        assert!(!swept.differs(&swept.clone(), 0));
+        assert!(swept.differs(&Roots { log_start: Slot(15), ..swept.clone() }, 100));
+        assert!(swept.differs(&Roots { groups: vec![(1, Some(Slot(30)), 0)], ..swept.clone() }, 100));
+        let shrunk = Roots { kept_bytes: 900, ..swept.clone() };
+        assert_eq!([99, 100].map(|slack_bytes| swept.differs(&shrunk, slack_bytes)), [true, false]);
     }
 }

@@ -9,8 +9,9 @@ use openraft::EntryPayload;
 
 use super::{Index, RECORD_BYTES, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, VALUES, record};
 use crate::{
+    pieces::{Piece, Place, Stored},
     roster::{Seat, Seats},
-    state::{Piece, Place, State, Stored},
+    state::State,
     survivor::LogFiles,
     types::{LogId, Membership, SnapshotMeta, StoredMembership, Vote},
     wire,

@@ -1,0 +1,176 @@
+//! The map of a group's values, with the number of bytes that they have in each file. Pure.
+//!
+//! Invariant: the counts are the sums over all values. So garbage collection never visits a value.
+
+use std::{
+    collections::BTreeMap,
+    ops::{Deref, Range},
+};
+
+use klamm_model::Slot;
+
+use crate::{
+    command::ValueName,
+    pieces::{Place, Stored},
+};
+
+/// Live bytes by what holds them. A key without bytes is absent.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct LiveBytes<K> {
+    by_key: BTreeMap<K, u64>,
+    total: u64,
+}
+
+impl<K: Ord + Copy> LiveBytes<K> {
+    fn add(&mut self, key: K, bytes: u64) {
+        *self.by_key.entry(key).or_default() += bytes;
+        self.total += bytes;
+    }
+
+    fn subtract(&mut self, key: K, bytes: u64) {
+        let count = self.by_key.get_mut(&key).expect("the piece was counted");
+        *count -= bytes;
+        if *count == 0 {
+            self.by_key.remove(&key);
+        }
+        self.total -= bytes;
+    }
+
+    pub(crate) fn by_key(&self) -> &BTreeMap<K, u64> {
+        &self.by_key
+    }
+
+    pub(crate) fn total(&self) -> u64 {
+        self.total
+    }
+
+    pub(crate) fn first(&self) -> Option<K> {
+        self.by_key.keys().next().copied()
+    }
+
+    pub(crate) fn within(&self, keys: Range<K>) -> u64 {
+        self.by_key.range(keys).map(|(_, bytes)| *bytes).sum()
+    }
+}
+
+/// What values use of the disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Usage {
+    /// By slot of the shared log.
+    pub(crate) log: LiveBytes<Slot>,
+    /// By kept file.
+    pub(crate) kept: LiveBytes<Slot>,
+    /// By value file.
+    pub(crate) files: LiveBytes<u64>,
+}
+
+impl Usage {
+    fn add(&mut self, stored: &Stored) {
+        for piece in stored.pieces() {
+            match piece.place {
+                Place::Log { slot, .. } => self.log.add(slot, piece.bytes),
+                Place::Kept { file, .. } => self.kept.add(file, piece.bytes),
+                Place::File { number, .. } => self.files.add(number, piece.bytes),
+            }
+        }
+    }
+
+    fn subtract(&mut self, stored: &Stored) {
+        for piece in stored.pieces() {
+            match piece.place {
+                Place::Log { slot, .. } => self.log.subtract(slot, piece.bytes),
+                Place::Kept { file, .. } => self.kept.subtract(file, piece.bytes),
+                Place::File { number, .. } => self.files.subtract(number, piece.bytes),
+            }
+        }
+    }
+}
+
+/// Values by name. It dereferences to the map for reading; all changes go through its own methods.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Values {
+    map: BTreeMap<ValueName, Stored>,
+    usage: Usage,
+}
+
+impl Values {
+    pub(crate) fn usage(&self) -> &Usage {
+        &self.usage
+    }
+
+    /// Adds a value, or replaces the one of this name.
+    pub(crate) fn insert(&mut self, name: ValueName, stored: Stored) {
+        self.usage.add(&stored);
+        if let Some(replaced) = self.map.insert(name, stored) {
+            self.usage.subtract(&replaced);
+        }
+    }
+
+    pub(crate) fn remove(&mut self, name: &ValueName) {
+        if let Some(removed) = self.map.remove(name) {
+            self.usage.subtract(&removed);
+        }
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl Fn(&ValueName, &Stored) -> bool) {
+        for (_, removed) in self.map.extract_if(.., |name, stored| !keep(name, stored)) {
+            self.usage.subtract(&removed);
+        }
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
+
+impl Deref for Values {
+    type Target = BTreeMap<ValueName, Stored>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.map
+    }
+}
+
+impl Extend<(ValueName, Stored)> for Values {
+    fn extend<I: IntoIterator<Item = (ValueName, Stored)>>(&mut self, values: I) {
+        for (name, stored) in values {
+            self.insert(name, stored);
+        }
+    }
+}
+
+impl FromIterator<(ValueName, Stored)> for Values {
+    fn from_iter<I: IntoIterator<Item = (ValueName, Stored)>>(values: I) -> Self {
+        let mut all = Self::default();
+        all.extend(values);
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pieces::Piece;
+
+    #[test]
+    fn live_bytes_follow_every_change() {
+        let name = |name: &str| ValueName::Blob(name.into());
+        let log = |slot, bytes| Piece { place: Place::Log { slot: Slot(slot), at: 0 }, bytes };
+        let kept = |at, bytes| Piece { place: Place::Kept { file: Slot(1), at }, bytes };
+        let file = Piece { place: Place::File { number: 9, at: 0 }, bytes: 4 };
+        let mut values = Values::default();
+        values.insert(name("a"), Stored::new([log(5, 10), log(7, 20), kept(0, 30)]));
+        values.insert(name("b"), Stored::new([log(7, 1), kept(100, 2), file]));
+        let usage = values.usage();
+        assert_eq!((usage.log.first(), usage.log.within(Slot(6)..Slot(8))), (Some(Slot(5)), 21));
+        assert_eq!((usage.kept.total(), usage.files.first()), (32, Some(9)));
+
+        values.insert(name("a"), Stored::new([kept(0, 60)]));
+        assert_eq!((values.usage().log.first(), values.usage().kept.total()), (Some(Slot(7)), 62));
+        values.retain(|other, _| *other == name("a"));
+        assert_eq!(values, Values::from_iter([(name("a"), Stored::new([kept(0, 60)]))]));
+        values.remove(&name("a"));
+        values.remove(&name("a"));
+        assert_eq!(values, Values::default());
+    }
+}
