@@ -8,7 +8,7 @@
 //! ```
 //! Code map: [`RemoteShard`] is the journal's driver and the segments; `entries` keeps entries in memory until they are
 //! sealed; `table` knows the segments and what a checkpoint remembers of them; `blocks` is the cache for reading;
-//! `tiers` brings segments from a near store to a far one; [`BlobSnapshots`] keeps snapshots.
+//! `local` reads past it from replicas on this disk; `tiers` brings segments from a near store to a far one; [`BlobSnapshots`] keeps snapshots.
 //!
 //! **What counts.** A segment counts only if the newest checkpoint on the journal's chain names it, or if this owner sealed
 //! it. An owner that was replaced and does not know it yet can write what it likes. Nobody reads it, and the next owner's
@@ -18,6 +18,7 @@
 
 mod blocks;
 mod entries;
+mod local;
 mod segments;
 mod shard;
 mod snapshots;

@@ -53,7 +53,7 @@ impl RemoteShard {
     }
 
     /// The bytes of a batch that is still in the journal. `entries` holds what was read for its neighbours.
-    async fn in_journal(
+    pub(crate) async fn in_journal(
         &self,
         batch: &BatchAt,
         entries: &mut BTreeMap<Key, Value>,
@@ -281,6 +281,9 @@ impl Segments for RemoteShard {
     }
 
     async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
+        if let Some(values) = self.read_local(batches).await {
+            return Ok(values);
+        }
         let (mut values, mut entries, mut rest) =
             (Vec::with_capacity(batches.len()), BTreeMap::new(), batches);
         while let Some(first) = rest.first() {

@@ -158,6 +158,10 @@ impl Blobs for Tiers {
         (self.has_near(name) || !self.has_far(name)) && self.near.is_local(name)
     }
 
+    async fn read_local(&self, name: &str, ranges: &[Range<u64>]) -> Option<Vec<Value>> {
+        self.near.read_local(name, ranges).await
+    }
+
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
         if !self.has_far(name) {
             return self.near.heal(name).await;

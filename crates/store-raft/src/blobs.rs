@@ -158,6 +158,13 @@ impl Blobs for RaftBlobs {
         self.0.has_replica(shard_of(name))
     }
 
+    /// A name never stands for other bytes, so what this replica has needs no leader.
+    async fn read_local(&self, name: &str, ranges: &[Range<u64>]) -> Option<Vec<Value>> {
+        let group = self.0.here(shard_of(name)).await.ok()??;
+        let stored = group.find(&ValueName::Blob(name.into()))?;
+        group.machine.disk.read_ranges(&stored, ranges).await.ok()
+    }
+
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
         Ok(match self.0.reach(shard_of(name)).await? {
             Reach::Here(group) => group.read_elsewhere(&ValueName::Blob(name.into()), 0..0).await.is_some(),

@@ -52,6 +52,24 @@ impl Files {
         file.read_at(range.start, (range.end - range.start) as usize).await
     }
 
+    /// Ranges of a file, each of them whole. Neighbours share one read.
+    pub(crate) async fn read_ranges(&self, number: u64, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
+        let file = self.env.disk.open(&self.folder.join(name(number)), OpenMode::Read).await?;
+        let runs: Vec<&[Range<u64>]> = ranges.chunk_by(|one, next| one.end == next.start).collect();
+        let mut all = Vec::with_capacity(ranges.len());
+        for run in runs {
+            let (start, end) = (run[0].start, run[run.len() - 1].end);
+            let mut bytes = file.read_at(start, (end - start) as usize).await?;
+            if bytes.len() as u64 != end - start {
+                return Err(io::Error::other(format!("{} ends before byte {end}", name(number))));
+            }
+            for range in run {
+                all.push(bytes.split_to((range.end - range.start) as usize));
+            }
+        }
+        Ok(all)
+    }
+
     /// Deletes all other files.
     pub(crate) async fn keep_only(&self, used: &BTreeSet<u64>) -> io::Result<()> {
         let names = self.env.disk.list(&self.folder).await?;

@@ -11,6 +11,7 @@
 //! group, incoming   one replica: finds the leader, proposes, reads; copies what it lacks from another one
 //! machine, state    what commands do, and where this disk has the bytes
 //! values, pieces    the map of values with its counts of live bytes; the pieces of one value
+//! reader            the bytes of a value, from wherever its pieces are
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
 //! files, tidying    large values that stay for long; space that is free again
 //! cluster, joining  how brokers find each other and become a cluster
@@ -42,6 +43,7 @@ mod operator;
 mod origins;
 mod pieces;
 mod reach;
+mod reader;
 mod readiness;
 mod replicas;
 mod roster;

@@ -17,6 +17,8 @@ use klamm_store::{
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
 
+use crate::pieces::{Piece, Place};
+
 /// What waits to be written; a group that has more to write waits.
 const WAITING_MAX: usize = 1024;
 /// Entries that are under way to the disk.
@@ -196,12 +198,32 @@ impl SharedLog {
         Ok(payloads.take_while(move |(slot, _)| *slot < end))
     }
 
-    /// Bytes of a file that stays.
-    pub(crate) async fn read_kept(&self, file: Slot, at: u64, bytes: u64) -> io::Result<Value> {
-        let place = Segment { id: SegmentId::sealed(file), position: at };
-        let bytes = u32::try_from(bytes).map_err(io::Error::other)?;
-        let values = self.store.segments.read(&[batch(0, place, bytes)]).await.map_err(io::Error::other)?;
-        Ok(values.into_iter().flatten().collect())
+    /// The bytes of pieces in the log or in kept files, with one call of the store, which reads neighbours together. No checksum is
+    /// verified.
+    pub(crate) async fn read_pieces(&self, pieces: &[Piece]) -> io::Result<Vec<Bytes>> {
+        let (mut batches, mut newest) = (Vec::with_capacity(pieces.len()), None::<Slot>);
+        for piece in pieces {
+            let place = match piece.place {
+                Place::Kept { file, at } => Segment { id: SegmentId::sealed(file), position: at },
+                Place::Log { slot, at } => {
+                    newest = newest.max(Some(slot));
+                    Journal { key: self.key(slot)?, at: u32::try_from(at).map_err(io::Error::other)? }
+                }
+                _ => return Err(io::Error::other("a piece is not in the replicas' log")),
+            };
+            batches.push(batch(0, place, u32::try_from(piece.bytes).map_err(io::Error::other)?));
+        }
+        // An entry may be applied before this disk has it.
+        if let Some(slot) = newest {
+            self.wait_durable(slot).await?;
+        }
+        let values = self.store.segments.read(&batches).await.map_err(io::Error::other)?;
+        Ok(values.into_iter().map(flatten).collect())
+    }
+
+    fn key(&self, slot: Slot) -> io::Result<Key> {
+        let key = self.end.lock().entries.get(&slot).map(|(epoch, _)| Key { epoch: *epoch, slot });
+        key.ok_or_else(|| io::Error::other(format!("slot {slot} of the replicas' log is not there")))
     }
 
     /// Lets a complete file stay when the log begins after it. Gives the position of each payload there.

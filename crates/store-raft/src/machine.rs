@@ -7,7 +7,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use klamm_model::Slot;
 use klamm_store::{Value, flatten, value_bytes};
@@ -30,9 +29,6 @@ use crate::{
 
 /// Entries of the shared log that take values over have about so many bytes.
 const MOVED_BYTES: usize = 4 << 20;
-/// A value in more entries than this is read with those between them, so many bytes at a time.
-const FEW: usize = 4;
-const AHEAD_BYTES: usize = 1 << 20;
 /// Values of smaller pieces are written again as a whole: each piece takes memory as long as it is there.
 const KEPT_PIECE_BYTES_MIN: u64 = 16 << 10;
 
@@ -103,53 +99,6 @@ pub(crate) struct Machine {
     pub(crate) log: GroupLog,
     pub(crate) disk: Disk,
     pub(crate) applied: Arc<Mutex<Applied>>,
-}
-
-impl Disk {
-    /// The bytes of a value.
-    pub(crate) async fn read(&self, stored: &Stored) -> io::Result<Value> {
-        self.read_with(stored, &mut BTreeMap::new()).await
-    }
-
-    /// The same for one of several values, which lie near each other. `payloads` has what was read for the others.
-    pub(crate) async fn read_with(
-        &self,
-        stored: &Stored,
-        payloads: &mut BTreeMap<Slot, Bytes>,
-    ) -> io::Result<Value> {
-        let slots = stored.pieces().iter().filter_map(|piece| match piece.place {
-            Place::Log { slot, .. } => Some(slot),
-            _ => None,
-        });
-        let (mut value, wanted) = (Value::new(), slots.collect::<BTreeSet<Slot>>());
-        // The pieces of a segment of small batches lie near each other.
-        let ahead = if wanted.len() > FEW { AHEAD_BYTES } else { 1 };
-        for piece in stored.pieces() {
-            value.push(match piece.place {
-                Place::File { number, at } => self.files.read(number, at..at + piece.bytes).await?,
-                Place::Kept { file, at } => {
-                    value.extend(self.log.read_kept(file, at, piece.bytes).await?);
-                    continue;
-                }
-                Place::Log { slot, at } => {
-                    if !payloads.contains_key(&slot) {
-                        let read = match self.log.read_from(slot, ahead).await {
-                            Ok(read) => read.filter(|(slot, _)| wanted.contains(slot)).collect(),
-                            // What is damaged may be another's.
-                            Err(_) if ahead > 1 => vec![(slot, self.log.read(slot).await?)],
-                            Err(error) => return Err(error),
-                        };
-                        payloads.extend(read);
-                    }
-                    payloads[&slot].slice(at as usize..(at + piece.bytes) as usize)
-                }
-            });
-        }
-        if value_bytes(&value) as u64 != stored.bytes() {
-            return Err(io::Error::other("a value of a replica has fewer bytes than were written"));
-        }
-        Ok(value)
-    }
 }
 
 impl Machine {

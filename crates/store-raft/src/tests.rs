@@ -1,5 +1,7 @@
 //! `openraft`'s own suite for logs and state machines.
 
+mod storage;
+
 use std::{path::Path, pin::pin, sync::Arc, time::Duration};
 
 use async_trait::async_trait;

@@ -46,6 +46,12 @@ pub trait Blobs: Send + Sync + 'static {
         let _ = name;
         false
     }
+    /// Ranges of a value, each of them whole, straight from this process's disk. The store may skip its own checksums: the caller
+    /// verifies the bytes. None if they can't be had so, for whatever reason; [`Blobs::get_range`] then gets them, or reports why not.
+    async fn read_local(&self, name: &str, ranges: &[Range<u64>]) -> Option<Vec<Value>> {
+        let _ = (name, ranges);
+        None
+    }
     /// A value was found damaged: has another copy take its place, if the store keeps several. Whether it did.
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
         let _ = name;

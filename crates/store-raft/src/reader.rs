@@ -1,0 +1,141 @@
+//! Reads the bytes of values from this disk.
+//!
+//! [`Disk::read`] verifies the checksum of each log entry that it takes bytes from. [`Disk::read_ranges`] reads only what is asked
+//! for, and is for bytes with a checksum of their own.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    ops::Range,
+};
+
+use bytes::Bytes;
+use klamm_model::Slot;
+use klamm_store::{Value, value_bytes};
+
+use crate::{
+    machine::Disk,
+    pieces::{Piece, Place, Stored},
+};
+
+/// A value in more entries than this is read with those between them, so many bytes at a time.
+const FEW: usize = 4;
+const AHEAD_BYTES: usize = 1 << 20;
+/// Of a whole value, so many pieces are read at a time.
+const PIECES_AT_ONCE: usize = 1024;
+/// Smaller pieces of a whole value are copied: the buffer that they were read into also has what lies between them.
+const SHARED_BYTES_MIN: usize = 16 << 10;
+
+fn slot_of(piece: &Piece) -> Option<Slot> {
+    match piece.place {
+        Place::Log { slot, .. } => Some(slot),
+        _ => None,
+    }
+}
+
+fn too_short() -> io::Error {
+    io::Error::other("a value of a replica has fewer bytes than were written")
+}
+
+impl Disk {
+    /// The bytes of a value.
+    pub(crate) async fn read(&self, stored: &Stored) -> io::Result<Value> {
+        self.read_with(stored, &mut BTreeMap::new()).await
+    }
+
+    /// The same for one of several values, which lie near each other. `payloads` has what was read for the others.
+    pub(crate) async fn read_with(
+        &self,
+        stored: &Stored,
+        payloads: &mut BTreeMap<Slot, Bytes>,
+    ) -> io::Result<Value> {
+        let pieces = stored.pieces();
+        let mut value = self.read_outside_log(pieces).await?;
+        let wanted: BTreeSet<Slot> = pieces.iter().filter_map(slot_of).collect();
+        // The pieces of a segment of small batches lie near each other.
+        let ahead = if wanted.len() > FEW { AHEAD_BYTES } else { 1 };
+        for (piece, bytes) in pieces.iter().zip(&mut value) {
+            let Place::Log { slot, at } = piece.place else { continue };
+            if !payloads.contains_key(&slot) {
+                let read = match self.log.read_from(slot, ahead).await {
+                    Ok(read) => read.filter(|(slot, _)| wanted.contains(slot)).collect(),
+                    // What is damaged may be another's.
+                    Err(_) if ahead > 1 => vec![(slot, self.log.read(slot).await?)],
+                    Err(error) => return Err(error),
+                };
+                payloads.extend(read);
+            }
+            *bytes = payloads[&slot].slice(at as usize..(at + piece.bytes) as usize);
+        }
+        if value_bytes(&value) as u64 != stored.bytes() {
+            return Err(too_short());
+        }
+        Ok(value)
+    }
+
+    /// The bytes of each piece; none for those in the log. Files are read from front to back, whatever the order of the pieces.
+    async fn read_outside_log(&self, pieces: &[Piece]) -> io::Result<Value> {
+        let mut order: Vec<usize> =
+            (0..pieces.len()).filter(|index| slot_of(&pieces[*index]).is_none()).collect();
+        order.sort_by_key(|index| pieces[*index].place);
+        let mut value = vec![Bytes::new(); pieces.len()];
+        for indexes in order.chunks(PIECES_AT_ONCE) {
+            let some: Vec<Piece> = indexes.iter().map(|index| pieces[*index]).collect();
+            let read = self.read_pieces(&some).await?;
+            for (index, bytes) in indexes.iter().zip(read) {
+                let is_shared = indexes.len() == 1 || bytes.len() >= SHARED_BYTES_MIN;
+                value[*index] = if is_shared { bytes } else { Bytes::copy_from_slice(&bytes) };
+            }
+        }
+        Ok(value)
+    }
+
+    /// Ranges of a value, each of them whole, without a copy and without a check.
+    pub(crate) async fn read_ranges(&self, stored: &Stored, ranges: &[Range<u64>]) -> io::Result<Vec<Value>> {
+        let mut pieces = Vec::with_capacity(ranges.len());
+        for range in ranges {
+            if range.end > stored.bytes() {
+                return Err(too_short());
+            }
+            pieces.extend(stored.pieces_in(range.clone()));
+        }
+        let mut read = self.read_pieces(&pieces).await?.into_iter();
+        let mut values = Vec::with_capacity(ranges.len());
+        for range in ranges {
+            let (mut value, mut position) = (Value::new(), range.start);
+            while position < range.end {
+                let bytes = read.next().ok_or_else(too_short)?;
+                position += bytes.len() as u64;
+                value.push(bytes);
+            }
+            values.push(value);
+        }
+        Ok(values)
+    }
+
+    /// The bytes of each piece, with one call for the shared log and its kept files, and one for each value file.
+    async fn read_pieces(&self, pieces: &[Piece]) -> io::Result<Vec<Bytes>> {
+        let (mut in_log, mut in_files) = (Vec::new(), BTreeMap::<u64, Vec<Range<u64>>>::new());
+        for piece in pieces {
+            match piece.place {
+                Place::File { number, at } => in_files.entry(number).or_default().push(at..at + piece.bytes),
+                _ => in_log.push(*piece),
+            }
+        }
+        let from_log = if in_log.is_empty() { Vec::new() } else { self.log.read_pieces(&in_log).await? };
+        let (mut from_log, mut from_files) = (from_log.into_iter(), BTreeMap::new());
+        for (number, ranges) in in_files {
+            let read = self.files.read_ranges(number, &ranges).await?;
+            from_files.insert(number, read.into_iter());
+        }
+        let mut all = Vec::with_capacity(pieces.len());
+        for piece in pieces {
+            let bytes = match piece.place {
+                Place::File { number, .. } => from_files.get_mut(&number).and_then(Iterator::next),
+                _ => from_log.next(),
+            };
+            all.push(bytes.ok_or_else(too_short)?);
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,129 @@
+//! What a replica reads and writes for a segment of small batches, counted at its disk.
+
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use klamm_env::Env;
+use klamm_model::Slot;
+use klamm_store::{AppendError, Entry, Head, Journal, ReadError, Tail, TrimError, Written, flatten};
+use klamm_store_file::FileStore;
+use klamm_testing::TempDir;
+
+use super::group;
+use crate::{
+    command::ValueName,
+    files::Files,
+    machine::{Disk, Machine},
+    pieces::{Piece, Stored},
+};
+
+const BATCH_BYTES: usize = 100;
+const PARTITIONS: usize = 4;
+
+/// A journal that counts its reads, each of which takes and verifies whole entries.
+struct Counted(Arc<dyn Journal>, Arc<AtomicUsize>);
+
+#[async_trait]
+impl Journal for Counted {
+    async fn append(&self, entry: Entry, written: Written) -> Result<(), AppendError> {
+        self.0.append(entry, written).await
+    }
+
+    async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.read(from, bytes_max).await
+    }
+
+    async fn tail(&self) -> Result<Tail, ReadError> {
+        self.0.tail().await
+    }
+
+    async fn head(&self) -> Result<Option<Head>, ReadError> {
+        self.0.head().await
+    }
+
+    async fn trim(&self, head: Head) -> Result<(), TrimError> {
+        self.0.trim(head).await
+    }
+}
+
+/// A replica with one segment, whose batches lie in two complete files of the shared log.
+struct Replica {
+    machine: Machine,
+    /// The segment's bytes.
+    expected: Bytes,
+    entry_reads: Arc<AtomicUsize>,
+    _store: Arc<FileStore>,
+    _folder: TempDir,
+}
+
+fn segment() -> ValueName {
+    ValueName::Blob("shard-0001/segments/a".into())
+}
+
+impl Replica {
+    /// The log has the batches with partitions mixed, the segment by partition.
+    async fn with_batches(count: usize) -> Self {
+        let (folder, entry_reads) = (TempDir::fast(), Arc::new(AtomicUsize::new(0)));
+        let over = |journal| Arc::new(Counted(journal, Arc::clone(&entry_reads))) as _;
+        let (store, log) = group(folder.path(), 1, over).await;
+        let files = Files::open(&Env::os(), &folder.path().join("values")).await.expect("it opens");
+        let batch = |number: usize| Bytes::from((number as u32).to_be_bytes().repeat(BATCH_BYTES / 4));
+        let mut places = Vec::new();
+        for half in [0..count / 2, count / 2..count] {
+            let values = half.map(|number| vec![batch(number)]).collect();
+            places.extend(log.put_values(values).await.expect("they are written"));
+            log.log.roll();
+        }
+        log.put_values(Vec::new()).await.expect("the third file begins");
+        let mut order: Vec<usize> = (0..count).collect();
+        order.sort_by_key(|number| number % PARTITIONS);
+        let pieces = order.iter().map(|number| Piece { place: places[*number], bytes: BATCH_BYTES as u64 });
+        let disk =
+            Disk { log: Arc::clone(&log.log), files, leaving: Arc::default(), deleting: Arc::default() };
+        let machine = Machine::new(log, disk);
+        machine.applied.lock().state.values.insert(segment(), Stored::new(pieces));
+        let expected = flatten(order.into_iter().map(batch).collect());
+        Self { machine, expected, entry_reads, _store: store, _folder: folder }
+    }
+
+    fn stored(&self) -> Stored {
+        self.machine.applied.lock().state.values[&segment()].clone()
+    }
+
+    /// Reads the segment whole, and in ranges that cut batches.
+    async fn check_bytes(&self) {
+        let (disk, stored, end) = (&self.machine.disk, self.stored(), self.expected.len() as u64);
+        assert!(flatten(disk.read(&stored).await.expect("it is read")) == self.expected);
+        let ranges = [end - 1..end, 50..end - 50, 7..7, 0..100];
+        let read = disk.read_ranges(&stored, &ranges).await.expect("they are read");
+        assert_eq!(read.len(), ranges.len());
+        for (range, value) in ranges.into_iter().zip(read) {
+            let expected = self.expected.slice(range.start as usize..range.end as usize);
+            assert!(flatten(value) == expected, "{range:?}");
+        }
+        assert!(disk.read_ranges(&stored, &[0..1, end..end + 1]).await.is_err());
+    }
+}
+
+#[tokio::test]
+async fn batches_are_read_without_their_entries_and_without_a_copy() {
+    let replica = Replica::with_batches(40).await;
+    let before = replica.entry_reads.load(Ordering::Relaxed);
+    // The first batches of two partitions are neighbours in the log.
+    let ranges: [Range<u64>; 2] = [0..100, 1000..1100];
+    let read = replica.machine.disk.read_ranges(&replica.stored(), &ranges).await.expect("they are read");
+    assert_eq!(read, [vec![replica.expected.slice(..100)], vec![replica.expected.slice(1000..1100)]]);
+    assert_eq!(read[0][0].as_ptr_range().end, read[1][0].as_ptr(), "they share the buffer of one read");
+    assert_eq!(replica.entry_reads.load(Ordering::Relaxed), before);
+
+    replica.check_bytes().await;
+    assert!(replica.entry_reads.load(Ordering::Relaxed) > before, "a whole value is verified");
+}
