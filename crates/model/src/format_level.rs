@@ -27,6 +27,8 @@ impl FormatLevel {
     pub const CALL_FIELDS: Self = Self(2);
     /// The record that deletes the pending transactional offsets of a deleted topic.
     pub const FORGET_PENDING_OFFSETS: Self = Self(2);
+    /// Piece tables in the snapshots and value files of Raft's replicas.
+    pub const PIECE_TABLES: Self = Self(2);
     /// The topic configuration `klamm.validate.compressed`.
     pub const VALIDATE_COMPRESSED: Self = Self(2);
 

@@ -329,6 +329,9 @@ impl Stores {
         for folder in self.folders.values() {
             folder.raise(&*self.env.disk, level).await?;
         }
+        if let Some(replicas) = &self.replicas {
+            replicas.set_format_level(level);
+        }
         Ok(())
     }
 

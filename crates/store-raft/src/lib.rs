@@ -11,7 +11,9 @@
 //! group, incoming   one replica: finds the leader, proposes, reads; copies what it lacks from another one
 //! machine, state    what commands do, and where this disk has the bytes
 //! values, pieces    the map of values with its counts of live bytes; the pieces of one value
+//! piece_table       the pieces of a large value on the disk, read on demand
 //! reader            the bytes of a value, from wherever its pieces are
+//! relocation        other places for values in files that leave
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
 //! files, tidying    large values that stay for long; space that is free again
 //! cluster, joining  how brokers find each other and become a cluster
@@ -41,10 +43,12 @@ mod network;
 mod node;
 mod operator;
 mod origins;
+mod piece_table;
 mod pieces;
 mod reach;
 mod reader;
 mod readiness;
+mod relocation;
 mod replicas;
 mod roster;
 mod runtime;
@@ -162,7 +166,13 @@ pub async fn open(
         )));
     }
     let files = Files::open(&env, &folder.join("values")).await.map_err(refused(what()))?;
-    let storage = Disk { log: Arc::new(log), files, leaving: Arc::default(), deleting: Arc::default() };
+    let storage = Disk {
+        log: Arc::new(log),
+        files,
+        tables: Arc::default(),
+        leaving: Arc::default(),
+        deleting: Arc::default(),
+    };
     let me = node::member(&settings.secret);
     let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, found);
     let server = PeerServer::start(&env, listener, me, Answers(Arc::downgrade(&node)));

@@ -136,6 +136,11 @@ impl SharedLog {
         })
     }
 
+    /// The size at which a file is complete.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.file_bytes
+    }
+
     /// All slots below are durable.
     pub(crate) fn durable(&self) -> Slot {
         *self.durable.borrow()

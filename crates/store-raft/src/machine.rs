@@ -8,8 +8,8 @@ use std::{
 };
 
 use futures_util::{Stream, StreamExt as _};
-use klamm_model::Slot;
-use klamm_store::{Value, flatten, value_bytes};
+use klamm_model::{FormatLevel, Slot};
+use klamm_store::value_bytes;
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
@@ -18,19 +18,15 @@ use parking_lot::Mutex;
 use tokio::sync::RwLock;
 
 use crate::{
-    command::{Command, Outcome, ValueName},
+    command::{Command, Outcome},
     files::Files,
     group_log::GroupLog,
     log::SharedLog,
-    pieces::{Piece, Place, Stored},
+    piece_table::PieceTables,
+    pieces::Place,
     state::State,
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
 };
-
-/// Entries of the shared log that take values over have about so many bytes.
-const MOVED_BYTES: usize = 4 << 20;
-/// Values of smaller pieces are written again as a whole: each piece takes memory as long as it is there.
-const KEPT_PIECE_BYTES_MIN: u64 = 16 << 10;
 
 /// What came of all entries up to one.
 #[derive(Debug, Default)]
@@ -45,6 +41,7 @@ pub(crate) struct Applied {
 pub(crate) struct Disk {
     pub(crate) log: Arc<SharedLog>,
     pub(crate) files: Arc<Files>,
+    pub(crate) tables: Arc<PieceTables>,
     /// What is to go.
     pub(crate) leaving: Arc<Mutex<Leaving>>,
     /// Whoever puts a state together reads: it refers to places that nobody else may need any more. Whoever deletes files writes.
@@ -62,35 +59,8 @@ pub(crate) struct Leaving {
     pub(crate) files: BTreeSet<Slot>,
     /// How often all files go, and the bytes of deleted values with them; zero for never.
     pub(crate) erase_interval: Duration,
-}
-
-impl Leaving {
-    fn concerns(&self, stored: &Stored) -> bool {
-        stored.pieces().iter().any(|piece| match piece.place {
-            Place::Log { slot, .. } => slot < self.horizon,
-            Place::Kept { file, .. } => self.files.contains(&file),
-            Place::File { .. } => false,
-        })
-    }
-
-    /// The same bytes, where they stay. None if some of them have to be moved, or if there are too many small pieces.
-    fn kept(&self, stored: &Stored) -> Option<Stored> {
-        if stored.bytes() < KEPT_PIECE_BYTES_MIN * stored.pieces().len() as u64 {
-            return None;
-        }
-        let kept = stored.pieces().iter().map(|piece| {
-            let place = match piece.place {
-                Place::Log { slot, at } if slot < self.horizon => {
-                    let (file, position) = self.positions.get(&slot)?;
-                    Place::Kept { file: *file, at: position + at }
-                }
-                Place::Kept { file, .. } if self.files.contains(&file) => return None,
-                place => place,
-            };
-            Some(Piece { place, ..*piece })
-        });
-        kept.collect::<Option<Vec<_>>>().map(Stored::new)
-    }
+    /// What the data folder may contain, and so how values may leave.
+    pub(crate) format_level: FormatLevel,
 }
 
 /// A group's state machine.
@@ -111,62 +81,6 @@ impl Machine {
             state: (*saved.state).clone(),
         });
         Self { log, disk, applied: Arc::new(Mutex::new(applied)) }
-    }
-
-    /// Gives values other places that are in files which leave. Their bytes stay where the file stays. Otherwise, journal entries
-    /// are appended again, and the others get files of their own.
-    async fn move_values(&self, state: &mut State) -> io::Result<()> {
-        let old: Vec<_> = {
-            let leaving = self.disk.leaving.lock();
-            let old = state.values.iter().filter(|(_, stored)| leaving.concerns(stored));
-            old.map(|(name, stored)| (name.clone(), stored.clone(), leaving.kept(stored))).collect()
-        };
-        let (mut gathered, mut bytes) = (Vec::new(), 0);
-        for (name, stored, kept) in old {
-            if let Some(kept) = kept {
-                self.moved(state, name, &stored, kept);
-                continue;
-            }
-            let value = self.disk.read(&stored).await?;
-            if let ValueName::Blob(_) = name {
-                let number = self.disk.files.put(&flatten(value)).await?;
-                let piece = Piece { place: Place::File { number, at: 0 }, bytes: stored.bytes() };
-                self.moved(state, name, &stored, Stored::new([piece]));
-                continue;
-            }
-            if bytes + value_bytes(&value) > MOVED_BYTES {
-                self.append_again(state, std::mem::take(&mut gathered)).await?;
-                bytes = 0;
-            }
-            bytes += value_bytes(&value);
-            gathered.push((name, stored, value));
-        }
-        self.append_again(state, gathered).await
-    }
-
-    async fn append_again(
-        &self,
-        state: &mut State,
-        values: Vec<(ValueName, Stored, Value)>,
-    ) -> io::Result<()> {
-        if values.is_empty() {
-            return Ok(());
-        }
-        let places = self.log.put_values(values.iter().map(|(.., value)| value.clone()).collect()).await?;
-        for ((name, stored, _), place) in values.into_iter().zip(places) {
-            let piece = Piece { place, bytes: stored.bytes() };
-            self.moved(state, name, &stored, Stored::new([piece]));
-        }
-        Ok(())
-    }
-
-    /// A value is at another place from now on, here and in the present state.
-    fn moved(&self, state: &mut State, name: ValueName, before: &Stored, now: Stored) {
-        let mut applied = self.applied.lock();
-        if applied.state.values.get(&name) == Some(before) {
-            applied.state.values.insert(name.clone(), now.clone());
-        }
-        state.values.insert(name, now);
     }
 }
 

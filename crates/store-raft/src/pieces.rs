@@ -5,10 +5,18 @@
 use std::{ops::Range, sync::Arc};
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::Slot;
+use klamm_model::{FormatLevel, Slot, use_format_level};
 
-/// The size of an encoded piece.
-const PIECE_BYTES: usize = 25;
+/// The size of an encoded piece. One in a piece table has the number of its page behind that.
+pub(crate) const PIECE_BYTES: usize = 25;
+
+const LOG: u8 = 0;
+const FILE: u8 = 1;
+const KEPT: u8 = 2;
+/// This kind and the following need [`FormatLevel::PIECE_TABLES`].
+const TABLE: u8 = 3;
+const INDIRECT_FILE: u8 = 4;
+const INDIRECT_KEPT: u8 = 5;
 
 /// Where bytes are on this disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,6 +27,8 @@ pub(crate) enum Place {
     Kept { file: Slot, at: u64 },
     /// In a file of their own.
     File { number: u64, at: u64 },
+    /// Where a page of the piece table in this value file says. `at` counts the bytes of the page's pieces.
+    Table { number: u64, page: u32, at: u64 },
 }
 
 /// Bytes that lie together.
@@ -37,6 +47,8 @@ struct Layout {
     pieces: Box<[Piece]>,
     /// Where each piece ends in the value.
     ends: Box<[u64]>,
+    /// The kept files and value files that its piece tables point into, each as one piece with the sum of the bytes there.
+    indirect: Box<[Piece]>,
 }
 
 impl Place {
@@ -45,6 +57,7 @@ impl Place {
             Self::Log { slot, at } => Self::Log { slot, at: at + bytes },
             Self::Kept { file, at } => Self::Kept { file, at: at + bytes },
             Self::File { number, at } => Self::File { number, at: at + bytes },
+            Self::Table { number, page, at } => Self::Table { number, page, at: at + bytes },
         }
     }
 }
@@ -52,6 +65,11 @@ impl Place {
 impl Stored {
     /// A value of these pieces; those that lie side by side become one.
     pub(crate) fn new(pieces: impl IntoIterator<Item = Piece>) -> Self {
+        Self::with_indirect(pieces, Vec::new())
+    }
+
+    /// The same with pieces in piece tables, which point into the files of `indirect`.
+    pub(crate) fn with_indirect(pieces: impl IntoIterator<Item = Piece>, indirect: Vec<Piece>) -> Self {
         let mut joined = Vec::<Piece>::new();
         for piece in pieces.into_iter().filter(|piece| piece.bytes > 0) {
             match joined.last_mut() {
@@ -64,7 +82,7 @@ impl Stored {
             Some(*end)
         });
         let ends = ends.collect();
-        Self(Arc::new(Layout { pieces: joined.into(), ends }))
+        Self(Arc::new(Layout { pieces: joined.into(), ends, indirect: indirect.into() }))
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -73,6 +91,15 @@ impl Stored {
 
     pub(crate) fn pieces(&self) -> &[Piece] {
         &self.0.pieces
+    }
+
+    pub(crate) fn indirect(&self) -> &[Piece] {
+        &self.0.indirect
+    }
+
+    /// All that must stay on the disk for it.
+    pub(crate) fn references(&self) -> impl Iterator<Item = &Piece> {
+        self.pieces().iter().chain(self.indirect())
     }
 
     /// The pieces that have these bytes of the value; fewer bytes if it ends before.
@@ -85,38 +112,62 @@ impl Stored {
         })
     }
 
-    /// The same as a value.
+    /// The same as a value, which refers to all files that this one's piece tables do.
     pub(crate) fn slice(&self, range: Range<u64>) -> Self {
-        Self::new(self.pieces_in(range))
+        Self::with_indirect(self.pieces_in(range), self.indirect().to_vec())
     }
 
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
-        out.u32(self.pieces().len() as u32);
-        for piece in self.pieces() {
+        out.u32((self.pieces().len() + self.indirect().len()) as u32);
+        for (index, piece) in self.references().enumerate() {
+            let is_indirect = index >= self.pieces().len();
             let (kind, of, at) = match piece.place {
-                Place::Log { slot, at } => (0, slot.0, at),
-                Place::File { number, at } => (1, number, at),
-                Place::Kept { file, at } => (2, file.0, at),
+                Place::Log { slot, at } => (LOG, slot.0, at),
+                Place::File { number, at } => (if is_indirect { INDIRECT_FILE } else { FILE }, number, at),
+                Place::Kept { file, at } => (if is_indirect { INDIRECT_KEPT } else { KEPT }, file.0, at),
+                Place::Table { number, at, .. } => (TABLE, number, at),
             };
             out.u8(kind);
             out.u64(of);
             out.u64(at);
             out.u64(piece.bytes);
+            if let Place::Table { page, .. } = piece.place {
+                use_format_level(FormatLevel::PIECE_TABLES);
+                out.u32(page);
+            }
         }
     }
 
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let mut pieces = Vec::new();
+        let (mut pieces, mut indirect) = (Vec::new(), Vec::new());
         for _ in 0..input.count(PIECE_BYTES)? {
             let (kind, of, at, bytes) = (input.u8()?, input.u64()?, input.u64()?, input.u64()?);
             let place = match kind {
-                0 => Place::Log { slot: Slot(of), at },
-                1 => Place::File { number: of, at },
-                2 => Place::Kept { file: Slot(of), at },
+                LOG => Place::Log { slot: Slot(of), at },
+                FILE | INDIRECT_FILE => Place::File { number: of, at },
+                KEPT | INDIRECT_KEPT => Place::Kept { file: Slot(of), at },
+                TABLE => Place::Table { number: of, page: input.u32()?, at },
                 _ => return Err(Corrupt("an unknown kind of place")),
             };
-            pieces.push(Piece { place, bytes });
+            let list =
+                if matches!(kind, INDIRECT_FILE | INDIRECT_KEPT) { &mut indirect } else { &mut pieces };
+            list.push(Piece { place, bytes });
         }
-        Ok(Self::new(pieces))
+        Ok(Self::with_indirect(pieces, indirect))
+    }
+}
+
+#[test]
+fn all_kinds_of_pieces_are_read_as_they_were_written() {
+    let piece = |place| Piece { place, bytes: 10 };
+    let (kept, file) = (piece(Place::Kept { file: Slot(2), at: 3 }), piece(Place::File { number: 4, at: 5 }));
+    let table = piece(Place::Table { number: 6, page: 7, at: 8 });
+    let direct = Stored::new([piece(Place::Log { slot: Slot(1), at: 0 }), kept, file]);
+    for stored in [direct, Stored::with_indirect([kept, table], vec![kept, file])] {
+        let mut out = PayloadWriter::default();
+        stored.encode(&mut out);
+        let mut input = PayloadReader::new(out.finish().concat().into());
+        assert_eq!(Stored::decode(&mut input), Ok(stored));
+        assert_eq!(input.remaining(), 0);
     }
 }

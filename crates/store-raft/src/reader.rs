@@ -49,8 +49,8 @@ impl Disk {
         stored: &Stored,
         payloads: &mut BTreeMap<Slot, Bytes>,
     ) -> io::Result<Value> {
-        let pieces = stored.pieces();
-        let mut value = self.read_outside_log(pieces).await?;
+        let pieces = self.tables.resolve(&self.files, stored.pieces()).await?;
+        let mut value = self.read_outside_log(&pieces).await?;
         let wanted: BTreeSet<Slot> = pieces.iter().filter_map(slot_of).collect();
         // The pieces of a segment of small batches lie near each other.
         let ahead = if wanted.len() > FEW { AHEAD_BYTES } else { 1 };
@@ -99,6 +99,7 @@ impl Disk {
             }
             pieces.extend(stored.pieces_in(range.clone()));
         }
+        let pieces = self.tables.resolve(&self.files, &pieces).await?;
         let mut read = self.read_pieces(&pieces).await?.into_iter();
         let mut values = Vec::with_capacity(ranges.len());
         for range in ranges {

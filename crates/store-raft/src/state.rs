@@ -42,15 +42,16 @@ impl State {
     }
 
     fn compose(&self, parts: &[Part]) -> Option<Stored> {
-        let mut pieces = Vec::new();
+        let (mut pieces, mut indirect) = (Vec::new(), Vec::new());
         for part in parts {
             let found = self.values.get(&part.of)?.slice(part.at..part.at + part.bytes);
             if found.bytes() != part.bytes {
                 return None;
             }
             pieces.extend_from_slice(found.pieces());
+            indirect.extend_from_slice(found.indirect());
         }
-        Some(Stored::new(pieces))
+        Some(Stored::with_indirect(pieces, indirect))
     }
 
     /// The first slot of the shared log that its values need.

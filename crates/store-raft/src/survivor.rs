@@ -28,6 +28,7 @@ use crate::{
         forced::{Replayed, snapshot_records, value_record},
         group_of,
     },
+    piece_table::PieceTables,
     pieces::Place,
     roster::{Seat, Seats, encode_seats, place},
     state::State,
@@ -209,11 +210,13 @@ impl LocalReplica {
     async fn read(&self, name: &ValueName) -> io::Result<Option<Bytes>> {
         let Some(stored) = self.state.values.get(name) else { return Ok(None) };
         let mut value = Value::new();
-        for piece in stored.pieces() {
+        let tables = PieceTables::default();
+        for piece in tables.resolve(&self.files, stored.pieces()).await? {
             value.push(match piece.place {
                 Place::Log { slot, at } => self.log.payload(slot, at, piece.bytes).await?,
                 Place::Kept { file, at } => self.log.file(file, at, piece.bytes).await?,
                 Place::File { number, at } => self.files.read(number, at..at + piece.bytes).await?,
+                Place::Table { .. } => return Err(io::Error::other("a piece table points into another one")),
             });
         }
         if value_bytes(&value) as u64 != stored.bytes() {

@@ -54,7 +54,13 @@ impl StoreBuilder<Types, GroupLog, Machine, (TempDir, Arc<FileStore>)> for Build
             index: Arc::default(),
             saving: Arc::default(),
         };
-        let disk = Disk { log: shared, files, leaving: Arc::default(), deleting: Arc::default() };
+        let disk = Disk {
+            log: shared,
+            files,
+            tables: Arc::default(),
+            leaving: Arc::default(),
+            deleting: Arc::default(),
+        };
         let machine = Machine::new(group.clone(), disk);
         Ok(((folder, opened.files), group, machine))
     }

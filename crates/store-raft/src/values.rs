@@ -60,27 +60,31 @@ pub(crate) struct Usage {
     pub(crate) log: LiveBytes<Slot>,
     /// By kept file.
     pub(crate) kept: LiveBytes<Slot>,
-    /// By value file.
+    /// By value file. A piece table counts with the bytes that it points to.
     pub(crate) files: LiveBytes<u64>,
 }
 
 impl Usage {
     fn add(&mut self, stored: &Stored) {
-        for piece in stored.pieces() {
+        for piece in stored.references() {
             match piece.place {
                 Place::Log { slot, .. } => self.log.add(slot, piece.bytes),
                 Place::Kept { file, .. } => self.kept.add(file, piece.bytes),
-                Place::File { number, .. } => self.files.add(number, piece.bytes),
+                Place::File { number, .. } | Place::Table { number, .. } => {
+                    self.files.add(number, piece.bytes)
+                }
             }
         }
     }
 
     fn subtract(&mut self, stored: &Stored) {
-        for piece in stored.pieces() {
+        for piece in stored.references() {
             match piece.place {
                 Place::Log { slot, .. } => self.log.subtract(slot, piece.bytes),
                 Place::Kept { file, .. } => self.kept.subtract(file, piece.bytes),
-                Place::File { number, .. } => self.files.subtract(number, piece.bytes),
+                Place::File { number, .. } | Place::Table { number, .. } => {
+                    self.files.subtract(number, piece.bytes);
+                }
             }
         }
     }

@@ -1,6 +1,7 @@
 //! What a replica reads and writes for a segment of small batches, counted at its disk.
 
 use std::{
+    collections::BTreeMap,
     ops::Range,
     sync::{
         Arc,
@@ -11,17 +12,18 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::Env;
-use klamm_model::Slot;
+use klamm_model::{FormatLevel, Slot};
 use klamm_store::{AppendError, Entry, Head, Journal, ReadError, Tail, TrimError, Written, flatten};
 use klamm_store_file::FileStore;
 use klamm_testing::TempDir;
+use openraft::RaftSnapshotBuilder as _;
 
 use super::group;
 use crate::{
     command::ValueName,
     files::Files,
     machine::{Disk, Machine},
-    pieces::{Piece, Stored},
+    pieces::{PIECE_BYTES, Piece, Place, Stored},
 };
 
 const BATCH_BYTES: usize = 100;
@@ -61,7 +63,7 @@ struct Replica {
     expected: Bytes,
     entry_reads: Arc<AtomicUsize>,
     _store: Arc<FileStore>,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 fn segment() -> ValueName {
@@ -86,16 +88,46 @@ impl Replica {
         let mut order: Vec<usize> = (0..count).collect();
         order.sort_by_key(|number| number % PARTITIONS);
         let pieces = order.iter().map(|number| Piece { place: places[*number], bytes: BATCH_BYTES as u64 });
-        let disk =
-            Disk { log: Arc::clone(&log.log), files, leaving: Arc::default(), deleting: Arc::default() };
+        let disk = Disk {
+            log: Arc::clone(&log.log),
+            files,
+            tables: Arc::default(),
+            leaving: Arc::default(),
+            deleting: Arc::default(),
+        };
         let machine = Machine::new(log, disk);
         machine.applied.lock().state.values.insert(segment(), Stored::new(pieces));
         let expected = flatten(order.into_iter().map(batch).collect());
-        Self { machine, expected, entry_reads, _store: store, _folder: folder }
+        Self { machine, expected, entry_reads, _store: store, folder }
     }
 
     fn stored(&self) -> Stored {
         self.machine.applied.lock().state.values[&segment()].clone()
+    }
+
+    /// Lets the log's oldest file leave it as a kept file, as garbage collection does. Returns its first slot.
+    async fn keep_file(&mut self, level: FormatLevel) -> Slot {
+        let log = Arc::clone(&self.machine.disk.log);
+        let (slots, _) = log.files().remove(0);
+        let positions = log.keep(slots.clone()).await.expect("it is sealed");
+        {
+            let mut leaving = self.machine.disk.leaving.lock();
+            leaving.positions.extend(positions.into_iter().map(|(slot, at)| (slot, (slots.start, at))));
+            leaving.horizon = slots.end;
+            leaving.format_level = level;
+        }
+        self.machine.build_snapshot().await.expect("it is saved");
+        log.trim(slots.end).await.expect("it is trimmed");
+        slots.start
+    }
+
+    async fn value_file_bytes(&self) -> usize {
+        let (disk, folder) = (Env::os().disk, self.folder.path().join("values"));
+        let mut bytes = 0;
+        for name in disk.list(&folder).await.expect("the folder is there") {
+            bytes += disk.read(&folder.join(name)).await.expect("it is read").len();
+        }
+        bytes
     }
 
     /// Reads the segment whole, and in ranges that cut batches.
@@ -126,4 +158,42 @@ async fn batches_are_read_without_their_entries_and_without_a_copy() {
 
     replica.check_bytes().await;
     assert!(replica.entry_reads.load(Ordering::Relaxed) > before, "a whole value is verified");
+}
+
+#[tokio::test]
+async fn a_segment_of_small_batches_is_written_once_and_has_few_pieces() {
+    const COUNT: usize = 5000;
+    let mut replica = Replica::with_batches(COUNT).await;
+    let first = replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    assert_eq!((replica.stored().pieces().len(), replica.value_file_bytes().await), (COUNT, 0));
+    replica.check_bytes().await;
+
+    let second = replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    // Two pages, each with a count and a CRC.
+    let table_bytes = COUNT * PIECE_BYTES + 2 * 8;
+    assert_eq!((replica.stored().pieces().len(), replica.value_file_bytes().await), (2, table_bytes));
+    let half = (COUNT / 2 * BATCH_BYTES) as u64;
+    let usage = replica.machine.applied.lock().state.values.usage().clone();
+    assert_eq!(*usage.kept.by_key(), BTreeMap::from([(first, half), (second, half)]));
+    assert_eq!((usage.log.first(), usage.files.by_key().len()), (None, 1));
+    replica.check_bytes().await;
+
+    // Emptying one kept file copies what it has, and leaves the other one alone.
+    replica.machine.disk.leaving.lock().files.insert(first);
+    replica.machine.build_snapshot().await.expect("it is saved");
+    replica.machine.disk.log.delete(first).await.expect("it is deleted");
+    let usage = replica.machine.applied.lock().state.values.usage().clone();
+    assert_eq!(*usage.kept.by_key(), BTreeMap::from([(second, half)]));
+    let copied = replica.value_file_bytes().await - table_bytes;
+    assert!((half as usize..half as usize + table_bytes).contains(&copied), "{copied}");
+    replica.check_bytes().await;
+}
+
+#[tokio::test]
+async fn format_level_1_has_no_piece_tables() {
+    let mut replica = Replica::with_batches(100).await;
+    replica.keep_file(FormatLevel::FIRST).await;
+    assert!(matches!(replica.stored().pieces(), [Piece { place: Place::File { .. }, .. }]));
+    assert_eq!(replica.value_file_bytes().await, 100 * BATCH_BYTES);
+    replica.check_bytes().await;
 }

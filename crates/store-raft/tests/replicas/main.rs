@@ -7,7 +7,7 @@ mod storage;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use klamm_env::{Disk, Env, Listener, OsDisk};
-use klamm_model::Epoch;
+use klamm_model::{Epoch, FormatLevel};
 use klamm_store::{Backend, Claim, Journal, Nonce, acquire};
 use klamm_store_file::{FileStore, Opened, Options};
 use klamm_store_raft::{LOG_SHARD, Settings, open};
@@ -74,6 +74,7 @@ impl Three {
         let log = Arc::clone(&opened.store.journal);
         let backend = open(Env::os(), folder, opened.store, listener, settings).await;
         let (backend, files) = (backend.expect("it opens"), opened.files);
+        backend.set_format_level(FormatLevel::NEWEST);
         self.brokers[number] = Some(Broker { backend, files, log });
     }
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_env::{Env, OpenMode};
-use klamm_model::Slot;
+use klamm_model::{Epoch, ShardId, Slot};
+use klamm_store::{Key, Name, Written, flatten};
 use tokio::time::{sleep, timeout};
 
 use super::Three;
@@ -64,4 +65,51 @@ async fn a_follower_that_was_briefly_away_catches_up_from_the_log() {
     let missed = three.backend(2).blobs().get("shard-0001/14").await.expect("it is read");
     assert!(missed == Some(Bytes::from(vec![14; BLOB_BYTES])));
     assert!(three.value_file_bytes(2).await < BLOB_BYTES as u64, "no value was copied for a snapshot");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sealed_segment_is_not_written_again_and_survives_a_restart() {
+    const SEGMENT: &str = "shard-0001/segments/a";
+    const BATCH_BYTES: usize = 12_000;
+    const BATCHES_AN_ENTRY: usize = 10;
+    let mut three = Three::new().await;
+    let driver = three.backend(0).driver(ShardId(1));
+    let (mut names, mut entries) = (Vec::new(), Vec::new());
+    for slot in 0..12_u64 {
+        let name = Name::Entry(Key { epoch: Epoch(1), slot: Slot(slot) });
+        let entry: Bytes =
+            (0..BATCHES_AN_ENTRY * BATCH_BYTES).map(|at| (at % 251) as u8 ^ slot as u8).collect();
+        driver.put(name, vec![entry.clone()], Written::ignore()).await.expect("it is written");
+        names.push(name);
+        entries.push(entry);
+    }
+    // Each entry has one batch of each partition.
+    let mut batches = Vec::new();
+    for at in (0..BATCHES_AN_ENTRY).map(|partition| partition * BATCH_BYTES) {
+        batches.extend(entries.iter().map(|entry| entry.slice(at..at + BATCH_BYTES)));
+    }
+    let expected = flatten(batches.clone());
+    three.backend(0).blobs().put(SEGMENT, batches).await.expect("it is composed");
+    driver.delete(&names).await.expect("they are deleted");
+    drop(driver);
+    for number in 0..24 {
+        three.put_everywhere(number).await;
+    }
+    // The segment has left the log when it has a piece table, or a copy.
+    let has_left = async {
+        while three.value_file_bytes(0).await < 1000 {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(DEADLINE, has_left).await.expect("it leaves the log");
+    three.wait_for_trim(0).await;
+
+    three.restart(0).await;
+    let blobs = three.backend(0).blobs();
+    assert!(blobs.get(SEGMENT).await.expect("it is read") == Some(expected.clone()));
+    let read = blobs.read_local(SEGMENT, &[5..30_000, 700_000..700_001]).await.expect("this disk has it");
+    let read: Vec<Bytes> = read.into_iter().map(flatten).collect();
+    assert!(read == [expected.slice(5..30_000), expected.slice(700_000..700_001)]);
+    let written = three.value_file_bytes(0).await;
+    assert!(written < expected.len() as u64 / 100, "{written} bytes were written again, or healed");
 }

@@ -1,0 +1,177 @@
+//! Piece tables: the pieces of a value, in a value file and not in memory. A segment of small batches stays where the log wrote its
+//! batches, and costs memory and snapshots one piece for each page of its table.
+//!
+//! A table is a sequence of pages. A page is a list of pieces as snapshots have it, and a CRC32C. All pages but the last are full. A table
+//! never changes, and points only into kept files and value files.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io,
+};
+
+use bytes::Bytes;
+use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_model::{FormatLevel, use_format_level};
+use klamm_store::entry::crc32c;
+use parking_lot::Mutex;
+
+use crate::{
+    files::Files,
+    pieces::{PIECE_BYTES, Piece, Place, Stored},
+};
+
+/// A value of more pieces gets a table.
+const DIRECT_PIECES_MAX: usize = 16;
+/// The pieces of a full page. Part of the stored format.
+const PAGE_PIECES: usize = 4096;
+/// The count, the pieces and the CRC.
+const PAGE_BYTES: u64 = (4 + PAGE_PIECES * PIECE_BYTES + 4) as u64;
+/// A full page takes 160 KiB of memory.
+const CACHED_PAGES_MAX: usize = 128;
+
+/// A table's file, and a page of it.
+type PageId = (u64, u32);
+
+/// The pages that were read last. The oldest goes first.
+#[derive(Default)]
+struct Pages {
+    by_id: BTreeMap<PageId, Stored>,
+    order: VecDeque<PageId>,
+}
+
+/// Reads the piece tables of a disk, through a cache.
+#[derive(Default)]
+pub(crate) struct PieceTables(Mutex<Pages>);
+
+/// Whether a value has many pieces, all of which can be in a table.
+pub(crate) fn wants_table(stored: &Stored) -> bool {
+    let is_settled = |piece: &Piece| matches!(piece.place, Place::Kept { .. } | Place::File { .. });
+    stored.pieces().len() > DIRECT_PIECES_MAX && stored.pieces().iter().all(is_settled)
+}
+
+fn encode(pieces: &[Piece]) -> Vec<u8> {
+    use_format_level(FormatLevel::PIECE_TABLES);
+    let mut table = Vec::new();
+    for page in pieces.chunks(PAGE_PIECES) {
+        assert!((table.len() as u64).is_multiple_of(PAGE_BYTES), "the pages before are full");
+        let mut out = PayloadWriter::default();
+        Stored::new(page.iter().copied()).encode(&mut out);
+        let body = out.finish().concat();
+        table.extend_from_slice(&body);
+        table.extend_from_slice(&crc32c([&body[..]]).to_be_bytes());
+    }
+    table
+}
+
+fn decode_page(mut page: Bytes) -> Result<Stored, Corrupt> {
+    let crc = page.split_off(page.len().saturating_sub(4));
+    if crc[..] != crc32c([&page[..]]).to_be_bytes() {
+        return Err(Corrupt("a page of a piece table does not match its checksum"));
+    }
+    let mut input = PayloadReader::new(page);
+    let stored = Stored::decode(&mut input)?;
+    input.finish().map(|()| stored)
+}
+
+/// The value that consists of these pieces, once their table is in a file.
+fn through_table(number: u64, pieces: &[Piece]) -> Stored {
+    let mut files = BTreeMap::<Place, u64>::new();
+    for piece in pieces {
+        let file = match piece.place {
+            Place::Kept { file, .. } => Place::Kept { file, at: 0 },
+            Place::File { number, .. } => Place::File { number, at: 0 },
+            Place::Log { .. } | Place::Table { .. } => unreachable!("such a value wants no table"),
+        };
+        *files.entry(file).or_default() += piece.bytes;
+    }
+    let pages = (0_u32..).zip(pieces.chunks(PAGE_PIECES)).map(|(page, pieces)| Piece {
+        place: Place::Table { number, page, at: 0 },
+        bytes: pieces.iter().map(|piece| piece.bytes).sum(),
+    });
+    Stored::with_indirect(pages, files.into_iter().map(|(place, bytes)| Piece { place, bytes }).collect())
+}
+
+/// Writes the table of a value that [`wants_table`], and gives the value that refers to it. Durable when it returns.
+pub(crate) async fn put_table(files: &Files, stored: &Stored) -> io::Result<Stored> {
+    let number = files.put(&encode(stored.pieces())).await?;
+    Ok(through_table(number, stored.pieces()))
+}
+
+impl PieceTables {
+    /// The same bytes, with each piece in a table replaced by those that it stands for.
+    pub(crate) async fn resolve(&self, files: &Files, pieces: &[Piece]) -> io::Result<Vec<Piece>> {
+        let mut resolved = Vec::with_capacity(pieces.len());
+        for piece in pieces {
+            let Place::Table { number, page, at } = piece.place else {
+                resolved.push(*piece);
+                continue;
+            };
+            let page = self.page(files, (number, page)).await?;
+            if at + piece.bytes > page.bytes() {
+                return Err(io::Error::other("a piece table has fewer bytes than its value"));
+            }
+            resolved.extend(page.pieces_in(at..at + piece.bytes));
+        }
+        Ok(resolved)
+    }
+
+    async fn page(&self, files: &Files, id: PageId) -> io::Result<Stored> {
+        let cached = self.0.lock().by_id.get(&id).cloned();
+        if let Some(page) = cached {
+            return Ok(page);
+        }
+        let start = u64::from(id.1) * PAGE_BYTES;
+        let bytes = files.read(id.0, start..start + PAGE_BYTES).await?;
+        let page = decode_page(bytes).map_err(io::Error::other)?;
+        self.remember(id, page.clone());
+        Ok(page)
+    }
+
+    fn remember(&self, id: PageId, page: Stored) {
+        let mut pages = self.0.lock();
+        if pages.by_id.insert(id, page).is_none() {
+            pages.order.push_back(id);
+        }
+        if pages.order.len() > CACHED_PAGES_MAX
+            && let Some(oldest) = pages.order.pop_front()
+        {
+            pages.by_id.remove(&oldest);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_model::Slot;
+
+    use super::*;
+
+    fn pieces(count: u64) -> Vec<Piece> {
+        (0..count)
+            .map(|n| Piece { place: Place::Kept { file: Slot(n % 2), at: n * 20 }, bytes: 10 })
+            .collect()
+    }
+
+    #[test]
+    fn a_damaged_page_is_refused() {
+        let page = encode(&pieces(3));
+        assert_eq!(decode_page(page.clone().into()), Ok(Stored::new(pieces(3))));
+        for at in 0..page.len() {
+            let mut damaged = page.clone();
+            damaged[at] ^= 1;
+            assert!(decode_page(damaged.into()).is_err(), "byte {at}");
+            assert!(decode_page(page[..at].to_vec().into()).is_err(), "{at} bytes");
+        }
+    }
+
+    #[test]
+    fn the_cache_is_bounded() {
+        let tables = PieceTables::default();
+        for number in 0..2 * CACHED_PAGES_MAX as u64 {
+            tables.remember((number, 0), Stored::new(pieces(1)));
+            tables.remember((number, 0), Stored::new(pieces(1)));
+        }
+        let pages = tables.0.lock();
+        assert_eq!((pages.by_id.len(), pages.order.len()), (CACHED_PAGES_MAX, CACHED_PAGES_MAX));
+    }
+}

@@ -1,0 +1,151 @@
+//! Gives values other places when their files leave the shared log, or are emptied. A snapshot does this before it is saved.
+//!
+//! Bytes stay where their file stays. Of the others, journal entries are appended to the log again, and blobs get value files. Without
+//! piece tables, a value of small pieces is always written again: each piece would take memory for as long as the value is there.
+
+use std::io;
+
+use klamm_model::FormatLevel;
+use klamm_store::{Value, flatten, value_bytes};
+
+use crate::{
+    Replicas,
+    command::ValueName,
+    machine::{Leaving, Machine},
+    piece_table::{put_table, wants_table},
+    pieces::{Piece, Place, Stored},
+    state::State,
+};
+
+/// Entries of the shared log that take values over have about so many bytes.
+const MOVED_BYTES: usize = 4 << 20;
+/// Without piece tables, values of smaller pieces are written again as a whole.
+const KEPT_PIECE_BYTES_MIN: u64 = 16 << 10;
+/// A blob that fits so many times into a file of the log moves as a whole, or it would end in many tiny files.
+const SMALL_BLOBS_A_FILE: u64 = 8;
+
+impl Replicas {
+    /// Lets the replicas write what this format level allows. Call it once the data folder has the level.
+    pub fn set_format_level(&self, level: FormatLevel) {
+        self.node.storage.leaving.lock().format_level = level;
+    }
+}
+
+impl Leaving {
+    fn has_tables(&self) -> bool {
+        self.format_level >= FormatLevel::PIECE_TABLES
+    }
+
+    fn concerns(&self, stored: &Stored) -> bool {
+        // A segment may be composed of journal entries that are in kept files already.
+        (self.has_tables() && wants_table(stored))
+            || stored.references().any(|piece| match piece.place {
+                Place::Log { slot, .. } => slot < self.horizon,
+                Place::Kept { file, .. } => self.files.contains(&file),
+                Place::File { .. } | Place::Table { .. } => false,
+            })
+    }
+
+    /// Where the bytes of each piece stay; None for those that have to be copied.
+    fn kept(&self, pieces: &[Piece]) -> Vec<Option<Piece>> {
+        let kept = |piece: &Piece| {
+            let place = match piece.place {
+                Place::Log { slot, at } if slot < self.horizon => {
+                    let (file, position) = self.positions.get(&slot)?;
+                    Place::Kept { file: *file, at: position + at }
+                }
+                Place::Kept { file, .. } if self.files.contains(&file) => return None,
+                place => place,
+            };
+            Some(Piece { place, ..*piece })
+        };
+        pieces.iter().map(kept).collect()
+    }
+}
+
+impl Machine {
+    /// Moves the values of a snapshot out of the files that leave, and gives piece tables to those that want one.
+    pub(crate) async fn move_values(&self, state: &mut State) -> io::Result<()> {
+        let (old, has_tables): (Vec<(ValueName, Stored)>, bool) = {
+            let leaving = self.disk.leaving.lock();
+            let old = state.values.iter().filter(|(_, stored)| leaving.concerns(stored));
+            (old.map(|(name, stored)| (name.clone(), stored.clone())).collect(), leaving.has_tables())
+        };
+        let (mut gathered, mut bytes) = (Vec::new(), 0);
+        for (name, stored) in old {
+            let pieces = self.disk.tables.resolve(&self.disk.files, stored.pieces()).await?;
+            let mut kept = self.disk.leaving.lock().kept(&pieces);
+            let is_blob = matches!(name, ValueName::Blob(_));
+            let moves_whole = if has_tables {
+                // Moving all of a large blob would empty its other files, and so move their blobs, and so on.
+                let is_small = stored.bytes() <= self.disk.log.file_bytes() / SMALL_BLOBS_A_FILE;
+                kept.contains(&None) && (is_small || !is_blob)
+            } else {
+                kept.contains(&None) || stored.bytes() < KEPT_PIECE_BYTES_MIN * pieces.len() as u64
+            };
+            if moves_whole && !is_blob {
+                let value = self.disk.read(&stored).await?;
+                if bytes + value_bytes(&value) > MOVED_BYTES {
+                    self.append_again(state, std::mem::take(&mut gathered)).await?;
+                    bytes = 0;
+                }
+                bytes += value_bytes(&value);
+                gathered.push((name, stored, value));
+                continue;
+            }
+            if moves_whole {
+                kept.fill(None);
+            }
+            let mut now = self.copy_rest(&pieces, &kept).await?;
+            if has_tables && wants_table(&now) {
+                now = put_table(&self.disk.files, &now).await?;
+            }
+            self.moved(state, name, &stored, now);
+        }
+        self.append_again(state, gathered).await
+    }
+
+    /// Copies the pieces that are not kept into one value file, and gives the value with its new places.
+    async fn copy_rest(&self, pieces: &[Piece], kept: &[Option<Piece>]) -> io::Result<Stored> {
+        let rest =
+            Stored::new(pieces.iter().zip(kept).filter(|(_, kept)| kept.is_none()).map(|(piece, _)| *piece));
+        if rest.bytes() == 0 {
+            return Ok(Stored::new(kept.iter().flatten().copied()));
+        }
+        let value = flatten(self.disk.read(&rest).await?);
+        let number = self.disk.files.put(&value).await?;
+        let (mut now, mut at) = (Vec::with_capacity(pieces.len()), 0);
+        for (piece, kept) in pieces.iter().zip(kept) {
+            now.push(kept.unwrap_or(Piece { place: Place::File { number, at }, bytes: piece.bytes }));
+            if kept.is_none() {
+                at += piece.bytes;
+            }
+        }
+        Ok(Stored::new(now))
+    }
+
+    async fn append_again(
+        &self,
+        state: &mut State,
+        values: Vec<(ValueName, Stored, Value)>,
+    ) -> io::Result<()> {
+        if values.is_empty() {
+            return Ok(());
+        }
+        let places = self.log.put_values(values.iter().map(|(.., value)| value.clone()).collect()).await?;
+        for ((name, stored, _), place) in values.into_iter().zip(places) {
+            let piece = Piece { place, bytes: stored.bytes() };
+            self.moved(state, name, &stored, Stored::new([piece]));
+        }
+        Ok(())
+    }
+
+    /// A value is at another place from now on, here and in the present state.
+    fn moved(&self, state: &mut State, name: ValueName, before: &Stored, now: Stored) {
+        let mut applied = self.applied.lock();
+        if applied.state.values.get(&name) == Some(before) {
+            applied.state.values.insert(name.clone(), now.clone());
+        }
+        state.values.insert(name, now);
+    }
+}
