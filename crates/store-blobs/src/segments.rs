@@ -28,19 +28,8 @@ use crate::{
 /// No pace allows more entries in flight.
 const IN_FLIGHT_MAX: usize = Pace::LOCAL.in_flight_max;
 
-/// A partition with at least so many bytes in a local segment is read past the block cache. Smaller ones share a block, and a call.
-const UNCACHED_BYTES_MIN: u64 = 128 << 10;
-
 pub(crate) fn io(error: BlobError) -> SegmentError {
     SegmentError::Io(error.0)
-}
-
-/// What was read of a named value, if it has the expected size.
-fn complete(id: SegmentId, name: &str, value: Value, expected: u64) -> Result<Value, SegmentError> {
-    if value_bytes(&value) as u64 == expected {
-        return Ok(value);
-    }
-    Err(SegmentError::Damaged { id, what: format!("{name} has fewer bytes than were written") })
 }
 
 impl RemoteShard {
@@ -130,15 +119,7 @@ impl RemoteShard {
         let stored = self.table.lock().get(id)?;
         let name = self.segment_name(&stored.written);
         let wanted = Wanted { within: stored.partition_at(range.start), range, total: stored.data_bytes };
-        if wanted.within.end - wanted.within.start < UNCACHED_BYTES_MIN || !self.log.is_local(&name) {
-            return self.cached(&self.log, id, &name, wanted).await;
-        }
-        // The page cache has the value already. Blocks would be one more copy, with bytes of other partitions in it.
-        let expected = wanted.range.end - wanted.range.start;
-        match self.log.get_range(&name, wanted.range).await.map_err(io)? {
-            Some(bytes) => complete(id, &name, vec![bytes], expected),
-            None => Err(self.missing(id, &name).await),
-        }
+        self.cached(&self.log, id, &name, wanted).await
     }
 
     async fn cached(
@@ -154,7 +135,11 @@ impl RemoteShard {
             Err(BlockError::Store(error)) => return Err(io(error)),
             Ok(bytes) => bytes,
         };
-        complete(id, name, bytes, expected)
+        if value_bytes(&bytes) as u64 == expected {
+            return Ok(bytes);
+        }
+        let what = format!("{name} has fewer bytes than were written");
+        Err(SegmentError::Damaged { id, what })
     }
 
     /// Says why a value is not there. This owner or a later one deleted it, or the store lost it.
@@ -278,6 +263,11 @@ impl Segments for RemoteShard {
         check_block(extent, &block, stored.data_bytes)
             .map_err(|error| SegmentError::Damaged { id, what: format!("{name}: {error}") })?;
         Ok(decode_block(id, &block))
+    }
+
+    /// A replica's batches lie in its log, in the order in which they were written.
+    fn is_interleaved(&self) -> bool {
+        self.tiers.is_none() && self.log.is_local(&self.folder)
     }
 
     async fn read(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {

@@ -1,17 +1,15 @@
 //! Entries, segments and snapshots over remote stores pass the suites; here over stores in memory.
 
-use std::{ops::Range, sync::Arc};
+use std::sync::Arc;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use klamm_model::ShardId;
 use klamm_store::{
-    BlobError, BlobInfo, Blobs, Driver, Name, Value, Written, flatten,
+    Blobs, Driver, Name, Written, flatten,
     memory::{MemoryBlobs, MemoryStore},
     suite::{self, Harness},
 };
 use klamm_store_blobs::{BlockCache, RemoteShard};
-use parking_lot::Mutex;
 
 #[derive(Default)]
 struct Remote {
@@ -135,57 +133,4 @@ async fn what_a_successor_removed_is_gone_and_what_nobody_removed_is_damage() {
     acquire(&Carrier::new(remote.handle().await, suite::SHARD), claim(2)).await.unwrap();
     let removed = first.index(segment.id, &segment.extents[0]).await;
     assert_eq!(removed, Err(SegmentError::Gone(segment.id)));
-}
-
-/// Values on this machine's disk. It notes the ranges that are read.
-#[derive(Default)]
-struct Local(MemoryBlobs, Mutex<Vec<Range<u64>>>);
-
-#[async_trait]
-impl Blobs for Local {
-    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
-        self.0.put(name, value).await
-    }
-    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
-        self.0.get(name).await
-    }
-    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
-        self.1.lock().push(range.clone());
-        self.0.get_range(name, range).await
-    }
-    fn is_local(&self, _: &str) -> bool {
-        true
-    }
-    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
-        self.0.list(folder).await
-    }
-    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
-        self.0.delete(names).await
-    }
-}
-
-#[tokio::test]
-async fn a_local_segment_is_read_in_exact_ranges() {
-    use klamm_model::{Epoch, PartitionId, Slot, TopicId};
-    use klamm_store::{BatchAt, BatchTime, Key, Place, Segments as _, entry::HEADER_BYTES};
-    const BYTES: u32 = 200_000;
-    let (remote, log) = (Remote::default(), Arc::new(Local::default()));
-    let (journal, index) = (Arc::clone(&remote.journal) as _, Arc::clone(&remote.index) as _);
-    let shard =
-        RemoteShard::new(suite::SHARD, journal, Arc::clone(&log) as _, index, BlockCache::new(16 << 20));
-    let key = Key { epoch: Epoch(1), slot: Slot(0) };
-    let (mut entry, mut batches) = (vec![Bytes::from(vec![0; HEADER_BYTES])], Vec::new());
-    for number in 0..3_u8 {
-        entry.push(Bytes::from(vec![number; BYTES as usize]));
-        let place = Place::Journal { key, at: u32::from(number) * BYTES };
-        let batch = BatchAt { base_offset: 0, last_offset: 0, time: BatchTime::Unknown, place, bytes: BYTES };
-        batches.push((PartitionId { topic: TopicId([1; 16]), index: i32::from(number) }, batch));
-    }
-    Driver::put(&*remote.journal, Name::Entry(key), entry, Written::ignore()).await.unwrap();
-    let segment = shard.seal(Slot(0)..Slot(1), batches).await.unwrap();
-    let second = shard.index(segment.id, &segment.extents[1]).await.unwrap();
-    let value = flatten(shard.read(&second).await.unwrap().remove(0));
-    assert!(value.len() == BYTES as usize && value.iter().all(|byte| *byte == 1));
-    let ranges: Vec<_> = log.1.lock().iter().map(|range| (range.start, range.end)).collect();
-    assert_eq!(ranges, [(200_000, 400_000)]);
 }

@@ -41,7 +41,7 @@ pub trait Blobs: Send + Sync + 'static {
     async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError>;
     /// These bytes of a value, fewer if it ends before; None if there is none of this name.
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError>;
-    /// Whether ranges of a value are read from this machine's disk. Large reads of it then bypass the cache for remote stores.
+    /// Whether ranges of a value are read from this machine's disk. [`Blobs::read_local`] then serves them.
     fn is_local(&self, name: &str) -> bool {
         let _ = name;
         false
