@@ -1,8 +1,8 @@
 //! The frames after the handshake: a length of four bytes (big-endian, of what follows), a head, a body. From version 2 on, the
 //! CRC-32C of all three comes behind them, outside the length. This file has no I/O.
 //!
-//! Contract: the frames do not depend on how the stream is cut into pieces. Memory grows with the bytes that came, not with
-//! the length that was claimed.
+//! Contract: the frames do not depend on how the stream is cut into pieces. A claimed length reserves at most
+//! [`RESERVED_BYTES_MAX`]; above that, memory grows with the bytes that came. Only authenticated peers get to send frames.
 
 use std::{fmt, time::Duration};
 
@@ -12,6 +12,8 @@ use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 const PIECE_BYTES: usize = 64 << 10;
 /// A smaller frame is copied out, so that it does not keep the buffer.
 const OWN_BUFFER_MIN: usize = 32 << 10;
+/// A frame up to this size gets its whole buffer at once, so that it is never moved.
+const RESERVED_BYTES_MAX: usize = 8 << 20;
 const LENGTH_BYTES: usize = 4;
 const REQUEST_BYTES: usize = 8 + 2 + 4;
 const ANSWER_BYTES: usize = 8 + 1;
@@ -19,9 +21,10 @@ const ANSWER_BYTES: usize = 8 + 1;
 pub(crate) const CHECKSUMS_SINCE: u16 = 2;
 const CHECKSUM_BYTES: usize = 4;
 
-pub(crate) fn checksum(pieces: &[&[u8]]) -> [u8; CHECKSUM_BYTES] {
+pub(crate) fn checksum(head: &[u8], body: &[Bytes]) -> [u8; CHECKSUM_BYTES] {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
-    pieces.iter().for_each(|piece| digest.update(piece));
+    digest.update(head);
+    body.iter().for_each(|piece| digest.update(piece));
     (digest.finalize() as u32).to_be_bytes()
 }
 
@@ -71,8 +74,18 @@ impl fmt::Display for BadFrame {
     }
 }
 
-fn length(head: usize, body: &[u8]) -> u32 {
-    u32::try_from(head + body.len()).expect("limits keep bodies below 4 GiB")
+fn length(head: usize, body_bytes: usize) -> u32 {
+    u32::try_from(head + body_bytes).expect("limits keep bodies below 4 GiB")
+}
+
+/// What goes before the body of a request.
+pub(crate) fn request_head(call: u64, kind: u16, within_ms: u32, body_bytes: usize) -> Bytes {
+    let mut head = BytesMut::with_capacity(LENGTH_BYTES + REQUEST_BYTES);
+    head.put_u32(length(REQUEST_BYTES, body_bytes));
+    head.put_u64(call);
+    head.put_u16(kind);
+    head.put_u32(within_ms);
+    head.freeze()
 }
 
 impl Request {
@@ -82,13 +95,9 @@ impl Request {
     }
 
     /// What goes before the body.
+    #[cfg(test)]
     pub(crate) fn head(&self) -> Bytes {
-        let mut head = BytesMut::with_capacity(LENGTH_BYTES + REQUEST_BYTES);
-        head.put_u32(length(REQUEST_BYTES, &self.body));
-        head.put_u64(self.call);
-        head.put_u16(self.kind);
-        head.put_u32(self.within_ms);
-        head.freeze()
+        request_head(self.call, self.kind, self.within_ms, self.body.len())
     }
 
     pub(crate) fn decode(mut frame: Bytes) -> Result<Self, BadFrame> {
@@ -108,7 +117,7 @@ impl Answer {
             Outcome::Late => (2, Bytes::new()),
         };
         let mut head = BytesMut::with_capacity(LENGTH_BYTES + ANSWER_BYTES);
-        head.put_u32(length(ANSWER_BYTES, &body));
+        head.put_u32(length(ANSWER_BYTES, body.len()));
         head.put_u64(self.call);
         head.put_u8(code);
         (head.freeze(), body)
@@ -132,7 +141,10 @@ impl Answer {
 /// Cuts a stream into frames.
 #[derive(Debug)]
 pub(crate) struct Framer {
+    /// Takes many small frames with one read, and is used again.
     buffer: BytesMut,
+    /// A large frame under way, and its size with length and checksum. `buffer` is empty meanwhile.
+    large: Option<(BytesMut, usize)>,
     frame_bytes_max: usize,
     checksum_bytes: usize,
 }
@@ -142,51 +154,63 @@ impl Framer {
         let checksum_bytes = if version >= CHECKSUMS_SINCE { CHECKSUM_BYTES } else { 0 };
         Self {
             buffer: BytesMut::new(),
+            large: None,
             frame_bytes_max: REQUEST_BYTES.max(ANSWER_BYTES) + body_bytes_max,
             checksum_bytes,
         }
     }
 
-    /// The length of the frame under way, if it is known.
-    fn length(&self) -> Option<usize> {
-        self.buffer.first_chunk().map(|length| u32::from_be_bytes(*length) as usize)
-    }
-
     /// The next frame without its length, if it is complete.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, BadFrame> {
-        let Some(length) = self.length() else { return Ok(None) };
+        let read: &[u8] = match &self.large {
+            Some((large, _)) => large,
+            None => &self.buffer,
+        };
+        let Some(length) = read.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
+        let length = u32::from_be_bytes(*length) as usize;
         if length > self.frame_bytes_max {
             return Err(BadFrame::TooLong(length));
         }
         let end = LENGTH_BYTES + length;
         let next = end + self.checksum_bytes;
-        if self.buffer.len() < next {
+        if read.len() < next {
+            if self.large.is_none() && length >= OWN_BUFFER_MIN {
+                let mut large = BytesMut::with_capacity(next.min(RESERVED_BYTES_MAX));
+                large.extend_from_slice(&self.buffer);
+                self.buffer.clear();
+                self.large = Some((large, next));
+            }
             return Ok(None);
         }
-        if next > end && self.buffer[end..next] != checksum(&[&self.buffer[..end]]) {
+        if next > end && read[end..next] != checksum(&read[..end], &[]) {
             return Err(BadFrame::Checksum);
         }
-        if length < OWN_BUFFER_MIN {
-            let frame = Bytes::copy_from_slice(&self.buffer[LENGTH_BYTES..end]);
-            self.buffer.advance(next);
-            return Ok(Some(frame));
+        if let Some((mut frame, _)) = self.large.take() {
+            frame.truncate(end);
+            return Ok(Some(frame.freeze().slice(LENGTH_BYTES..)));
         }
-        let rest = BytesMut::from(&self.buffer[next..]);
-        let mut frame = std::mem::replace(&mut self.buffer, rest);
-        frame.truncate(end);
-        frame.advance(LENGTH_BYTES);
-        Ok(Some(frame.freeze()))
+        let frame = Bytes::copy_from_slice(&self.buffer[LENGTH_BYTES..end]);
+        self.buffer.advance(next);
+        Ok(Some(frame))
     }
 
-    /// Where the next bytes of the stream go. There is room for no more than came already, or one piece.
+    /// Where the next bytes of the stream go, after [`Self::next`] found no frame.
     pub(crate) fn room(&mut self) -> impl BufMut {
-        let have = self.buffer.len();
-        let missing = self
-            .length()
-            .map_or(0, |length| (LENGTH_BYTES + length + self.checksum_bytes).saturating_sub(have));
-        let room = missing.clamp(PIECE_BYTES, have.max(PIECE_BYTES));
-        self.buffer.reserve(room);
-        (&mut self.buffer).limit(room)
+        let (buffer, room): (&mut BytesMut, usize) = match &mut self.large {
+            Some((large, bytes)) => {
+                let (have, missing) = (large.len(), *bytes - large.len());
+                if have == large.capacity() {
+                    large.reserve(missing.min(have));
+                }
+                let spare = large.capacity() - have;
+                (large, missing.min(spare))
+            }
+            None => {
+                self.buffer.reserve(PIECE_BYTES);
+                (&mut self.buffer, PIECE_BYTES)
+            }
+        };
+        BufMut::limit(buffer, room)
     }
 }
 
@@ -212,14 +236,13 @@ mod tests {
             if rest.is_empty() {
                 break;
             }
-            let came = stream.len() - rest.len();
             let mut room = framer.room();
             let (now, later) = rest.split_at((*piece).min(rest.len()).min(room.remaining_mut()));
             room.put_slice(now);
             rest = later;
             drop(room);
             let held = framer.buffer.capacity();
-            assert!(held <= 4 * came + 2 * PIECE_BYTES, "{held} bytes are held after {came}");
+            assert!(held <= 4 * PIECE_BYTES, "{held} bytes are held for small frames");
         }
         (frames, None)
     }
@@ -269,6 +292,31 @@ mod tests {
                 }
             }
         }
+    }
+
+    /// Feeds a frame of this length, and gives the capacities that its buffer had.
+    fn capacities(length: usize) -> Vec<usize> {
+        let (mut framer, mut capacities) = (Framer::new(length, 1), Vec::new());
+        framer.room().put_u32(length as u32);
+        let frame = loop {
+            if let Some(frame) = framer.next().unwrap() {
+                break frame;
+            }
+            let mut room = framer.room();
+            let bytes = room.remaining_mut().min(100_000);
+            room.put_slice(&vec![7; bytes]);
+            drop(room);
+            capacities.extend(framer.large.as_ref().map(|(large, _)| large.capacity()));
+        };
+        assert_eq!(frame.len(), length);
+        capacities.dedup();
+        capacities
+    }
+
+    #[test]
+    fn a_large_frame_is_allocated_once_up_to_a_bound() {
+        assert_eq!(capacities(4 << 20), [LENGTH_BYTES + (4 << 20)]);
+        assert_eq!(capacities(12 << 20), [RESERVED_BYTES_MAX, 2 * RESERVED_BYTES_MAX]);
     }
 
     #[test]

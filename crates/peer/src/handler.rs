@@ -1,12 +1,15 @@
 //! The handler of incoming calls, and the state that a server's connections share with it.
 
-use std::{future::Future, sync::Arc};
+use std::{future::Future, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use klamm_env::{Clock, Entropy, LogLimit};
 use klamm_model::BrokerId;
 
 use crate::Member;
+
+/// The response to a call that [`PeerHandler::submit`] has taken.
+pub type Response = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
 
 /// What answers calls of other brokers.
 pub trait PeerHandler: Send + Sync + 'static {
@@ -21,6 +24,14 @@ pub trait PeerHandler: Send + Sync + 'static {
         kind: u16,
         body: Bytes,
     ) -> impl Future<Output = Result<Bytes, String>> + Send;
+
+    /// Takes a call whose order matters, or leaves it to [`Self::handle`].
+    ///
+    /// It sees the calls of a connection in the order of [`crate::Peers::send`], on the connection's task, and must not block.
+    /// The response is dropped as the future of `handle` is.
+    fn submit(&self, _kind: u16, _body: &Bytes) -> Option<Response> {
+        None
+    }
 
     /// Sees each call before it is handled, with the caller's address.
     fn audit(&self, _address: &str, _kind: u16, _body: &Bytes) {}

@@ -23,6 +23,8 @@ use crate::{
 
 /// The versions of what follows the handshake. From version 2 on, frames have checksums.
 pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
+/// The first version whose servers offer calls to [`crate::PeerHandler::submit`] in order.
+pub(crate) const ORDERED_SINCE: u16 = 2;
 const MAGIC: [u8; 4] = *b"KLPR";
 const NONCE_BYTES: usize = 32;
 const HELLO_BYTES: usize = 4 + 2 + 2 + 4 + 4 + NONCE_BYTES;

@@ -23,9 +23,9 @@ mod stream;
 mod tests;
 
 pub use error::PeerError;
-pub use handler::PeerHandler;
+pub use handler::{PeerHandler, Response};
 pub use limits::Limits;
 pub use member::{Member, NOBODY, PeerAddress};
-pub use peers::Peers;
+pub use peers::{Peers, PendingCall};
 pub use secret::Secret;
 pub use server::PeerServer;

@@ -2,32 +2,37 @@
 //!
 //! Contract: whoever takes the body of a call first decides about it: the task, to send it, or the caller, to give up.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    pin::pin,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use klamm_env::{Clock, Connection, Env};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use crate::{
     Limits, Member, PeerAddress,
-    frame::{Answer, Outcome, Request},
+    frame::{Answer, Outcome, Request, request_head},
     handshake::{VERSIONS, introduce},
     room::{Place, Room},
     stream::{FrameReader, FrameWriter},
 };
 
-/// How often a connection that is silent looks for calls that should have been answered.
-const LOOK: Duration = Duration::from_millis(250);
+/// The shortest time between two checks for calls that should have been answered.
+const CHECK_MIN: Duration = Duration::from_millis(250);
 /// The pause after a connection that gave no answer, doubled with each that follows.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A call's body, until it is sent or given up.
-pub(crate) type Unsent = Arc<Mutex<Option<Bytes>>>;
+pub(crate) type Unsent = Arc<Mutex<Option<Vec<Bytes>>>>;
 
 /// A call on its way to the connection's task.
 pub(crate) struct Call {
@@ -54,6 +59,8 @@ pub(crate) struct End {
 pub(crate) struct Line {
     pub(crate) calls: mpsc::Sender<Call>,
     pub(crate) room: Room,
+    /// The negotiated version, once the connection is made.
+    pub(crate) version: Arc<OnceLock<u16>>,
     end: Arc<Mutex<Option<End>>>,
 }
 
@@ -62,9 +69,10 @@ impl Line {
     pub(crate) fn open(env: Env, me: Member, peer: PeerAddress, failures: u32) -> Self {
         let room = Room::new(&me.limits);
         let (sender, calls) = mpsc::channel(me.limits.calls_max);
-        let end = Arc::default();
-        let line = Self { calls: sender, room: room.clone(), end: Arc::clone(&end) };
-        let task = Task { env, me, peer, room, calls, waiting: Mutex::default() };
+        let (end, version) = (Arc::default(), Arc::default());
+        let line =
+            Self { calls: sender, room: room.clone(), version: Arc::clone(&version), end: Arc::clone(&end) };
+        let task = Task { env, me, peer, room, version, calls, waiting: Mutex::default() };
         tokio::spawn(task.run(end, failures));
         line
     }
@@ -95,6 +103,7 @@ struct Task {
     me: Member,
     peer: PeerAddress,
     room: Room,
+    version: Arc<OnceLock<u16>>,
     calls: mpsc::Receiver<Call>,
     waiting: Mutex<Calls>,
 }
@@ -115,6 +124,7 @@ impl Task {
         let connection = timeout(connect_max, Box::pin(self.connect())).await;
         let (connection, version) =
             connection.map_err(|_| format!("no connection within {connect_max:?}"))??;
+        self.version.get_or_init(|| version);
         let Limits { body_bytes_max, silence_max, idle_max, .. } = self.me.limits;
         let (read, write) = tokio::io::split(connection);
         let reader = FrameReader::new(read, body_bytes_max, Arc::clone(&self.env.clock), version);
@@ -159,6 +169,7 @@ async fn send(
             Err(_) if room.is_empty() => calls.close(),
             Err(_) => {}
         }
+        writer.linger().await;
         while let Ok(call) = calls.try_recv() {
             put(&mut writer, call, waiting, clock).await?;
         }
@@ -188,8 +199,8 @@ async fn put(
         call
     };
     let within_ms = Request::within_ms(due.saturating_sub(sent));
-    let request = Request { call, kind, within_ms, body };
-    writer.put(&request.head(), &request.body).await
+    let head = request_head(call, kind, within_ms, body.iter().map(Bytes::len).sum());
+    writer.put(&head, &body).await
 }
 
 /// Hands out answers until the connection ends; why it does.
@@ -199,14 +210,22 @@ async fn receive(
     clock: &dyn Clock,
     silence_max: Duration,
 ) -> String {
+    let mut check = pin!(sleep(silence_max));
     loop {
-        let answer = match timeout(LOOK, reader.next()).await {
-            Ok(frame) => frame.and_then(|frame| Answer::decode(frame).map_err(|error| error.to_string())),
-            Err(_) if is_silent(&waiting.lock(), reader.heard(), clock.monotonic(), silence_max) => {
+        let frame = tokio::select! { biased;
+            frame = reader.next() => Some(frame),
+            () = &mut check => None,
+        };
+        let Some(frame) = frame else {
+            let now = clock.monotonic();
+            let silent_from = silent_from(&waiting.lock(), reader.heard(), now, silence_max);
+            if now >= silent_from {
                 return format!("it was silent for {silence_max:?} with a response pending");
             }
-            Err(_) => continue,
+            check.set(sleep((silent_from - now).max(CHECK_MIN)));
+            continue;
         };
+        let answer = frame.and_then(|frame| Answer::decode(frame).map_err(|error| error.to_string()));
         let answer = match answer {
             Ok(answer) => answer,
             Err(why) => return why,
@@ -221,10 +240,11 @@ async fn receive(
     }
 }
 
-/// Whether a call should have been answered (a server answers late ones too), but nothing came since it was sent.
-fn is_silent(calls: &Calls, heard: Duration, now: Duration, silence_max: Duration) -> bool {
-    let is_owed = |call: &Waiting| now >= call.due && now >= call.sent + silence_max;
-    now >= heard + silence_max && calls.sent.values().any(is_owed)
+/// The earliest time at which a call should have been answered (a server answers late ones too), while nothing came for
+/// `silence_max`. A call that is sent from now on counts, too.
+fn silent_from(calls: &Calls, heard: Duration, now: Duration, silence_max: Duration) -> Duration {
+    let owed = calls.sent.values().map(|call| call.due.max(call.sent + silence_max));
+    owed.fold(now + silence_max, Duration::min).max(heard + silence_max)
 }
 
 #[test]

@@ -1,15 +1,19 @@
 //! Calls to other brokers.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_env::Env;
 use parking_lot::Mutex;
-use tokio::{sync::oneshot, time::timeout};
+use tokio::{
+    sync::oneshot,
+    time::{Sleep, sleep},
+};
 
 use crate::{
     Member, PeerAddress, PeerError,
     frame::Outcome,
+    handshake::ORDERED_SINCE,
     line::{Call, Line, Unsent},
 };
 
@@ -45,7 +49,22 @@ impl Peers {
         body: Bytes,
         within: Duration,
     ) -> Result<Bytes, PeerError> {
-        let (size, max) = (body.len(), self.me.limits.body_bytes_max);
+        self.send(peer, kind, vec![body], within).await?.response().await
+    }
+
+    /// Queues a call whose body is in pieces, which are written from where they are. It leaves before the calls that are queued
+    /// after this returns. `within` counts from now.
+    ///
+    /// # Errors
+    /// [`PeerError::NotSent`].
+    pub async fn send(
+        &self,
+        peer: &PeerAddress,
+        kind: u16,
+        body: Vec<Bytes>,
+        within: Duration,
+    ) -> Result<PendingCall, PeerError> {
+        let (size, max) = (body.iter().map(Bytes::len).sum::<usize>(), self.me.limits.body_bytes_max);
         if size > max {
             return Err(PeerError::NotSent(format!(
                 "{peer}: a body of {size} bytes is above the limit of {max}"
@@ -53,35 +72,31 @@ impl Peers {
         }
         let body = Arc::new(Mutex::new(Some(body)));
         let due = self.env.clock.monotonic() + within;
-        let why = match timeout(within, self.exchange(peer, kind, size, &body, due)).await {
-            Ok(Ok(Outcome::Done(body))) => return Ok(body),
-            Ok(Ok(Outcome::Refused(reason))) => return Err(PeerError::Refused(reason)),
-            Ok(Err(why)) => why,
-            Ok(Ok(Outcome::Late)) | Err(_) => format!("timed out after {within:?}"),
+        let mut deadline = Box::pin(sleep(within));
+        let queued = tokio::select! { biased;
+            queued = self.enqueue(peer, kind, size, &body, due) => queued,
+            () = &mut deadline => Err(timed_out(within)),
         };
-        let why = format!("{peer}: {why}");
-        let unsent = body.lock().take();
-        Err(if unsent.is_some() { PeerError::NotSent(why) } else { PeerError::Unanswered(why) })
+        let (line, outcome) = queued.map_err(|why| PeerError::NotSent(format!("{peer}: {why}")))?;
+        Ok(PendingCall { peer: peer.clone(), line, body, outcome, within, deadline })
     }
 
-    async fn exchange(
+    async fn enqueue(
         &self,
         peer: &PeerAddress,
         kind: u16,
         size: usize,
         body: &Unsent,
         due: Duration,
-    ) -> Result<Outcome, String> {
+    ) -> Result<(Line, oneshot::Receiver<Outcome>), String> {
         loop {
             let line = self.line(peer)?;
             let place = line.room.enter(size).await;
             let (answer, outcome) = oneshot::channel();
-            if line.calls.send(Call { kind, body: Arc::clone(body), due, answer, place }).await.is_err() {
-                // The connection ended while this call waited for its place.
-                continue;
+            // An error says that the connection ended while this call waited for its place.
+            if line.calls.send(Call { kind, body: Arc::clone(body), due, answer, place }).await.is_ok() {
+                return Ok((line, outcome));
             }
-            let ended = || line.end().map_or_else(|| "the connection was closed".to_owned(), |end| end.why);
-            return outcome.await.map_err(|_| ended());
         }
     }
 
@@ -107,4 +122,45 @@ impl Peers {
         lines.insert(peer.clone(), line.clone());
         Ok(line)
     }
+}
+
+/// A call that [`Peers::send`] has queued. If it is dropped, the call may still be carried out.
+pub struct PendingCall {
+    peer: PeerAddress,
+    line: Line,
+    body: Unsent,
+    outcome: oneshot::Receiver<Outcome>,
+    within: Duration,
+    deadline: Pin<Box<Sleep>>,
+}
+
+impl PendingCall {
+    /// Whether the peer is known to take the calls of this connection in order. False until the connection is made.
+    pub fn is_ordered(&self) -> bool {
+        self.line.version.get().is_some_and(|version| *version >= ORDERED_SINCE)
+    }
+
+    /// Waits for the response. Cancel safe; not to be called again after it has returned.
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn response(&mut self) -> Result<Bytes, PeerError> {
+        let outcome = tokio::select! { biased;
+            outcome = &mut self.outcome => outcome,
+            () = &mut self.deadline => Ok(Outcome::Late),
+        };
+        let why = match outcome {
+            Ok(Outcome::Done(body)) => return Ok(body),
+            Ok(Outcome::Refused(reason)) => return Err(PeerError::Refused(reason)),
+            Ok(Outcome::Late) => timed_out(self.within),
+            Err(_) => self.line.end().map_or_else(|| "the connection was closed".to_owned(), |end| end.why),
+        };
+        let why = format!("{}: {why}", self.peer);
+        let unsent = self.body.lock().take();
+        Err(if unsent.is_some() { PeerError::NotSent(why) } else { PeerError::Unanswered(why) })
+    }
+}
+
+fn timed_out(within: Duration) -> String {
+    format!("timed out after {within:?}")
 }

@@ -12,7 +12,7 @@ use tokio::{
 
 use crate::{
     frame::{Answer, Outcome, Request},
-    handler::{PeerHandler, Shared},
+    handler::{PeerHandler, Response, Shared},
     stream::{FrameReader, FrameWriter},
 };
 
@@ -43,17 +43,21 @@ pub(crate) async fn serve<H: PeerHandler>(
 async fn write_answers(mut writer: FrameWriter, mut answers: mpsc::Receiver<Answer>) -> String {
     let write = async {
         while let Some(answer) = answers.recv().await {
-            let mut next = Some(answer);
-            while let Some(answer) = next {
-                let (head, body) = answer.encode();
-                writer.put(&head, &body).await?;
-                next = answers.try_recv().ok();
+            put(&mut writer, answer).await?;
+            writer.linger().await;
+            while let Ok(answer) = answers.try_recv() {
+                put(&mut writer, answer).await?;
             }
             writer.flush().await?;
         }
         Ok(())
     };
     write.await.err().unwrap_or_else(|| "it is over".to_owned())
+}
+
+async fn put(writer: &mut FrameWriter, answer: Answer) -> Result<(), String> {
+    let (head, body) = answer.encode();
+    writer.put(&head, &[body]).await
 }
 
 async fn take_calls<H: PeerHandler>(
@@ -93,9 +97,10 @@ async fn take_calls<H: PeerHandler>(
         shared.handler.audit(address, request.kind, &request.body);
         let (shared, answers, size) = (Arc::clone(shared), answers.clone(), request.body.len());
         bytes += size;
+        let submitted = shared.handler.submit(request.kind, &request.body);
         calls.spawn(async move {
             let call = request.call;
-            let outcome = handle(request, from, &shared).await;
+            let outcome = handle(request, submitted, from, &shared).await;
             // An error says that the connection ended.
             let _ = answers.send(Answer { call, outcome }).await;
             size
@@ -103,10 +108,22 @@ async fn take_calls<H: PeerHandler>(
     }
 }
 
-async fn handle<H: PeerHandler>(request: Request, from: BrokerId, shared: &Shared<H>) -> Outcome {
+async fn handle<H: PeerHandler>(
+    request: Request,
+    submitted: Option<Response>,
+    from: BrokerId,
+    shared: &Shared<H>,
+) -> Outcome {
     let within = Duration::from_millis(request.within_ms.into());
     let max = shared.me.limits.body_bytes_max;
-    match timeout(within, shared.handler.handle(from, request.kind, request.body)).await {
+    let (kind, body) = (request.kind, request.body);
+    let response = async move {
+        match submitted {
+            Some(response) => response.await,
+            None => shared.handler.handle(from, kind, body).await,
+        }
+    };
+    match timeout(within, response).await {
         Ok(Ok(body)) if body.len() > max => {
             Outcome::Refused(format!("the response has {} bytes, above the limit of {max}", body.len()))
         }

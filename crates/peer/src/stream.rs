@@ -1,20 +1,24 @@
 //! A connection's two directions, after the handshake.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, io::IoSlice, sync::Arc, time::Duration};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use klamm_env::{Clock, Connection};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf},
+    io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, ReadHalf, WriteHalf},
     time::timeout,
 };
 
 use crate::frame::{BadFrame, CHECKSUMS_SINCE, Framer, checksum};
 
-/// Small frames are gathered up to this size.
-const GATHERED_BYTES_MAX: usize = 64 << 10;
-/// A body of this size is written from where it is.
-const SHARED_BYTES_MIN: usize = 16 << 10;
+/// Frames are queued up to this size before they are written.
+const QUEUED_BYTES_MAX: usize = 256 << 10;
+/// A piece of this size is written from where it is; smaller ones are copied together.
+const SHARED_BYTES_MIN: usize = 4 << 10;
+/// The same where a connection has no vectored writes, so that each piece costs a write.
+const UNVECTORED_SHARED_BYTES_MIN: usize = 64 << 10;
+/// The pieces of one system call. Linux takes 1024.
+const SLICES_MAX: usize = 512;
 
 /// Reads frames.
 pub(crate) struct FrameReader {
@@ -59,59 +63,97 @@ impl FrameReader {
     }
 }
 
-/// Writes frames.
+/// Writes frames, many with one vectored write.
 pub(crate) struct FrameWriter {
     stream: WriteHalf<Box<dyn Connection>>,
+    queue: VecDeque<Bytes>,
+    /// Small pieces that follow those in the queue.
     gathered: BytesMut,
+    /// Bytes in both.
+    queued_bytes: usize,
     silence_max: Duration,
     version: u16,
 }
 
 impl FrameWriter {
     pub(crate) fn new(stream: WriteHalf<Box<dyn Connection>>, silence_max: Duration, version: u16) -> Self {
-        Self { stream, gathered: BytesMut::new(), silence_max, version }
+        let (queue, gathered) = (VecDeque::new(), BytesMut::new());
+        Self { stream, queue, gathered, queued_bytes: 0, silence_max, version }
     }
 
-    /// Writes a frame, or keeps it until [`FrameWriter::flush`] if it is small.
-    pub(crate) async fn put(&mut self, head: &[u8], body: &[u8]) -> Result<(), String> {
-        self.gathered.extend_from_slice(head);
-        if body.len() < SHARED_BYTES_MIN {
-            self.gathered.extend_from_slice(body);
-        }
-        if body.len() >= SHARED_BYTES_MIN || self.gathered.len() >= GATHERED_BYTES_MAX {
-            self.write_gathered().await?;
-        }
-        if body.len() >= SHARED_BYTES_MIN {
-            self.write(body).await?;
+    /// Queues a frame until [`FrameWriter::flush`], or until enough is queued.
+    pub(crate) async fn put(&mut self, head: &[u8], body: &[Bytes]) -> Result<(), String> {
+        let shared_min =
+            if self.stream.is_write_vectored() { SHARED_BYTES_MIN } else { UNVECTORED_SHARED_BYTES_MIN };
+        self.gather(head);
+        for piece in body {
+            if piece.len() < shared_min {
+                self.gather(piece);
+            } else {
+                self.cut();
+                self.queued_bytes += piece.len();
+                self.queue.push_back(piece.clone());
+            }
         }
         if self.version >= CHECKSUMS_SINCE {
-            self.gathered.extend_from_slice(&checksum(&[head, body]));
+            self.gather(&checksum(head, body));
+        }
+        if self.queued_bytes >= QUEUED_BYTES_MAX {
+            self.write().await?;
         }
         Ok(())
     }
 
+    /// Lets the tasks that are ready run before a small write, so that their frames share its system call.
+    pub(crate) async fn linger(&mut self) {
+        if self.queued_bytes > 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+
     /// Sends all that was put.
     pub(crate) async fn flush(&mut self) -> Result<(), String> {
-        self.write_gathered().await?;
+        self.write().await?;
         self.stream.flush().await.map_err(|error| error.to_string())
     }
 
-    async fn write_gathered(&mut self) -> Result<(), String> {
-        let gathered = std::mem::take(&mut self.gathered);
-        self.write(&gathered).await
+    fn gather(&mut self, bytes: &[u8]) {
+        self.queued_bytes += bytes.len();
+        self.gathered.extend_from_slice(bytes);
     }
 
-    async fn write(&mut self, mut bytes: &[u8]) -> Result<(), String> {
-        while !bytes.is_empty() {
-            let written = match timeout(self.silence_max, self.stream.write(bytes)).await {
+    fn cut(&mut self) {
+        if !self.gathered.is_empty() {
+            self.queue.push_back(self.gathered.split().freeze());
+        }
+    }
+
+    async fn write(&mut self) -> Result<(), String> {
+        self.cut();
+        while !self.queue.is_empty() {
+            let slices: Vec<IoSlice<'_>> =
+                self.queue.iter().take(SLICES_MAX).map(|piece| IoSlice::new(piece)).collect();
+            let written = match timeout(self.silence_max, self.stream.write_vectored(&slices)).await {
                 Ok(written) => written.map_err(|error| error.to_string())?,
                 Err(_) => return Err(format!("it took no bytes for {:?}", self.silence_max)),
             };
             if written == 0 {
                 return Err("it takes no more bytes".to_owned());
             }
-            bytes = &bytes[written..];
+            self.advance(written);
         }
         Ok(())
+    }
+
+    fn advance(&mut self, mut written: usize) {
+        self.queued_bytes -= written;
+        while let Some(first) = self.queue.front_mut() {
+            if written < first.len() {
+                first.advance(written);
+                break;
+            }
+            written -= first.len();
+            self.queue.pop_front();
+        }
     }
 }

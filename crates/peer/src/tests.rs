@@ -4,6 +4,7 @@ mod bounds;
 mod calls;
 mod damage;
 mod losses;
+mod pipelining;
 mod simulated;
 mod strangers;
 

@@ -1,0 +1,129 @@
+//! Calls that are under way together: their order, and how they are written.
+
+use std::{
+    io::{self, IoSlice},
+    net::SocketAddr,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use klamm_env::Connection;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+
+use super::*;
+use crate::{Response, frame::Request, handshake::admit, stream::FrameWriter};
+
+/// Records the bodies that are submitted.
+#[derive(Clone, Default)]
+struct Recorder(Arc<Mutex<Vec<Bytes>>>);
+
+impl PeerHandler for Recorder {
+    async fn handle(&self, _: BrokerId, _: u16, _: Bytes) -> Result<Bytes, String> {
+        Err("it was not submitted".to_owned())
+    }
+
+    fn submit(&self, _: u16, body: &Bytes) -> Option<Response> {
+        self.0.lock().push(body.clone());
+        let number = body.slice(..4);
+        Some(Box::pin(async move { Ok(number) }))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_are_submitted_in_the_order_of_sending() {
+    let (env, recorder) = (Env::os(), Recorder::default());
+    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
+    let server = PeerServer::start(&env, listener, member(2), recorder.clone()).unwrap();
+    let two = PeerAddress { id: 2, address: server.local_address().to_string() };
+    let peers = Peers::new(env, member(1));
+    let (mut bodies, mut calls) = (Vec::new(), Vec::new());
+    for number in 0..300_u32 {
+        let filler = Bytes::from(vec![number as u8; [0, 5000, 100_000][number as usize % 3]]);
+        let body = vec![Bytes::copy_from_slice(&number.to_be_bytes()), filler, Bytes::from_static(b"end")];
+        bodies.push(Bytes::from(body.concat()));
+        calls.push(peers.send(&two, ECHO, body, LONG).await.unwrap());
+    }
+    for (call, body) in calls.iter_mut().zip(&bodies) {
+        assert_eq!(call.response().await, Ok(body.slice(..4)));
+        assert!(call.is_ordered());
+    }
+    assert!(*recorder.0.lock() == bodies, "the bodies or their order differ");
+}
+
+#[tokio::test]
+async fn a_server_of_version_1_is_not_ordered() {
+    let env = Env::os();
+    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
+    let two = PeerAddress { id: 2, address: listener.local_address().unwrap().to_string() };
+    let peers = Peers::new(env.clone(), member(1));
+    let mut call = peers.send(&two, ECHO, Vec::new(), LONG).await.unwrap();
+    let mut connection = listener.accept().await.unwrap();
+    admit(&mut *connection, &member(2), &*env.entropy, 1..=1).await.unwrap();
+    connection.read_exact(&mut [0; 18]).await.unwrap();
+    connection.write_all(b"\0\0\0\x09\0\0\0\0\0\0\0\x01\0").await.unwrap();
+    assert_eq!(call.response().await, Ok(Bytes::new()));
+    assert!(!call.is_ordered());
+}
+
+/// Records the addresses of the slices of each write.
+#[derive(Clone, Default)]
+struct Writes(Arc<Mutex<Vec<Vec<usize>>>>);
+
+impl AsyncRead for Writes {
+    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Poll::Pending
+    }
+}
+
+impl AsyncWrite for Writes {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.0.lock().push(slices.iter().map(|slice| slice.as_ptr().addr()).collect());
+        Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Connection for Writes {
+    fn local_address(&self) -> io::Result<SocketAddr> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn peer_address(&self) -> io::Result<SocketAddr> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+#[tokio::test]
+async fn frames_share_one_write_and_their_bodies_are_not_copied() {
+    let writes = Writes::default();
+    let connection: Box<dyn Connection> = Box::new(writes.clone());
+    let mut writer = FrameWriter::new(tokio::io::split(connection).1, LONG, 2);
+    let request = Request { call: 1, kind: ECHO, within_ms: 1, body: vec![7; 16 << 10].into() };
+    for _ in 0..10 {
+        writer.put(&request.head(), std::slice::from_ref(&request.body)).await.unwrap();
+    }
+    writer.flush().await.unwrap();
+    let writes = writes.0.lock();
+    assert_eq!(writes.len(), 1);
+    assert_eq!(writes[0].iter().filter(|at| **at == request.body.as_ptr().addr()).count(), 10);
+}
