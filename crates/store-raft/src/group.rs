@@ -476,11 +476,7 @@ impl Group {
         let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
         match kind {
             SNAPSHOT => self.install(input).await,
-            APPEND => {
-                let request = wire::read_append(input).map_err(corrupt)?;
-                let response = self.raft.append_entries(request).await.map_err(|error| error.to_string())?;
-                Ok(bytes(|out| wire::write_appended(out, &response)))
-            }
+            APPEND => self.append(wire::read_append(input).map_err(corrupt)?).await,
             VOTE | PRE_VOTE if self.machine.log.index.lock().is_blank => {
                 Err("this broker had a replica, gave it up, and has got nothing since".to_owned())
             }

@@ -99,6 +99,8 @@ pub(crate) struct Index {
     pub(crate) is_blank: bool,
     /// What follows from the time that the last vote took to save.
     pub(crate) pace: ElectionPace,
+    /// Notified after entries were appended.
+    pub(crate) appended: Arc<tokio::sync::Notify>,
 }
 
 /// The group's Raft log.
@@ -167,6 +169,11 @@ impl Index {
     /// Whether the replica has never had an entry or a snapshot. It may have voted.
     pub(crate) fn lacks_founders(&self) -> bool {
         self.entries.is_empty() && self.purged.is_none() && self.saved.is_none() && !self.is_blank
+    }
+
+    /// The index of the last entry that is not purged.
+    pub(crate) fn last_index(&self) -> Option<u64> {
+        self.entries.last_key_value().map(|(index, _)| *index)
     }
 
     fn forgotten(vote: Vote, slot: Slot) -> Self {
@@ -470,6 +477,7 @@ impl RaftLogStorage<Types> for GroupLog {
                 let (log_id, start, end) = (entry.log_id, place.start, place.end);
                 index.keep(Located { log_id, slot, start, end, entry: Some(entry) });
             }
+            index.appended.notify_waiters();
         }
         Ok(())
     }

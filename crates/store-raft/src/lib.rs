@@ -9,6 +9,7 @@
 //! reach, replicas   the way to a group, also for a broker without a replica of it; what others may know of the copies
 //! readiness         whether this broker's replicas have caught up
 //! group, incoming   one replica: finds the leader, proposes, reads; copies what it lacks from another one
+//! pipeline, follower  AppendEntries: several in flight on the leader, taken in order on the follower
 //! machine, state    what commands do, and where this disk has the bytes
 //! values, pieces    the map of values with its counts of live bytes; the pieces of one value
 //! piece_table       the pieces of a large value on the disk, read on demand
@@ -31,6 +32,7 @@ mod cluster;
 mod command;
 mod driver;
 mod files;
+mod follower;
 mod founding;
 mod group;
 mod group_log;
@@ -45,6 +47,7 @@ mod operator;
 mod origins;
 mod piece_table;
 mod pieces;
+mod pipeline;
 mod reach;
 mod reader;
 mod readiness;

@@ -6,11 +6,15 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::Stream;
 use klamm_machine::{Corrupt, PayloadReader};
-use klamm_peer::PeerError;
+use klamm_model::ShardId;
+use klamm_peer::{PeerError, PendingCall};
 use openraft::{
     OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
     raft::{
@@ -22,16 +26,17 @@ use parking_lot::Mutex;
 
 use crate::{
     group_log::Index,
-    node::{APPEND, Node, PRE_VOTE, SNAPSHOT, TRANSFER, VOTE, about},
+    node::{APPEND, Node, PRE_VOTE, SNAPSHOT, TRANSFER, VOTE, about, about_in_pieces, at},
+    pipeline::{AppendResult, Call, Transport, replicate},
     roster::Seat,
     state::State,
-    timing::VOTE_MAX,
-    types::{Snapshot, Types, Vote},
+    timing::{APPEND_MAX, VOTE_MAX},
+    types::{LogId, Snapshot, Types, Vote},
     wire,
 };
 
-/// How long a replica may take to write what it is sent.
-const APPEND_MAX: Duration = Duration::from_secs(5);
+/// How long a new commit index waits for entries that carry it along. No response to a producer waits for it.
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// How long a replica may take to copy all values.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(3600);
 
@@ -49,6 +54,8 @@ pub(crate) struct Line {
     index: Arc<Mutex<Index>>,
     to: u64,
     seat: Seat,
+    /// Heartbeats use the control connection. All of a replication stream uses the bulk connection, which keeps its order.
+    is_for_heartbeats: bool,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -61,7 +68,12 @@ impl RaftNetworkFactory<Types> for Network {
             index: Arc::clone(&self.index),
             to,
             seat: seat.clone(),
+            is_for_heartbeats: false,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, to: u64, seat: &Seat) -> Line {
+        Line { is_for_heartbeats: true, ..self.new_client(to, seat).await }
     }
 }
 
@@ -73,17 +85,78 @@ impl Line {
         within: Duration,
         read: impl FnOnce(&mut PayloadReader) -> Result<T, Corrupt>,
     ) -> Result<T, RPCError<Types>> {
-        let Some(node) = self.node.upgrade() else {
-            return Err(Unreachable::from_string("this broker has ended").into());
-        };
-        match node.call(self.to, Some(&self.seat), kind, body, within).await {
-            Ok(answer) => {
-                let read = read(&mut PayloadReader::new(answer));
-                read.map_err(|corrupt| NetworkError::from_string(corrupt).into())
+        let node = self.node.upgrade().ok_or_else(ended)?;
+        let answer = node.call(self.to, Some(&self.seat), kind, body, within).await.map_err(rpc_error)?;
+        read(&mut PayloadReader::new(answer)).map_err(corrupt_response)
+    }
+}
+
+fn ended() -> RPCError<Types> {
+    Unreachable::from_string("this broker has ended").into()
+}
+
+fn corrupt_response(corrupt: Corrupt) -> RPCError<Types> {
+    NetworkError::from_string(corrupt).into()
+}
+
+fn rpc_error(error: PeerError) -> RPCError<Types> {
+    match error {
+        // It is not there: Raft waits a little before it tries again.
+        PeerError::NotSent(_) => Unreachable::from_string(error).into(),
+        _ => NetworkError::from_string(error).into(),
+    }
+}
+
+/// An AppendEntries request in flight.
+struct AppendCall {
+    call: PendingCall,
+    node: Weak<Node>,
+    to: u64,
+    address: String,
+}
+
+#[async_trait]
+impl Call for AppendCall {
+    fn is_ordered(&self) -> bool {
+        self.call.is_ordered()
+    }
+
+    async fn response(&mut self) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let response = self.call.response().await;
+        if let (Err(error), Some(node)) = (&response, self.node.upgrade()) {
+            node.call_failed(self.to, &self.address, error);
+        }
+        let response = response.map_err(rpc_error)?;
+        wire::read_appended(&mut PayloadReader::new(response)).map_err(corrupt_response)
+    }
+}
+
+#[async_trait]
+impl Transport for Line {
+    async fn send(
+        &self,
+        request: &AppendEntriesRequest<Types>,
+        within: Duration,
+    ) -> Result<Box<dyn Call>, RPCError<Types>> {
+        let (node, to) = (self.node.upgrade().ok_or_else(ended)?, self.to);
+        let address = node.address(to, Some(&self.seat)).map_err(rpc_error)?;
+        let body = about_in_pieces(self.group, to, |out| wire::write_append(out, request));
+        let peers = if self.is_for_heartbeats { &node.control } else { &node.bulk };
+        let sent = peers.send(&at(&address), APPEND, body, within).await;
+        let call = sent.inspect_err(|error| node.call_failed(to, &address, error)).map_err(rpc_error)?;
+        let call: Box<dyn Call> = Box::new(AppendCall { call, node: self.node.clone(), to, address });
+        Ok(call)
+    }
+
+    async fn appended_after(&self, last: Option<LogId>) {
+        loop {
+            let appended = Arc::clone(&self.index.lock().appended);
+            let notified = appended.notified();
+            let end = self.index.lock().last_index();
+            if end > last.map(|last| last.index()) {
+                return;
             }
-            // It is not there: Raft waits a little before it tries again.
-            Err(error @ PeerError::NotSent(_)) => Err(Unreachable::from_string(error).into()),
-            Err(error) => Err(NetworkError::from_string(error).into()),
+            notified.await;
         }
     }
 }
@@ -96,8 +169,22 @@ impl RaftNetworkV2<Types> for Line {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let body = about(self.group, self.to, |out| wire::write_append(out, &request));
-        self.call(APPEND, body, APPEND_MAX, wire::read_appended).await
+        let mut call = Transport::send(&*self, &request, APPEND_MAX).await?;
+        call.response().await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        _: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+    {
+        // All brokers follow the metadata on their own replicas.
+        let commit_delay = if self.group == ShardId::CLUSTER.0 { Duration::ZERO } else { COMMIT_DELAY };
+        let line: &'s Line = self;
+        Box::pin(std::future::ready(Ok(replicate(line, input, commit_delay))))
     }
 
     async fn vote(

@@ -12,7 +12,8 @@ use futures_util::future::join_all;
 use klamm_env::{Env, Throttle, watch};
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::BrokerId;
-use klamm_peer::{Limits, Member, NOBODY, PeerAddress, PeerError, PeerHandler, Peers, Secret};
+use klamm_peer::{Limits, Member, NOBODY, PeerAddress, PeerError, PeerHandler, Peers, Response, Secret};
+use klamm_store::{Value, flatten};
 use klamm_store_remote::Failure;
 use parking_lot::Mutex;
 use tokio::{sync::OnceCell, time::timeout};
@@ -24,7 +25,7 @@ use crate::{
     group_log::Index,
     machine::Disk,
     roster::{NO_NUMBER, Seat, place},
-    wire::bytes,
+    wire::{bytes, read_append},
 };
 
 /// Who are you? An introduction, answered by what the other one tells.
@@ -67,8 +68,6 @@ pub(crate) const MEMBERS: u16 = 38;
 
 /// An entry with one large record is sent as a whole.
 const MESSAGE_BYTES_MAX: usize = 300 << 20;
-/// An append without entries is no larger.
-const HEARTBEAT_BYTES_MAX: usize = 128;
 /// How long a stop waits for other brokers to lead.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 
@@ -104,8 +103,8 @@ pub(crate) struct Node {
     /// See [`Identity::seen`].
     pub(crate) seen: Mutex<BTreeMap<u64, u64>>,
     /// Votes and heartbeats do not wait behind entries.
-    control: Peers,
-    bulk: Peers,
+    pub(crate) control: Peers,
+    pub(crate) bulk: Peers,
     groups: Mutex<BTreeMap<u32, Arc<OnceCell<Arc<Group>>>>>,
     /// What the shared log has of each group.
     pub(crate) indexes: Mutex<BTreeMap<u32, Arc<Mutex<Index>>>>,
@@ -206,21 +205,28 @@ impl Node {
         body: Bytes,
         within: Duration,
     ) -> Result<Bytes, PeerError> {
-        let heard = self.heard.lock().get(&disk).cloned();
-        if let Some(address) = heard {
-            let answer = self.call_at(&address, kind, body, within).await;
-            if let Err(PeerError::NotSent(_)) = answer {
-                // It may be where the cluster knows it.
-                self.heard.lock().remove(&disk);
-            }
-            return answer;
+        let address = self.address(disk, seat)?;
+        let answer = self.call_at(&address, kind, body, within).await;
+        answer.inspect_err(|error| self.call_failed(disk, &address, error))
+    }
+
+    /// Where the broker is that has a disk. `seat` is what the caller knows of it.
+    pub(crate) fn address(&self, disk: u64, seat: Option<&Seat>) -> Result<String, PeerError> {
+        if let Some(address) = self.heard.lock().get(&disk) {
+            return Ok(address.clone());
         }
         let cluster = self.known_cluster();
         let known = cluster.as_ref().and_then(|cluster| cluster.seats.get(&disk)).or(seat);
-        let Some(seat) = known else {
-            return Err(PeerError::NotSent(format!("no broker has disk {disk:016x}")));
-        };
-        self.call_at(&seat.address, kind, body, within).await
+        let unknown = || PeerError::NotSent(format!("no broker has disk {disk:016x}"));
+        known.map(|seat| seat.address.clone()).ok_or_else(unknown)
+    }
+
+    /// Forgets an address at which a disk was not reached: it may be where the cluster knows it.
+    pub(crate) fn call_failed(&self, disk: u64, address: &str, error: &PeerError) {
+        let mut heard = self.heard.lock();
+        if matches!(error, PeerError::NotSent(_)) && heard.get(&disk).is_some_and(|heard| heard == address) {
+            heard.remove(&disk);
+        }
     }
 
     /// Calls the broker at an address.
@@ -231,10 +237,7 @@ impl Node {
         body: Bytes,
         within: Duration,
     ) -> Result<Bytes, PeerError> {
-        let is_large = match kind {
-            APPEND => body.len() > HEARTBEAT_BYTES_MAX,
-            _ => matches!(kind, SNAPSHOT | PROPOSE | VALUE | VALUES | GET),
-        };
+        let is_large = matches!(kind, SNAPSHOT | PROPOSE | VALUE | VALUES | GET);
         let peers = if is_large { &self.bulk } else { &self.control };
         peers.call(&at(address), kind, body, within).await
     }
@@ -304,6 +307,20 @@ impl PeerHandler for Answers {
         crate::audit::operator_call(&self.0, address, kind, body);
     }
 
+    /// Takes AppendEntries for a running replica. All else, errors included, is left to `handle`.
+    fn submit(&self, kind: u16, body: &Bytes) -> Option<Response> {
+        if kind != APPEND {
+            return None;
+        }
+        let node = self.0.upgrade()?;
+        let input = &mut PayloadReader::new(body.clone());
+        let (id, to) = (input.u32().ok()?, input.u64().ok()?);
+        let is_member = matches!(*node.standing.borrow(), Standing::Member(_));
+        let group = node.groups.lock().get(&id).and_then(|cell| cell.get().cloned());
+        let group = group.filter(|_| is_member && to == node.disk)?;
+        Some(group.submit(read_append(input).ok()?))
+    }
+
     async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, String> {
         let node = self.0.upgrade().ok_or("this broker has ended")?;
         let input = &mut PayloadReader::new(body);
@@ -356,9 +373,14 @@ impl PeerHandler for Answers {
 
 /// The body of a call about a group, for the broker that has this disk.
 pub(crate) fn about(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Bytes {
-    bytes(|out| {
-        out.u32(group);
-        out.u64(to);
-        write(out);
-    })
+    flatten(about_in_pieces(group, to, write))
+}
+
+/// The same, with large pieces shared and not copied.
+pub(crate) fn about_in_pieces(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Value {
+    let mut out = PayloadWriter::default();
+    out.u32(group);
+    out.u64(to);
+    write(&mut out);
+    out.finish()
 }

@@ -11,6 +11,8 @@ pub(crate) const HEARTBEAT_MS: u64 = 150;
 pub(crate) const ELECTION_MS: Range<u64> = 500..800;
 /// The leader's lease, which `openraft` sets to the longest election timeout. A later response confirms nothing.
 const LEASE: Duration = Duration::from_millis(ELECTION_MS.end);
+/// How long a replica may take to write what it is sent.
+pub(crate) const APPEND_MAX: Duration = Duration::from_secs(5);
 /// How long a vote may take, with the voter's sync.
 pub(crate) const VOTE_MAX: Duration = Duration::from_secs(3);
 /// A longer sync does not slow elections down further: the disk may merely have been full.

@@ -1,0 +1,188 @@
+//! Pipelined AppendEntries from a leader to one follower (`docs/adr/0028`).
+//!
+//! Invariants:
+//! - The window of requests in flight is bounded, and holds one request for a peer that may reorder them.
+//! - Only a request that was sent into an empty window reports a conflict. Another one may have overtaken its predecessor, and
+//!   `openraft` would take its conflict for the loss of acknowledged entries.
+//! - No acknowledgement is reported while a later request with the same last entry is in flight. `openraft` would credit the later
+//!   sending time to the leader's lease and to reads, although the follower has not seen that request.
+
+#[cfg(test)]
+mod tests;
+
+use std::{collections::VecDeque, pin::pin, time::Duration};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{
+    Stream, StreamExt as _,
+    stream::{Fuse, unfold},
+};
+use openraft::{
+    EntryPayload,
+    base::BoxStream,
+    errors::{NetworkError, RPCError},
+    raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult},
+};
+use tokio::time::sleep;
+
+use crate::{
+    timing::APPEND_MAX,
+    types::{Entry, LogId, Types},
+};
+
+/// Requests in flight. Entries that come while the window is full share the next request, and the follower's next write.
+const REQUESTS_MAX: usize = 4;
+/// No further request is sent while so many bytes are in flight.
+const BYTES_MAX: usize = 8 << 20;
+
+type Request = AppendEntriesRequest<Types>;
+type Response = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
+/// What `openraft` is told of a request.
+pub(crate) type AppendResult = Result<StreamAppendResult<Types>, RPCError<Types>>;
+
+/// The leader's log, and its connection to the follower.
+#[async_trait]
+pub(crate) trait Transport: Send + Sync {
+    /// Queues a request behind the earlier ones.
+    async fn send(&self, request: &Request, within: Duration) -> Result<Box<dyn Call>, RPCError<Types>>;
+    /// Waits until the log has an entry after this one.
+    async fn appended_after(&self, last: Option<LogId>);
+}
+
+/// A request in flight.
+#[async_trait]
+pub(crate) trait Call: Send {
+    /// Whether the follower takes the requests of this connection in order.
+    fn is_ordered(&self) -> bool;
+    /// Cancel safe.
+    async fn response(&mut self) -> Response;
+}
+
+struct InFlight {
+    call: Box<dyn Call>,
+    prev: Option<LogId>,
+    last: Option<LogId>,
+    bytes: usize,
+    /// Whether another request was in flight when this one was sent.
+    is_pipelined: bool,
+}
+
+struct Pipeline<'a, S> {
+    transport: &'a dyn Transport,
+    input: Fuse<S>,
+    commit_delay: Duration,
+    window: VecDeque<InFlight>,
+    is_ended: bool,
+}
+
+/// Sends the requests of `input`, and gives their results in order, up to the first failure. A request without entries waits up to
+/// `commit_delay` for a later one that replaces it.
+pub(crate) fn replicate<'a, S>(
+    transport: &'a dyn Transport,
+    input: S,
+    commit_delay: Duration,
+) -> BoxStream<'a, AppendResult>
+where
+    S: Stream<Item = Request> + Send + Unpin + 'static,
+{
+    let pipeline =
+        Pipeline { transport, input: input.fuse(), commit_delay, window: VecDeque::new(), is_ended: false };
+    Box::pin(unfold(pipeline, Pipeline::step))
+}
+
+impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
+    async fn step(mut self) -> Option<(AppendResult, Self)> {
+        while !self.is_ended {
+            let request = match self.window.back().map(|sent| sent.last) {
+                None => self.first_request().await?,
+                Some(last) => {
+                    let (is_open, transport) = (self.is_open(), self.transport);
+                    let input = &mut self.input;
+                    // A new commit index alone waits until the window is empty.
+                    let next = async move {
+                        transport.appended_after(last).await;
+                        input.next().await
+                    };
+                    let oldest = self.window.front_mut().expect("the window is not empty");
+                    let (mut response, mut request) = (None, None);
+                    tokio::select! { biased;
+                        came = oldest.call.response() => response = Some(came),
+                        Some(next) = next, if is_open => request = Some(next),
+                    }
+                    if let Some(result) = response.and_then(|response| self.complete(response)) {
+                        return Some((result, self));
+                    }
+                    let Some(request) = request else { continue };
+                    request
+                }
+            };
+            if let Err(error) = self.send(request).await {
+                self.is_ended = true;
+                return Some((Err(error), self));
+            }
+        }
+        None
+    }
+
+    /// The next request for an empty window.
+    async fn first_request(&mut self) -> Option<Request> {
+        let mut request = self.input.next().await?;
+        let mut due = pin!(sleep(self.commit_delay));
+        while request.entries.is_empty() && !self.commit_delay.is_zero() {
+            tokio::select! { biased;
+                next = self.input.next() => match next {
+                    Some(next) => request = next,
+                    None => break,
+                },
+                () = &mut due => break,
+            }
+        }
+        Some(request)
+    }
+
+    fn bytes_in_flight(&self) -> usize {
+        self.window.iter().map(|sent| sent.bytes).sum()
+    }
+
+    fn is_open(&self) -> bool {
+        self.window.len() < REQUESTS_MAX
+            && self.bytes_in_flight() < BYTES_MAX
+            && self.window.iter().all(|sent| sent.call.is_ordered())
+    }
+
+    async fn send(&mut self, request: Request) -> Result<(), RPCError<Types>> {
+        // A second for each MiB that it waits behind.
+        let within = APPEND_MAX + Duration::from_secs((self.bytes_in_flight() >> 20) as u64);
+        let transport = self.transport;
+        let call = transport.send(&request, within).await?;
+        let (prev, entries) = (request.prev_log_id, &request.entries);
+        let last = entries.last().map(|entry| entry.log_id).or(prev);
+        let (bytes, is_pipelined) = (entries.iter().map(entry_bytes).sum(), !self.window.is_empty());
+        self.window.push_back(InFlight { call, prev, last, bytes, is_pipelined });
+        Ok(())
+    }
+
+    /// Takes the oldest request out of the window. None if its result is left to the next one.
+    fn complete(&mut self, response: Response) -> Option<AppendResult> {
+        let sent = self.window.pop_front().expect("it was in flight");
+        self.is_ended = !matches!(response, Ok(AppendEntriesResponse::Success));
+        if !self.is_ended && self.window.front().is_some_and(|next| next.last == sent.last) {
+            return None;
+        }
+        Some(match response {
+            Ok(AppendEntriesResponse::Conflict) if sent.is_pipelined => {
+                Err(NetworkError::from_string("a pipelined request was out of order").into())
+            }
+            Ok(response) => Ok(response.into_stream_result(sent.prev, sent.last)),
+            Err(error) => Err(error),
+        })
+    }
+}
+
+fn entry_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(command) => command.value().iter().map(Bytes::len).sum(),
+        _ => 0,
+    }
+}

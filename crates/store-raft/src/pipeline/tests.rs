@@ -1,0 +1,186 @@
+//! The pipeline against a follower that responds when the test says so.
+
+use std::{future::pending, time::Duration};
+
+use async_trait::async_trait;
+use futures_util::{FutureExt as _, StreamExt as _, stream::poll_fn};
+use openraft::{
+    EntryPayload,
+    base::BoxStream,
+    errors::RPCError,
+    raft::{AppendEntriesResponse, StreamAppendError},
+};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{AppendResult, BYTES_MAX, Call, REQUESTS_MAX, Request, Response, Transport, replicate};
+use crate::{
+    command::{Command, ValueName},
+    types::{Entry, LogId, Types, Vote},
+};
+
+const DELAY: Duration = Duration::from_millis(5);
+
+#[derive(Default)]
+struct Follower {
+    reorders: bool,
+    /// The leader's log has no entries but those that were sent.
+    is_log_sent: bool,
+    calls: Mutex<Vec<Option<oneshot::Sender<AppendEntriesResponse<Types>>>>>,
+}
+
+struct Sent(bool, oneshot::Receiver<AppendEntriesResponse<Types>>);
+
+#[async_trait]
+impl Call for Sent {
+    fn is_ordered(&self) -> bool {
+        self.0
+    }
+
+    async fn response(&mut self) -> Response {
+        Ok((&mut self.1).await.expect("the follower lives"))
+    }
+}
+
+#[async_trait]
+impl Transport for Follower {
+    async fn send(&self, _: &Request, _: Duration) -> Result<Box<dyn Call>, RPCError<Types>> {
+        let (sender, response) = oneshot::channel();
+        self.calls.lock().push(Some(sender));
+        let call: Box<dyn Call> = Box::new(Sent(!self.reorders, response));
+        Ok(call)
+    }
+
+    async fn appended_after(&self, _: Option<LogId>) {
+        if self.is_log_sent {
+            pending::<()>().await;
+        }
+    }
+}
+
+impl Follower {
+    /// A pipeline that has these requests, and waits for more as long as the sender lives.
+    fn stream(
+        &self,
+        requests: Vec<Request>,
+    ) -> (mpsc::UnboundedSender<Request>, BoxStream<'_, AppendResult>) {
+        let (sender, mut input) = mpsc::unbounded_channel();
+        for request in requests {
+            assert!(sender.send(request).is_ok());
+        }
+        (sender, replicate(self, poll_fn(move |context| input.poll_recv(context)), DELAY))
+    }
+
+    fn received(&self) -> usize {
+        self.calls.lock().len()
+    }
+
+    fn respond(&self, call: usize, response: AppendEntriesResponse<Types>) {
+        assert!(self.calls.lock()[call].take().expect("it is pending").send(response).is_ok());
+    }
+}
+
+fn log_id(index: u64) -> Option<LogId> {
+    Some(LogId::new_term_index(1, index))
+}
+
+/// A request without entries after this one.
+fn commit(prev: u64) -> Request {
+    Request {
+        vote: Vote::new_committed(1, 1),
+        prev_log_id: log_id(prev),
+        entries: Vec::new(),
+        leader_commit: log_id(prev),
+    }
+}
+
+/// A request with one entry.
+fn append(index: u64, bytes: usize) -> Request {
+    let put = Command::Put { name: ValueName::Blob("a".into()), value: vec![vec![0; bytes].into()] };
+    let entry = Entry { log_id: LogId::new_term_index(1, index), payload: EntryPayload::Normal(put) };
+    Request { entries: vec![entry], ..commit(index - 1) }
+}
+
+fn is_waiting(stream: &mut BoxStream<'_, AppendResult>) -> bool {
+    stream.next().now_or_never().is_none()
+}
+
+async fn acknowledged(stream: &mut BoxStream<'_, AppendResult>) -> Option<LogId> {
+    let Some(Ok(Ok(last))) = stream.next().await else { panic!("it is no acknowledgement") };
+    last
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_window_is_bounded() {
+    for (reorders, bytes, window) in [(false, 1, REQUESTS_MAX), (false, BYTES_MAX / 2, 2), (true, 1, 1)] {
+        let follower = Follower { reorders, ..Follower::default() };
+        let (_input, mut stream) = follower.stream((1..7).map(|index| append(index, bytes)).collect());
+        assert!(is_waiting(&mut stream));
+        assert_eq!(follower.received(), window);
+        follower.respond(0, AppendEntriesResponse::Success);
+        assert_eq!(acknowledged(&mut stream).await, log_id(1));
+        assert!(is_waiting(&mut stream));
+        assert_eq!(follower.received(), window + 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overtaking_request_reports_no_conflict() {
+    let follower = Follower::default();
+    let (_input, mut stream) = follower.stream(vec![append(1, 1), append(2, 1)]);
+    assert!(is_waiting(&mut stream));
+    follower.respond(1, AppendEntriesResponse::Conflict);
+    assert!(is_waiting(&mut stream), "results are in order");
+    follower.respond(0, AppendEntriesResponse::Success);
+    assert_eq!(acknowledged(&mut stream).await, log_id(1));
+    assert!(matches!(stream.next().await, Some(Err(RPCError::Network(_)))));
+    assert!(stream.next().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_request_reports_its_conflict() {
+    let follower = Follower::default();
+    let (_input, mut stream) = follower.stream(vec![append(5, 1), append(6, 1)]);
+    assert!(is_waiting(&mut stream));
+    follower.respond(0, AppendEntriesResponse::Conflict);
+    let Some(Ok(Err(StreamAppendError::Conflict(at)))) = stream.next().await else { panic!("no conflict") };
+    assert_eq!(Some(at), log_id(4));
+    assert!(stream.next().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_index_goes_with_the_next_entries() {
+    let follower = Follower { is_log_sent: true, ..Follower::default() };
+    let (_input, mut stream) = follower.stream(vec![commit(1), commit(1), append(2, 1), commit(2)]);
+    assert!(is_waiting(&mut stream));
+    assert_eq!(follower.received(), 1);
+    follower.respond(0, AppendEntriesResponse::Success);
+    assert_eq!(acknowledged(&mut stream).await, log_id(2));
+    assert!(is_waiting(&mut stream));
+    assert_eq!(follower.received(), 1, "the last one waits for entries");
+    tokio::time::sleep(2 * DELAY).await;
+    assert!(is_waiting(&mut stream));
+    assert_eq!(follower.received(), 2, "and is sent without them");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_is_not_delayed() {
+    let follower = Follower::default();
+    let (input, mut stream) = follower.stream(vec![commit(1)]);
+    drop(input);
+    assert!(is_waiting(&mut stream));
+    follower.respond(0, AppendEntriesResponse::Success);
+    assert_eq!(acknowledged(&mut stream).await, log_id(1));
+    assert!(stream.next().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acknowledgement_confirms_no_later_request() {
+    let follower = Follower::default();
+    let (_input, mut stream) = follower.stream(vec![append(1, 1), commit(1)]);
+    assert!(is_waiting(&mut stream));
+    follower.respond(0, AppendEntriesResponse::Success);
+    assert!(is_waiting(&mut stream));
+    follower.respond(1, AppendEntriesResponse::Success);
+    assert_eq!(acknowledged(&mut stream).await, log_id(1));
+}
