@@ -11,7 +11,10 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use klamm_peer::Response;
-use openraft::raft::AppendEntriesRequest;
+use openraft::{
+    raft::{AppendEntriesRequest, AppendEntriesResponse},
+    type_config::TypeConfigExt as _,
+};
 use tokio::{runtime::Handle, task::coop::unconstrained};
 
 use crate::{group::Group, types::Types, wire};
@@ -30,7 +33,12 @@ impl Group {
 
     /// Responds once the entries are durable.
     pub(crate) async fn append(&self, request: AppendEntriesRequest<Types>) -> Result<Bytes, String> {
+        let came = Types::now();
         let response = self.raft.append_entries(request).await.map_err(|error| error.to_string())?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            let mut heard = self.leader_heard.lock();
+            *heard = Some(heard.map_or(came, |heard| heard.max(came)));
+        }
         Ok(wire::bytes(|out| wire::write_appended(out, &response)))
     }
 }

@@ -21,6 +21,7 @@ use openraft::{
     Config, ReadPolicy, SnapshotPolicy,
     async_runtime::WatchReceiver as _,
     errors::{ClientWriteError, Fatal, RaftError},
+    type_config::alias::InstantOf,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -42,7 +43,7 @@ use crate::{
     reach::{Away, PART_BYTES, Tried, elsewhere, read_tried, write_names, write_tried},
     roster::{Seat, Seats},
     timing::{ELECTION_MS, HEARTBEAT_MS},
-    types::{Membership, Raft},
+    types::{Membership, Raft, Types},
     values::Usage,
     wire::{self, bytes},
 };
@@ -66,6 +67,8 @@ pub(crate) struct Group {
     pub(crate) is_settled: AtomicBool,
     /// How often in a row the group seemed to have no replica here.
     elsewhere: AtomicU32,
+    /// When the last AppendEntries came whose sender this replica accepted as its leader.
+    pub(crate) leader_heard: Mutex<Option<InstantOf<Types>>>,
     /// When this broker wished to lead last.
     wished: Mutex<Option<Duration>>,
     pub(crate) begun: OnceCell<()>,
@@ -136,6 +139,7 @@ impl Group {
             changing: Default::default(),
             is_settled: Default::default(),
             elsewhere: Default::default(),
+            leader_heard: Default::default(),
             wished: Default::default(),
             begun: Default::default(),
             incoming: Default::default(),
@@ -474,6 +478,9 @@ impl Group {
 
     async fn answer_here(self: &Arc<Self>, kind: u16, input: &mut PayloadReader) -> Result<Bytes, String> {
         let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
+        if matches!(kind, VOTE | TRANSFER) {
+            self.resume_ticks();
+        }
         match kind {
             SNAPSHOT => self.install(input).await,
             APPEND => self.append(wire::read_append(input).map_err(corrupt)?).await,

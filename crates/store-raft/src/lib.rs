@@ -9,7 +9,8 @@
 //! reach, replicas   the way to a group, also for a broker without a replica of it; what others may know of the copies
 //! readiness         whether this broker's replicas have caught up
 //! group, incoming   one replica: finds the leader, proposes, reads; copies what it lacks from another one
-//! pipeline, follower  AppendEntries: several in flight on the leader, taken in order on the follower
+//! pipeline          AppendEntries on the leader, several in flight; follower: taken in order
+//! heartbeats        one timer for all groups, in place of their ticks
 //! machine, state    what commands do, and where this disk has the bytes
 //! values, pieces    the map of values with its counts of live bytes; the pieces of one value
 //! piece_table       the pieces of a large value on the disk, read on demand
@@ -36,6 +37,7 @@ mod follower;
 mod founding;
 mod group;
 mod group_log;
+mod heartbeats;
 mod incoming;
 mod joining;
 mod keeper;
@@ -183,6 +185,7 @@ pub async fn open(
     let tasks = vec![
         tokio::spawn(Arc::clone(&node).join()),
         tokio::spawn(Arc::clone(&node).keep()),
+        tokio::spawn(Arc::clone(&node).send_heartbeats()),
         tokio::spawn(Arc::clone(&node).tidy_always()),
     ];
     Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server }))

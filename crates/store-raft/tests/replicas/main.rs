@@ -7,7 +7,7 @@ mod storage;
 use std::{path::Path, sync::Arc, time::Duration};
 
 use klamm_env::{Disk, Env, Listener, OsDisk};
-use klamm_model::{Epoch, FormatLevel};
+use klamm_model::{Epoch, FormatLevel, ShardId};
 use klamm_store::{Backend, Claim, Journal, Nonce, acquire};
 use klamm_store_file::{FileStore, Opened, Options};
 use klamm_store_raft::{LOG_SHARD, Settings, open};
@@ -148,4 +148,32 @@ async fn a_replica_whose_raft_has_failed_ends_its_broker() {
         }
     };
     tokio::time::timeout(Duration::from_secs(30), reported).await.expect("it says so");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_group_replaces_a_dead_leader() {
+    let mut three = Three::new().await;
+    three.backend(0).blobs().put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
+    // Idle for long enough that the followers do not tick.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let leads = |number: &usize| {
+        let replication = three.backend(*number).replication(ShardId::CLUSTER);
+        replication.expect("it replicates").replicas().is_some()
+    };
+    let find = async {
+        loop {
+            if let Some(leader) = (0..3).find(&leads) {
+                return leader;
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let leader = tokio::time::timeout(Duration::from_secs(30), find).await.expect("there is a leader");
+    // It is not closed, so it transfers nothing.
+    let Broker { backend, files, .. } = three.brokers[leader].take().expect("it runs");
+    drop(backend);
+    files.close().await;
+    let blobs = three.backend((leader + 1) % 3).blobs();
+    blobs.put("shard-0000/b", vec!["after".into()]).await.expect("another replica leads");
+    assert_eq!(blobs.get("shard-0000/a").await.expect("it is read").as_deref(), Some(&b"before"[..]));
 }
