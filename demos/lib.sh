@@ -65,7 +65,7 @@ free_ports() {
   python3 - "$1" << 'EOF'
 import contextlib, random, socket, sys
 held = []
-# Below the ports that the system gives out, and above those of the tests. A broker also takes the port 1000 above its own.
+# Below the ports that the system gives out, and above those of the tests.
 for port in random.sample(range(30000, 31000), 1000):
     if len(held) < int(sys.argv[1]):
         with contextlib.suppress(OSError):

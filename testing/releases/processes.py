@@ -26,7 +26,7 @@ def wait_for(what: str, condition: Callable[[], object], seconds: float = DEADLI
 
 
 def claim_port(stack: ExitStack, host: str = "127.0.0.1", ports: range = PORTS) -> int:
-    """A free port, claimed as by free_port in testing/support. The port 1000 above is free too: a broker with Raft takes it."""
+    """A free port, claimed as by free_port in testing/support. The port 1000 above is free too: d0f5763 with Raft takes it."""
     for port in random.sample(ports, len(ports)):
         claim = socket.socket(type=socket.SOCK_DGRAM)
         try:

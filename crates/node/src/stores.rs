@@ -201,6 +201,14 @@ async fn replicas(
 }
 
 impl Stores {
+    /// `env`, in which the broker listens for its peers on the port that its replicas have already.
+    pub(crate) fn with_peer_port(&self, mut env: Env) -> Env {
+        if let (Some(replicas), Some(cluster)) = (&self.replicas, &self.plan.cluster) {
+            env.net = replicas.share_port(cluster.listen.clone(), Arc::clone(&env.net));
+        }
+        env
+    }
+
     /// Takes the folders and connects to the remote stores.
     pub(crate) async fn open(
         env: &Env,

@@ -142,21 +142,45 @@ pub(crate) async fn introduce(
     Ok(version)
 }
 
-/// Finds out which broker made a connection, and the version to speak. An error is a sentence for the log; empty if somebody only
-/// looked whether this broker listens.
+/// Reads a caller's hello. An error is a sentence for the log; empty if somebody only looked whether this broker listens.
+pub(crate) async fn read_hello(connection: &mut dyn Connection) -> Result<[u8; HELLO_BYTES], String> {
+    let gone = |error| format!("the handshake broke off: {error}");
+    let mut hello = [0; HELLO_BYTES];
+    let read = connection.read(&mut hello).await.map_err(gone)?;
+    if read == 0 {
+        return Err(String::new());
+    }
+    connection.read_exact(&mut hello[read..]).await.map_err(gone)?;
+    Ok(hello)
+}
+
+/// The broker that a hello means; None if it is no hello.
+pub(crate) fn addressee(hello: &[u8; HELLO_BYTES]) -> Option<BrokerId> {
+    Hello::decode(hello).map(|hello| hello.to)
+}
+
+/// A server's whole part of the handshake.
+#[cfg(test)]
 pub(crate) async fn admit(
     connection: &mut dyn Connection,
     me: &Member,
     entropy: &dyn Entropy,
     versions: RangeInclusive<u16>,
 ) -> Result<(BrokerId, u16), String> {
+    let hello = read_hello(connection).await?;
+    authenticate(connection, hello, me, entropy, versions).await
+}
+
+/// Finds out which broker sent a hello, and the version to speak. An error is a sentence for the log.
+pub(crate) async fn authenticate(
+    connection: &mut dyn Connection,
+    hello: [u8; HELLO_BYTES],
+    me: &Member,
+    entropy: &dyn Entropy,
+    versions: RangeInclusive<u16>,
+) -> Result<(BrokerId, u16), String> {
     let gone = |error| format!("the handshake broke off: {error}");
-    let mut talk = Talk { hello: [0; HELLO_BYTES], welcome: [0; WELCOME_BYTES] };
-    let read = connection.read(&mut talk.hello).await.map_err(gone)?;
-    if read == 0 {
-        return Err(String::new());
-    }
-    connection.read_exact(&mut talk.hello[read..]).await.map_err(gone)?;
+    let mut talk = Talk { hello, welcome: [0; WELCOME_BYTES] };
     let Some(hello) = Hello::decode(&talk.hello) else {
         return Err("it speaks another protocol".to_owned());
     };

@@ -18,6 +18,7 @@ mod room;
 mod secret;
 mod server;
 mod serving;
+mod shared_port;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -29,3 +30,4 @@ pub use member::{Member, NOBODY, PeerAddress};
 pub use peers::{Peers, PendingCall};
 pub use secret::Secret;
 pub use server::PeerServer;
+pub use shared_port::SharedPort;

@@ -2,7 +2,9 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use klamm_env::{Connection, Env, Listener, LogLimit};
+use klamm_model::BrokerId;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::{JoinHandle, JoinSet},
@@ -13,8 +15,9 @@ use tracing::{debug, error, info, warn};
 use crate::{
     Member,
     handler::{PeerHandler, Shared},
-    handshake::{VERSIONS, admit},
+    handshake::{VERSIONS, addressee, authenticate, read_hello},
     serving,
+    shared_port::{Backlog, Rewound, SharedPort},
 };
 
 /// Connections that have not proved yet that they know the secret; one above is closed at once.
@@ -39,9 +42,33 @@ impl PeerServer {
         me: Member,
         handler: H,
     ) -> io::Result<Self> {
+        Self::start_with(env, listener, me, handler, None)
+    }
+
+    /// As [`Self::start`], but connections that mean another id than that of `me` go to the returned listener.
+    ///
+    /// # Errors
+    /// If the listener has no address.
+    pub fn start_shared<H: PeerHandler>(
+        env: &Env,
+        listener: Box<dyn Listener>,
+        me: Member,
+        handler: H,
+    ) -> io::Result<(Self, SharedPort)> {
+        let (backlog, port) = SharedPort::new(listener.local_address()?);
+        Ok((Self::start_with(env, listener, me, handler, Some(backlog))?, port))
+    }
+
+    fn start_with<H: PeerHandler>(
+        env: &Env,
+        listener: Box<dyn Listener>,
+        me: Member,
+        handler: H,
+        backlog: Option<Backlog>,
+    ) -> io::Result<Self> {
         let local = listener.local_address()?;
         let (clock, entropy) = (Arc::clone(&env.clock), Arc::clone(&env.entropy));
-        let shared = Shared { me, clock, handler, entropy, refused_lines: LogLimit::of_clients() };
+        let shared = Shared { me, clock, handler, entropy, refused_lines: LogLimit::of_clients(), backlog };
         Ok(Self { accepting: tokio::spawn(accept(listener, Arc::new(shared))), local })
     }
 
@@ -99,17 +126,17 @@ impl<H> Shared<H> {
 }
 
 async fn serve<H: PeerHandler>(
-    mut connection: Box<dyn Connection>,
+    connection: Box<dyn Connection>,
     stranger: OwnedSemaphorePermit,
     shared: Arc<Shared<H>>,
 ) {
     let address = connection.peer_address().map_or_else(|error| error.to_string(), |peer| peer.to_string());
     let connect_max = shared.me.limits.connect_max;
-    let admitted =
-        timeout(connect_max, admit(&mut *connection, &shared.me, &*shared.entropy, VERSIONS)).await;
-    let (from, version) =
+    let admitted = timeout(connect_max, admit(connection, &shared)).await;
+    let Admitted { connection, from, version } =
         match admitted.unwrap_or_else(|_| Err(format!("no handshake within {connect_max:?}"))) {
-            Ok(admitted) => admitted,
+            Ok(Some(admitted)) => admitted,
+            Ok(None) => return,
             Err(why) if why.is_empty() => return,
             Err(why) => return shared.log_refused(&format!("{address}: {why}")),
         };
@@ -117,4 +144,31 @@ async fn serve<H: PeerHandler>(
     debug!(from, %address, "a broker connected");
     let why = Box::pin(serving::serve(connection, version, from, &address, shared)).await;
     info!(from, %address, %why, "a broker's connection ended");
+}
+
+struct Admitted {
+    connection: Box<dyn Connection>,
+    from: BrokerId,
+    version: u16,
+}
+
+/// The handshake. None if the connection went to the other server of the port.
+async fn admit<H: PeerHandler>(
+    mut connection: Box<dyn Connection>,
+    shared: &Shared<H>,
+) -> Result<Option<Admitted>, String> {
+    let hello = read_hello(&mut *connection).await?;
+    if let Some(backlog) = &shared.backlog
+        && addressee(&hello).is_some_and(|to| to != shared.me.id)
+    {
+        let rewound: Box<dyn Connection> =
+            Box::new(Rewound { read: Bytes::copy_from_slice(&hello), connection });
+        return backlog
+            .try_send(rewound)
+            .map(|()| None)
+            .map_err(|_| "this broker takes no calls yet".to_owned());
+    }
+    let (from, version) =
+        authenticate(&mut *connection, hello, &shared.me, &*shared.entropy, VERSIONS).await?;
+    Ok(Some(Admitted { connection, from, version }))
 }

@@ -5,6 +5,7 @@ mod calls;
 mod damage;
 mod losses;
 mod pipelining;
+mod shared_port;
 mod simulated;
 mod strangers;
 

@@ -72,9 +72,9 @@ mod wire;
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use async_trait::async_trait;
-use klamm_env::{Env, Listener};
+use klamm_env::{Env, Listener, Net};
 use klamm_model::{BrokerId, ShardId};
-use klamm_peer::PeerServer;
+use klamm_peer::{PeerServer, SharedPort};
 use klamm_store::{Backend, Blobs, ConnectError, Driver, Pace, Replication, ShardStore};
 use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::timeout};
@@ -132,6 +132,7 @@ pub struct Replicas {
     shards: Arc<Shards>,
     tasks: Vec<JoinHandle<()>>,
     server: Mutex<Option<PeerServer>>,
+    port: SharedPort,
 }
 
 /// Opens the replicas in a folder that nobody else uses. `log` is a journal in it, for [`LOG_SHARD`]; the other brokers call on
@@ -180,15 +181,16 @@ pub async fn open(
     };
     let me = node::member(&settings.secret);
     let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, found);
-    let server = PeerServer::start(&env, listener, me, Answers(Arc::downgrade(&node)));
-    let server = Mutex::new(Some(server.map_err(refused(what()))?));
+    let server = PeerServer::start_shared(&env, listener, me, Answers(Arc::downgrade(&node)));
+    let (server, port) = server.map_err(refused(what()))?;
+    let server = Mutex::new(Some(server));
     let tasks = vec![
         tokio::spawn(Arc::clone(&node).join()),
         tokio::spawn(Arc::clone(&node).keep()),
         tokio::spawn(Arc::clone(&node).send_heartbeats()),
         tokio::spawn(Arc::clone(&node).tidy_always()),
     ];
-    Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server }))
+    Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server, port }))
 }
 
 impl Replicas {
@@ -196,6 +198,11 @@ impl Replicas {
     pub fn number(&self) -> Option<BrokerId> {
         let cluster = self.node.known_cluster()?;
         cluster.seats.get(&self.node.disk).map(|seat| seat.broker)
+    }
+
+    /// A network like `net`, in which listening on `address` shares the replicas' port: the listener gets the calls for a broker's id.
+    pub fn share_port(&self, address: String, net: Arc<dyn Net>) -> Arc<dyn Net> {
+        self.port.clone().bound_at(address, net)
     }
 
     /// Whether the cluster is known, and has no disk of this broker.

@@ -235,7 +235,7 @@ pub fn free_port() -> u16 {
     let count = PORTS.end - PORTS.start;
     let (port, claim) = (0..count)
         .map(|_| PORTS.start + first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % count)
-        // A broker of a cluster also takes the port 1000 above its own, so every other thousand stays free.
+        // A broker of d0f5763 in a cluster also takes the port 1000 above its own, so every other thousand stays free.
         .filter(|port| (port / 1000).is_multiple_of(2))
         .filter_map(|port| UdpSocket::bind(("127.0.0.1", port)).ok().map(|claim| (port, claim)))
         .find(|(port, _)| TcpListener::bind(("127.0.0.1", *port)).is_ok())

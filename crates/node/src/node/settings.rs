@@ -41,8 +41,8 @@ impl Starting<'_> {
             None => address.to_owned(),
         };
         let peer_listen = match (&self.stores.plan.cluster, config.peer_listen.as_str()) {
-            // Its own port has the replicas' calls.
-            (Some(cluster), _) => vec![cluster.second_port(), any_port(&cluster.listen)],
+            // Shared with the replicas: see `Stores::with_peer_port`.
+            (Some(cluster), _) => vec![cluster.listen.clone()],
             (None, "") => vec![any_port(config.first_address())],
             (None, given) => vec![given.to_owned()],
         };

@@ -93,7 +93,8 @@ impl Klamm {
         let stores = Arc::new(stores);
         let start = Starting { config, stores: &stores };
         let settings = start.member(&listeners);
-        let joined = klamm_member::join(between, Arc::clone(&stores) as _, settings).await;
+        let joined =
+            klamm_member::join(stores.with_peer_port(between), Arc::clone(&stores) as _, settings).await;
         let joined = joined.map_err(|error| match error {
             JoinError::Metadata(why) => start.failed(ShardId::CLUSTER, why),
             error => error.into(),

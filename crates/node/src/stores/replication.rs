@@ -31,12 +31,6 @@ pub(crate) struct Replication {
 }
 
 impl Replication {
-    /// A second address, for calls about the cluster: the port is 1000 above.
-    pub(crate) fn second_port(&self) -> String {
-        let (host, port) = self.listen.rsplit_once(':').unwrap_or((&self.listen, "0"));
-        format!("{host}:{}", port.parse::<u16>().unwrap_or(0).checked_add(1000).unwrap_or(0))
-    }
-
     /// The host by which the other brokers reach this one.
     pub(crate) fn host(&self) -> Option<String> {
         host(&self.address)

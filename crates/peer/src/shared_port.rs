@@ -1,0 +1,149 @@
+//! Two servers on one port. A hello names the broker that it means, so a server of [`crate::NOBODY`] can pass the connections for a
+//! broker's id on to that broker's own server. Each server authenticates its callers with its own secret.
+
+use std::{
+    io::{self, IoSlice},
+    net::SocketAddr,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use klamm_env::{Connection, Listener, Net};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::{Mutex, mpsc},
+};
+
+/// Connections that wait for the second server; one above is closed.
+const BACKLOG_MAX: usize = 64;
+
+/// Where the first server puts the second one's connections.
+pub(crate) type Backlog = mpsc::Sender<Box<dyn Connection>>;
+
+/// The second server's end of a port. It gets connections for as long as the first server runs.
+#[derive(Clone)]
+pub struct SharedPort {
+    backlog: Arc<Mutex<mpsc::Receiver<Box<dyn Connection>>>>,
+    local: SocketAddr,
+}
+
+impl SharedPort {
+    pub(crate) fn new(local: SocketAddr) -> (Backlog, Self) {
+        let (sender, backlog) = mpsc::channel(BACKLOG_MAX);
+        (sender, Self { backlog: Arc::new(Mutex::new(backlog)), local })
+    }
+
+    /// A network like `net`, in which listening on `address` gives this port.
+    pub fn bound_at(self, address: String, net: Arc<dyn Net>) -> Arc<dyn Net> {
+        Arc::new(Bound { port: self, address, net })
+    }
+}
+
+#[async_trait]
+impl Listener for SharedPort {
+    async fn accept(&self) -> io::Result<Box<dyn Connection>> {
+        let mut backlog = self.backlog.lock().await;
+        match backlog.recv().await {
+            Some(connection) => Ok(connection),
+            // The first server has stopped, and this one is about to.
+            None => std::future::pending().await,
+        }
+    }
+
+    fn local_address(&self) -> io::Result<SocketAddr> {
+        Ok(self.local)
+    }
+}
+
+struct Bound {
+    port: SharedPort,
+    address: String,
+    net: Arc<dyn Net>,
+}
+
+#[async_trait]
+impl Net for Bound {
+    async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
+        if address != self.address {
+            return self.net.listen(address).await;
+        }
+        let listener: Box<dyn Listener> = Box::new(self.port.clone());
+        Ok(listener)
+    }
+
+    async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
+        self.net.connect(address).await
+    }
+}
+
+/// A connection whose first bytes were read, and are read again.
+pub(crate) struct Rewound {
+    pub(crate) read: Bytes,
+    pub(crate) connection: Box<dyn Connection>,
+}
+
+impl AsyncRead for Rewound {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.read.is_empty() {
+            return Pin::new(&mut self.connection).poll_read(context, buffer);
+        }
+        let bytes = self.read.len().min(buffer.remaining());
+        buffer.put_slice(&self.read.split_to(bytes));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Rewound {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.connection).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.connection).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.connection.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_shutdown(context)
+    }
+}
+
+impl Connection for Rewound {
+    fn local_address(&self) -> io::Result<SocketAddr> {
+        self.connection.local_address()
+    }
+
+    fn peer_address(&self) -> io::Result<SocketAddr> {
+        self.connection.peer_address()
+    }
+
+    fn reset_at_end(&self, on: bool) {
+        self.connection.reset_at_end(on);
+    }
+
+    fn peer_name(&self) -> Option<String> {
+        self.connection.peer_name()
+    }
+}
