@@ -26,6 +26,11 @@ pub struct FollowError {
 }
 
 impl FollowError {
+    /// A durable entry is gone, or another one is in its place: the owner has trimmed the journal.
+    pub(crate) fn overtaken(slot: Slot) -> Self {
+        Self { why: format!("slot {slot} was trimmed before it was read"), is_transient: true }
+    }
+
     /// Whether a later release wrote the shard. The state that was read so far can't become current any more.
     pub fn is_newer(&self) -> bool {
         !self.is_transient && klamm_model::is_newer(&self.why)

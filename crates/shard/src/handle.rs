@@ -13,7 +13,7 @@ use klamm_machine::Machine;
 use klamm_model::{Epoch, Slot};
 use parking_lot::Mutex;
 use tokio::sync::{
-    RwLock,
+    Notify, RwLock,
     mpsc::{self, error::TrySendError},
     oneshot,
 };
@@ -72,6 +72,8 @@ pub(crate) struct Request<M: Machine> {
 pub struct Progress {
     /// All slots below are durable.
     durable: AtomicU64,
+    /// Wakes the callers of [`Shard::durable_beyond`].
+    advanced: Notify,
     /// Since when the store does not answer, in microseconds and one more; 0 if nothing is asked of it.
     waits_since: AtomicU64,
     /// When the last checkpoint was made, as `waits_since`.
@@ -85,6 +87,7 @@ pub struct Progress {
 impl Progress {
     pub(crate) fn set_durable(&self, below: Slot) {
         self.durable.store(below.0, Ordering::Release);
+        self.advanced.notify_waiters();
     }
 
     /// By the monotonic clock.
@@ -148,6 +151,13 @@ impl<M: Machine> Clone for Shard<M> {
 }
 
 impl<M: Machine> Shard<M> {
+    /// A handle without a task: it has a state, and refuses every request.
+    pub(crate) fn read_only(state: watch::Receiver<ShardState>) -> Self {
+        let (queue, _) = mpsc::channel(1);
+        let stop = watch::Sender::new(false);
+        Self { queue, line: Arc::default(), state, stop, progress: Arc::default(), is_remote: true }
+    }
+
     /// Asks for commands to be carried out together, in order, and gives their replies.
     pub async fn submit(&self, commands: Vec<M::Command>, ack: Ack) -> Result<Vec<M::Reply>, ShardError> {
         self.submit_shared(commands, ack, 0).await
@@ -225,6 +235,17 @@ impl<M: Machine> Shard<M> {
     /// All slots of the journal below this one are durable, as far as this owner knows.
     pub fn durable(&self) -> Slot {
         Slot(self.progress.durable.load(Ordering::Acquire))
+    }
+
+    /// Waits until [`Self::durable`] is above this slot.
+    pub async fn durable_beyond(&self, slot: Slot) {
+        loop {
+            let advanced = self.progress.advanced.notified();
+            if self.durable() > slot {
+                return;
+            }
+            advanced.await;
+        }
     }
 
     /// Since when (by the monotonic clock) the shard waits for its store, without an answer to any entry. One that has ended

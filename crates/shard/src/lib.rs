@@ -2,7 +2,8 @@
 //!
 //! Code map: [`Shard`] is the handle that requests go through, and `runtime` is the task behind it. Its `background`
 //! seals files and trims the journal. `pipeline` has the entries in flight, `room` limits what may be written to a
-//! full disk, `recovery` loads a shard, `following` reads one of another broker, `checkpoint` saves snapshots, and `cleaning` deletes and merges old segments.
+//! full disk, `recovery` loads a shard, `following` and `read_replica` read one of another broker,
+//! `checkpoint` saves snapshots, and `cleaning` deletes and merges old segments.
 //! [`View`] is what readers see; it never has anything that is not durable. The cluster's view is an [`Image`]. The
 //! view of partitions is [`Partitions`], which fetches read without entering the queue.
 //!
@@ -18,6 +19,7 @@ mod image;
 mod inspection;
 mod partitions;
 mod pipeline;
+mod read_replica;
 mod recovery;
 mod room;
 mod runtime;
@@ -30,10 +32,11 @@ pub use following::{FollowError, Follower};
 pub use handle::{Ack, Progress, Shard, ShardError, ShardState};
 pub use image::{Image, ImageView};
 pub use inspection::{Inspected, inspect, inspect_partitions};
-pub use klamm_store::{Keep, Replication};
+pub use klamm_store::{Keep, Replication, ShardStore};
 pub use partitions::{
     Compacted, CompactionPlan, Dirt, EraseError, Fetched, PartitionRead, PartitionView, Partitions,
     PartitionsView, ReadError, Room, SegmentFigures, TimestampQuery, Waiter, Watermarks, read_partitions,
 };
+pub use read_replica::ReadReplica;
 pub use runtime::ShardConfig;
 pub use view::{Placed, Published, Served, View};

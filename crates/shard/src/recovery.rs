@@ -220,7 +220,7 @@ async fn check_segments(
 }
 
 /// Takes an entry in; gives the checkpoint that it is.
-fn replay<M: Machine, V: View<M>>(
+pub(crate) fn replay<M: Machine, V: View<M>>(
     entry: Entry,
     machine: &mut M,
     view: &mut V,

@@ -11,6 +11,7 @@ mod full;
 mod journal;
 mod lifecycle;
 mod merging;
+mod read_replica;
 mod reading;
 mod remote;
 mod retention;

@@ -175,6 +175,31 @@ impl PartitionsView {
         parts
     }
 
+    /// For a read replica: all batches below `end` are in these segments now, whatever the owner has sealed, merged or deleted.
+    pub(crate) fn replace_segments(&mut self, end: Slot, segments: &[SegmentInfo]) {
+        self.segments.clear();
+        let mut extents = HashMap::<PartitionId, VecDeque<(SegmentId, Extent)>>::new();
+        for info in segments {
+            let mut loads = Vec::new();
+            for (view, part) in self.parts(info) {
+                let log_start = view.state.lock().log_start;
+                if part.last_offset >= log_start {
+                    extents.entry(view.id).or_default().push_back((info.id, part));
+                }
+                loads.push(Load::of(&part, log_start));
+            }
+            self.segments.hold(info, loads.into_iter());
+        }
+        let is_sealed = |batch: &BatchAt| matches!(batch.place, Place::Journal { key, .. } if key.slot < end);
+        for view in self.shared.views.read().values() {
+            // Both under one lock, so that readers see no gap.
+            let mut state = view.state.lock();
+            state.extents = extents.remove(&view.id).unwrap_or_default();
+            state.open.retain(|batch| !is_sealed(batch));
+        }
+        self.shared.erasure.lock().sealed(end);
+    }
+
     /// Holds a segment; `take` says how much of an extent its partition needs.
     fn hold(&mut self, info: &SegmentInfo, take: impl Fn(&mut State, Extent) -> Load) {
         let parts = self.parts(info);

@@ -1,0 +1,142 @@
+//! A read replica: the view of a partition shard that another broker owns, filled from the shard's store (`docs/adr/0031`).
+//!
+//! Invariants: It appends, seals and deletes nothing. Each entry follows the one before it by its hash. Its segments are those of the
+//! newest checkpoint that it has replayed. An owner records a compaction after the checkpoint that names the rewritten segments, so a
+//! replica never forgets an aborted transaction whose records it can still read.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures_util::future::join_all;
+use klamm_env::watch;
+use klamm_model::{Epoch, Slot};
+use klamm_partition::Partitions as Machine;
+use klamm_store::{Entry, EntryHash, EntryKind, SegmentInfo, ShardStore, Tail};
+
+use crate::{
+    FollowError, Partitions, PartitionsView, Shard, ShardState, View as _,
+    checkpoint::{Checkpoint, LoadError},
+    recovery::{RecoverError, replay},
+};
+
+/// How many entries are read at the same time.
+const READS_MAX: u64 = 8;
+
+/// The partitions of a shard as of a slot of its journal. Dropping it wakes the fetches that wait for them.
+pub struct ReadReplica {
+    store: ShardStore,
+    machine: Machine,
+    view: PartitionsView,
+    partitions: Arc<Partitions>,
+    state: watch::Sender<ShardState>,
+    next: Slot,
+    /// The hash of the entry before `next`; None until one was read.
+    hash: Option<EntryHash>,
+    /// Batches below this slot are read from segments.
+    sealed: Slot,
+}
+
+impl ReadReplica {
+    /// Reads a shard from its head to the end of its journal. `store` is a remote one, and has no other user. `tail_bytes` of the
+    /// newest batches stay in memory.
+    ///
+    /// # Errors
+    /// If the store fails, or the owner trimmed the journal meanwhile.
+    pub async fn load(store: ShardStore, tail_bytes: usize) -> Result<Self, FollowError> {
+        let Tail { head, next, .. } = store.journal.tail().await.map_err(RecoverError::from)?;
+        let (partitions, view) = Partitions::new(Arc::clone(&store.segments), tail_bytes);
+        let mut replica = Self {
+            store,
+            machine: Machine::default(),
+            view,
+            partitions,
+            state: watch::Sender::new(ShardState::Loading),
+            next: Slot(0),
+            hash: None,
+            sealed: Slot(0),
+        };
+        if let Some(head) = head {
+            let checkpoint = Checkpoint::decode(head.checkpoint).map_err(LoadError::from);
+            replica.restore(&checkpoint.map_err(RecoverError::from)?).await?;
+        }
+        replica.advance_to(next.slot).await?;
+        Ok(replica)
+    }
+
+    /// The readers' side.
+    pub fn partitions(&self) -> Arc<Partitions> {
+        Arc::clone(&self.partitions)
+    }
+
+    /// A handle that refuses all commands. Its state is [`ShardState::Serving`] in the epoch of the newest entry.
+    pub fn handle(&self) -> Shard<Machine> {
+        Shard::read_only(self.state.subscribe())
+    }
+
+    /// The view has all entries below this slot.
+    pub fn next(&self) -> Slot {
+        self.next
+    }
+
+    /// Publishes the entries below `end`, which are durable. It makes no request if it has them all.
+    ///
+    /// # Errors
+    /// As [`Self::load`]. The view stays correct as of an earlier slot; load another replica to go on.
+    pub async fn advance_to(&mut self, end: Slot) -> Result<(), FollowError> {
+        let journal = Arc::clone(&self.store.journal);
+        while self.next < end {
+            let slots = self.next.0..end.0.min(self.next.0 + READS_MAX);
+            let reads: Vec<_> = slots.map(|slot| journal.read(Slot(slot), 1)).collect();
+            for read in join_all(reads).await {
+                let entry = read.map_err(RecoverError::from)?.into_iter().next();
+                let entry = entry.filter(|entry| self.hash.is_none_or(|hash| hash == entry.header.previous));
+                let entry = entry.ok_or_else(|| FollowError::overtaken(self.next))?;
+                let is_takeover = entry.header.kind == EntryKind::Takeover;
+                self.publish(entry).await?;
+                // The later slots were read under the previous owner's epoch.
+                if is_takeover {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn restore(&mut self, checkpoint: &Checkpoint) -> Result<(), RecoverError> {
+        self.machine = checkpoint.load(&*self.store.snapshots).await?;
+        let segments = open_segments(&self.store, checkpoint).await?;
+        self.view.restore(&self.machine, &segments);
+        (self.next, self.sealed) = (checkpoint.slot, checkpoint.slot);
+        Ok(())
+    }
+
+    async fn publish(&mut self, entry: Entry) -> Result<(), RecoverError> {
+        let (hash, state) = (entry.header.hash(), ShardState::Serving(entry.header.epoch));
+        let checkpoint = replay(entry, &mut self.machine, &mut self.view, &BTreeMap::new())?;
+        if let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.slot > self.sealed) {
+            let segments = open_segments(&self.store, &checkpoint).await?;
+            self.view.replace_segments(checkpoint.slot, &segments);
+            self.sealed = checkpoint.slot;
+        }
+        (self.next, self.hash) = (self.next.next(), Some(hash));
+        self.state.send_replace(state);
+        Ok(())
+    }
+}
+
+impl Drop for ReadReplica {
+    fn drop(&mut self) {
+        self.state.send_replace(ShardState::Stopped);
+        self.view.restore(&Machine::default(), &[]);
+    }
+}
+
+/// Has the store read from the segments that a checkpoint names, and lists them.
+async fn open_segments(
+    store: &ShardStore,
+    checkpoint: &Checkpoint,
+) -> Result<Vec<SegmentInfo>, RecoverError> {
+    let manifest = checkpoint.load_segments(&*store.snapshots).await?;
+    // No owner has epoch 0, so the store reports a deleted segment as gone, and not as lost.
+    store.segments.begin(Epoch(0), checkpoint.slot, manifest).await?;
+    Ok(store.segments.list().await?)
+}

@@ -1,0 +1,136 @@
+//! A read replica serves what the owner serves, through checkpoints, merges and takeovers.
+
+use klamm_store::{Blobs as _, Pace, memory::MemoryBlobs};
+use klamm_store_blobs::BlockCache;
+
+use super::*;
+use crate::{ReadError, ReadReplica, ShardState, Waiter};
+
+#[derive(Default)]
+struct Remote {
+    journal: Arc<MemoryStore>,
+    blobs: Arc<MemoryBlobs>,
+}
+
+impl Remote {
+    fn open(&self) -> ShardStore {
+        let (log, index) = (Arc::clone(&self.blobs) as _, Arc::clone(&self.blobs) as _);
+        let cache = BlockCache::new(1 << 20);
+        klamm_store_blobs::open(SHARD, Arc::clone(&self.journal) as _, log, index, cache, Pace::LOCAL)
+    }
+
+    /// A replica without a tail: it reads everything from the store.
+    async fn replica(&self) -> ReadReplica {
+        ReadReplica::load(self.open(), 0).await.unwrap()
+    }
+}
+
+fn reader(replica: &ReadReplica) -> Served {
+    let ShardState::Serving(epoch) = replica.handle().state() else { panic!("it does not serve") };
+    Served { shard: replica.handle(), partitions: replica.partitions(), epoch }
+}
+
+/// Makes a checkpoint, which the replica replays: the owner's trim waits for it.
+async fn checkpoint(owner: &Served, journal: &journal::Gated, replica: &mut ReadReplica) {
+    let asked = || journal.trims_asked.load(std::sync::atomic::Ordering::Relaxed);
+    let before = asked();
+    let follow = async {
+        eventually(async || asked() > before).await;
+        replica.advance_to(owner.shard.durable()).await.unwrap();
+        journal.trims.add_permits(1);
+    };
+    let (is_made, ()) = tokio::join!(owner.shard.checkpoint(), follow);
+    assert!(is_made);
+}
+
+#[tokio::test(start_paused = true)]
+async fn follows_checkpoints_and_merges() {
+    let remote = Remote::default();
+    let store = remote.open();
+    let trims = tokio::sync::Semaphore::new(0);
+    let journal = Arc::new(journal::Gated { trims, ..journal::Gated::over(&store.journal) });
+    let owner = serve(&ShardStore { journal: Arc::clone(&journal) as _, ..store.clone() }, 1 << 20, 0).await;
+    owner.create(2).await;
+    let mut replica = remote.replica().await;
+    let follower = reader(&replica);
+    for round in 0..40 {
+        owner.write(round % 2, &format!("sealed {round}")).await;
+        checkpoint(&owner, &journal, &mut replica).await;
+        owner.write(0, &format!("open {round}")).await;
+        if round == 20 {
+            owner.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(25) }).await.unwrap();
+        }
+        replica.advance_to(owner.shard.durable()).await.unwrap();
+        for index in 0..2 {
+            let marks = owner.view(index).watermarks();
+            assert_eq!(follower.view(index).watermarks(), marks);
+            assert_eq!(
+                follower.values(index, marks.log_start).await,
+                owner.values(index, marks.log_start).await
+            );
+        }
+    }
+    assert!(
+        store.segments.list().await.unwrap().iter().any(|info| info.id.generation > 0),
+        "none was merged"
+    );
+    assert_eq!(follower.values(1, 0).await.len(), 20);
+    let below_start = follower.partitions.read(&follower.view(0), 24, 1000, true).await;
+    assert_eq!(below_start.unwrap_err(), ReadError::OutOfRange);
+}
+
+#[tokio::test(start_paused = true)]
+async fn follows_takeovers_and_takes_no_commands() {
+    let remote = Remote::default();
+    let first = serve(&remote.open(), 1 << 20, 0).await;
+    first.create(1).await;
+    let mut replica = remote.replica().await;
+    first.write(0, "first").await;
+    first.shard.stop().await;
+    let second = serve(&remote.open(), 1 << 20, 0).await;
+    second.write(0, "second").await;
+    replica.advance_to(second.shard.durable()).await.unwrap();
+    let follower = reader(&replica);
+    assert_eq!(follower.epoch, second.epoch);
+    assert_eq!(follower.values(0, 0).await, ["first", "second"]);
+    assert_eq!(follower.send(0, batch("third", 0, None)).await.unwrap_err(), ShardError::NotServing);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fails_when_a_trim_overtakes_it() {
+    let remote = Remote::default();
+    let owner = serve(&remote.open(), 1 << 20, 0).await;
+    owner.create(1).await;
+    let mut replica = remote.replica().await;
+    owner.write(0, "trimmed").await;
+    assert!(owner.shard.checkpoint().await);
+    owner.write(0, "open").await;
+    assert!(replica.advance_to(owner.shard.durable()).await.unwrap_err().is_transient);
+    assert_eq!(reader(&replica).view(0).watermarks().high_watermark, 0);
+    let names = async || remote.blobs.list("shard-0001").await.unwrap();
+    let before = (names().await, remote.open().journal.tail().await.unwrap());
+    let again = remote.replica().await;
+    assert_eq!(reader(&again).values(0, 0).await, ["trimmed", "open"]);
+    assert_eq!((names().await, remote.open().journal.tail().await.unwrap()), before, "it changes nothing");
+}
+
+#[tokio::test(start_paused = true)]
+async fn wakes_fetches_for_records_and_when_it_ends() {
+    let remote = Remote::default();
+    let owner = serve(&remote.open(), 1 << 20, 0).await;
+    owner.create(1).await;
+    let mut replica = remote.replica().await;
+    let (follower, mut waiter) = (reader(&replica), Waiter::default());
+    waiter.watch(follower.view(0));
+    let is_woken =
+        async || tokio::time::timeout(std::time::Duration::from_secs(1), waiter.changed()).await.is_ok();
+    let next = replica.next();
+    tokio::join!(owner.shard.durable_beyond(next), owner.write(0, "news"));
+    assert!(!is_woken().await);
+    replica.advance_to(owner.shard.durable()).await.unwrap();
+    assert!(is_woken().await);
+    drop(replica);
+    assert!(is_woken().await);
+    assert_eq!(follower.shard.state(), ShardState::Stopped);
+    assert!(follower.partitions.get(partition(0)).is_none());
+}
