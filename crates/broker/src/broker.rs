@@ -22,7 +22,7 @@ use crate::{
     cluster::{
         departed::Departed, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::Freshness,
     },
-    fetch::sessions::FetchSessions,
+    fetch::{read_replicas::ReadReplicas, replica_selector::ReplicaSelector, sessions::FetchSessions},
     observability::{metrics::Requests, request_log::RequestLog, telemetry::Telemetry, traffic::Traffic},
     produce::producer_ids::ProducerIds,
     request::quotas::Accounts,
@@ -75,6 +75,8 @@ pub struct Broker {
     pub(crate) parts: Parts,
     pub(crate) producer_ids: Arc<ProducerIds>,
     pub(crate) fetch_sessions: FetchSessions,
+    pub(crate) read_replicas: ReadReplicas,
+    pub(crate) replica_selector: ReplicaSelector,
     duties: ArcSwapOption<Duties>,
     /// How far the other brokers know the cluster's state.
     pub followers: Followers,
@@ -115,6 +117,8 @@ impl Broker {
             loggers: Loggers::default(),
             reload_asked: Notify::new(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
+            read_replicas: ReadReplicas::default(),
+            replica_selector: ReplicaSelector::new(),
             request_log: RequestLog::new(config.slow_request),
             requests: Requests::new(),
             traffic: Traffic::default(),

@@ -33,6 +33,7 @@ pub use cluster::peer_rpc::{KINDS_FROM, Others};
 pub use config::dynamic::Tunables;
 pub use config::entries::{ConfigType, SetBy, Setting};
 pub use config::log_config::LogConfig;
+pub use fetch::read_replicas::ReplicaStores;
 pub use groups::GroupShard;
 pub use groups::coordinators::{Coordinators, Either};
 pub use maintenance::compaction::Compaction;

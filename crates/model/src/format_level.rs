@@ -31,6 +31,8 @@ impl FormatLevel {
     pub const PIECE_TABLES: Self = Self(2);
     /// The topic configuration `klamm.validate.compressed`.
     pub const VALIDATE_COMPRESSED: Self = Self(2);
+    /// The calls between a shard's owner and its read replicas.
+    pub const FOLLOWER_FETCH: Self = Self(2);
 
     /// Lets a feature demand a level of a cluster that is at this one.
     ///

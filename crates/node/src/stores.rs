@@ -3,6 +3,7 @@
 mod layout;
 mod optional;
 mod plan;
+mod read_only;
 mod replication;
 
 use std::{
@@ -26,6 +27,7 @@ use crate::Config;
 
 pub use plan::PlanError;
 pub(crate) use plan::{Place, Plan, without_secrets};
+pub(crate) use read_only::ReadOnlyStores;
 use replication::Replication;
 
 /// The pause after a store did not answer at the start.

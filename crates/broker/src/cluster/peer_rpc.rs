@@ -16,6 +16,10 @@ pub const KINDS_FROM: u16 = 16;
 const FORWARD: u16 = 16;
 /// A client's request that the broker has to answer which is asked.
 const ASK: u16 = 27;
+/// To a broker in a consumer's rack: start a read replica.
+pub(crate) const FOLLOW: u16 = 48;
+/// To a shard's owner, from a read replica: how far the journal is durable.
+pub(crate) const POLL: u16 = 49;
 /// An effect of the cluster's on a shard.
 const EFFECT: u16 = 17;
 /// A block of producer ids.
@@ -263,6 +267,8 @@ impl Broker {
             READ => self.parts.answer_read(body).await,
             CUT => self.answer_cut(body).await,
             APPEND => self.answer_append(body).await,
+            FOLLOW => self.answer_follow(body),
+            POLL => self.answer_poll(body).await,
             JOIN => self.answer_join(body).await,
             END => self.parts.answer_end(body).await,
             PASS_ON => {

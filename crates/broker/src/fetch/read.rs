@@ -208,7 +208,10 @@ fn deliver(incoming: &Incoming, mut outcomes: Vec<Outcome>, volumes: &[Volume]) 
 
 fn find(incoming: &Incoming, key: &PartitionKey, wanted: &Wanted) -> Result<Readable, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
-    let located = incoming.broker.locate(topic, key.index)?;
+    let located = match wanted.from_replica {
+        true => incoming.broker.locate_replica(&topic, key.index)?,
+        false => incoming.broker.locate(topic, key.index)?,
+    };
     let (view, _) = located.view(wanted.leader_epoch)?;
     Ok(Readable { id: located.shard_id, shard: located.shard, view })
 }

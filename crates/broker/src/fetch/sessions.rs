@@ -32,6 +32,8 @@ pub(crate) struct Wanted {
     pub(crate) bytes_max: i32,
     /// The high watermark and the log start that the client was told last.
     pub(crate) told: Option<(i64, i64)>,
+    /// Whether this fetch reads it from a read replica; never set in a session.
+    pub(crate) from_replica: bool,
 }
 
 /// The partitions of a fetch, in the order in which they are served.
@@ -169,7 +171,7 @@ mod tests {
     }
 
     fn partitions(indexes: std::ops::Range<i32>) -> WantedPartitions {
-        let wanted = Wanted { leader_epoch: -1, offset: 0, bytes_max: 0, told: None };
+        let wanted = Wanted { leader_epoch: -1, offset: 0, bytes_max: 0, told: None, from_replica: false };
         let key = |index| PartitionKey { name: "t".into(), id: Uuid::ZERO, index };
         indexes.map(|index| (key(index), wanted.clone())).collect()
     }

@@ -1,7 +1,8 @@
 //! Fetch v4-18: long polling, sessions (KIP-227), topics by id (v13). With
 //! `read_committed`, records are given up to the last stable offset, and the aborted transactions among them are named (KIP-98).
+//! A consumer that names its rack (v11) may be sent to a broker there (KIP-392).
 //!
-//! Left out: followers (a replica id is refused), diverging epochs, preferred read replicas, and requests that name
+//! Left out: replication by fetches (a replica id is refused), diverging epochs, and requests that name
 //! more than 10,000 unknown partitions.
 
 use std::{sync::Arc, time::Duration};
@@ -16,10 +17,10 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Broker,
     auth::authorizer::{Operation, Resource},
     cluster::nodes::{Hints, Node},
     fetch::{
+        racks::{self, Preferred},
         read::{Bounds, Outcome},
         sessions::{FetchSession, PartitionKey, Wanted, WantedPartitions},
     },
@@ -76,9 +77,9 @@ pub(crate) async fn handle<'a>(
     };
     match mode {
         Mode::Full { begin } => {
-            let outcomes = Broker::fetch(incoming, &named, &bounds).await;
+            let (outcomes, preferred) = racks::fetch(incoming, &request.rack_id, &named, &bounds).await;
             tell(&mut named, &outcomes);
-            let mut response = respond(incoming, &request, &named, outcomes);
+            let mut response = respond(incoming, &request, &named, outcomes, &preferred);
             if begin {
                 let session = sessions.begin(named, now(), || broker.env.entropy.u64());
                 response.session_id = session.unwrap_or(0);
@@ -90,7 +91,8 @@ pub(crate) async fn handle<'a>(
             // A fetch that is dropped while it waits leaves the session as it was.
             let mut borrowed = Borrowed { incoming, session: Some(session) };
             let session = borrowed.session.as_mut().expect("put back below");
-            let mut outcomes = Broker::fetch(incoming, &session.partitions, &bounds).await;
+            let (mut outcomes, preferred) =
+                racks::fetch(incoming, &request.rack_id, &session.partitions, &bounds).await;
             outcomes.retain(|outcome| {
                 let known = session.partitions[outcome.place].told;
                 if planted(Bug::SessionForgetsChange)
@@ -99,6 +101,7 @@ pub(crate) async fn handle<'a>(
                     return false;
                 }
                 outcome.error.is_err()
+                    || preferred.contains_key(&outcome.place)
                     || !outcome.pieces.is_empty()
                     || known != Some((outcome.high_watermark, outcome.log_start))
             });
@@ -108,7 +111,7 @@ pub(crate) async fn handle<'a>(
                 .filter(|outcome| !outcome.pieces.is_empty())
                 .map(|outcome| outcome.place)
                 .collect();
-            let response = respond(incoming, &request, &session.partitions, outcomes);
+            let response = respond(incoming, &request, &session.partitions, outcomes, &preferred);
             // Partitions that gave data are served last next time.
             for (moved, place) in gave.into_iter().enumerate() {
                 session.partitions.move_index(place - moved, session.partitions.len() - 1);
@@ -177,6 +180,7 @@ fn wanted(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<WantedParti
                     offset: partition.fetch_offset,
                     bytes_max: partition.partition_max_bytes,
                     told: None,
+                    from_replica: false,
                 },
             );
         }
@@ -217,6 +221,7 @@ fn respond<'a>(
     request: &FetchRequest<'a>,
     wanted: &WantedPartitions,
     outcomes: Vec<Outcome>,
+    preferred: &Preferred,
 ) -> FetchResponse<'a> {
     let key = |outcome: &Outcome| wanted.get_index(outcome.place).expect("each outcome was wanted").0;
     let same = |a: &Outcome, b: &Outcome| (&key(a).name, key(a).id) == (&key(b).name, key(b).id);
@@ -236,7 +241,7 @@ fn respond<'a>(
             aborted_transactions: (request.isolation_level == READ_COMMITTED
                 || UNKNOWN.contains(&outcome.error))
             .then(|| outcome.aborted.into_iter().map(aborted).collect()),
-            preferred_read_replica: -1,
+            preferred_read_replica: preferred.get(&outcome.place).copied().unwrap_or(-1),
             records: Some(Records::Segments(outcome.pieces)),
             ..Default::default()
         };

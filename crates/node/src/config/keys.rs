@@ -168,6 +168,9 @@ keys! {
     node_id: Option<i64>, "node.id" = "", Kind::Optional(&Kind::Int { min: 0, max: INT_MAX });
     /// This broker's rack. The shards of a cluster are spread over the racks.
     broker_rack: String, "broker.rack" = "", Kind::Text;
+    /// Lets consumers with client.rack fetch from a broker in their rack. Empty: they fetch from leaders.
+    replica_selector_class: String, "replica.selector.class" = "",
+        Kind::Optional(&Kind::Word(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]));
     /// Where other brokers connect, if there are some. Empty: the host of listen, and a free port.
     peer_listen: String, "peer.listen" = "", Kind::Optional(&Kind::Address);
     /// The host advertised to other brokers. Empty: the one advertised to clients.

@@ -20,7 +20,7 @@ use crate::{
     jwks::Issuer,
     service::KafkaService,
     storage_metrics::OfBroker,
-    stores::{Connect, Patience, Plan, StoreError, Stores, connect},
+    stores::{Connect, Patience, Plan, ReadOnlyStores, StoreError, Stores, connect},
     watch::{Seen, Watch},
 };
 
@@ -110,6 +110,10 @@ impl Klamm {
         let broker =
             Broker::new(start.broker(id, &doors, tokens)?, tunables, env.clone(), authorizer, parts.clone());
         let broker = Arc::new(broker);
+        if !config.replica_selector_class.is_empty() {
+            let read_only = Arc::new(ReadOnlyStores(Arc::downgrade(&stores)));
+            tasks.spawn(Arc::clone(&broker).run_read_replicas(read_only, config.klamm_tail_bytes));
+        }
         let member = Member::start(joined, Arc::clone(&broker)).await.map_err(|error| match error {
             klamm_member::StartError::Shard { shard, why } => start.failed(shard, why),
             klamm_member::StartError::Store(why) => StoreError::Refused(why).into(),

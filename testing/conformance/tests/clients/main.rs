@@ -59,6 +59,7 @@ mod kcat;
 mod monitoring;
 mod moving;
 mod offsets;
+mod racks;
 mod restart;
 mod round_trip;
 mod security;

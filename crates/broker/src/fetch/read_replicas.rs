@@ -1,0 +1,247 @@
+//! The follower's part of fetching from followers (KIP-392): one task for each shard that an owner asked this broker to follow.
+//!
+//! Invariant: a read replica serves only within [`LEASE`] after a response of the owner whose entries it has all published. It asks
+//! its store only for entries that the owner reported.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use klamm_model::{ShardId, Slot, StorageClass};
+use klamm_shard::{FollowError, ReadReplica, ShardStore};
+use parking_lot::RwLock;
+use tokio::{
+    sync::mpsc,
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    Broker, PartitionShard,
+    cluster::peer_rpc::POLL,
+    fetch::replica_calls::{CALL_MAX, Durable, Follow, Poll, can_follow},
+};
+
+/// How far a read replica may be behind the owner.
+const LEASE: Duration = Duration::from_secs(10);
+/// A read replica ends after this time without a fetch.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// How long loading may take, or reading the entries of one poll.
+const READ_MAX: Duration = Duration::from_secs(60);
+/// How often loading is tried in a row: the owner's trims can overtake it.
+const LOAD_TRIES_MAX: u32 = 3;
+/// The pause after a poll that failed.
+const POLL_BACKOFF: Duration = Duration::from_millis(200);
+/// After a failure the leader serves for at least this time, so consumers get on however often a replica fails.
+const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
+/// Read replicas that may wait for their start.
+const STARTS_MAX: usize = 256;
+
+/// Opens shards for read replicas.
+pub trait ReplicaStores: Send + Sync + 'static {
+    /// A new client of a shard's store, which is only read; None if this broker has no remote store of that class.
+    fn open(&self, shard: ShardId, class: StorageClass) -> Option<ShardStore>;
+}
+
+/// Why a read replica ended before its time.
+#[derive(Debug, thiserror::Error)]
+enum ReplicaError {
+    #[error("this broker has no store of the shard's class; give all brokers the same stores")]
+    NoStore,
+    #[error(transparent)]
+    Follow(#[from] FollowError),
+    #[error("the store did not respond within {} s", READ_MAX.as_secs())]
+    TimedOut,
+    #[error("stored records could not be read")]
+    Read,
+}
+
+/// The read replicas of this broker.
+#[derive(Default)]
+pub(crate) struct ReadReplicas {
+    /// Set if fetching from followers is on.
+    starts: OnceLock<mpsc::Sender<ShardId>>,
+    shards: RwLock<BTreeMap<ShardId, Followed>>,
+}
+
+/// A shard that has a task. Times are monotonic.
+#[derive(Default)]
+struct Followed {
+    shard: Option<PartitionShard>,
+    lease_end: Duration,
+    used_at: Duration,
+    has_failed: bool,
+}
+
+impl ReadReplicas {
+    /// Whether `replica.selector.class` is set.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.starts.get().is_some()
+    }
+
+    /// The read replica of a shard, if it serves.
+    pub(crate) fn serving(&self, shard: ShardId, now: Duration) -> Option<PartitionShard> {
+        let shards = self.shards.read();
+        shards.get(&shard).filter(|followed| now < followed.lease_end && !followed.has_failed)?.shard.clone()
+    }
+
+    /// Keeps a read replica from ending as idle.
+    pub(crate) fn touch(&self, shard: ShardId, now: Duration) {
+        self.update(shard, |followed| followed.used_at = now);
+    }
+
+    /// Ends a read replica that can't read records.
+    pub(crate) fn fail(&self, shard: ShardId) {
+        self.update(shard, |followed| followed.has_failed = true);
+    }
+
+    fn update(&self, shard: ShardId, change: impl FnOnce(&mut Followed)) {
+        if let Some(followed) = self.shards.write().get_mut(&shard) {
+            change(followed);
+        }
+    }
+
+    fn publish(&self, id: ShardId, replica: &ReadReplica, lease_end: Duration) {
+        let shard = PartitionShard { shard: replica.handle(), view: replica.partitions(), replication: None };
+        self.update(id, |followed| (followed.shard, followed.lease_end) = (Some(shard), lease_end));
+    }
+
+    fn is_in_use(&self, shard: ShardId, now: Duration) -> Result<bool, ReplicaError> {
+        match self.shards.read().get(&shard) {
+            Some(followed) if followed.has_failed => Err(ReplicaError::Read),
+            followed => Ok(followed.is_some_and(|followed| now < followed.used_at + IDLE_MAX)),
+        }
+    }
+}
+
+impl Broker {
+    /// Turns fetching from followers on, and runs the read replicas until the future is dropped. Each keeps `tail_bytes` of its newest
+    /// batches in memory. A second call returns at once.
+    pub async fn run_read_replicas(self: Arc<Self>, stores: Arc<dyn ReplicaStores>, tail_bytes: usize) {
+        let (sender, mut starts) = mpsc::channel(STARTS_MAX);
+        if self.read_replicas.starts.set(sender).is_err() {
+            return;
+        }
+        let mut tasks = JoinSet::new();
+        while let Some(shard) = starts.recv().await {
+            while tasks.try_join_next().is_some() {}
+            let task =
+                ReplicaTask { broker: Arc::clone(&self), stores: Arc::clone(&stores), shard, tail_bytes };
+            tasks.spawn(task.run());
+        }
+    }
+
+    /// Starts a read replica at the owner's request, unless it runs already.
+    pub(crate) fn answer_follow(&self, body: Bytes) -> Result<Bytes, String> {
+        let Follow(shard) = Follow::decode(body).map_err(|corrupt| corrupt.to_string())?;
+        let Some(starts) = self.read_replicas.starts.get() else {
+            return Err("it has no replica.selector.class; set that on all brokers".to_owned());
+        };
+        let used_at = self.env.clock.monotonic();
+        let mut shards = self.read_replicas.shards.write();
+        match shards.get_mut(&shard) {
+            Some(followed) if followed.has_failed => return Err("it failed just now; see its log".to_owned()),
+            Some(followed) => followed.used_at = used_at,
+            None => {
+                starts.try_send(shard).map_err(|error| error.to_string())?;
+                shards.insert(shard, Followed { used_at, ..Followed::default() });
+            }
+        }
+        Ok(Bytes::new())
+    }
+}
+
+/// Keeps one read replica current.
+struct ReplicaTask {
+    broker: Arc<Broker>,
+    stores: Arc<dyn ReplicaStores>,
+    shard: ShardId,
+    tail_bytes: usize,
+}
+
+impl ReplicaTask {
+    async fn run(self) {
+        let (replicas, shard) = (&self.broker.read_replicas, self.shard);
+        let result = Box::pin(self.follow()).await;
+        let has_failed = result.is_err();
+        replicas.update(shard, |followed| *followed = Followed { has_failed, ..Followed::default() });
+        // The owner stops sending consumers here. If this call is lost, it does so when the polls stay away.
+        if self.can_follow() {
+            self.poll(Slot(0), false).await;
+        }
+        match result {
+            Ok(()) => tracing::info!(shard = shard.0, "read replica stopped"),
+            Err(error) => {
+                tracing::warn!(shard = shard.0, %error, "a read replica failed; the leader serves its consumers");
+                sleep(FAILURE_BACKOFF).await;
+            }
+        }
+        replicas.shards.write().remove(&shard);
+    }
+
+    fn now(&self) -> Duration {
+        self.broker.env.clock.monotonic()
+    }
+
+    fn can_follow(&self) -> bool {
+        let parts = &self.broker.parts;
+        !parts.serves(self.shard) && can_follow(&parts.image.load(), self.shard, self.broker.config.id)
+    }
+
+    /// Follows the shard for as long as consumers use it.
+    async fn follow(&self) -> Result<(), ReplicaError> {
+        let (replicas, shard) = (&self.broker.read_replicas, self.shard);
+        if !self.can_follow() {
+            return Ok(());
+        }
+        let mut replica = self.load().await?;
+        tracing::info!(shard = shard.0, "read replica started");
+        while replicas.is_in_use(shard, self.now())? && self.can_follow() {
+            let is_serving = !self.broker.parts.is_cut_off() && replicas.serving(shard, self.now()).is_some();
+            let Some(end) = self.poll(replica.next(), is_serving).await else {
+                sleep(POLL_BACKOFF).await;
+                continue;
+            };
+            let lease_end = self.now() + LEASE;
+            let advanced = timeout(READ_MAX, replica.advance_to(end)).await;
+            let mut overtaken = None;
+            if let Err(error) = advanced.map_err(|_| ReplicaError::TimedOut)? {
+                tracing::debug!(shard = shard.0, %error, "a read replica loads again");
+                let loaded = self.load().await?;
+                overtaken = Some(std::mem::replace(&mut replica, loaded));
+            }
+            replicas.publish(shard, &replica, lease_end);
+            // Only now: the fetches that this wakes find the new replica.
+            drop(overtaken);
+            if self.broker.parts.is_cut_off() {
+                sleep(POLL_BACKOFF).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn load(&self) -> Result<ReadReplica, ReplicaError> {
+        let class = self.broker.parts.image.load().class_of(self.shard).ok_or(ReplicaError::NoStore)?;
+        let mut tries = 1;
+        loop {
+            let store = self.stores.open(self.shard, class).ok_or(ReplicaError::NoStore)?;
+            let loaded = timeout(READ_MAX, Box::pin(ReadReplica::load(store, self.tail_bytes))).await;
+            match loaded.map_err(|_| ReplicaError::TimedOut)? {
+                Err(_) if tries < LOAD_TRIES_MAX => tries += 1,
+                loaded => return Ok(loaded?),
+            }
+        }
+    }
+
+    /// The end of what is durable; None if no owner responds.
+    async fn poll(&self, next: Slot, is_serving: bool) -> Option<Slot> {
+        let (image, others) = (self.broker.parts.image.load(), self.broker.parts.others()?);
+        let (owner, _) = image.owner(self.shard)?;
+        let poll = Poll { shard: self.shard, follower: self.broker.config.id, next, is_serving };
+        let response = others.call(&image, owner, POLL, poll.encode(), CALL_MAX).await.ok()?;
+        Durable::decode(response).ok().map(|durable| durable.0)
+    }
+}
