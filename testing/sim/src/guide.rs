@@ -59,6 +59,13 @@ impl Guide {
         }
     }
 
+    /// A connection to a broker by its id; None if it can't be had now.
+    pub(crate) async fn broker(&mut self, id: i32) -> Option<Client> {
+        let mut client = self.any().await;
+        let told = address_of(&mut client, id).await;
+        self.follow(told).await
+    }
+
     /// A connection to the coordinator of a group.
     pub(crate) async fn coordinator(&mut self, group: &str) -> Client {
         self.coordinator_of(group, 0).await
@@ -106,6 +113,13 @@ async fn leader(client: &mut Client, topic: &str, index: i32) -> Result<Option<S
     let partitions = response.topics.first().map(|topic| &topic.partitions[..]).unwrap_or_default();
     let leader = partitions.iter().find(|one| one.partition_index == index).map(|one| one.leader_id);
     let broker = response.brokers.iter().find(|broker| Some(broker.node_id) == leader);
+    Ok(broker.map(|broker| format!("{}:{}", broker.host, broker.port)))
+}
+
+async fn address_of(client: &mut Client, id: i32) -> Result<Option<String>, Lost> {
+    let answer = client.ask(12, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await?;
+    let response = answer.decode::<MetadataRequest<'_>>()?;
+    let broker = response.brokers.iter().find(|broker| broker.node_id == id);
     Ok(broker.map(|broker| format!("{}:{}", broker.host, broker.port)))
 }
 

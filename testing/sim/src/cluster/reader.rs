@@ -28,6 +28,8 @@ pub(super) struct Reader {
     pub(super) index: i32,
     /// All is written: it reads everything, and ends.
     pub(super) is_late: bool,
+    /// Its `client.rack`, or empty. The last read names none: it also asks the broker for the log's end.
+    pub(super) rack: String,
 }
 
 #[derive(Default)]
@@ -36,6 +38,8 @@ struct Position {
     is_last: bool,
     /// The last read came to the end.
     is_done: bool,
+    /// The broker that the last response sent it to.
+    preferred: Option<i32>,
 }
 
 impl Reader {
@@ -43,7 +47,13 @@ impl Reader {
     pub(super) async fn run(mut self) {
         let mut at = Position { is_last: self.is_late, ..Position::default() };
         while !at.is_done {
-            let mut client = self.guide.leader(&self.topic, self.index).await;
+            let mut client = if let Some(id) = at.preferred.take()
+                && let Some(client) = self.guide.broker(id).await
+            {
+                client
+            } else {
+                self.guide.leader(&self.topic, self.index).await
+            };
             if let Err(lost) = self.read(&mut client, &mut at).await {
                 self.model.borrow_mut().lost(&self.guide.name, &lost);
             }
@@ -51,17 +61,24 @@ impl Reader {
         }
     }
 
-    /// Returns when the broker does not lead any more, or the last read is done.
+    /// Returns when the broker does not serve the partition any more, or the last read is done.
     async fn read(&mut self, client: &mut Client, at: &mut Position) -> Result<(), Lost> {
         while !at.is_done {
             if !at.is_last && self.model.borrow().phase == Phase::Reading {
                 *at = Position { is_last: true, ..Position::default() };
             }
-            let answer =
-                client.ask(11, &request(&mut self.guide.dice, &self.topic, self.index, at.next)).await?;
+            let mut fetch = request(&mut self.guide.dice, &self.topic, self.index, at.next);
+            if !at.is_last {
+                fetch.rack_id = self.rack.clone().into();
+            }
+            let answer = client.ask(11, &fetch).await?;
             let response = answer.decode::<FetchRequest<'_>>()?;
             let told = response.responses.first().and_then(|topic| topic.partitions.first());
             let told = told.ok_or_else(|| Lost::Answer("not one partition".to_owned()))?;
+            if told.preferred_read_replica >= 0 {
+                at.preferred = Some(told.preferred_read_replica);
+                return Ok(());
+            }
             match told.error_code {
                 ErrorCode::NONE => {}
                 ErrorCode::NOT_LEADER_OR_FOLLOWER

@@ -61,7 +61,7 @@ impl TopicChurn {
             writers.push(Writer { guide, model, part, topic, index, until_ms, in_flight_max, begun });
             let (guide, model, topic) =
                 (self.guide.another(format!("reader{}", part.0)), self.model.clone(), self.name.clone());
-            readers.push(Reader { guide, model, part, topic, index, is_late: true });
+            readers.push(Reader { guide, model, part, topic, index, is_late: true, rack: String::new() });
         }
         join_all(writers.into_iter().map(Writer::run)).await;
         join_all(readers.into_iter().map(Reader::run)).await;

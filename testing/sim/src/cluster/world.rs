@@ -167,6 +167,11 @@ fn simulate(seed: u64, kept: Kept, is_upgrading: bool, time: &Time, log: &Log) -
     (problems, Counts { millis, operations: model.operations, read: model.read, faults: log.counts() })
 }
 
+/// The rack of a broker. In one of four runs each broker has its own, and readers fetch from followers.
+fn rack(seed: u64, broker: usize) -> String {
+    if Dice::new(seed, "racks").one_in(4) { format!("rack{broker}") } else { String::new() }
+}
+
 /// A broker that keeps everything in the store that all share, or else on its disk; and its host as faults see it.
 fn broker(
     seed: u64,
@@ -195,6 +200,11 @@ fn broker(
     host.config.advertised_address = Some(guide::address(number));
     host.config.peer_listen = "0.0.0.0:9093".to_owned();
     host.config.peer_host = name.clone();
+    host.config.broker_rack = rack(seed, number);
+    if !host.config.broker_rack.is_empty() {
+        host.config.replica_selector_class =
+            "org.apache.kafka.common.replica.RackAwareReplicaSelector".to_owned();
+    }
     (host, faults::Host::new(name, control, clock, store))
 }
 
@@ -246,7 +256,16 @@ impl Clients {
                     begun,
                 });
                 let (guide, model) = (self.guide(format!("reader{}", part.0)), self.model.clone());
-                readers.push(Reader { guide, model, part, topic: topic.clone(), index, is_late: false });
+                let rack = rack(self.seed, part.0 as usize % self.brokers);
+                readers.push(Reader {
+                    guide,
+                    model,
+                    part,
+                    topic: topic.clone(),
+                    index,
+                    is_late: false,
+                    rack,
+                });
             }
         }
         for number in 0..dice.within(1..4) {
