@@ -6,6 +6,7 @@
 //! - Among brokers that are about as full, the emptier rack is preferred, so that a few shards lie in as many racks. A shard
 //!   also moves for this, if that makes no broker fuller than its old one was.
 //! - A shard's preference decides between places that are about as good. It never causes a move.
+//! - [`Place::OneOf`] is a constraint: the shard goes to one of those brokers and stays among them, as long as one of them takes shards.
 //!
 //! Loads should be averages over minutes: a load that jumps moves shards.
 
@@ -54,7 +55,7 @@ pub enum Place {
     Rack(Arc<str>),
     /// On this broker, which owned it before.
     Broker(BrokerId),
-    /// On one of these brokers, which have copies.
+    /// Only on these brokers, unless none of them takes shards.
     OneOf(Vec<BrokerId>),
 }
 
@@ -93,6 +94,14 @@ struct Item<'a> {
     shard: &'a Shard,
     weight: i128,
     seat: Option<usize>,
+    /// The seats that it may have; all if this is empty.
+    allowed: Vec<usize>,
+}
+
+impl Item<'_> {
+    fn allows(&self, seat: usize) -> bool {
+        self.allowed.is_empty() || self.allowed.contains(&seat)
+    }
 }
 
 struct Plan<'a> {
@@ -108,7 +117,7 @@ impl<'a> Plan<'a> {
         brokers.sort_by_key(|broker| broker.id);
         let mut names = BTreeMap::new();
         let mut racks = Vec::new();
-        let mut seats = Vec::new();
+        let mut seats: Vec<Seat<'a>> = Vec::new();
         for broker in brokers {
             let rack = *names.entry(&broker.rack).or_insert_with(|| {
                 racks.push(Rack::default());
@@ -119,14 +128,23 @@ impl<'a> Plan<'a> {
         }
         let load = |shard: &Shard| i128::from(shard.load.min(LOAD_MAX));
         let least = shards.iter().map(load).sum::<i128>() / (shards.len().max(1) as i128 * IDLE);
-        let item = |shard| Item { shard, weight: load(shard).max(least).max(1), seat: None };
+        let item = |shard: &'a Shard| {
+            let allowed = match &shard.prefers {
+                Some(Place::OneOf(ids)) => {
+                    (0..seats.len()).filter(|seat| ids.contains(&seats[*seat].broker.id)).collect()
+                }
+                _ => Vec::new(),
+            };
+            Item { shard, weight: load(shard).max(least).max(1), seat: None, allowed }
+        };
         let mut items: Vec<_> = shards.iter().map(item).collect();
         items.sort_by_key(|item| item.shard.id);
         let slack = items.iter().map(|item| item.weight).sum::<i128>() / (seats.len() as i128 * TOLERANCE);
         let mut plan = Self { seats, racks, items, slack };
         for item in 0..plan.items.len() {
             let owner = plan.items[item].shard.owner;
-            if let Some(seat) = plan.seats.iter().position(|seat| Some(seat.broker.id) == owner) {
+            let seat = plan.seats.iter().position(|seat| Some(seat.broker.id) == owner);
+            if let Some(seat) = seat.filter(|seat| plan.items[item].allows(*seat)) {
                 plan.put(item, seat);
             }
         }
@@ -148,25 +166,27 @@ impl<'a> Plan<'a> {
         match &self.items[item].shard.prefers {
             Some(Place::Rack(rack)) => broker.rack.as_ref() == Some(rack),
             Some(Place::Broker(id)) => broker.id == *id,
-            Some(Place::OneOf(ids)) => ids.contains(&broker.id),
-            None => false,
+            Some(Place::OneOf(_)) | None => false,
         }
     }
 
-    /// Shards without an owner go to one of the emptiest brokers, the largest first.
+    /// Shards without an owner go to one of the emptiest brokers: first those without a choice, then the largest.
     fn give_owners(&mut self) {
         let is_free = |item: &usize| self.items[*item].seat.is_none() && self.may_move(*item);
         let mut free: Vec<_> = (0..self.items.len()).filter(is_free).collect();
-        free.sort_by_key(|item| Reverse(self.items[*item].weight));
+        free.sort_by_key(|item| (self.items[*item].allowed.len() != 1, Reverse(self.items[*item].weight)));
         for item in free {
-            let emptiest = self.seats.iter().map(|seat| seat.load).min().expect("there are brokers");
+            let allowed: Vec<_> =
+                (0..self.seats.len()).filter(|seat| self.items[item].allows(*seat)).collect();
+            let emptiest =
+                allowed.iter().map(|seat| self.seats[*seat].load).min().expect("there are brokers");
             let good = |seat: &usize| self.seats[*seat].load <= emptiest + self.slack;
             let rank = |seat: &usize| {
                 let Seat { rack, load, .. } = self.seats[*seat];
                 let Rack { brokers, load: rack_load } = self.racks[rack];
                 (!self.prefers(item, *seat), rack_load / brokers, load)
             };
-            let best = (0..self.seats.len()).filter(good).min_by_key(rank);
+            let best = allowed.into_iter().filter(good).min_by_key(rank);
             self.put(item, best.expect("the emptiest is good"));
         }
     }
@@ -203,7 +223,7 @@ impl<'a> Plan<'a> {
         let from = seat?;
         let [a, b] = [from, to].map(|seat| &self.seats[seat]);
         let difference = a.load - b.load - weight;
-        if difference < 0 || from == to {
+        if difference < 0 || from == to || !self.items[item].allows(to) {
             return None;
         }
         let liking = 2 + i128::from(self.prefers(item, to)) - i128::from(self.prefers(item, from));

@@ -196,6 +196,20 @@ impl Cluster {
         self.broker(owner).filter(|broker| broker.is_live()).map(|_| (owner, shard.epoch))
     }
 
+    /// The brokers that should own a replicated shard: those with an in-sync replica, and its owner if that has any replica. None of
+    /// them is leaving. If there are none, any broker will do.
+    pub fn eligible_owners(&self, shard: ShardId) -> Vec<BrokerId> {
+        let owner = self.shards.get(&shard).and_then(|shard| shard.owner);
+        let ready =
+            self.replicas(shard).iter().filter(|replica| replica.is_in_sync || Some(replica.broker) == owner);
+        ready.map(|replica| replica.broker).filter(|id| self.takes_shards(*id)).collect()
+    }
+
+    /// Whether a broker is live, and not leaving.
+    pub fn takes_shards(&self, id: BrokerId) -> bool {
+        self.broker(id).is_some_and(|broker| broker.standing == Standing::Live)
+    }
+
     /// An id that nobody has. No broker gets one that another address had: a client may still have a connection to that address
     /// under the id, and Java's keeps it as long as somebody answers there.
     fn free_id(&self, new: &Registration) -> BrokerId {

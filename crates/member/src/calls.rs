@@ -28,7 +28,7 @@ pub(crate) const SUCCEED: u16 = 6;
 pub(crate) const PREPARE: u16 = 7;
 /// From the controller: do your stores answer you?
 pub(crate) const STORES: u16 = 8;
-/// To the controller: these are the copies of shards that this broker serves.
+/// To the controller: these are the replicas of the Raft groups that this broker leads.
 pub(crate) const REPLICAS: u16 = 9;
 
 /// A broker that is asked for what only the controller does.

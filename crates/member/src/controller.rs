@@ -9,7 +9,7 @@ use klamm_cluster::{
     assignment::{self, Place, assign},
 };
 use klamm_env::{LogLimit, watch};
-use klamm_model::{BrokerId, ShardId, StorageClass};
+use klamm_model::{BrokerId, Replica, ShardId, StorageClass};
 use klamm_shard::{Ack, Shard};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -231,6 +231,7 @@ impl Controller {
                 self.cluster.ask(Command::HaveShards(*class, live.len())).await?;
             }
         }
+        self.record_placement(common).await?;
         let image = common.parts.image.load();
         let seat = |broker: &&Arc<klamm_cluster::Broker>| assignment::Broker {
             id: broker.registration.id,
@@ -244,10 +245,7 @@ impl Controller {
             id,
             load: 1,
             owner: shard.owner.filter(|owner| brokers.iter().any(|broker| broker.id == *owner)),
-            prefers: image
-                .replicas(id)
-                .first()
-                .map(|_| Place::OneOf(image.replicas(id).iter().map(|replica| replica.broker).collect())),
+            prefers: Some(Place::OneOf(image.eligible_owners(id))),
         };
         // Each kind is spread by itself: partitions are more work than groups. What is in memory is lost with a move, so it moves only
         // if it must.
@@ -265,6 +263,24 @@ impl Controller {
         self.prepare(common, &image, &changes).await;
         self.release(common, &image, &changes).await;
         self.cluster.ask(Command::Assign(changes)).await?;
+        Ok(())
+    }
+
+    /// Records where the replicas of new shards will be. A Raft group begins with its first write, so nobody can report them before
+    /// the shard has an owner.
+    async fn record_placement(&self, common: &Common) -> Result<(), klamm_shard::ShardError> {
+        let image = common.parts.image.load();
+        let mut placed = Vec::new();
+        for (id, shard) in image.shards().filter(|(id, _)| image.replicas(*id).is_empty()) {
+            let brokers = common.stores.placement(id, shard.role);
+            if !brokers.is_empty() {
+                let replicas = brokers.into_iter().map(|broker| Replica { broker, is_in_sync: true });
+                placed.push((id, replicas.collect::<Vec<_>>()));
+            }
+        }
+        if !placed.is_empty() {
+            self.cluster.ask(Command::SetReplicas(placed)).await?;
+        }
         Ok(())
     }
 

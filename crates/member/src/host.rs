@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use klamm_broker::{GroupShard, PartitionShard, Parts};
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Env;
-use klamm_model::{BrokerId, Bug, Epoch, Replica, ShardId, StorageClass, planted};
+use klamm_model::{BrokerId, Bug, Epoch, ShardId, StorageClass, planted};
 use klamm_shard::{Image, Partitions, Shard, ShardConfig, ShardState};
 use klamm_store::ShardStore;
 use tokio::sync::Mutex;
@@ -224,16 +224,6 @@ impl Host {
             self.stop(state, halted.into_iter()).await;
         }
         hosted
-    }
-
-    /// Where the copies of the shards are that this broker serves, as far as it knows.
-    pub(crate) async fn replicas(&self) -> Vec<(ShardId, Vec<Replica>)> {
-        let state = self.state.lock().await;
-        let replicas = state.running.iter().filter_map(|(id, running)| match &running.what {
-            What::Partitions(shard) => Some((*id, shard.replication.as_ref()?.replicas()?)),
-            What::Groups(_) => None,
-        });
-        replicas.collect()
     }
 
     /// Serves these shards no more: another broker is to have them. What is under way is answered first.

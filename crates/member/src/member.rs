@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use klamm_broker::{Broker, KINDS_FROM, Others};
 use klamm_cluster::{Cluster, Command, Standing};
-use klamm_model::{BrokerId, ShardId};
+use klamm_model::{BrokerId, ShardId, StorageClass};
 use klamm_peer::{PeerError, PeerHandler, PeerServer, Peers};
 use klamm_shard::{Follower, Shard, ShardState};
 use klamm_store::Replication;
@@ -92,10 +92,18 @@ impl State {
         self.common.host.close().await;
     }
 
-    /// Tells the controller where the copies of this broker's shards are, if that has changed.
+    /// Tells the controller about the replicas of the Raft groups that this broker leads, if they have changed. A shard's owner may have
+    /// no replica, and then knows nothing of them.
     async fn tell_replicas(&self) {
         let image = self.common.parts.image.load();
-        let mut replicas = self.common.host.replicas().await;
+        let led = image.shards().filter_map(|(id, shard)| {
+            let replicas = self.common.stores.replication(id, shard.role)?.replicas()?;
+            // A leader without a quorum may have been deposed, and must not contradict its successor.
+            let has_quorum =
+                2 * replicas.iter().filter(|replica| replica.is_in_sync).count() > replicas.len();
+            (has_quorum || shard.owner == Some(self.common.id)).then_some((id, replicas))
+        });
+        let mut replicas: Vec<_> = led.collect();
         if self.controller().is_some() {
             replicas
                 .extend(self.metadata.as_ref().and_then(|m| m.replicas()).map(|all| (ShardId::CLUSTER, all)));
@@ -218,7 +226,9 @@ impl Member {
             tokio::spawn(look_after_shards(Arc::clone(&state))),
             tokio::spawn(play(Arc::clone(&state), role, first)),
         ];
-        if state.metadata.is_some() {
+        let has_replicas =
+            |class: &StorageClass| matches!(class, StorageClass::Replicated | StorageClass::Tiered);
+        if state.metadata.is_some() || state.common.settings.classes.iter().any(has_replicas) {
             tasks.push(tokio::spawn(tell_replicas(Arc::clone(&state))));
         }
         Ok(Self { state, tasks, server })

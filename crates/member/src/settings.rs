@@ -1,10 +1,12 @@
 //! What a member is given.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
-use klamm_cluster::{Cluster, Endpoint};
+use klamm_cluster::{Cluster, Endpoint, ShardRole};
 use klamm_group::GroupConfig;
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
-use klamm_store::ShardStore;
+use klamm_store::{Replication, ShardStore};
 
 /// How this broker takes part.
 #[derive(Debug, Clone)]
@@ -58,6 +60,14 @@ pub trait Stores: Send + Sync + 'static {
     /// Checks that the stores still have the shards that the metadata names. Called before shards are assigned, which resets their epochs.
     async fn verify(&self, _cluster: &Cluster) -> Result<(), OpenError> {
         Ok(())
+    }
+    /// The replicas of a shard, whoever owns it; None unless it is kept on the brokers' own disks.
+    fn replication(&self, _shard: ShardId, _role: ShardRole) -> Option<Arc<dyn Replication>> {
+        None
+    }
+    /// The brokers that should have a shard's replicas; none unless it is kept on the brokers' own disks.
+    fn placement(&self, _shard: ShardId, _role: ShardRole) -> Vec<BrokerId> {
+        Vec::new()
     }
     /// Whether the stores are the brokers' own disks, and that broker's is not among them any more.
     fn was_removed(&self, _broker: BrokerId) -> bool {

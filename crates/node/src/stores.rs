@@ -15,6 +15,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
+use klamm_cluster::ShardRole;
 use klamm_env::Env;
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::{Backend, Blobs, ConnectError, ShardStore, Usage, memory::MemoryStore};
@@ -334,6 +335,15 @@ impl Stores {
         Some(replicas.caught_up(shard))
     }
 
+    /// The brokers' own disks, if they keep the shards of this role.
+    fn replicas_for(&self, role: ShardRole) -> Option<&Arc<Replicas>> {
+        let is_replicated = match role {
+            ShardRole::Partitions(class) => matches!(class, StorageClass::Replicated | StorageClass::Tiered),
+            ShardRole::Groups => matches!(self.plan.meta, Place::Remote(StorageClass::Replicated, _)),
+        };
+        self.replicas.as_ref().filter(|_| is_replicated)
+    }
+
     /// Records the cluster's format level in this broker's data folders.
     pub(crate) async fn raise_folders(&self, level: FormatLevel) -> Result<(), FolderError> {
         for folder in self.folders.values() {
@@ -453,6 +463,14 @@ impl klamm_member::Stores for Stores {
 
     fn are_shared(&self) -> bool {
         self.plan.is_shared()
+    }
+
+    fn replication(&self, shard: ShardId, role: ShardRole) -> Option<Arc<dyn klamm_store::Replication>> {
+        self.replicas_for(role)?.replication(shard)
+    }
+
+    fn placement(&self, shard: ShardId, role: ShardRole) -> Vec<BrokerId> {
+        self.replicas_for(role).map(|replicas| replicas.placement(shard)).unwrap_or_default()
     }
 
     fn was_removed(&self, broker: BrokerId) -> bool {

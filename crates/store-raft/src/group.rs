@@ -564,6 +564,7 @@ impl Group {
                     out.bytes(told.err().unwrap_or_default().as_bytes());
                 }))
             }
+            crate::node::AWAIT_REPLICAS => self.answer_await_replicas(input).await,
             MEMBERS if !self.leads() => Ok(elsewhere(self.raft.current_leader().await)),
             MEMBERS => Ok(write_tried(Tried::Done(self.members()), |out, members| {
                 let disks: Vec<_> = members.nodes().map(|(disk, _)| *disk).collect();

@@ -205,6 +205,15 @@ impl Replicas {
         self.port.clone().bound_at(address, net)
     }
 
+    /// The brokers that should have a shard's replicas, by id; none while the cluster is unknown.
+    pub fn placement(&self, shard: ShardId) -> Vec<BrokerId> {
+        let Some(cluster) = self.node.known_cluster() else { return Vec::new() };
+        let disks = roster::place(&cluster.seats, shard.0);
+        let mut brokers: Vec<_> = disks.iter().map(|disk| cluster.seats[disk].broker).collect();
+        brokers.sort_unstable();
+        brokers
+    }
+
     /// Whether the cluster is known, and has no disk of this broker.
     pub fn lacks(&self, broker: BrokerId) -> bool {
         self.node

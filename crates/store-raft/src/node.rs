@@ -65,6 +65,8 @@ pub(crate) const GET: u16 = 36;
 pub(crate) const LIST: u16 = 37;
 /// To the leader: which disks have replicas?
 pub(crate) const MEMBERS: u16 = 38;
+/// To the leader: wait until so many voters have the log. An earlier release refuses it, and the caller's write times out.
+pub(crate) const AWAIT_REPLICAS: u16 = 48;
 
 /// An entry with one large record is sent as a whole.
 const MESSAGE_BYTES_MAX: usize = 300 << 20;

@@ -106,7 +106,7 @@ impl Away {
     }
 
     /// Asks one broker after the other until one answers; those first that should have a replica.
-    async fn ask<T>(
+    pub(crate) async fn ask<T>(
         &self,
         kind: u16,
         write: impl Fn(&mut PayloadWriter),

@@ -3,16 +3,28 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::Replica;
 use klamm_store::Replication;
+use klamm_store_remote::Failure;
 use openraft::{Instant as _, async_runtime::WatchReceiver as _};
+use tokio::time::sleep;
 
-use crate::{group::Group, node::Node};
+use crate::{
+    group::Group,
+    node::{AWAIT_REPLICAS, Node},
+    reach::{Away, Tried, elsewhere, write_tried},
+};
 
 /// A copy that was silent for this time does not keep up.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Nor does one that lacks more entries.
 const BEHIND_MAX: u64 = 1000;
+/// A leader waits this long for its followers; then the caller checks who leads.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The pause between two such waits.
+const RETRY: Duration = Duration::from_millis(10);
 
 /// The copies of a shard.
 pub(crate) struct Copies(pub(crate) Arc<Node>, pub(crate) u32);
@@ -20,6 +32,17 @@ pub(crate) struct Copies(pub(crate) Arc<Node>, pub(crate) u32);
 impl Copies {
     fn group(&self) -> Option<Arc<Group>> {
         self.0.started().into_iter().find(|group| group.id == self.1)
+    }
+
+    /// Has the leader wait until so many voters have the log up to `index`, or else up to its commit index. Returns that index, and
+    /// whether they have it.
+    async fn ask_leader(&self, index: Option<u64>, replicas: usize) -> Result<(u64, bool), Failure> {
+        let away = Away::new(&self.0, self.1, self.0.cluster().await?);
+        let write = |out: &mut PayloadWriter| {
+            out.u64(index.unwrap_or_default());
+            out.u32(replicas as u32);
+        };
+        away.ask(AWAIT_REPLICAS, write, |input| Ok((input.u64()?, input.u8()? != 0))).await
     }
 }
 
@@ -46,23 +69,65 @@ impl Replication for Copies {
     }
 
     async fn reach(&self, replicas: usize) {
-        let Some(group) = self.group() else { return std::future::pending().await };
-        let written = group.last_applied();
-        let wait = group.raft.wait(None);
+        // The first leader that answers fixes the index, so that later writes do not prolong the wait.
+        let mut index = None;
+        loop {
+            let is_reached = match self.group().filter(|group| group.leads()) {
+                Some(group) => {
+                    let index = *index.get_or_insert_with(|| group.last_applied());
+                    group.await_replicas(index, replicas).await
+                }
+                None => match self.ask_leader(index, replicas).await {
+                    Ok((awaited, is_reached)) => {
+                        index = Some(awaited);
+                        is_reached
+                    }
+                    Err(_) => false,
+                },
+            };
+            if is_reached {
+                return;
+            }
+            sleep(RETRY).await;
+        }
+    }
+}
+
+impl Group {
+    /// Whether so many voters have the log up to `index` within [`WAIT_MAX`]. Only a leader can tell.
+    async fn await_replicas(&self, index: u64, replicas: usize) -> bool {
+        let wait = self.raft.wait(Some(WAIT_MAX));
         let reached = wait.metrics(
             |metrics| {
                 let members = metrics.membership_config.membership();
                 let have = |disk: &u64| {
                     let matched =
                         metrics.replication.as_ref().and_then(|all| all.get(disk).copied().flatten());
-                    matched.is_some_and(|matched| matched.index() >= written)
+                    matched.is_some_and(|matched| matched.index() >= index)
                 };
                 members.voter_ids().filter(have).count() >= replicas
             },
             "more copies than most",
         );
-        if reached.await.is_err() {
-            std::future::pending().await
+        reached.await.is_ok()
+    }
+
+    /// Answers [`AWAIT_REPLICAS`].
+    pub(crate) async fn answer_await_replicas(&self, input: &mut PayloadReader) -> Result<Bytes, String> {
+        let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
+        let (index, replicas) = (input.u64().map_err(corrupt)?, input.u32().map_err(corrupt)?);
+        if !self.leads() {
+            return Ok(elsewhere(self.raft.current_leader().await));
         }
+        let index = match index {
+            // A deposed leader's own index would lack the caller's write.
+            0 => self.commit_index().await.map_err(|failure| failure.text)?,
+            index => index,
+        };
+        let is_reached = self.await_replicas(index, replicas as usize).await;
+        Ok(write_tried(Tried::Done(is_reached), |out, is_reached| {
+            out.u64(index);
+            out.u8(is_reached.into());
+        }))
     }
 }

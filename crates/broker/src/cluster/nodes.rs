@@ -34,7 +34,7 @@ impl Node {
 pub(crate) struct Led {
     /// The leader and its epoch; None while there is none.
     pub(crate) leader: Option<(BrokerId, Epoch)>,
-    /// All brokers that have a copy or can lead it, its leader first.
+    /// All brokers that have a copy or can lead it; its leader first, if that is one of them.
     pub(crate) replicas: Vec<BrokerId>,
     /// Of them, those that have all that was acknowledged.
     pub(crate) in_sync: Vec<BrokerId>,
@@ -194,6 +194,8 @@ impl Broker {
         };
         let offline = replicas.iter().copied().filter(|id| !is_live(id)).collect();
         let first = leader.map(|(leader, _)| leader).or(replicas.is_empty().then_some(self.config.id));
+        // A leader without a replica counts for neither list.
+        let first = first.filter(|first| copies.is_empty() || replicas.contains(first));
         for all in [&mut replicas, &mut in_sync] {
             if let Some(first) = first {
                 all.retain(|id| *id != first);

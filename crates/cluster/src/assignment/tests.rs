@@ -1,5 +1,6 @@
 //! Clusters and what becomes of them, as text. A broker is `ID` and its rack; `!` says that it is leaving. A shard is
-//! `ID:LOAD@OWNER`, and `~` before the rack or broker that it prefers. An answer is `SHARD>BROKER`.
+//! `ID:LOAD@OWNER`, and `~` before the rack or broker that it prefers, or `~=1,2` for the only brokers that may have it.
+//! An answer is `SHARD>BROKER`.
 
 use super::*;
 
@@ -18,7 +19,10 @@ fn shards(text: &str) -> Vec<Shard> {
         let (word, prefers) = word.split_once('~').map_or((word, None), |(word, place)| (word, Some(place)));
         let (word, owner) = word.split_once('@').map_or((word, None), |(word, owner)| (word, Some(owner)));
         let (id, load) = word.split_once(':').expect("a load");
-        let place = |place: &str| place.parse().map_or_else(|_| Place::Rack(place.into()), Place::Broker);
+        let place = |place: &str| match place.strip_prefix('=') {
+            Some(ids) => Place::OneOf(ids.split(',').map(|id| id.parse().expect("an id")).collect()),
+            None => place.parse().map_or_else(|_| Place::Rack(place.into()), Place::Broker),
+        };
         Shard {
             id: ShardId(id.parse().expect("an id")),
             load: load.parse().expect("a number"),
@@ -78,6 +82,16 @@ fn preferences_decide_between_equals() {
         "1:5@1 2:5@1~3 3:5@1 4:5@2 5:5@2 6:5@2~3",
         "2>3 6>3",
     );
+}
+
+#[test]
+fn owners_have_replicas() {
+    check("not the emptiest broker", "1 2 3", "1:5@1~=1,2 2:5@2~=1,2 3:5~=1,2", "3>1");
+    check("an owner without a replica", "1 2 3", "1:5@3~=1,2 2:5@1", "1>2");
+    check("no balance without a replica", "1 2", "1:5@1~=1 2:5@1~=1", "");
+    check("balance among replicas", "1 2", "1:5@1~=1 2:5@1~=1,2", "2>2");
+    check("no replica takes shards", "1! 2", "1:5@1~=1,9", "1>2");
+    check("and the stand-in keeps it", "1! 2 3", "1:5@3~=1,9", "");
 }
 
 #[test]

@@ -289,6 +289,48 @@ fn a_topic_may_want_more_copies_than_most() {
     assert_eq!(first.run("klamm consume all --from-beginning -e 2> /dev/null"), "one\n");
 }
 
+/// The leader of the only partition of the topic `all` and its replicas, if it has a leader and three replicas, all in sync.
+fn fully_replicated(broker: &Broker) -> Option<(i64, Vec<i64>)> {
+    let text = broker.run("klamm topic describe all -o json || true");
+    let topics: serde_json::Value = serde_json::from_str(&text).ok()?;
+    let partition = &topics[0]["partitions"][0];
+    let ids = |list: &str| -> Option<Vec<i64>> {
+        partition[list].as_array()?.iter().map(serde_json::Value::as_i64).collect()
+    };
+    let (leader, replicas) = (partition["leader"].as_i64()?, ids("replicas")?);
+    (replicas.len() == 3 && ids("isr")?.len() == 3).then_some((leader, replicas))
+}
+
+#[test]
+fn a_leader_has_a_replica_if_it_can_and_is_not_counted_otherwise() {
+    let cluster = Cluster::new(4);
+    let waiting: Vec<_> = (0..4).map(|number| cluster.launch(number, &["--bootstrap-expect", "4"])).collect();
+    let brokers: Vec<_> = waiting.into_iter().map(ready).collect();
+    let first = &brokers[0];
+    first.ids(4);
+    first.run("klamm topic create all -p 1 -c min.insync.replicas=3");
+    let mut holders = Vec::new();
+    let is_led_by_a_replica = |holders: &mut Vec<i64>| {
+        let Some((leader, replicas)) = fully_replicated(first) else { return false };
+        *holders = replicas;
+        holders.contains(&leader)
+    };
+    wait_until("a replica leads", || is_led_by_a_replica(&mut holders));
+    first.run("echo one | klamm produce all -q");
+
+    for id in &holders {
+        first.run(&format!("klamm cluster drain {id}"));
+    }
+    wait_until("the fourth broker leads, and is no replica", || {
+        fully_replicated(first).is_some_and(|(leader, replicas)| !replicas.contains(&leader))
+    });
+    first.run("echo two | klamm produce all -q");
+
+    first.run(&format!("klamm cluster drain {} --undo", holders[0]));
+    wait_until("a replica leads again", || is_led_by_a_replica(&mut holders));
+    assert_eq!(first.run("klamm consume all --from-beginning -e 2> /dev/null"), "one\ntwo\n");
+}
+
 #[test]
 fn brokers_hide_what_they_say_to_each_other() {
     let cluster = Cluster::new(3);
