@@ -87,6 +87,20 @@ fn topics_come_and_go_with_their_effects() {
 }
 
 #[test]
+fn a_topic_is_spread_over_owners_before_shards() {
+    let mut story = Story::begin();
+    for _ in 0..3 {
+        story.tell(Command::HaveShards(StorageClass::Disk, 4));
+    }
+    story.tell(Command::Assign(
+        [(1, 1), (4, 1), (5, 2), (6, 2)].map(|(id, owner)| (ShardId(id), owner)).to_vec(),
+    ));
+    story.create("a", 1, 5, StorageClass::Disk);
+    let shards: Vec<_> = story.0.topic_named("a").unwrap().partitions.iter().map(|one| one.shard.0).collect();
+    assert_eq!(shards, [1, 5, 4, 6, 1]);
+}
+
+#[test]
 fn ids_and_offsets_are_given_out_once() {
     let mut story = Story::begin();
     let first = story.0.first_producer_id();

@@ -226,10 +226,9 @@ impl Controller {
         self.forget(common, now).await?;
         let image = common.parts.image.load();
         let live: Vec<_> = image.brokers().filter(|broker| broker.is_live()).collect();
-        for class in &common.settings.classes {
-            if image.shards_for(*class).count() < live.len() {
-                self.cluster.ask(Command::HaveShards(*class, live.len())).await?;
-            }
+        let missing = common.settings.missing_shards(&image);
+        if common.stores.are_shared() && !missing.is_empty() {
+            self.cluster.submit(missing, Ack::Durable).await?;
         }
         self.record_placement(common).await?;
         let image = common.parts.image.load();

@@ -362,7 +362,10 @@ async fn begin(
             _ => return Err(JoinError::Metadata(FULL.to_owned())),
         }
     };
-    cluster.ask(lead(env, registration.id)).await?;
+    // Before the first topic, which would otherwise stay in one shard.
+    let mut commands = if is_alone { Vec::new() } else { settings.missing_shards(&image.load()) };
+    commands.push(lead(env, registration.id));
+    cluster.submit(commands, Ack::Durable).await?;
     let image = image.load();
     let alone = image.brokers().filter(|broker| broker.is_live()).count() == 1;
     // The other brokers keep what they have.

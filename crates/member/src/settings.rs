@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use klamm_cluster::{Cluster, Endpoint, ShardRole};
+use klamm_cluster::{Cluster, Command, Endpoint, ShardRole};
 use klamm_group::GroupConfig;
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::{Replication, ShardStore};
@@ -33,12 +33,32 @@ pub struct Settings {
     pub initial_format_level: FormatLevel,
     /// The storage classes of its stores, the default first.
     pub classes: Vec<StorageClass>,
+    /// How many shards each durable storage class has at least, if the stores are shared (`klamm.shards.min`).
+    pub shards_min: usize,
     /// The size at which a journal file is complete, in bytes.
     pub file_bytes: u64,
     /// How much of the newest records stays in memory, in bytes.
     pub tail_bytes: usize,
     /// What the group coordinators go by.
     pub groups: GroupConfig,
+}
+
+impl Settings {
+    /// The commands that add the shards which a cluster over shared stores lacks: one for each live broker, and spare ones for brokers to
+    /// come. A shard in memory loses its records with a move, so spare ones would be of no use.
+    pub(crate) fn missing_shards(&self, cluster: &Cluster) -> Vec<Command> {
+        let live = cluster.brokers().filter(|broker| broker.is_live()).count();
+        let has_spares = cluster.format_level() >= FormatLevel::SCALE_OUT;
+        let mut commands = Vec::new();
+        for class in &self.classes {
+            let wanted = if has_spares && class.is_durable() { live.max(self.shards_min) } else { live };
+            // Each command adds one.
+            commands.extend(
+                (cluster.shards_for(*class).count()..wanted).map(|_| Command::HaveShards(*class, wanted)),
+            );
+        }
+        commands
+    }
 }
 
 /// Why a shard's store can't be opened: a text for a person.

@@ -29,6 +29,8 @@ impl FormatLevel {
     pub const FORGET_PENDING_OFFSETS: Self = Self(2);
     /// Piece tables in the snapshots and value files of Raft's replicas.
     pub const PIECE_TABLES: Self = Self(2);
+    /// Spare shards, pinned shards, and copies that bypass the controller (`docs/adr/0030`).
+    pub const SCALE_OUT: Self = Self(2);
     /// The topic configuration `klamm.validate.compressed`.
     pub const VALIDATE_COMPRESSED: Self = Self(2);
     /// The calls between a shard's owner and its read replicas.

@@ -267,6 +267,8 @@ keys! {
     klamm_format_level_initial: Option<i64>, "klamm.format.level.initial" = "", Kind::Optional(&FORMAT_LEVELS);
     /// The highest format level that this broker supports; it blocks a raise beyond. Empty: the newest.
     klamm_format_level_max: Option<i64>, "klamm.format.level.max" = "", Kind::Optional(&FORMAT_LEVELS);
+    /// The fewest shards of each durable storage class in a cluster. Empty: 3, or 1 on local disks.
+    klamm_shards_min: Option<i64>, "klamm.shards.min" = "", Kind::Optional(&Kind::Int { min: 1, max: 1000 });
     /// Memory for recent records, from which readers are served.
     klamm_tail_bytes: usize, "klamm.tail.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 1 << 40 };
     /// The size of the read cache for remote stores.

@@ -16,6 +16,9 @@ use crate::{
     stores::Stores,
 };
 
+/// The default of `klamm.shards.min` over shared stores. A cluster on its own disks begins with all its brokers, and so with their shards.
+const SHARED_SHARDS_MIN: usize = 3;
+
 /// What the settings are derived from.
 pub(super) struct Starting<'a> {
     pub(super) config: &'a Config,
@@ -52,7 +55,13 @@ impl Starting<'_> {
         };
         let id = self.stores.id(config);
         let level_max = level_up_to(config.klamm_format_level_max, FormatLevel::NEWEST);
+        let shards_min = match config.klamm_shards_min {
+            Some(count) => count.clamp(1, 1000) as usize,
+            None if self.stores.plan.cluster.is_some() => 1,
+            None => SHARED_SHARDS_MIN,
+        };
         Settings {
+            shards_min,
             turn: if self.stores.plan.cluster.is_some() { id.unwrap_or(1).unsigned_abs() - 1 } else { 0 },
             id,
             peer_host: peer_host.unwrap_or_else(|| host.clone()),

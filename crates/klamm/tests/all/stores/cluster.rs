@@ -143,3 +143,60 @@ fn topics_move_between_brokers() {
         assert_eq!(all(&brokers[1]), (1..=written).collect::<Vec<_>>(), "{class}");
     }
 }
+
+/// The leaders of the partitions of `numbers`, once they are as wanted.
+fn await_leaders(broker: &Broker, is_wanted: impl Fn(&[i64]) -> bool) -> Vec<i64> {
+    let began = Instant::now();
+    loop {
+        let text = broker.run("klamm topic describe numbers -o json || true");
+        let topics: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        let leaders: Option<Vec<i64>> = topics[0]["partitions"]
+            .as_array()
+            .and_then(|partitions| partitions.iter().map(|one| one["leader"].as_i64()).collect());
+        if let Some(leaders) = leaders.filter(|leaders| is_wanted(leaders)) {
+            return leaders;
+        }
+        assert!(began.elapsed() < LIMIT, "other leaders than wanted: {text}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Whether each of the brokers 1 to 3 leads a third of the partitions.
+fn is_even(leaders: &[i64]) -> bool {
+    (1..=3).all(|id| 3 * leaders.iter().filter(|leader| **leader == id).count() == leaders.len())
+}
+
+/// The bytes that a broker has put into its object store.
+fn put_bytes(broker: &Broker) -> u64 {
+    let metrics = broker.run("curl -sS $HTTP/metrics");
+    let is_put = |line: &&str| line.starts_with("klamm_store_bytes") && line.contains(r#"request="put""#);
+    let line = metrics.lines().find(is_put).expect("puts are counted");
+    line.rsplit(' ').next().and_then(|bytes| bytes.parse().ok()).expect("a number")
+}
+
+#[test]
+fn new_brokers_lead_their_share_without_a_copy() {
+    const PARTITION_BYTES: u64 = 2_000_000;
+    let (mut servers, folder) = (Servers::default(), TempDir::new());
+    let url = match servers.url("s3", 800, &folder) {
+        Ok(url) => url,
+        Err(why) => return not_run(&format!("scale-out over s3: {why}")),
+    };
+    let stores = [(); 3].map(|()| url.clone());
+    let first = Broker::start(&stores).unwrap();
+    first.run("klamm topic create numbers -p 12");
+    let records = format!("head -c {PARTITION_BYTES} /dev/zero | tr '\\0' x | fold -w 10000");
+    for partition in 0..12 {
+        first.run(&format!("{records} | klamm produce numbers -q -p {partition}"));
+    }
+    assert!(put_bytes(&first) > 12 * PARTITION_BYTES);
+
+    let joined = [(); 2].map(|()| Broker::start(&stores).unwrap());
+    await_leaders(&first, is_even);
+    let read = joined[0].run("klamm consume numbers --from-beginning -e 2> /dev/null | wc -l");
+    assert_eq!(read.trim(), "2400");
+    // They lead eight partitions. They may have sealed the ends of their journals, as the first broker would have.
+    let written: u64 = joined.iter().map(put_bytes).sum();
+    assert!(written < 4 * PARTITION_BYTES, "the new brokers wrote {written} bytes");
+    assert_eq!(first.run("klamm cluster balance --dry-run"), "the partitions are spread evenly already\n");
+}
