@@ -40,6 +40,10 @@ pub(crate) const JOIN: u16 = 24;
 pub(crate) const END: u16 = 25;
 /// A call for another broker, to be passed on.
 const PASS_ON: u16 = 26;
+/// To the new shard of a partition that moves: copy the next batches from the old one. Since format level 2.
+pub(crate) const PULL: u16 = 32;
+/// To the old shard of a partition that moves: which offsets are to be copied? Since format level 2.
+pub(crate) const OFFSET_RANGE: u16 = 33;
 
 /// How long a request may take at the controller: changes of topics wait for 10 s at most.
 const FORWARD_MAX: Duration = Duration::from_secs(30);
@@ -265,6 +269,8 @@ impl Broker {
             }
             STEPS => self.parts.answer_steps(body).await,
             READ => self.parts.answer_read(body).await,
+            PULL => Box::pin(self.parts.answer_pull(body)).await,
+            OFFSET_RANGE => Box::pin(self.parts.answer_offset_range(body)).await,
             CUT => self.answer_cut(body).await,
             APPEND => self.answer_append(body).await,
             FOLLOW => self.answer_follow(body),

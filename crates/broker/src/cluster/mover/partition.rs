@@ -15,12 +15,9 @@ use klamm_shard::ShardError;
 
 use super::{
     error::MoveError,
-    site::{Piece, Site},
+    site::{Cursor, PIECE_BYTES, Site},
 };
 use crate::Parts;
-
-/// Twice this is copied at a time, in bytes. A piece below it is small.
-const PIECE_BYTES: usize = 2 << 20;
 
 /// How long the partition may take no records before its old shard goes on with it.
 const LEAVING_MAX: Duration = Duration::from_secs(10);
@@ -38,7 +35,7 @@ pub(super) async fn move_partition(
     let (place, one) = image.partition(id).zip(image.move_of(id)).ok_or(MoveError::GivenUp)?;
     let (from, to) = (Site::find(parts, &image, place.shard)?, Site::find(parts, &image, one.to)?);
     let in_memory = image.class_of(one.to) == Some(StorageClass::Memory);
-    let mut moving = Moving { id, number: one.number, from, to, in_memory, bytes: 0 };
+    let mut moving = Moving { id, number: one.number, from, to, in_memory, is_relayed: false, bytes: 0 };
     let stored = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
     let result = moving.until_served(stored, throttle).await;
     let Ok((reserved_end, served)) = result else {
@@ -69,6 +66,8 @@ struct Moving {
     from: Site,
     to: Site,
     in_memory: bool,
+    /// The two owners can't reach each other, so the batches pass through the controller.
+    is_relayed: bool,
     bytes: u64,
 }
 
@@ -121,15 +120,11 @@ impl Moving {
 
     /// Has the new shard take the partition in, or go on with the copy of an earlier try. Gives the end of what it has.
     async fn arrive(&self, stored: PartitionId) -> Result<Offset, MoveError> {
-        let first = self.from.read(self.id, None, 1).await?;
-        // The first batch may reach over the log's start, or compaction may have left a gap before it.
-        let start = first
-            .batches
-            .first()
-            .map_or(first.log_start, |batch| batch.header().base_offset.min(first.log_start));
+        let offsets = self.from.offset_range(self.id).await?;
+        let start = *offsets.start();
         let arrive = || Step::Arrive { stored, start };
         if let Some(standing) = self.step(&self.to, arrive()).await?
-            && (start..=first.high_watermark).contains(&standing.partition.next_offset)
+            && offsets.contains(&standing.partition.next_offset)
         {
             return Ok(standing.partition.next_offset);
         }
@@ -141,12 +136,13 @@ impl Moving {
 
     /// Copies the next batches; gives the offset after them, and their bytes.
     async fn copy(&mut self, from: Offset) -> Result<(Offset, usize), MoveError> {
-        let Piece { batches, .. } = self.from.read(self.id, Some(from), 2 * PIECE_BYTES).await?;
-        let Some(last) = batches.last() else { return Ok((from, 0)) };
-        let next = last.header().next_offset();
-        let bytes = batches.iter().map(|batch| batch.bytes().len()).sum();
-        let steps = batches.into_iter().map(|batch| self.command(Step::Import(batch))).collect();
-        self.to.steps(steps).await?;
+        let cursor = Cursor { id: self.id, number: self.number, offset: from };
+        let pulled = if self.is_relayed { None } else { Box::pin(self.to.pull(&self.from, cursor)).await? };
+        self.is_relayed = pulled.is_none();
+        let (next, bytes) = match pulled {
+            Some(copied) => copied,
+            None => self.to.import(&self.from, cursor).await?,
+        };
         self.bytes += bytes as u64;
         Ok((next, bytes))
     }

@@ -1,12 +1,13 @@
 //! The two ends of a move: a shard that is served here, or by another broker.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use bytes::Bytes;
 use klamm_cluster::Cluster;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, Offset, PartitionId, ShardId};
-use klamm_partition::{Command, Move, Reply, Standing};
+use klamm_model::{BrokerId, FormatLevel, Offset, PartitionId, ShardId, use_format_level};
+use klamm_partition::{Command, Move, Reply, Standing, Step};
+use klamm_peer::PeerError;
 use klamm_records::{Limits, ValidBatch, batches, validate};
 use klamm_shard::{Ack, ReadError, ShardError};
 use tokio::time::timeout;
@@ -14,11 +15,23 @@ use tokio::time::timeout;
 use super::error::MoveError;
 use crate::{
     Others, Parts,
-    cluster::peer_rpc::{READ, STEPS},
+    cluster::peer_rpc::{OFFSET_RANGE, PULL, READ, STEPS},
 };
 
 /// How long a call about a partition may take.
 const CALL_MAX: Duration = Duration::from_secs(8);
+
+/// Twice this is copied at a time, in bytes. A piece below it is small.
+pub(super) const PIECE_BYTES: usize = 2 << 20;
+
+/// The next piece of a partition that is to be copied.
+#[derive(Clone, Copy)]
+pub(super) struct Cursor {
+    pub(super) id: PartitionId,
+    /// The number of the move's try.
+    pub(super) number: u64,
+    pub(super) offset: Offset,
+}
 
 /// A shard.
 pub(crate) struct Site {
@@ -33,6 +46,15 @@ pub(crate) struct Piece {
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) batches: Vec<ValidBatch>,
+}
+
+impl Piece {
+    /// Of the piece at the log's start: the offsets of the whole partition.
+    fn offset_range(&self) -> RangeInclusive<Offset> {
+        // The first batch may reach over the log's start, or compaction may have left a gap before it.
+        let first = self.batches.first().map_or(self.log_start, |batch| batch.header().base_offset);
+        first.min(self.log_start)..=self.high_watermark
+    }
 }
 
 impl Site {
@@ -67,8 +89,67 @@ impl Site {
         read(&mut input).map_err(damaged)
     }
 
+    /// The shard's owner, if that is another broker and knows the calls that keep batches away from the controller.
+    fn delegate(&self, image: &Cluster) -> Option<&(Others, BrokerId)> {
+        self.other.as_ref().filter(|_| image.format_level() >= FormatLevel::SCALE_OUT)
+    }
+
+    /// From the offset at which a copy of a partition begins to its high watermark.
+    pub(super) async fn offset_range(&self, id: PartitionId) -> Result<RangeInclusive<Offset>, MoveError> {
+        let image = self.parts.image.load();
+        let Some((others, owner)) = self.delegate(&image) else {
+            return Ok(self.read(id, None, 1).await?.offset_range());
+        };
+        use_format_level(FormatLevel::SCALE_OUT);
+        let mut out = PayloadWriter::default();
+        out.u32(self.shard.0);
+        out.raw(&id.to_bytes());
+        let response =
+            others.call(&image, *owner, OFFSET_RANGE, out.finish().concat().into(), CALL_MAX).await?;
+        let mut input = PayloadReader::new(response);
+        Ok(input.i64().map_err(damaged)?..=input.i64().map_err(damaged)?)
+    }
+
+    /// Copies a piece from `source` into this shard, through this broker. Returns the offset after it, and its bytes.
+    pub(super) async fn import(&self, source: &Self, cursor: Cursor) -> Result<(Offset, usize), MoveError> {
+        let Cursor { id, number, offset } = cursor;
+        let Piece { batches, .. } = source.read(id, Some(offset), 2 * PIECE_BYTES).await?;
+        let Some(last) = batches.last() else { return Ok((offset, 0)) };
+        let next = last.header().next_offset();
+        let bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
+        let step = |batch| Move { partition: id, number, step: Step::Import(batch) };
+        let steps: Vec<_> = batches.into_iter().map(step).collect();
+        self.steps(steps).await?;
+        Ok((next, bytes))
+    }
+
+    /// As [`Self::import`], but this shard's owner reads from the source itself. None if it can't reach the source's owner.
+    pub(super) async fn pull(
+        &self,
+        source: &Self,
+        cursor: Cursor,
+    ) -> Result<Option<(Offset, usize)>, MoveError> {
+        let image = self.parts.image.load();
+        let Some((others, owner)) = self.delegate(&image).filter(|_| source.other.is_some()) else {
+            return self.import(source, cursor).await.map(Some);
+        };
+        use_format_level(FormatLevel::SCALE_OUT);
+        let mut out = PayloadWriter::default();
+        out.u32(self.shard.0);
+        out.u32(source.shard.0);
+        out.raw(&cursor.id.to_bytes());
+        out.u64(cursor.number);
+        out.i64(cursor.offset);
+        let response = others.call(&image, *owner, PULL, out.finish().concat().into(), 2 * CALL_MAX).await?;
+        if response.is_empty() {
+            return Ok(None);
+        }
+        let mut input = PayloadReader::new(response);
+        Ok(Some((input.i64().map_err(damaged)?, input.u64().map_err(damaged)? as usize)))
+    }
+
     /// Reads a partition's batches from an offset on; None for the log's start.
-    pub(super) async fn read(
+    async fn read(
         &self,
         id: PartitionId,
         from: Option<Offset>,
@@ -155,6 +236,41 @@ impl Parts {
         let mut out = PayloadWriter::default();
         out.u8(standing.is_some().into());
         standing.iter().for_each(|standing| standing.encode(&mut out));
+        Ok(out.finish().concat().into())
+    }
+
+    /// Answers [`Site::offset_range`] of the controller.
+    pub(crate) async fn answer_offset_range(&self, body: Bytes) -> Result<Bytes, String> {
+        let mut input = PayloadReader::new(body);
+        let read =
+            |input: &mut PayloadReader| Ok((ShardId(input.u32()?), PartitionId::from_bytes(input.array()?)));
+        let (shard, id) = read(&mut input).map_err(|corrupt: Corrupt| corrupt.to_string())?;
+        let range = self.read(shard, id, None, 1).await.map_err(|error| error.to_string())?.offset_range();
+        let mut out = PayloadWriter::default();
+        out.i64(*range.start());
+        out.i64(*range.end());
+        Ok(out.finish().concat().into())
+    }
+
+    /// Answers [`Site::pull`] of the controller. A late one is harmless: its imports carry the number of their try.
+    pub(crate) async fn answer_pull(&self, body: Bytes) -> Result<Bytes, String> {
+        let mut input = PayloadReader::new(body);
+        let read = |input: &mut PayloadReader| {
+            let (shard, source) = (ShardId(input.u32()?), ShardId(input.u32()?));
+            let id = PartitionId::from_bytes(input.array()?);
+            Ok((shard, source, Cursor { id, number: input.u64()?, offset: input.i64()? }))
+        };
+        let (shard, source, cursor) = read(&mut input).map_err(|corrupt: Corrupt| corrupt.to_string())?;
+        let source = Site::find(self, &self.image.load(), source).map_err(|error| error.to_string())?;
+        let target = Site { parts: self.clone(), shard, other: None };
+        let (next, bytes) = match target.import(&source, cursor).await {
+            Ok(copied) => copied,
+            Err(MoveError::Peer(PeerError::NotSent(_) | PeerError::Unanswered(_))) => return Ok(Bytes::new()),
+            Err(error) => return Err(error.to_string()),
+        };
+        let mut out = PayloadWriter::default();
+        out.i64(next);
+        out.u64(bytes as u64);
         Ok(out.finish().concat().into())
     }
 
