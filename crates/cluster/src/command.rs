@@ -135,6 +135,10 @@ pub enum Command {
         /// The partitions and their shards.
         places: Vec<(i32, ShardId)>,
     },
+    /// Keep shards on these brokers, or bring them there. It has no effect on a shard that can't be pinned there.
+    PinShards(Vec<(ShardId, BrokerId)>),
+    /// Forget the pins that [have lapsed](crate::Cluster::has_lapsed_pins).
+    EndPins,
     /// A broker tries to move a partition: the move gets a new number, so that the shards refuse what is late of earlier tries.
     TryMove(PartitionId),
     /// A partition's new shard serves it.

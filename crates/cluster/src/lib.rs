@@ -15,6 +15,7 @@ mod machine;
 mod moving;
 mod naming;
 mod owners;
+mod pins;
 mod record;
 mod restore;
 mod security;

@@ -227,6 +227,8 @@ impl Machine for Cluster {
             Command::ForkTopic { source, new, ends } => self.decide_fork(source, new, ends),
             Command::Place(topic) => self.decide_places(topic),
             Command::Reassign { topic, places } => self.decide_reassignment(topic, places),
+            Command::PinShards(pins) => self.decide_pins(pins),
+            Command::EndPins => self.decide_end_of_pins(),
             Command::TryMove(id) if self.moves.contains_key(&id) => {
                 Decision::record(ClusterRecord::MoveTried(id), Reply::Done)
             }
@@ -271,7 +273,8 @@ impl Machine for Cluster {
             Command::TryMove(_) | Command::Moved { .. } => None,
             // A cluster on a full disk still has to find its brokers.
             Command::Register(_) | Command::Assign(_) | Command::Unregister(_) => None,
-            Command::SetReplicas(_) => None,
+            Command::SetReplicas(_) | Command::EndPins => None,
+            Command::PinShards(pins) => Some(64 + 8 * pins.len() as u64),
             Command::Secure(changes) if changes.iter().all(SecurityChange::removes) => None,
             Command::Secure(changes) | Command::AddFirstUser(changes) => {
                 let mut out = PayloadWriter::default();
@@ -352,6 +355,7 @@ impl Machine for Cluster {
             }
             ClusterRecord::TopicForked { topic, source, ends } => self.replay_fork(topic, *source, ends),
             ClusterRecord::Placed { topic, places } => self.replay_places(*topic, places),
+            ClusterRecord::Pinned(pins) => self.replay_pins(pins),
             ClusterRecord::MoveTried(id) => self.replay_try(*id),
             ClusterRecord::Moved { partition, reserved_end, leader_epoch } => {
                 self.replay_moved(*partition, *reserved_end, *leader_epoch);

@@ -10,7 +10,7 @@ use klamm_model::{
 
 use crate::{
     ConfigOwner, Registration, SecurityChange, ShardRole, Standing, Topic, TopicPartition, brokers,
-    format_level,
+    format_level, pins,
 };
 
 const BEGUN: u8 = 1;
@@ -40,6 +40,8 @@ const REGISTERED_WITH_LISTENERS: u8 = 24;
 const CONFIGURED: u8 = 25;
 /// Since format level 2.
 const FORMAT_LEVEL_RAISED: u8 = 26;
+/// Since format level 2.
+const PINNED: u8 = 27;
 
 /// The role of a shard of groups; the others are the tags of their storage classes.
 const GROUPS: u8 = 3;
@@ -108,6 +110,8 @@ pub enum ClusterRecord {
         /// The partitions and their shards.
         places: Vec<(i32, ShardId)>,
     },
+    /// Shards are pinned to these brokers; None ends a pin.
+    Pinned(Vec<(ShardId, Option<BrokerId>)>),
     /// The move of a partition is tried, under a new number.
     MoveTried(PartitionId),
     /// A partition has moved.
@@ -367,6 +371,10 @@ impl Record for ClusterRecord {
                     out.u32(shard.0);
                 }
             }
+            Self::Pinned(shards) => {
+                out.u8(PINNED);
+                pins::encode(out, shards);
+            }
             Self::MoveTried(partition) => {
                 out.u8(MOVE_TRIED);
                 out.raw(&partition.to_bytes());
@@ -456,6 +464,7 @@ impl Record for ClusterRecord {
                 let place = |_| Ok((input.i32()?, ShardId(input.u32()?)));
                 Ok(Self::Placed { topic, places: (0..count).map(place).collect::<Result<_, Corrupt>>()? })
             }
+            PINNED => pins::decode(input).map(Self::Pinned),
             MOVE_TRIED => Ok(Self::MoveTried(PartitionId::from_bytes(input.array()?))),
             MOVED => Ok(Self::Moved {
                 partition: PartitionId::from_bytes(input.array()?),

@@ -10,7 +10,7 @@ use klamm_model::{Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, Top
 
 use crate::{
     Broker, Cluster, ConfigOwner, Effect, EffectKind, PartitionMove, Registration, SecurityChange, Shard,
-    brokers, format_level, record, security,
+    brokers, format_level, pins, record, security,
 };
 
 const VERSION: u8 = 1;
@@ -34,6 +34,8 @@ const CONFIGS: u8 = 16;
 const TOKEN: u8 = 17;
 /// Since format level 2.
 const FORMAT_LEVEL: u8 = 18;
+/// Since format level 2.
+const PINS: u8 = 19;
 
 fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> Pair {
     let mut out = PayloadWriter::default();
@@ -135,6 +137,10 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
     for (shard, replicas) in &cluster.replicas {
         pairs.push(pair(REPLICAS, &shard.0.to_be_bytes(), |out| record::encode_replicas(out, replicas)));
     }
+    if !cluster.pins.is_empty() {
+        let all: Vec<_> = cluster.pins.iter().map(|(shard, broker)| (*shard, Some(*broker))).collect();
+        pairs.push(pair(PINS, &[], |out| pins::encode(out, &all)));
+    }
     for (partition, lead) in &cluster.leads {
         pairs.push(pair(LEAD, &partition.to_bytes(), |out| out.u32(*lead)));
     }
@@ -218,6 +224,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             let (shard, replicas) = (ShardId(key.u32()?), record::decode_replicas(&mut input)?);
             cluster.replicas.insert(shard, replicas.into());
         }
+        PINS => cluster.replay_pins(&pins::decode(&mut input)?),
         LAST_ID => cluster.last_id = input.i32()?,
         FORGOTTEN => cluster.forgotten_below = input.i64()?,
         EFFECT => {

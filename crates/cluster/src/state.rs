@@ -161,6 +161,8 @@ pub struct Cluster {
     pub(crate) secret: Option<[u8; 32]>,
     /// The copies of shards that are kept on the disks of brokers.
     pub(crate) replicas: OrdMap<ShardId, Arc<[Replica]>>,
+    /// The brokers that reassignments have chosen for shards.
+    pub(crate) pins: OrdMap<ShardId, BrokerId>,
     pub(crate) acls: Acls,
     pub(crate) users: Users,
     pub(crate) quotas: Quotas,

@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 
 use klamm_machine::{At, Machine, Now, PayloadReader, PayloadWriter, Record};
-use klamm_model::{Epoch, PartitionId, ShardId, Slot, StorageClass, TopicId, TopicName};
+use klamm_model::{
+    BrokerId, Epoch, FormatLevel, PartitionId, ShardId, Slot, StorageClass, TopicId, TopicName,
+};
 
 use crate::{
     Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, CreateError, EffectKind,
-    GrowError, ListItems, NewTopic, Reply,
+    GrowError, ListItems, NewTopic, Registration, Reply, version_with_levels,
 };
 
 mod brokers;
 mod format_level;
 mod moving;
 mod owners;
+mod pins;
 mod security;
 
 #[derive(Default)]
@@ -43,6 +46,42 @@ impl Story {
             self.0.replay(&back, At { slot: Slot(0), epoch: Epoch(1), time_ms: 0 });
         }
         decision.reply
+    }
+
+    /// A cluster at the newest format level. Its durable shards are 1, 4 and 5, and broker 1 serves them. The topic with the id 1 has two
+    /// partitions in each.
+    fn with_three_shards() -> Self {
+        let mut story = Self::begin();
+        story.tell(Command::RaiseFormatLevel(FormatLevel::NEWEST));
+        story.tell(Command::HaveShards(StorageClass::Disk, 3));
+        story.tell(Command::HaveShards(StorageClass::Disk, 3));
+        story.join(1);
+        story.hand_over(&[1, 2, 3, 4, 5].map(|id| (ShardId(id), 1)));
+        story.create("a", 1, 6, StorageClass::Disk);
+        story
+    }
+
+    fn join(&mut self, id: BrokerId) {
+        let registration = Registration {
+            id,
+            incarnation: [0; 16],
+            host: "here".to_owned(),
+            port: 9000 + id as u16,
+            peer: format!("here:{id}"),
+            rack: None,
+            version: version_with_levels("0.1.0", FormatLevel::FIRST..=FormatLevel::NEWEST),
+            listeners: Vec::new(),
+        };
+        assert_eq!(self.tell(Command::Register(registration)), Reply::Registered(Ok(id)));
+    }
+
+    /// Shards get other owners, which serve them in a new epoch.
+    fn hand_over(&mut self, owners: &[(ShardId, BrokerId)]) {
+        self.tell(Command::Assign(owners.to_vec()));
+        for &(shard, owner) in owners {
+            let handovers = self.0.shards[&shard].handovers;
+            self.tell(Command::Serving { shard, owner, epoch: Epoch(handovers), handovers });
+        }
     }
 
     fn create(&mut self, name: &str, id: u8, partitions: i32, class: StorageClass) -> Reply {

@@ -230,6 +230,9 @@ impl Controller {
         if common.stores.are_shared() && !missing.is_empty() {
             self.cluster.submit(missing, Ack::Durable).await?;
         }
+        if image.has_lapsed_pins() {
+            self.cluster.ask(Command::EndPins).await?;
+        }
         self.record_placement(common).await?;
         let image = common.parts.image.load();
         let seat = |broker: &&Arc<klamm_cluster::Broker>| assignment::Broker {
@@ -244,7 +247,7 @@ impl Controller {
             id,
             load: 1,
             owner: shard.owner.filter(|owner| brokers.iter().any(|broker| broker.id == *owner)),
-            prefers: Some(Place::OneOf(image.eligible_owners(id))),
+            prefers: Some(Place::OneOf(image.allowed_owners(id))),
         };
         // Each kind is spread by itself: partitions are more work than groups. What is in memory is lost with a move, so it moves only
         // if it must.

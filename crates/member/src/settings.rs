@@ -47,11 +47,11 @@ impl Settings {
     /// The commands that add the shards which a cluster over shared stores lacks: one for each live broker, and spare ones for brokers to
     /// come. A shard in memory loses its records with a move, so spare ones would be of no use.
     pub(crate) fn missing_shards(&self, cluster: &Cluster) -> Vec<Command> {
-        let live = cluster.brokers().filter(|broker| broker.is_live()).count();
         let has_spares = cluster.format_level() >= FormatLevel::SCALE_OUT;
         let mut commands = Vec::new();
         for class in &self.classes {
-            let wanted = if has_spares && class.is_durable() { live.max(self.shards_min) } else { live };
+            let needed = cluster.shards_needed(*class);
+            let wanted = if has_spares && class.is_durable() { needed.max(self.shards_min) } else { needed };
             // Each command adds one.
             commands.extend(
                 (cluster.shards_for(*class).count()..wanted).map(|_| Command::HaveShards(*class, wanted)),

@@ -1,7 +1,9 @@
 //! AlterPartitionReassignments v0-1 (KIP-455). All brokers are replicas of every partition. So only the first broker of a list counts:
 //! the partition moves into a shard of that broker, which leads it from then on. The others of the list have to be live.
+//! If all partitions of a shard go to one broker, the shard goes there instead, and nothing is copied. Either way the shard is pinned, so
+//! that the controller does not undo the reassignment.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use klamm_cluster::{Cluster, Command, Reply, ShardRole, Topic};
 use klamm_model::{BrokerId, PartitionId, ShardId, StorageClass};
@@ -11,6 +13,8 @@ use klamm_protocol::{
         ReassignablePartition, ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
     },
 };
+use klamm_shard::Ack;
+use tokio::time::timeout;
 
 use crate::{
     auth::authorizer::{Operation, Resource},
@@ -21,6 +25,9 @@ use crate::{
         errors,
     },
 };
+
+/// How long the response waits for shards that go to another broker; ListPartitionReassignments does not show them.
+const TRANSFER_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -36,23 +43,68 @@ pub(crate) async fn handle<'a>(
         response.error_message = Some(response.error_code.text().into());
         return Ok(response);
     }
-    let mut seats = Seats::new(&incoming.broker.parts.image.load());
+    let image = incoming.broker.parts.image.load();
+    let transfers = image.transfers(&leaders(incoming, &image, &request.topics));
+    let mut seats = Seats::new(&image, &transfers);
     for topic in request.topics {
         response.responses.push(reassign(incoming, &mut seats, topic).await);
     }
+    await_transfers(incoming, &transfers).await;
     Ok(response)
 }
 
-/// The shards of partitions, with their owners and how many partitions each has or is about to get.
+/// The leaders that the valid parts of a request ask for.
+fn leaders(
+    incoming: &Incoming,
+    image: &Cluster,
+    topics: &[ReassignableTopic<'_>],
+) -> BTreeMap<PartitionId, BrokerId> {
+    let mut leaders = BTreeMap::new();
+    for asked in topics {
+        let Some(topic) = image.topic_named(&asked.name) else { continue };
+        for partition in &asked.partitions {
+            if let Some(replicas) = &partition.replicas
+                && incoming.broker.check_assignment(replicas).is_ok()
+            {
+                leaders
+                    .insert(PartitionId { topic: topic.id, index: partition.partition_index }, replicas[0]);
+            }
+        }
+    }
+    leaders
+}
+
+/// Waits until the shards are served by the brokers that they were pinned to.
+async fn await_transfers(incoming: &Incoming, transfers: &BTreeMap<ShardId, BrokerId>) {
+    let image = &incoming.broker.parts.image;
+    let is_pending = || {
+        let image = image.load();
+        transfers.iter().any(|(shard, to)| {
+            image.pin_of(*shard) == Some(*to) && image.owner(*shard).is_none_or(|(owner, _)| owner != *to)
+        })
+    };
+    let mut changes = image.changes();
+    let served = async { while is_pending() && changes.changed().await.is_ok() {} };
+    let _ = incoming.wait_for(timeout(TRANSFER_MAX, served)).await;
+}
+
+/// The shards of partitions, with the owners and the numbers of partitions that they have or are about to get.
 struct Seats(BTreeMap<ShardId, (StorageClass, BrokerId, u32)>);
 
 impl Seats {
-    fn new(image: &Cluster) -> Self {
-        let seat = |(id, shard): (ShardId, klamm_cluster::Shard)| match (shard.role, shard.owner) {
-            (ShardRole::Partitions(class), Some(owner)) => Some((id, (class, owner, shard.partitions))),
-            _ => None,
+    fn new(image: &Cluster, transfers: &BTreeMap<ShardId, BrokerId>) -> Self {
+        let seat = |(id, shard): (ShardId, klamm_cluster::Shard)| {
+            let owner = transfers.get(&id).copied().or(image.pin_of(id)).or(shard.owner);
+            match (shard.role, owner) {
+                (ShardRole::Partitions(class), Some(owner)) => Some((id, (class, owner, shard.partitions))),
+                _ => None,
+            }
         };
         Self(image.shards().filter_map(seat).collect())
+    }
+
+    fn owner(&self, shard: ShardId) -> Option<BrokerId> {
+        self.0.get(&shard).map(|seat| seat.1)
     }
 
     /// The broker's shard for one more partition.
@@ -81,8 +133,15 @@ async fn reassign<'a>(
     };
     let mut places: Vec<_> = asked.partitions.iter().map(place).collect();
     let changes: Vec<_> = places.iter().flatten().copied().collect();
+    let mut pins = BTreeMap::new();
+    for (partition, place) in asked.partitions.iter().zip(&places) {
+        // A cancellation chooses no broker.
+        if let (Some(replicas), Ok((_, shard))) = (&partition.replicas, place) {
+            pins.insert(*shard, replicas[0]);
+        }
+    }
     if let (Ok(topic), false) = (&topic, changes.is_empty())
-        && let Err(error) = apply(incoming, topic, changes).await
+        && let Err(error) = apply(incoming, topic, changes, pins).await
     {
         places.iter_mut().filter(|place| place.is_ok()).for_each(|place| *place = Err(error.clone()));
     }
@@ -116,8 +175,7 @@ fn place(
     };
     broker.check_assignment(replicas)?;
     let (leader, class) = (replicas[0], topic.class);
-    let leads = |(id, shard): (ShardId, klamm_cluster::Shard)| id == now && shard.owner == Some(leader);
-    if broker.parts.others().is_none() || image.shards().any(leads) {
+    if broker.parts.others().is_none() || seats.owner(now) == Some(leader) {
         return Ok((index, now));
     }
     let shard = seats.take(class, leader).ok_or_else(|| {
@@ -127,12 +185,22 @@ fn place(
     Ok((index, shard))
 }
 
-async fn apply(incoming: &Incoming, topic: &Topic, places: Vec<(i32, ShardId)>) -> Result<(), TopicError> {
+async fn apply(
+    incoming: &Incoming,
+    topic: &Topic,
+    places: Vec<(i32, ShardId)>,
+    pins: BTreeMap<ShardId, BrokerId>,
+) -> Result<(), TopicError> {
     let broker = &incoming.broker;
     let partitions = places.len();
-    let asked = async { broker.parts.cluster()?.ask(Command::Reassign { topic: topic.id, places }).await };
+    let mut commands = vec![Command::Reassign { topic: topic.id, places }];
+    if broker.parts.others().is_some() {
+        // After the moves have begun: an empty shard can't be pinned.
+        commands.push(Command::PinShards(pins.into_iter().collect()));
+    }
+    let asked = async { broker.parts.cluster()?.submit(commands, Ack::Durable).await };
     match asked.await {
-        Ok(Reply::Done) => {
+        Ok(replies) if replies.iter().all(|reply| *reply == Reply::Done) => {
             audit::reassigned(incoming, topic, partitions);
             broker.deliver();
             Ok(())

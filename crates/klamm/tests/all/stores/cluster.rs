@@ -1,7 +1,14 @@
 //! Several brokers over one store are a cluster: clients go on when a broker ends, however it ends.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
+use klamm::{
+    Env,
+    client::{Client, Options, TopicPartition},
+};
 use klamm_testing::{Process, Signal, TempDir, command, not_run, servers::free_port};
 
 use super::{Broker, KLAMM, LIMIT, Servers};
@@ -199,4 +206,18 @@ fn new_brokers_lead_their_share_without_a_copy() {
     let written: u64 = joined.iter().map(put_bytes).sum();
     assert!(written < 4 * PARTITION_BYTES, "the new brokers wrote {written} bytes");
     assert_eq!(first.run("klamm cluster balance --dry-run"), "the partitions are spread evenly already\n");
+
+    // An operator gives all partitions of broker 1 to broker 2: their shard goes there.
+    let leaders = await_leaders(&first, is_even);
+    let of_first = (0..).zip(&leaders).filter(|(_, leader)| **leader == 1);
+    let asked: BTreeMap<_, _> =
+        of_first.map(|(index, _)| (TopicPartition::new("numbers", index), vec![2])).collect();
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+        let client =
+            Client::new(Env::os(), Options { bootstrap: vec![first.address.clone()], ..Options::default() });
+        client.reassign(&asked).await.unwrap();
+    });
+    await_leaders(&first, |now| now.iter().zip(&leaders).all(|(now, before)| *before != 1 || *now == 2));
+    let copied = joined.iter().map(put_bytes).sum::<u64>() - written;
+    assert!(copied < 4 * PARTITION_BYTES, "the reassignment wrote {copied} bytes");
 }

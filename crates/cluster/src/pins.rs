@@ -1,0 +1,125 @@
+//! Shards that an operator's reassignment has pinned to a broker (`docs/adr/0030`). The controller brings a pinned shard to its broker,
+//! and never moves it for balance. A pin ends when its broker stops or is drained, or when its shard is empty.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
+use klamm_model::{BrokerId, FormatLevel, PartitionId, ShardId, StorageClass, use_format_level};
+
+use crate::{Cluster, ClusterRecord, Reply};
+
+/// Shards with the broker that each is pinned to; None ends a pin.
+pub(crate) type Pins = Vec<(ShardId, Option<BrokerId>)>;
+
+pub(crate) fn encode(out: &mut PayloadWriter, pins: &[(ShardId, Option<BrokerId>)]) {
+    use_format_level(FormatLevel::SCALE_OUT);
+    out.u32(pins.len() as u32);
+    for (shard, broker) in pins {
+        out.u32(shard.0);
+        out.i32(broker.unwrap_or(-1));
+    }
+}
+
+pub(crate) fn decode(input: &mut PayloadReader) -> Result<Pins, Corrupt> {
+    let count = input.count(8)?;
+    (0..count).map(|_| Ok((ShardId(input.u32()?), Some(input.i32()?).filter(|id| *id >= 0)))).collect()
+}
+
+impl Cluster {
+    /// The broker that a shard is pinned to.
+    pub fn pin_of(&self, shard: ShardId) -> Option<BrokerId> {
+        self.pins.get(&shard).copied().filter(|broker| self.may_pin(shard, *broker))
+    }
+
+    /// Whether [`Command::EndPins`](crate::Command::EndPins) has something to do.
+    pub fn has_lapsed_pins(&self) -> bool {
+        self.pins.keys().any(|shard| self.pin_of(*shard).is_none())
+    }
+
+    /// The only brokers that may own a shard; if there are none, any broker may.
+    pub fn allowed_owners(&self, shard: ShardId) -> Vec<BrokerId> {
+        self.pin_of(shard).map_or_else(|| self.eligible_owners(shard), |broker| vec![broker])
+    }
+
+    /// How many shards a class needs so that each live broker can have one, in spite of the pins.
+    pub fn shards_needed(&self, class: StorageClass) -> usize {
+        let pins: Vec<_> = self.shards_for(class).filter_map(|shard| self.pin_of(shard)).collect();
+        let live = self.brokers().filter(|broker| broker.is_live());
+        pins.len() + live.filter(|broker| !pins.contains(&broker.registration.id)).count()
+    }
+
+    /// The shards that can go to another broker as a whole, and so without a copy, if partitions are to get these leaders.
+    pub fn transfers(&self, leaders: &BTreeMap<PartitionId, BrokerId>) -> BTreeMap<ShardId, BrokerId> {
+        let (mut by_shard, mut moving) = (BTreeMap::<ShardId, Vec<BrokerId>>::new(), BTreeSet::new());
+        for (id, leader) in leaders {
+            let Some(place) = self.partition(*id) else { continue };
+            by_shard.entry(place.shard).or_default().push(*leader);
+            if self.moves.contains_key(id) {
+                moving.insert(place.shard);
+            }
+        }
+        let owner = |shard: ShardId| self.shards.get(&shard).and_then(|known| known.owner);
+        let mut transfers = BTreeMap::<ShardId, BrokerId>::new();
+        for (shard, leaders) in &by_shard {
+            let is_whole =
+                self.shards.get(shard).is_some_and(|known| known.partitions as usize == leaders.len());
+            let to = leaders[0];
+            if is_whole
+                && leaders.iter().all(|leader| *leader == to)
+                && !moving.contains(shard)
+                && self.may_pin(*shard, to)
+            {
+                transfers.insert(*shard, to);
+            }
+        }
+        // A broker that gets copies keeps its shards for them. Each shard that stays may need copies in turn.
+        loop {
+            let mut targets = BTreeSet::<BrokerId>::new();
+            for (shard, leaders) in by_shard.iter().filter(|(shard, _)| !transfers.contains_key(*shard)) {
+                targets.extend(leaders.iter().copied().filter(|leader| owner(*shard) != Some(*leader)));
+            }
+            let before = transfers.len();
+            transfers
+                .retain(|shard, to| owner(*shard).is_none_or(|from| from == *to || !targets.contains(&from)));
+            if transfers.len() == before {
+                return transfers;
+            }
+        }
+    }
+
+    fn may_pin(&self, shard: ShardId, broker: BrokerId) -> bool {
+        self.format_level >= FormatLevel::SCALE_OUT
+            && self.class_of(shard).is_some_and(StorageClass::is_durable)
+            && self.shards.get(&shard).is_some_and(|known| known.partitions > 0)
+            && self.takes_shards(broker)
+            && (self.replicas(shard).is_empty() || self.eligible_owners(shard).contains(&broker))
+    }
+
+    pub(crate) fn decide_pins(&self, pins: Vec<(ShardId, BrokerId)>) -> Decision<ClusterRecord, Reply> {
+        let pins = pins
+            .into_iter()
+            .filter(|(shard, to)| self.may_pin(*shard, *to) && self.pins.get(shard) != Some(to));
+        record(pins.map(|(shard, to)| (shard, Some(to))).collect())
+    }
+
+    pub(crate) fn decide_end_of_pins(&self) -> Decision<ClusterRecord, Reply> {
+        let lapsed = self.pins.keys().copied().filter(|shard| self.pin_of(*shard).is_none());
+        record(lapsed.map(|shard| (shard, None)).collect())
+    }
+
+    pub(crate) fn replay_pins(&mut self, pins: &[(ShardId, Option<BrokerId>)]) {
+        for (shard, broker) in pins {
+            match broker {
+                Some(broker) => self.pins.insert(*shard, *broker),
+                None => self.pins.remove(shard),
+            };
+        }
+    }
+}
+
+fn record(pins: Pins) -> Decision<ClusterRecord, Reply> {
+    match pins.is_empty() {
+        true => Decision::reply(Reply::Done),
+        false => Decision::record(ClusterRecord::Pinned(pins), Reply::Done),
+    }
+}

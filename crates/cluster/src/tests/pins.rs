@@ -1,0 +1,68 @@
+//! Reassignments pin shards, and transfer whole ones.
+
+use std::collections::BTreeMap;
+
+use klamm_machine::Machine;
+use klamm_model::{BrokerId, PartitionId, Replica, ShardId, StorageClass, TopicId};
+
+use super::Story;
+use crate::{Cluster, Command, Standing};
+
+/// Partitions 0 and 3 are in shard 1 on broker 1, 1 and 4 in shard 4 on broker 2, 2 and 5 in shard 5 on broker 3.
+fn spread() -> Story {
+    let mut story = Story::with_three_shards();
+    story.join(2);
+    story.join(3);
+    story.hand_over(&[(ShardId(4), 2), (ShardId(5), 3)]);
+    story
+}
+
+fn transfers(story: &Story, leaders: &[(i32, BrokerId)]) -> Vec<(u32, BrokerId)> {
+    let of = |&(index, leader): &(i32, BrokerId)| (PartitionId { topic: TopicId([1; 16]), index }, leader);
+    let leaders: BTreeMap<_, _> = leaders.iter().map(of).collect();
+    story.0.transfers(&leaders).into_iter().map(|(shard, to)| (shard.0, to)).collect()
+}
+
+#[test]
+fn whole_shards_are_transferred() {
+    let mut story = spread();
+    assert_eq!(transfers(&story, &[(0, 2), (3, 2)]), [(1, 2)]);
+    assert_eq!(transfers(&story, &[(0, 2), (3, 2), (1, 1), (4, 1)]), [(1, 2), (4, 1)], "a swap");
+    assert_eq!(transfers(&story, &[(0, 2)]), [], "a part of a shard");
+    assert_eq!(transfers(&story, &[(0, 2), (3, 3)]), [], "two leaders");
+    assert_eq!(transfers(&story, &[(0, 9), (3, 9)]), [], "an unknown broker");
+    assert_eq!(transfers(&story, &[(0, 2), (3, 2), (2, 1)]), [], "broker 1 needs its shard for a copy");
+    let replicas =
+        [(1, true), (2, false), (3, true)].map(|(broker, is_in_sync)| Replica { broker, is_in_sync });
+    story.tell(Command::SetReplicas(vec![(ShardId(1), replicas.to_vec())]));
+    assert_eq!(transfers(&story, &[(0, 2), (3, 2)]), [], "a replica that is behind");
+    assert_eq!(transfers(&story, &[(0, 3), (3, 3)]), [(1, 3)]);
+}
+
+#[test]
+fn a_pin_lasts_until_its_broker_leaves() {
+    let mut story = spread();
+    story.tell(Command::PinShards(vec![(ShardId(1), 2), (ShardId(4), 2)]));
+    assert_eq!(story.0.allowed_owners(ShardId(1)), [2]);
+    assert_eq!(story.0.shards_needed(StorageClass::Disk), 4, "brokers 1 and 3 need one each");
+    let mut restored = Cluster::default();
+    story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    assert_eq!(restored, story.0);
+
+    let stand = |standing| Command::SetStanding { id: 2, incarnation: [0; 16], standing };
+    story.tell(stand(Standing::Leaving));
+    assert!(story.0.has_lapsed_pins() && story.0.pin_of(ShardId(1)).is_none());
+    story.tell(Command::EndPins);
+    story.tell(stand(Standing::Live));
+    assert!(!story.0.has_lapsed_pins() && story.0.pin_of(ShardId(1)).is_none());
+}
+
+#[test]
+fn nothing_is_pinned_at_the_first_format_level() {
+    let mut story = Story::begin();
+    story.join(1);
+    story.create("a", 1, 1, StorageClass::Disk);
+    let before = story.0.clone();
+    story.tell(Command::PinShards(vec![(ShardId(1), 1)]));
+    assert_eq!(story.0, before);
+}
