@@ -5,6 +5,7 @@
 //! maps), so each published state is an immutable image.
 
 pub mod assignment;
+pub mod balancing;
 mod brokers;
 mod command;
 mod configure;

@@ -12,6 +12,7 @@ use crate::{
     GrowError, ListItems, NewTopic, Registration, Reply, version_with_levels,
 };
 
+mod balancing;
 mod brokers;
 mod format_level;
 mod moving;

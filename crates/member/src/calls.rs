@@ -71,6 +71,22 @@ pub(crate) struct HeartbeatFields {
     /// The sender's wall clock, in milliseconds.
     #[prost(int64, optional, tag = "1")]
     pub(crate) wall_ms: Option<i64>,
+    /// The shards of partitions that it serves.
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) loads: Vec<ShardLoad>,
+}
+
+/// How much was written to a shard.
+#[derive(PartialEq, Eq, Message)]
+pub(crate) struct ShardLoad {
+    #[prost(uint32, tag = "1")]
+    pub(crate) shard: u32,
+    /// The epoch in which the sender serves it.
+    #[prost(uint32, tag = "2")]
+    pub(crate) epoch: u32,
+    /// The bytes that the sender has appended to its journal.
+    #[prost(uint64, tag = "3")]
+    pub(crate) appended_bytes: u64,
 }
 
 /// See [`HEARTBEAT`].
@@ -248,12 +264,13 @@ mod tests {
     }
 
     fn heartbeat(wall_ms: Option<i64>) -> Heartbeat {
+        let loads = vec![ShardLoad { shard: 1, epoch: 2, appended_bytes: 3 }];
         Heartbeat {
             incarnation: [7; 16],
             next: Slot(9),
             silence: Duration::from_millis(2500),
             waited: Duration::from_secs(1),
-            fields: wall_ms.is_some().then_some(HeartbeatFields { wall_ms }),
+            fields: wall_ms.is_some().then_some(HeartbeatFields { wall_ms, loads }),
         }
     }
 

@@ -15,10 +15,11 @@ use klamm_cluster::Registration;
 use klamm_env::Env;
 use klamm_model::{BrokerId, ShardId};
 use klamm_peer::{PeerAddress, PeerError, Peers};
+use klamm_shard::ShardState;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
-use crate::{Settings, Stores, host::Host};
+use crate::{Settings, Stores, calls::ShardLoad, host::Host};
 
 /// How long a connection takes at most that only shows whether somebody listens.
 const CONNECT_MAX: Duration = Duration::from_millis(200);
@@ -75,6 +76,18 @@ impl Common {
     pub(crate) fn waited(&self) -> Duration {
         let since = self.host.waits_since();
         since.map_or(Duration::ZERO, |since| self.env.clock.monotonic().saturating_sub(since))
+    }
+
+    /// How much was written to the shards of partitions that this broker serves.
+    pub(crate) fn loads(&self) -> Vec<ShardLoad> {
+        let mut loads = Vec::new();
+        for (id, served) in self.parts.shards().iter() {
+            if let ShardState::Serving(epoch) = served.shard.state() {
+                let appended_bytes = served.shard.progress().appended_bytes();
+                loads.push(ShardLoad { shard: id.0, epoch: epoch.0, appended_bytes });
+            }
+        }
+        loads
     }
 
     /// This broker was not fenced at that time.

@@ -1,22 +1,23 @@
 //! The controller's part: it hears of the other brokers, fences those that are silent, and gives shards to brokers.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_cluster::{
-    Cluster, Command, Registration, Reply, ShardRole, Standing,
-    assignment::{self, Place, assign},
+    Cluster, Command, Registration, Reply, Standing,
+    balancing::{Balancer, Reading},
 };
 use klamm_env::{LogLimit, watch};
-use klamm_model::{BrokerId, Replica, ShardId, StorageClass};
+use klamm_model::{BrokerId, Epoch, Replica, ShardId};
 use klamm_shard::{Ack, Shard};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::{
     calls::{
-        Heard, Heartbeat, PREPARE, RELEASE, STORES, Served, decode_answer, encode_registered, encode_shards,
+        Heard, Heartbeat, PREPARE, RELEASE, STORES, Served, ShardLoad, decode_answer, encode_registered,
+        encode_shards,
     },
     common::Common,
     fenced::{ABSENT, Fenced},
@@ -72,13 +73,14 @@ pub(crate) struct Controller {
     /// How long each broker's last heartbeat was held for news.
     held: Mutex<BTreeMap<BrokerId, Duration>>,
     fenced: Mutex<Fenced>,
+    balancer: Mutex<Balancer>,
     skew_lines: LogLimit,
 }
 
 impl Controller {
     pub(crate) fn new(cluster: Shard<Cluster>) -> Self {
-        let (heard, waited, held, fenced) = Default::default();
-        Self { cluster, heard, waited, held, fenced, skew_lines: LogLimit::each_minute() }
+        let (heard, waited, held, fenced, balancer) = Default::default();
+        Self { cluster, heard, waited, held, fenced, balancer, skew_lines: LogLimit::each_minute() }
     }
 
     /// Whether another broker has been heard.
@@ -225,7 +227,6 @@ impl Controller {
         }
         self.forget(common, now).await?;
         let image = common.parts.image.load();
-        let live: Vec<_> = image.brokers().filter(|broker| broker.is_live()).collect();
         let missing = common.settings.missing_shards(&image);
         if common.stores.are_shared() && !missing.is_empty() {
             self.cluster.submit(missing, Ack::Durable).await?;
@@ -235,30 +236,7 @@ impl Controller {
         }
         self.record_placement(common).await?;
         let image = common.parts.image.load();
-        let seat = |broker: &&Arc<klamm_cluster::Broker>| assignment::Broker {
-            id: broker.registration.id,
-            rack: broker.registration.rack.as_deref().map(Into::into),
-            is_leaving: broker.standing == Standing::Leaving,
-        };
-        let brokers: Vec<_> = live.iter().map(seat).collect();
-        let in_memory = |role| role == ShardRole::Partitions(StorageClass::Memory);
-        let is_groups = |role| role == ShardRole::Groups;
-        let shard = |(id, shard): (ShardId, klamm_cluster::Shard)| assignment::Shard {
-            id,
-            load: 1,
-            owner: shard.owner.filter(|owner| brokers.iter().any(|broker| broker.id == *owner)),
-            prefers: Some(Place::OneOf(image.allowed_owners(id))),
-        };
-        // Each kind is spread by itself: partitions are more work than groups. What is in memory is lost with a move, so it moves only
-        // if it must.
-        let mut changes = Vec::new();
-        let kinds: [(&dyn Fn(ShardRole) -> bool, usize); 3] =
-            [(&|role| !is_groups(role) && !in_memory(role), 1), (&is_groups, 1), (&in_memory, 0)];
-        for (is_of_kind, moves_max) in kinds {
-            let of_kind = image.shards().filter(|(_, known)| is_of_kind(known.role));
-            let shards: Vec<_> = of_kind.map(shard).collect();
-            changes.extend(assign(&brokers, &shards, moves_max));
-        }
+        let changes = self.plan(common, &image);
         if changes.is_empty() {
             return Ok(());
         }
@@ -266,6 +244,33 @@ impl Controller {
         self.release(common, &image, &changes).await;
         self.cluster.ask(Command::Assign(changes)).await?;
         Ok(())
+    }
+
+    /// The shards that get other owners now.
+    fn plan(&self, common: &Common, image: &Cluster) -> Vec<(ShardId, BrokerId)> {
+        self.report(common, common.id, &common.loads());
+        let (policy, now) = (common.broker.tunables().balancing, common.env.clock.monotonic());
+        let mut balancer = self.balancer.lock();
+        let changes = balancer.place(image, &policy, now);
+        if !changes.is_empty() {
+            return changes;
+        }
+        let changes = balancer.relieve(image, &policy, now);
+        for (shard, to) in &changes {
+            let from = image.owner(*shard).map(|(owner, _)| owner);
+            tracing::info!(shard = shard.0, from, to = *to, "a shard moves to a less busy broker");
+        }
+        changes
+    }
+
+    /// Passes a broker's counters to the balancer.
+    fn report(&self, common: &Common, from: BrokerId, loads: &[ShardLoad]) {
+        let (image, at) = (common.parts.image.load(), common.env.clock.monotonic());
+        let mut balancer = self.balancer.lock();
+        for load in loads {
+            let reading = Reading { epoch: Epoch(load.epoch), bytes: load.appended_bytes, at };
+            balancer.report(&image, from, ShardId(load.shard), reading);
+        }
     }
 
     /// Records where the replicas of new shards will be. A Raft group begins with its first write, so nobody can report them before
@@ -360,6 +365,9 @@ impl Controller {
         let now = common.env.clock.monotonic();
         self.heard.lock().insert(from, now.saturating_sub(heartbeat.silence));
         self.waited.lock().insert(from, heartbeat.waited);
+        if let Some(fields) = &heartbeat.fields {
+            self.report(common, from, &fields.loads);
+        }
         if let Some(wall_ms) = heartbeat.fields.as_ref().and_then(|fields| fields.wall_ms) {
             let ahead_ms = wall_ms.saturating_sub(common.env.clock.wall_ms());
             if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS && self.skew_lines.allows(now) {

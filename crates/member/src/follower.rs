@@ -45,7 +45,8 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
         let silence = sent.saturating_sub(heard);
         let incarnation = common.registration.incarnation;
         let has_fields = follower.machine().format_level() >= FormatLevel::CALL_FIELDS;
-        let fields = has_fields.then(|| HeartbeatFields { wall_ms: Some(common.env.clock.wall_ms()) });
+        let fields = has_fields
+            .then(|| HeartbeatFields { wall_ms: Some(common.env.clock.wall_ms()), loads: common.loads() });
         let heartbeat =
             Heartbeat { incarnation, next: follower.next(), silence, waited: common.waited(), fields };
         let asked = async {

@@ -3,10 +3,11 @@
 use std::{
     borrow::Cow,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 use klamm_broker::{Broker, ConfigType, LogConfig, Parts, SetBy, Setting, Tunables};
-use klamm_cluster::{ConfigOwner, topic_config::Configs};
+use klamm_cluster::{ConfigOwner, balancing::Policy, topic_config::Configs};
 use klamm_model::BrokerId;
 use klamm_net::Server;
 use parking_lot::Mutex;
@@ -154,6 +155,11 @@ fn tunables(started: &Config, config: &Config, id: BrokerId, by_clients: &ByClie
         log: LogConfig::of_broker(&settings),
         producer_expiration_ms: i64::try_from(config.producer_id_expiration_ms).unwrap_or(i64::MAX),
         fetch_bytes_max: config.fetch_max_bytes,
+        balancing: Policy {
+            is_enabled: config.auto_leader_rebalance_enable,
+            interval: Duration::from_millis(config.klamm_balance_interval_ms),
+            bytes_per_s_min: config.klamm_balance_min_bytes,
+        },
         settings,
     }
 }

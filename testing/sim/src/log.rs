@@ -167,6 +167,9 @@ const GROUPS_RELOADED: &str = "the group coordinator lost its shard";
 /// What a broker says when all partitions of a topic have come to their new storage class.
 const MOVED: &str = "topic moved";
 
+/// What the controller says when it moves a shard for load.
+const RELIEVED: &str = "a shard moves to a less busy broker";
+
 /// What a broker says when it serves a shard.
 const TAKEN_OVER: &str = "shard taken over";
 
@@ -244,6 +247,9 @@ impl Subscriber for Tracing {
         }
         if text.0.contains(LEADS) {
             self.log.count(CONTROLLERS, 1);
+        }
+        if text.0.contains(RELIEVED) {
+            self.log.count("work: shards moved for load", 1);
         }
         if text.0.contains(MOVED) {
             self.log.count("work: topics moved to another store", 1);

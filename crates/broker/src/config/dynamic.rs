@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use klamm_cluster::balancing::Policy;
+
 use crate::{Broker, LogConfig, Setting};
 
 /// What holds now.
@@ -19,6 +21,8 @@ pub struct Tunables {
     pub producer_expiration_ms: i64,
     /// The largest fetch, in bytes.
     pub fetch_bytes_max: usize,
+    /// How shards move for load, while this broker is the controller.
+    pub balancing: Policy,
     /// The whole configuration, as DescribeConfigs tells it.
     pub settings: Vec<Setting>,
 }
@@ -33,6 +37,7 @@ impl Default for Tunables {
             log: LogConfig::default(),
             producer_expiration_ms: 86_400_000,
             fetch_bytes_max: 55 << 20,
+            balancing: Policy::default(),
             settings: Vec::new(),
         }
     }

@@ -3,7 +3,10 @@
 use super::{Config, KEYS, Key, Setting, Source, overrides};
 
 /// The keys that take effect at once when a client sets them or when the configuration is read again. All others need a restart.
-const DYNAMIC: [&str; 24] = [
+const DYNAMIC: [&str; 27] = [
+    "auto.leader.rebalance.enable",
+    "klamm.balance.interval.ms",
+    "klamm.balance.min.bytes",
     "auto.create.topics.enable",
     "num.partitions",
     "default.replication.factor",

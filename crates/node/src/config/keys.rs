@@ -177,6 +177,12 @@ keys! {
     peer_host: String, "peer.host" = "", Kind::Text;
     /// Whether brokers use TLS between them. Their certificates are verified with ssl.ca.location.
     peer_ssl: bool, "peer.ssl" = "false", Kind::Bool;
+    /// Whether the controller moves shards from busy brokers to less busy ones.
+    auto_leader_rebalance_enable: bool, "auto.leader.rebalance.enable" = "true", Kind::Bool;
+    /// How long a measurement of the load takes. A shard moves after four in a row that call for it.
+    klamm_balance_interval_ms: u64, "klamm.balance.interval.ms" = "30000", Kind::Millis { min: 1000, max: MILLIS_MAX };
+    /// No shard moves for load from a broker to which less is written, in bytes per second.
+    klamm_balance_min_bytes: u64, "klamm.balance.min.bytes" = "4MiB", Kind::Bytes { min: 1, max: i64::MAX };
     /// Whether a topic is created when a client asks for one that does not exist.
     auto_create_topics_enable: bool, "auto.create.topics.enable" = "true", Kind::Bool;
     /// The default number of partitions of a new topic.

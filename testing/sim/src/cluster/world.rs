@@ -197,6 +197,9 @@ fn broker(
         // The replicas' log has files of this size; the smallest would be full with each entry.
         host.config.klamm_journal_file_bytes = host.config.klamm_journal_file_bytes.max(128 << 10);
     }
+    // Runs are short and write little. Load moves shards only where there are more of them than brokers.
+    host.config.klamm_shards_min = *Dice::new(seed, "shards").pick(&[Some(1), None, Some(6)]);
+    (host.config.klamm_balance_interval_ms, host.config.klamm_balance_min_bytes) = (1000, 1);
     host.config.advertised_address = Some(guide::address(number));
     host.config.peer_listen = "0.0.0.0:9093".to_owned();
     host.config.peer_host = name.clone();

@@ -2,6 +2,9 @@
 
 use std::{
     collections::BTreeMap,
+    io::Write as _,
+    process::Stdio,
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
@@ -220,4 +223,59 @@ fn new_brokers_lead_their_share_without_a_copy() {
     await_leaders(&first, |now| now.iter().zip(&leaders).all(|(now, before)| *before != 1 || *now == 2));
     let copied = joined.iter().map(put_bytes).sum::<u64>() - written;
     assert!(copied < 4 * PARTITION_BYTES, "the reassignment wrote {copied} bytes");
+}
+
+#[test]
+fn two_busy_shards_of_one_broker_part() {
+    let (mut servers, folder) = (Servers::default(), TempDir::new());
+    let url = match servers.url("redis", 900, &folder) {
+        Ok(url) => url,
+        Err(why) => return not_run(&format!("a cluster over redis: {why}")),
+    };
+    let brokers = [(); 2].map(|()| {
+        let mut serve = command(KLAMM);
+        serve.args(["serve", "--listen", "127.0.0.1:0", "--store", &url, "-c", "klamm.log=warn"]);
+        serve.args(["-c", "klamm.balance.interval.ms=1000", "-c", "klamm.balance.min.bytes=1024"]);
+        let mut process = Process::spawn(&mut serve).unwrap();
+        Broker { address: process.ready(LIMIT).unwrap(), process, http: String::new() }
+    });
+    let first = &brokers[0];
+    first.run("klamm topic create numbers -p 3");
+    let leaders = await_leaders(first, |leaders| leaders.contains(&2));
+    let busy: Vec<usize> = (0..3).filter(|index| leaders[*index] == 1).collect();
+    assert_eq!(busy.len(), 2, "{leaders:?}");
+
+    let produce = |index: &usize| {
+        let mut produce = command(KLAMM);
+        produce.args(["produce", "numbers", "-q", "-b", &first.address, "-p", &index.to_string()]);
+        produce.stdin(Stdio::piped()).spawn().expect("it starts")
+    };
+    let mut producers: Vec<_> = busy.iter().map(produce).collect();
+    let (has_parted, began, mut written) = (AtomicBool::new(false), Instant::now(), 0u32);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !has_parted.load(Ordering::Relaxed) && began.elapsed() < LIMIT {
+                for producer in &mut producers {
+                    written += 1;
+                    let line = format!("{written:01000}\n");
+                    producer
+                        .stdin
+                        .as_mut()
+                        .expect("it is piped")
+                        .write_all(line.as_bytes())
+                        .expect("it reads");
+                }
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        });
+        await_leaders(first, |leaders| leaders[busy[0]] != leaders[busy[1]]);
+        has_parted.store(true, Ordering::Relaxed);
+    });
+    for mut producer in producers {
+        // This closes its input.
+        assert!(producer.wait().expect("it ends").success());
+    }
+    let mut read = all(first);
+    read.dedup();
+    assert_eq!(read, (1..=written).collect::<Vec<_>>());
 }
