@@ -71,9 +71,16 @@ impl Machine {
             let old = state.values.iter().filter(|(_, stored)| leaving.concerns(stored));
             (old.map(|(name, stored)| (name.clone(), stored.clone())).collect(), leaving.has_tables())
         };
-        let (mut gathered, mut bytes) = (Vec::new(), 0);
+        let (mut gathered, mut bytes, mut unreadable) = (Vec::new(), 0, None::<io::Error>);
         for (name, stored) in old {
-            let pieces = self.disk.tables.resolve(&self.disk.files, stored.pieces()).await?;
+            let pieces = match self.disk.tables.resolve(&self.disk.files, stored.pieces()).await {
+                Ok(pieces) => pieces,
+                // It stays until a read heals it. The other values must still leave, or the log would never be trimmed.
+                Err(error) => {
+                    unreadable = Some(io::Error::other(format!("the piece table of {name:?}: {error}")));
+                    continue;
+                }
+            };
             let mut kept = self.disk.leaving.lock().kept(&pieces);
             let is_blob = matches!(name, ValueName::Blob(_));
             let moves_whole = if has_tables {
@@ -102,7 +109,8 @@ impl Machine {
             }
             self.moved(state, name, &stored, now);
         }
-        self.append_again(state, gathered).await
+        self.append_again(state, gathered).await?;
+        unreadable.map_or(Ok(()), Err)
     }
 
     /// Copies the pieces that are not kept into one value file, and gives the value with its new places.

@@ -1,7 +1,7 @@
 //! What a replica reads and writes for a segment of small batches, counted at its disk.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::Range,
     sync::{
         Arc,
@@ -196,4 +196,25 @@ async fn format_level_1_has_no_piece_tables() {
     assert!(matches!(replica.stored().pieces(), [Piece { place: Place::File { .. }, .. }]));
     assert_eq!(replica.value_file_bytes().await, 100 * BATCH_BYTES);
     replica.check_bytes().await;
+}
+
+#[tokio::test]
+async fn a_lost_piece_table_does_not_keep_other_values_in_the_log() {
+    let mut replica = Replica::with_batches(100).await;
+    let first = replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    let (disk, before) = (replica.machine.disk.clone(), replica.stored());
+    disk.files.keep_only(&BTreeSet::new()).await.expect("the table is deleted");
+    assert!(disk.read(&before).await.is_err());
+
+    let later = ValueName::Blob("shard-0001/segments/b".into());
+    let places =
+        replica.machine.log.put_values(vec![vec![Bytes::from("later")]]).await.expect("it is written");
+    let stored = Stored::new([Piece { place: places[0], bytes: 5 }]);
+    replica.machine.applied.lock().state.values.insert(later.clone(), stored);
+    disk.leaving.lock().horizon = disk.log.durable();
+    disk.leaving.lock().files.insert(first);
+    let state = replica.machine.build_snapshot().await.expect("it is saved").snapshot;
+    assert_eq!((state.needs(), &state.values[&segment()]), (None, &before));
+    assert_eq!(flatten(disk.read(&state.values[&later]).await.expect("it is read")), "later");
 }
