@@ -30,9 +30,9 @@ impl Node {
         loop {
             sleep(Duration::from_millis(PERIOD_MS)).await;
             for group in self.started() {
-                let is_in_contact = group.is_in_contact();
-                group.raft.runtime_config().tick(!is_in_contact);
-                if is_in_contact && group.leads() {
+                group.raft.runtime_config().tick(!group.is_in_contact());
+                // Also out of contact: the lease is about to expire then, and the first tick comes later.
+                if group.leads() {
                     // It fails only if Raft has ended, which `fatal_error` reports.
                     let _ = group.raft.trigger().heartbeat().await;
                 }
