@@ -74,7 +74,7 @@ impl Replication for Copies {
         loop {
             let is_reached = match self.group().filter(|group| group.leads()) {
                 Some(group) => {
-                    let index = *index.get_or_insert_with(|| group.last_applied());
+                    let index = *index.get_or_insert_with(|| group.written_index());
                     group.await_replicas(index, replicas).await
                 }
                 None => match self.ask_leader(index, replicas).await {
@@ -94,6 +94,18 @@ impl Replication for Copies {
 }
 
 impl Group {
+    /// On a leader, an index that covers all writes that this broker has seen acknowledged.
+    fn written_index(&self) -> u64 {
+        let applied = self.machine.applied.lock().last;
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        match applied {
+            Some(last) if **last.committed_leader_id() == metrics.current_term => last.index(),
+            // A new leader has what its predecessor acknowledged, but may not have applied it yet.
+            _ => metrics.last_log_index.unwrap_or_default(),
+        }
+    }
+
     /// Whether so many voters have the log up to `index` within [`WAIT_MAX`]. Only a leader can tell.
     async fn await_replicas(&self, index: u64, replicas: usize) -> bool {
         let wait = self.raft.wait(Some(WAIT_MAX));
