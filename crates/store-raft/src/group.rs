@@ -69,6 +69,8 @@ pub(crate) struct Group {
     elsewhere: AtomicU32,
     /// When the last AppendEntries came whose sender this replica accepted as its leader.
     pub(crate) leader_heard: Mutex<Option<InstantOf<Types>>>,
+    /// Up to which entry the last pass of garbage collection asked for a purge, if the snapshot covered that entry.
+    purge_requested: Mutex<Option<u64>>,
     /// When this broker wished to lead last.
     wished: Mutex<Option<Duration>>,
     pub(crate) begun: OnceCell<()>,
@@ -140,6 +142,7 @@ impl Group {
             is_settled: Default::default(),
             elsewhere: Default::default(),
             leader_heard: Default::default(),
+            purge_requested: Default::default(),
             wished: Default::default(),
             begun: Default::default(),
             incoming: Default::default(),
@@ -416,7 +419,17 @@ impl Group {
 
     /// Purges the entries below a slot of the shared log, as far as the snapshot covers them. Later ones stay for followers that lag.
     pub(crate) async fn purge_below(&self, horizon: Slot) {
-        let last = self.machine.log.index.lock().last_below(horizon);
+        let (last, covered) = {
+            let index = self.machine.log.index.lock();
+            (index.last_below(horizon), index.snapshot_index())
+        };
+        let requested = last.filter(|_| last <= covered);
+        let earlier = std::mem::replace(&mut *self.purge_requested.lock(), requested);
+        // A leader postpones a purge while a follower needs the entries. If it is deposed meanwhile, `openraft` ignores the same
+        // request, and purges only after another snapshot.
+        if requested.is_some() && requested == earlier && !self.leads() {
+            self.move_on().await;
+        }
         if let Some(last) = last {
             // It fails only if Raft has ended, which `fatal_error` reports.
             let _ = self.raft.trigger().purge_log(last).await;

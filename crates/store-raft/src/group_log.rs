@@ -245,8 +245,13 @@ impl Index {
 
     /// Whether the snapshot needs a slot below `horizon`, or does not cover the entries there.
     pub(crate) fn needs_snapshot(&self, horizon: Slot) -> bool {
-        let covered = self.saved.as_ref().and_then(|saved| saved.meta.last_log_id).map(|last| last.index());
-        self.snapshot_needs().is_some_and(|slot| slot < horizon) || self.last_below(horizon) > covered
+        self.snapshot_needs().is_some_and(|slot| slot < horizon)
+            || self.last_below(horizon) > self.snapshot_index()
+    }
+
+    /// The index of the last entry that the snapshot covers.
+    pub(crate) fn snapshot_index(&self) -> Option<u64> {
+        self.saved.as_ref().and_then(|saved| saved.meta.last_log_id).map(|last| last.index())
     }
 }
 
