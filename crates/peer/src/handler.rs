@@ -6,7 +6,7 @@ use bytes::Bytes;
 use klamm_env::{Clock, Entropy, LogLimit};
 use klamm_model::BrokerId;
 
-use crate::{Member, shared_port::Backlog};
+use crate::{Member, shared_port::SharedPort};
 
 /// The response to a call that [`PeerHandler::submit`] has taken.
 pub type Response = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
@@ -46,5 +46,5 @@ pub(crate) struct Shared<H> {
     /// Limits the log's lines about connections that are refused.
     pub(crate) refused_lines: LogLimit,
     /// Takes the connections that mean another id, if the port is shared.
-    pub(crate) backlog: Option<Backlog>,
+    pub(crate) port: Option<SharedPort>,
 }

@@ -17,7 +17,7 @@ use crate::{
     handler::{PeerHandler, Shared},
     handshake::{VERSIONS, addressee, authenticate, read_hello},
     serving,
-    shared_port::{Backlog, Rewound, SharedPort},
+    shared_port::{Rewound, SharedPort},
 };
 
 /// Connections that have not proved yet that they know the secret; one above is closed at once.
@@ -45,7 +45,7 @@ impl PeerServer {
         Self::start_with(env, listener, me, handler, None)
     }
 
-    /// As [`Self::start`], but connections that mean another id than that of `me` go to the returned listener.
+    /// As [`Self::start`], but connections that mean another id than that of `me` go to the returned port.
     ///
     /// # Errors
     /// If the listener has no address.
@@ -55,8 +55,8 @@ impl PeerServer {
         me: Member,
         handler: H,
     ) -> io::Result<(Self, SharedPort)> {
-        let (backlog, port) = SharedPort::new(listener.local_address()?);
-        Ok((Self::start_with(env, listener, me, handler, Some(backlog))?, port))
+        let port = SharedPort::new(listener.local_address()?);
+        Ok((Self::start_with(env, listener, me, handler, Some(port.clone()))?, port))
     }
 
     fn start_with<H: PeerHandler>(
@@ -64,11 +64,11 @@ impl PeerServer {
         listener: Box<dyn Listener>,
         me: Member,
         handler: H,
-        backlog: Option<Backlog>,
+        port: Option<SharedPort>,
     ) -> io::Result<Self> {
         let local = listener.local_address()?;
         let (clock, entropy) = (Arc::clone(&env.clock), Arc::clone(&env.entropy));
-        let shared = Shared { me, clock, handler, entropy, refused_lines: LogLimit::of_clients(), backlog };
+        let shared = Shared { me, clock, handler, entropy, refused_lines: LogLimit::of_clients(), port };
         Ok(Self { accepting: tokio::spawn(accept(listener, Arc::new(shared))), local })
     }
 
@@ -152,21 +152,22 @@ struct Admitted {
     version: u16,
 }
 
-/// The handshake. None if the connection went to the other server of the port.
+/// The handshake. None if the connection was for the other server of the port.
 async fn admit<H: PeerHandler>(
     mut connection: Box<dyn Connection>,
     shared: &Shared<H>,
 ) -> Result<Option<Admitted>, String> {
     let hello = read_hello(&mut *connection).await?;
-    if let Some(backlog) = &shared.backlog
+    if let Some(port) = &shared.port
         && addressee(&hello).is_some_and(|to| to != shared.me.id)
     {
         let rewound: Box<dyn Connection> =
             Box::new(Rewound { read: Bytes::copy_from_slice(&hello), connection });
-        return backlog
-            .try_send(rewound)
-            .map(|()| None)
-            .map_err(|_| "this broker takes no calls yet".to_owned());
+        return if port.pass_on(rewound) {
+            Ok(None)
+        } else {
+            Err("this broker takes no calls yet".to_owned())
+        };
     }
     let (from, version) =
         authenticate(&mut *connection, hello, &shared.me, &*shared.entropy, VERSIONS).await?;

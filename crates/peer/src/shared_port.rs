@@ -14,36 +14,49 @@ use bytes::Bytes;
 use klamm_env::{Connection, Listener, Net};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    sync::{Mutex, mpsc},
+    sync::{
+        Mutex,
+        mpsc::{self, error::TrySendError},
+    },
 };
 
 /// Connections that wait for the second server; one above is closed.
 const BACKLOG_MAX: usize = 64;
 
-/// Where the first server puts the second one's connections.
-pub(crate) type Backlog = mpsc::Sender<Box<dyn Connection>>;
+type Backlog = mpsc::Sender<Box<dyn Connection>>;
 
-/// The second server's end of a port. It gets connections for as long as the first server runs.
+/// A port that a second server can listen on. While none does, its connections are closed at once.
 #[derive(Clone)]
 pub struct SharedPort {
-    backlog: Arc<Mutex<mpsc::Receiver<Box<dyn Connection>>>>,
+    backlog: Arc<parking_lot::Mutex<Option<Backlog>>>,
     local: SocketAddr,
 }
 
 impl SharedPort {
-    pub(crate) fn new(local: SocketAddr) -> (Backlog, Self) {
-        let (sender, backlog) = mpsc::channel(BACKLOG_MAX);
-        (sender, Self { backlog: Arc::new(Mutex::new(backlog)), local })
+    pub(crate) fn new(local: SocketAddr) -> Self {
+        Self { backlog: Arc::default(), local }
     }
 
     /// A network like `net`, in which listening on `address` gives this port.
     pub fn bound_at(self, address: String, net: Arc<dyn Net>) -> Arc<dyn Net> {
         Arc::new(Bound { port: self, address, net })
     }
+
+    /// Gives a connection to the second server, or closes it. Returns false if the backlog is full.
+    pub(crate) fn pass_on(&self, connection: Box<dyn Connection>) -> bool {
+        let backlog = self.backlog.lock().clone();
+        backlog.is_none_or(|backlog| !matches!(backlog.try_send(connection), Err(TrySendError::Full(_))))
+    }
+}
+
+/// The second server's end of a port.
+struct SharedListener {
+    backlog: Mutex<mpsc::Receiver<Box<dyn Connection>>>,
+    local: SocketAddr,
 }
 
 #[async_trait]
-impl Listener for SharedPort {
+impl Listener for SharedListener {
     async fn accept(&self) -> io::Result<Box<dyn Connection>> {
         let mut backlog = self.backlog.lock().await;
         match backlog.recv().await {
@@ -70,7 +83,10 @@ impl Net for Bound {
         if address != self.address {
             return self.net.listen(address).await;
         }
-        let listener: Box<dyn Listener> = Box::new(self.port.clone());
+        let (sender, backlog) = mpsc::channel(BACKLOG_MAX);
+        *self.port.backlog.lock() = Some(sender);
+        let listener: Box<dyn Listener> =
+            Box::new(SharedListener { backlog: Mutex::new(backlog), local: self.port.local });
         Ok(listener)
     }
 

@@ -32,3 +32,20 @@ async fn each_call_reaches_the_server_that_it_names() {
     server.stop().await;
     env.net.listen(&address).await.expect("the port closes with the first server");
 }
+
+#[tokio::test]
+async fn a_call_fails_at_once_while_the_second_server_does_not_listen() {
+    let (env, handler) = (Env::os(), Handler::default());
+    let listener = env.net.listen("127.0.0.1:0").await.unwrap();
+    let (server, port) = PeerServer::start_shared(&env, listener, member(NOBODY), handler).unwrap();
+    let address = server.local_address().to_string();
+    let net = port.bound_at(address.clone(), Arc::clone(&env.net));
+    let to = PeerAddress { id: 2, address };
+    let patient = Member { limits: Limits { connect_max: 10 * LONG, ..Limits::default() }, ..member(1) };
+    for when in ["before it listens", "after it has listened"] {
+        let peers = Peers::new(env.clone(), patient.clone());
+        let result = tokio::time::timeout(LONG, peers.call(&to, ECHO, Bytes::new(), 10 * LONG)).await;
+        assert!(matches!(result, Ok(Err(PeerError::NotSent(_)))), "{when}: {result:?}");
+        drop(net.listen(&to.address).await.unwrap());
+    }
+}
