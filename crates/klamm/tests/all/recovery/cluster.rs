@@ -113,3 +113,34 @@ fn partitions_that_the_disk_lacks_are_named_and_begin_empty() {
     let read = survivor.run("klamm consume numbers --group readers --from-beginning -c 8 2> /dev/null");
     assert_eq!(read.lines().count(), 8);
 }
+
+/// Whether a disk has a piece table of one page: a count, 25 bytes for each piece, and a CRC.
+fn has_piece_table(site: &Site, data: &str) -> bool {
+    let files = site.list(&format!("{data}/replicas/values"), ".value");
+    // A file may have been deleted since.
+    files.iter().filter_map(|path| fs::read(path).ok()).any(|bytes| {
+        bytes
+            .first_chunk::<4>()
+            .is_some_and(|count| bytes.len() == 8 + 25 * u32::from_be_bytes(*count) as usize)
+    })
+}
+
+#[test]
+fn a_disk_with_piece_tables_is_recovered() {
+    let site = Site::new();
+    let disks = Disks::new(&site, 3);
+    let brokers = disks.start(&[1, 2, 3]);
+    create_on_all(&brokers[0], "numbers", 1);
+    // Ten files of the shared log, so that the first segments leave it.
+    brokers[0].run("seq -f %01000g 1 10000 | klamm produce numbers -q --batch-bytes 16000");
+    wait_until("a piece table", || has_piece_table(&site, "data-2"));
+    brokers[0].run("seq 10001 10100 | klamm produce numbers -q");
+    drop(brokers);
+
+    let report = site.klamm("cluster recover --data data-2 --yes").unwrap();
+    assert!(section(&report, "Lost").is_empty(), "{report}");
+    let survivor = disks.start(&[2]).remove(0);
+    survivor.run("seq 10101 10200 | klamm produce numbers -q");
+    assert!(all_of(&survivor, "numbers") == Vec::from_iter(1..=10200), "records are missing\n{report}");
+    assert!(has_piece_table(&site, "data-2"));
+}
