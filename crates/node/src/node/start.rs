@@ -111,8 +111,14 @@ impl Klamm {
             Broker::new(start.broker(id, &doors, tokens)?, tunables, env.clone(), authorizer, parts.clone());
         let broker = Arc::new(broker);
         if !config.replica_selector_class.is_empty() {
-            let read_only = Arc::new(ReadOnlyStores(Arc::downgrade(&stores)));
-            tasks.spawn(Arc::clone(&broker).run_read_replicas(read_only, config.klamm_tail_bytes));
+            if stores.plan.allows_read_replicas() {
+                let read_only = Arc::new(ReadOnlyStores(Arc::downgrade(&stores)));
+                tasks.spawn(Arc::clone(&broker).run_read_replicas(read_only, config.klamm_tail_bytes));
+            } else {
+                tracing::warn!(
+                    "replica.selector.class has no effect while store.index is in SlateDB; consumers fetch from leaders"
+                );
+            }
         }
         let member = Member::start(joined, Arc::clone(&broker)).await.map_err(|error| match error {
             klamm_member::StartError::Shard { shard, why } => start.failed(shard, why),

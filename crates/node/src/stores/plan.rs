@@ -303,6 +303,11 @@ impl Plan {
         logs.chain([&self.meta, &self.index]).all(Place::is_shared)
     }
 
+    /// Whether another broker can read a shard and leave its owner alone. Whoever opens a SlateDB database becomes its only writer.
+    pub(crate) fn allows_read_replicas(&self) -> bool {
+        !matches!(&self.index, Place::Remote(_, url) if is_slatedb(url))
+    }
+
     /// The stores that are not on this machine.
     pub(crate) fn remote_urls(&self) -> BTreeSet<String> {
         let places = self.logs.iter().chain([&self.meta, &self.index]);
@@ -432,6 +437,14 @@ mod tests {
         ] {
             let plan = Plan::of(&config(store, log)).expect(expected);
             assert_eq!((plan.to_string().as_str(), plan.folder()), (expected, Some("d".into())));
+        }
+    }
+
+    #[test]
+    fn an_index_in_slatedb_rules_out_read_replicas() {
+        for (index, expected) in [("", true), ("redis://r", true), ("slatedb+s3://b/i", false)] {
+            let config = Config { store: "s3://b".into(), store_index: index.into(), ..Config::default() };
+            assert_eq!(Plan::of(&config).expect(index).allows_read_replicas(), expected, "{index}");
         }
     }
 
