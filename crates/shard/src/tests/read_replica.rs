@@ -4,7 +4,7 @@ use klamm_store::{Blobs as _, Pace, memory::MemoryBlobs};
 use klamm_store_blobs::BlockCache;
 
 use super::*;
-use crate::{ReadError, ReadReplica, ShardState, Waiter};
+use crate::{PartitionRead, ReadError, ReadReplica, ShardState, Waiter, read_partitions};
 
 #[derive(Default)]
 struct Remote {
@@ -112,6 +112,35 @@ async fn fails_when_a_trim_overtakes_it() {
     let again = remote.replica().await;
     assert_eq!(reader(&again).values(0, 0).await, ["trimmed", "open"]);
     assert_eq!((names().await, remote.open().journal.tail().await.unwrap()), before, "it changes nothing");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_segment_that_the_owner_deleted_is_not_damage() {
+    let remote = Remote::default();
+    let owner = serve(&remote.open(), 1 << 20, 0).await;
+    owner.create(2).await;
+    owner.write(0, "deleted").await;
+    assert!(owner.shard.checkpoint().await);
+    owner.write(1, "open").await;
+    let replica = remote.replica().await;
+    let has_segments = async || !remote.blobs.list("shard-0001/segments").await.unwrap().is_empty();
+    assert!(has_segments().await);
+    owner.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(1) }).await.unwrap();
+    eventually(async || !has_segments().await).await;
+
+    let follower = reader(&replica);
+    let views = [follower.view(0), follower.view(1)];
+    let reads = views.each_ref().map(|view| PartitionRead {
+        partitions: &follower.partitions,
+        view,
+        offset: 0,
+        end: i64::MAX,
+        bytes_max: 1000,
+    });
+    let results = read_partitions(&reads, 1000, 1000).await;
+    let gone = ReadError::Storage("the file went away while it was read".to_owned());
+    assert_eq!(results[0].as_ref().unwrap_err(), &gone);
+    assert_eq!(results[1].as_ref().unwrap().end, 1, "the other partition is served");
 }
 
 #[tokio::test(start_paused = true)]
