@@ -3,12 +3,15 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
+use bytes::Bytes;
 use klamm_conformance::{Client, Raw, Record, Server, Tool, batch, not_run, records, to_fetch};
+use klamm_protocol::create_acls::AclCreation;
 use klamm_protocol::create_topics::{CreatableTopic, CreatableTopicConfig};
 use klamm_protocol::fetch::PartitionData;
-use klamm_protocol::{CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, FetchRequest};
+use klamm_protocol::{CreateAclsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode, FetchRequest};
+use klamm_records::{BatchBuilder, Codec, Compression};
 use klamm_testing::servers::{self, free_port};
 use serde_json::json;
 
@@ -53,12 +56,20 @@ fn id(broker: usize) -> i32 {
 
 impl Cluster {
     fn on_raft() -> Self {
-        Self::start(["--cluster", &[(); 3].map(|()| address()).join(",")], None)
+        Self::on_raft_with(&[])
+    }
+
+    fn on_raft_with(more: &[&str]) -> Self {
+        let peers = [(); 3].map(|()| address()).join(",");
+        Self::start(&[&["--cluster", peers.as_str()][..], more].concat(), None)
     }
 
     fn over_redis() -> Option<Self> {
         match servers::Server::redis(&[]) {
-            Ok(redis) => Some(Self::start(["--store", &redis.url()], Some(redis))),
+            Ok(redis) => {
+                let url = redis.url();
+                Some(Self::start(&["--store", url.as_str()], Some(redis)))
+            }
             Err(why) => {
                 not_run(&format!("fetching from followers over redis: {why}"));
                 None
@@ -66,13 +77,13 @@ impl Cluster {
         }
     }
 
-    fn start(stores: [&str; 2], store: Option<servers::Server>) -> Self {
+    fn start(arguments: &[&str], store: Option<servers::Server>) -> Self {
         let http = [(); 3].map(|()| address());
         let start = |broker: usize| {
             let (node, rack) = (format!("node.id={}", id(broker)), format!("broker.rack={}", RACKS[broker]));
             let own = ["-c", &node, "-c", &rack, "--http", &http[broker]];
             let common = ["-c", SELECTOR, "-c", "klamm.journal.file.bytes=1MiB"];
-            Server::start(&[&stores[..], &own[..], &common[..]].concat())
+            Server::start(&[arguments, &own[..], &common[..]].concat())
         };
         let brokers = thread::scope(|scope| {
             let starting = [0, 1, 2].map(|broker| scope.spawn(move || start(broker)));
@@ -86,17 +97,17 @@ impl Cluster {
     }
 
     /// Creates a topic of one partition, and returns its leader.
-    fn create(&self, name: &str, class: Option<&'static str>) -> usize {
+    fn create(&self, name: &str, configs: &[(&'static str, &'static str)]) -> usize {
         let mut raw = self.connect(0);
-        let config = |class: &'static str| CreatableTopicConfig {
-            name: "klamm.storage.class".into(),
-            value: Some(class.into()),
+        let config = |&(key, value): &(&'static str, &'static str)| CreatableTopicConfig {
+            name: key.into(),
+            value: Some(value.into()),
         };
         let topic = CreatableTopic {
             name: name.into(),
             num_partitions: 1,
             replication_factor: 1,
-            configs: class.into_iter().map(config).collect(),
+            configs: configs.iter().map(config).collect(),
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
@@ -124,6 +135,15 @@ impl Cluster {
         })
     }
 
+    /// Waits until a follower's response to a fetch from `offset` begins with this record, and returns the follower.
+    fn await_at_follower(&self, offset: i64, first: (i64, &str)) -> usize {
+        wait_for(&format!("{first:?} at a follower"), || {
+            let (_, follower) = self.leader_and_follower();
+            let read = records(&fetch(&mut self.connect(follower), &in_rack(TOPIC, follower, offset)));
+            (read.first() == Some(&(first.0, first.1.to_owned()))).then_some(follower)
+        })
+    }
+
     /// How many records of the topic a broker has served.
     fn served(&self, broker: usize) -> u64 {
         let (mut stream, mut text) = (TcpStream::connect(&self.http[broker]).expect("HTTP"), String::new());
@@ -137,7 +157,7 @@ impl Cluster {
 }
 
 fn a_follower_serves_what_the_leader_serves(cluster: &Cluster) {
-    cluster.create(TOPIC, None);
+    cluster.create(TOPIC, &[]);
     let mut producer = Client::start(Tool::Confluent, cluster.brokers[0].addr());
     for end in ["commit", "abort"] {
         let how = json!({"member": "a", "transactional_id": "zoned", "end": end});
@@ -207,7 +227,7 @@ fn a_follower_serves_what_the_leader_serves(cluster: &Cluster) {
     assert_eq!((redirect.error_code, redirect.preferred_read_replica), (ErrorCode::NONE, id(follower)));
 
     // Nobody follows a shard in memory.
-    let owner = cluster.create("volatile", Some("memory"));
+    let owner = cluster.create("volatile", &[("klamm.storage.class", "memory")]);
     let (mut at_owner, other) = (cluster.connect(owner), (owner + 1) % 3);
     let request = in_rack("volatile", other, 0);
     assert_eq!(fetch(&mut at_owner, &request).preferred_read_replica, -1);
@@ -232,7 +252,7 @@ enum Victim {
 /// librdkafka and Java read from the follower in their rack. Then a broker is killed, and they read on.
 fn consumers_outlive(victim: Victim, mut cluster: Cluster) {
     const TOTAL: u64 = 1000;
-    cluster.create(TOPIC, None);
+    cluster.create(TOPIC, &[]);
     let (leader, follower) = cluster.leader_and_follower();
     let survivor = cluster.brokers[3 - leader - follower].addr().to_owned();
     let (rack, total) = (format!("client.rack={}", RACKS[follower]), TOTAL.to_string());
@@ -281,6 +301,66 @@ fn a_follower_over_a_shared_store_serves_what_the_leader_serves() {
     if let Some(cluster) = Cluster::over_redis() {
         a_follower_serves_what_the_leader_serves(&cluster);
     }
+}
+
+#[test]
+fn a_follower_applies_acls() {
+    let cluster =
+        Cluster::on_raft_with(&["-c", "authorization=acls", "-c", "allow.everyone.if.no.acl.found=true"]);
+    cluster.create(TOPIC, &[]);
+    let (leader, _) = cluster.leader_and_follower();
+    cluster.connect(leader).append(TOPIC, 0, batch(&["secret"]));
+    let follower = cluster.await_at_follower(0, (0, "secret"));
+
+    // It may still describe the topic, and write to it.
+    let write_only = AclCreation {
+        resource_type: 2, // topic
+        resource_name: TOPIC.into(),
+        resource_pattern_type: 3, // literal
+        principal: "User:ANONYMOUS".into(),
+        host: "*".into(),
+        operation: 4,       // write
+        permission_type: 3, // allow
+    };
+    let request = CreateAclsRequest { creations: vec![write_only] };
+    wait_for("the ACL", || {
+        cluster.connect(leader).ask(3, &request).results[0].error_code.is_ok().then_some(())
+    });
+    for broker in [follower, leader] {
+        let refusal = wait_for("a refusal", || {
+            Some(fetch(&mut cluster.connect(broker), &in_rack(TOPIC, follower, 0)))
+                .filter(|response| response.error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        });
+        assert!(records(&refusal).is_empty());
+        assert_eq!((refusal.high_watermark, refusal.preferred_read_replica), (-1, -1));
+    }
+}
+
+/// A batch of keys and values, with the current time.
+fn keyed(pairs: &[(&str, &str)]) -> Bytes {
+    let now = SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970");
+    let now_ms = i64::try_from(now.as_millis()).expect("it fits");
+    let mut builder = BatchBuilder::new(Compression::of(Codec::None));
+    for (key, value) in pairs {
+        builder.push(now_ms, Some(key.as_bytes()), Some(value.as_bytes()), &[]);
+    }
+    builder.build().expect("a batch")
+}
+
+/// The follower has the replaced record in its tail, and must not serve it from there.
+#[test]
+fn a_follower_serves_a_compacted_topic() {
+    let cluster = Cluster::on_raft_with(&["-c", "log.cleaner.backoff.ms=300"]);
+    cluster.create(TOPIC, &[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "500")]);
+    let append = |pairs: &[(&str, &str)]| {
+        let (leader, _) = cluster.leader_and_follower();
+        cluster.connect(leader).append(TOPIC, 0, keyed(pairs))
+    };
+    assert_eq!(append(&[("a", "replaced"), ("b", "stays")]), 0);
+    cluster.await_at_follower(0, (0, "replaced"));
+    assert_eq!(append(&[("a", "newest")]), 2);
+    cluster.await_at_follower(0, (1, "stays"));
+    cluster.await_at_follower(2, (2, "newest"));
 }
 
 #[test]
