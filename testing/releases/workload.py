@@ -155,7 +155,7 @@ def write_sql(cluster: Cluster) -> None:
 def pad_partitions(cluster: Cluster) -> None:
     """Fills a journal file in each shard of partitions, and deletes the padding before it."""
     producer = new_producer(cluster, batch_size=200_000)
-    for partition in range(len(cluster.plain)):
+    for partition in range(topics(cluster)["padding"]):
         delete_records(cluster, "padding", partition, OFFSET_END)
         send(producer, "padding", [{"value": value} for value in PADDING], partition)
         send(producer, "padding", [{"value": "in the next file"}], partition)
@@ -187,17 +187,20 @@ def write_round(cluster: Cluster, name: str) -> None:
     write_groups(cluster, name)
 
 
-def replicated_shards(cluster: Cluster) -> int:
-    return len({row["shard"] for row in json.loads(cluster.klamm("cluster", "shards", "-o", "json")) if row["holds"] == "replicated"})
+def partition_shards(cluster: Cluster) -> int:
+    """How many shards have durable partitions. Over a shared store, a single broker has spare ones."""
+    if not (cluster.server or cluster.backend.replicas):
+        return 1
+    rows = json.loads(cluster.klamm("cluster", "shards", "-o", "json"))
+    return len({row["shard"] for row in rows if row["holds"] not in ("metadata", "groups", "memory")})
 
 
 def write_snapshots(cluster: Cluster) -> None:
     """Starts the brokers, and stops them."""
     cluster.start(compacts=True)
-    if len(cluster.plain) > 1:
-        wait_for("there is a shard of partitions for each broker", lambda: replicated_shards(cluster) == len(cluster.plain))
+    wait_for("there is a shard of partitions for each broker", lambda: partition_shards(cluster) >= len(cluster.plain))
     # As the first topic, it gets a partition in each shard.
-    create_topic(cluster, "padding", len(cluster.plain))
+    create_topic(cluster, "padding", partition_shards(cluster))
     if not cluster.is_first:
         write_compacted(cluster)
         if cluster.backend.has_sql:
