@@ -130,7 +130,7 @@ impl<'a> Plan<'a> {
         let least = shards.iter().map(load).sum::<i128>() / (shards.len().max(1) as i128 * IDLE);
         let item = |shard: &'a Shard| {
             let allowed = match &shard.prefers {
-                Some(Place::OneOf(ids)) => {
+                Some(Place::OneOf(ids)) if !ids.is_empty() => {
                     (0..seats.len()).filter(|seat| ids.contains(&seats[*seat].broker.id)).collect()
                 }
                 _ => Vec::new(),
@@ -143,7 +143,7 @@ impl<'a> Plan<'a> {
         let mut plan = Self { seats, racks, items, slack };
         for item in 0..plan.items.len() {
             let owner = plan.items[item].shard.owner;
-            let seat = plan.seats.iter().position(|seat| Some(seat.broker.id) == owner);
+            let seat = plan.seats.binary_search_by_key(&owner, |seat| Some(seat.broker.id)).ok();
             if let Some(seat) = seat.filter(|seat| plan.items[item].allows(*seat)) {
                 plan.put(item, seat);
             }

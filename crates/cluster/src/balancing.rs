@@ -116,7 +116,9 @@ impl Balancer {
                 .map(|(id, shard)| assignment::Shard {
                     id,
                     load: if is_weighted && is_durable(shard.role) { self.meter.latest(id) } else { 1 },
-                    owner: shard.owner.filter(|owner| brokers.iter().any(|broker| broker.id == *owner)),
+                    owner: shard
+                        .owner
+                        .filter(|owner| brokers.binary_search_by_key(owner, |broker| broker.id).is_ok()),
                     prefers: Some(Place::OneOf(cluster.allowed_owners(id))),
                 })
                 .collect()

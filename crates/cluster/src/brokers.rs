@@ -174,6 +174,12 @@ impl Cluster {
         self.brokers.values()
     }
 
+    /// The live brokers in a ring: those from this id on, then those before it.
+    pub fn live_from(&self, first: BrokerId) -> impl Iterator<Item = BrokerId> {
+        let before = self.brokers.iter().take_while(move |(id, _)| **id < first);
+        self.brokers.range(first..).chain(before).filter(|(_, broker)| broker.is_live()).map(|(id, _)| *id)
+    }
+
     /// A broker.
     pub fn broker(&self, id: BrokerId) -> Option<&Arc<Broker>> {
         self.brokers.get(&id)

@@ -17,6 +17,7 @@ mod moving;
 mod naming;
 mod owners;
 mod pins;
+mod placement;
 mod record;
 mod restore;
 mod security;

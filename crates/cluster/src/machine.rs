@@ -49,25 +49,6 @@ impl Cluster {
         self.shards.iter().filter(|(_, shard)| shard.role == ShardRole::Groups).map(|(id, _)| *id)
     }
 
-    /// Shards for new partitions: each goes to the shard of the class that has the fewest. Of those, it takes the one whose owner got the
-    /// fewest of the new ones, so that a small topic does not end up in the shards of one broker.
-    pub(crate) fn place(&self, class: StorageClass, count: i32) -> Vec<TopicPartition> {
-        let reserved_end = if class.is_durable() { Offset::MAX } else { OFFSETS_RESERVED };
-        let of_class = self.shards().filter(|(_, shard)| shard.role == ShardRole::Partitions(class));
-        let mut shards: Vec<_> =
-            of_class.map(|(id, shard)| (shard.partitions, 0u32, id, shard.owner)).collect();
-        let place = |_| {
-            let (load, _, shard, owner) = shards.iter_mut().min().expect("checked before");
-            *load += 1;
-            let (shard, owner) = (*shard, *owner);
-            for (_, of_owner, ..) in shards.iter_mut().filter(|other| other.3 == owner) {
-                *of_owner += 1;
-            }
-            TopicPartition { shard, reserved_end }
-        };
-        (0..count).map(place).collect()
-    }
-
     /// Takes a topic in; used by replay and by snapshots.
     pub(crate) fn insert(&mut self, topic: Topic) {
         topic.partitions.iter().for_each(|partition| self.load(partition.shard));

@@ -74,13 +74,32 @@ impl Cluster {
 
     /// The partitions that are not on their way to where they belong, or leave it: with whether they have to move.
     fn misplaced_of(&self, topic: &Topic) -> impl Iterator<Item = (i32, bool)> {
-        (0..).zip(&topic.partitions).filter_map(|(index, partition)| {
-            let to = self.moves.get(&PartitionId { topic: topic.id, index }).map(|one| one.to);
-            let belongs = |shard| self.class_of(shard) == Some(topic.class);
-            let must_move = !belongs(partition.shard);
-            let is_right = to.map_or(!must_move, belongs);
-            (!is_right).then_some((index, must_move))
+        (0..).zip(&topic.partitions).filter_map(move |(index, partition)| {
+            self.misplacement(topic, index, partition.shard).map(|must_move| (index, must_move))
         })
+    }
+
+    /// Whether a misplaced partition in this shard has to move; None if it is not misplaced.
+    fn misplacement(&self, topic: &Topic, index: i32, shard: ShardId) -> Option<bool> {
+        let to = self.moves.get(&PartitionId { topic: topic.id, index }).map(|one| one.to);
+        let belongs = |shard| self.class_of(shard) == Some(topic.class);
+        let must_move = !belongs(shard);
+        let is_right = to.map_or(!must_move, belongs);
+        (!is_right).then_some(must_move)
+    }
+
+    /// [`Self::look_at`] after a change of one partition. Partitions change in order, so the next one mostly spares the scan of all.
+    pub(crate) fn look_at_partition(&mut self, id: PartitionId) {
+        let Some(topic) = self.topics.get(&id.topic) else { return };
+        let is_misplaced = |index: i32| {
+            let partition = topic.partitions.get(index as usize);
+            partition.is_some_and(|partition| self.misplacement(topic, index, partition.shard).is_some())
+        };
+        if is_misplaced(id.index) || is_misplaced(id.index + 1) {
+            self.misplaced.insert(id.topic);
+        } else if self.misplaced.contains(&id.topic) {
+            self.look_at(id.topic);
+        }
     }
 
     /// Notes whether a topic is misplaced.
@@ -209,6 +228,6 @@ impl Cluster {
         let from = std::mem::replace(&mut partition.shard, to);
         self.unload(from);
         self.owe(Effect { shard: from, topic: id.topic, kind: EffectKind::Forget(vec![id.index]) });
-        self.look_at(id.topic);
+        self.look_at_partition(id);
     }
 }

@@ -177,7 +177,7 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             }
             let (to, number) = (ShardId(input.u32()?), input.u64()?);
             cluster.begin_move(partition, PartitionMove { to, number });
-            cluster.look_at(partition.topic);
+            cluster.look_at_partition(partition);
         }
         MEMORY_EPOCH => cluster.memory_epoch = Epoch(input.u32()?),
         BROKER => {

@@ -204,6 +204,11 @@ impl Cluster {
         self.shards.iter().map(|(id, shard)| (*id, *shard))
     }
 
+    /// One of those shards.
+    pub fn shard(&self, id: ShardId) -> Option<Shard> {
+        self.shards.get(&id).copied()
+    }
+
     /// The copies of a shard; none if it is in a store that all brokers share.
     pub fn replicas(&self, shard: ShardId) -> &[Replica] {
         self.replicas.get(&shard).map_or(&[], |replicas| replicas)

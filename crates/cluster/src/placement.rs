@@ -1,0 +1,64 @@
+//! Chooses the shards of new partitions. The time grows with the shards plus the partitions, not with their product.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+};
+
+use klamm_model::{BrokerId, Offset, ShardId, StorageClass};
+
+use crate::{Cluster, OFFSETS_RESERVED, ShardRole, TopicPartition};
+
+/// The shards of one owner with their numbers of partitions, the emptiest on top.
+type Shards = BinaryHeap<Reverse<(u32, ShardId)>>;
+
+impl Cluster {
+    /// Shards for new partitions: each goes to the shard of the class that has the fewest. Of those, it takes the one whose owner got the
+    /// fewest of the new ones, so that a small topic does not end up in the shards of one broker.
+    pub(crate) fn place(&self, class: StorageClass, count: i32) -> Vec<TopicPartition> {
+        let reserved_end = if class.is_durable() { Offset::MAX } else { OFFSETS_RESERVED };
+        let mut by_owner = BTreeMap::<Option<BrokerId>, Shards>::new();
+        for (id, shard) in self.shards().filter(|(_, shard)| shard.role == ShardRole::Partitions(class)) {
+            by_owner.entry(shard.owner).or_default().push(Reverse((shard.partitions, id)));
+        }
+        let mut owners: Vec<Shards> = by_owner.into_values().collect();
+        // The emptiest shard of each owner: its partitions, the new ones of its owner, its id, and its owner's index.
+        let mut candidates = BinaryHeap::new();
+        for (owner, shards) in owners.iter_mut().enumerate() {
+            let Reverse((partitions, shard)) = shards.pop().expect("an owner has a shard");
+            candidates.push(Reverse((partitions, 0u32, shard, owner)));
+        }
+        let mut placed = Vec::new();
+        for _ in 0..count {
+            let Reverse((partitions, of_owner, shard, owner)) = candidates.pop().expect("checked before");
+            placed.push(TopicPartition { shard, reserved_end });
+            owners[owner].push(Reverse((partitions + 1, shard)));
+            let Reverse((partitions, next)) = owners[owner].pop().expect("an owner has a shard");
+            candidates.push(Reverse((partitions, of_owner + 1, next, owner)));
+        }
+        placed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Shard;
+
+    /// Shards are numbered from 1, and given with their partitions and their owner.
+    fn place(shards: &[(u32, BrokerId)], count: i32) -> Vec<u32> {
+        let mut cluster = Cluster::default();
+        for (id, &(partitions, owner)) in (1u32..).zip(shards) {
+            let empty = Shard::new(ShardRole::Partitions(StorageClass::Disk));
+            cluster.shards.insert(ShardId(id), Shard { partitions, owner: Some(owner), ..empty });
+        }
+        cluster.place(StorageClass::Disk, count).iter().map(|partition| partition.shard.0).collect()
+    }
+
+    #[test]
+    fn emptiest_shards_first_and_owners_in_turn() {
+        assert_eq!(place(&[(0, 1), (0, 1), (0, 2), (0, 2)], 6), [1, 3, 2, 4, 1, 3]);
+        assert_eq!(place(&[(2, 1), (0, 1), (2, 2)], 5), [2, 2, 3, 1, 2]);
+        assert!(place(&[], 0).is_empty());
+    }
+}
