@@ -280,7 +280,7 @@ impl MarkerSender {
     /// reserve is not lent: such a partition takes no records until there is space.
     async fn revive_memory(&mut self) -> Result<(), EffectError> {
         let image = self.parts.image.load();
-        for (shard, _) in
+        for (shard, known) in
             image.shards().filter(|(shard, _)| self.is_memory(&image, *shard)).collect::<Vec<_>>()
         {
             let Some(epoch) = self.epoch(&image, shard) else { continue };
@@ -291,8 +291,11 @@ impl MarkerSender {
             // Whoever had an id before the shard began may have been forgotten by it.
             let forgotten_below =
                 if last.is_none() { self.next_producer_id_at_start } else { image.next_producer_id() };
-            for topic in image.topics() {
-                self.revive(&image, topic, shard, forgotten_below).await?;
+            // Each broker has such a shard, and most are empty.
+            if known.partitions > 0 {
+                for topic in image.topics() {
+                    self.revive(&image, topic, shard, forgotten_below).await?;
+                }
             }
             self.revived.insert(shard, epoch);
         }

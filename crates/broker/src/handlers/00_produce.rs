@@ -221,24 +221,24 @@ pub(crate) async fn handle<'a>(
 /// Waits a moment for those shards of a request that were given to this broker, and are not served yet.
 async fn wait_for_shards(incoming: &Incoming, request: &ProduceRequest<'_>, arrived: Duration) {
     let broker = &incoming.broker;
-    let loading = || -> BTreeSet<ShardId> {
-        let image = broker.parts.image.load();
-        let own =
-            image.shards().filter(|(_, shard)| shard.partitions > 0 && shard.owner == Some(broker.id()));
-        own.map(|(id, _)| id).filter(|id| !broker.parts.serves(*id)).collect()
-    };
-    if loading().is_empty() || arrived < *incoming.turns.holds_from.lock() {
-        return;
-    }
-    let mut wanted = BTreeSet::new();
+    let (served, mut unserved) = (broker.parts.shards(), BTreeSet::<ShardId>::new());
     for data in &request.topic_data {
         let Ok(topic) = broker.topic(&data.name, data.topic_id) else { continue };
         let indexes =
             data.partition_data.iter().filter_map(|partition| usize::try_from(partition.index).ok());
-        wanted.extend(indexes.filter_map(|index| Some(topic.partitions.get(index)?.shard)));
+        let shards = indexes.filter_map(|index| Some(topic.partitions.get(index)?.shard));
+        unserved.extend(shards.filter(|shard| !served.contains_key(shard)));
+    }
+    drop(served);
+    let is_loading = |id: &ShardId| {
+        let owner = broker.parts.image.load().shard(*id).and_then(|shard| shard.owner);
+        owner == Some(broker.id()) && !broker.parts.serves(*id)
+    };
+    if !unserved.iter().any(is_loading) || arrived < *incoming.turns.holds_from.lock() {
+        return;
     }
     let mut changes = broker.parts.image.changes();
-    let loaded = async { while !loading().is_disjoint(&wanted) && changes.changed().await.is_ok() {} };
+    let loaded = async { while unserved.iter().any(is_loading) && changes.changed().await.is_ok() {} };
     let deadline = arrived + LOADING_MAX.min(Duration::from_millis(request.timeout_ms.max(0) as u64) / 2);
     let left = deadline.saturating_sub(broker.env.clock.monotonic());
     if incoming.wait_for(timeout(left, loaded)).await.is_err() {

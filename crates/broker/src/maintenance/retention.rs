@@ -2,10 +2,10 @@
 //! log start offsets past the batches that may be deleted. [`Partitions::kept_from`] decides where a log should
 //! begin. The shard frees the space before it. Failures are logged and retried in the next round.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use klamm_cluster::{Cluster, Topic};
-use klamm_model::PartitionId;
+use klamm_model::{PartitionId, ShardId};
 use klamm_partition::{Command, Reply};
 use klamm_shard::{Ack, Image, Keep, Partitions};
 use tokio::task::JoinHandle;
@@ -47,7 +47,8 @@ impl Broker {
     /// One walk over all partitions.
     pub(crate) async fn retain(&self) {
         let shards = self.parts.shards();
-        let mut moves = Moves { image: &self.parts.image, shard: None, commands: Vec::new() };
+        // Neighbouring partitions are in different shards.
+        let mut by_shard = BTreeMap::<ShardId, Moves<'_>>::new();
         let topics: Vec<Arc<Topic>> = self.parts.image.load().topics().cloned().collect();
         for topic in topics {
             let (now_ms, tunables) = (self.env.clock.wall_ms(), self.tunables());
@@ -56,13 +57,20 @@ impl Broker {
                 let Some(shard) = shards.get(&partition.shard) else { continue };
                 let id = PartitionId { topic: topic.id, index };
                 if let Some(to) = start_to_be(&shard.view, id, &keep).await {
-                    moves.add(shard, &topic, Command::MoveLogStart { partition: id, to: Some(to) }).await;
+                    let moves = by_shard.entry(partition.shard).or_insert_with(|| Moves {
+                        image: &self.parts.image,
+                        shard,
+                        commands: Vec::new(),
+                    });
+                    moves.add(&topic, Command::MoveLogStart { partition: id, to: Some(to) }).await;
                 }
                 // Very many partitions are looked at without keeping others waiting.
                 tokio::task::yield_now().await;
             }
         }
-        moves.send().await;
+        for moves in by_shard.values_mut() {
+            moves.send().await;
+        }
         // A partition that is written to forgets them by itself.
         let expiration_ms = self.tunables().producer_expiration_ms;
         for (id, shard) in shards.iter() {
@@ -90,17 +98,15 @@ async fn start_to_be(partitions: &Partitions, id: PartitionId, keep: &Keep) -> O
 /// Moves of one shard that were not asked for yet.
 struct Moves<'a> {
     image: &'a Image<Cluster>,
-    shard: Option<PartitionShard>,
+    shard: &'a PartitionShard,
     /// Each with the topic whose configuration asks for it.
     commands: Vec<(Arc<Topic>, Command)>,
 }
 
 impl Moves<'_> {
-    async fn add(&mut self, shard: &PartitionShard, topic: &Arc<Topic>, command: Command) {
-        let same = self.shard.as_ref().is_some_and(|known| Arc::ptr_eq(&known.view, &shard.view));
-        if !same || self.commands.len() >= MOVES_MAX {
+    async fn add(&mut self, topic: &Arc<Topic>, command: Command) {
+        if self.commands.len() >= MOVES_MAX {
             self.send().await;
-            self.shard = Some(shard.clone());
         }
         self.commands.push((Arc::clone(topic), command));
     }
@@ -111,9 +117,11 @@ impl Moves<'_> {
         let holds = |topic: &Topic| image.topic(topic.id).is_some_and(|now| now.configs == topic.configs);
         let commands = self.commands.drain(..).filter(|(topic, _)| holds(topic));
         let commands: Vec<_> = commands.map(|(_, command)| command).collect();
-        let (Some(shard), false) = (self.shard.take(), commands.is_empty()) else { return };
+        if commands.is_empty() {
+            return;
+        }
         let partitions = commands.len();
-        match shard.shard.submit(commands, Ack::Durable).await {
+        match self.shard.shard.submit(commands, Ack::Durable).await {
             Ok(replies) if replies.iter().any(|reply| matches!(reply, Reply::Full)) => {
                 tracing::warn!(
                     partitions,
