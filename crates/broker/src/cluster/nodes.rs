@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use klamm_cluster::TopicPartition;
+use klamm_cluster::{Cluster, TopicPartition};
 use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::ShardState;
@@ -58,6 +58,10 @@ impl Led {
 
 /// How long an answer waits for the next leader of a partition that has none.
 const LEADERLESS_MAX: Duration = Duration::from_secs(1);
+
+/// From so many live brokers on, a partition in a shared store names only some of them as its replicas.
+const LARGE_CLUSTER: usize = 10;
+const LARGE_CLUSTER_REPLICAS: usize = 3;
 
 /// Errors after which a client looks for the leader.
 const LOST: [ErrorCode; 2] = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH];
@@ -165,6 +169,18 @@ impl Broker {
         (owner != self.config.id).then_some(owner)
     }
 
+    /// The brokers that are named as the replicas of a partition in a shared store. Any broker can take it over, but in a large cluster
+    /// Metadata would grow with brokers times partitions. Java's consumer fetches only from followers that are named.
+    fn shared_replicas(&self, image: &Cluster, leader: Option<BrokerId>) -> Vec<BrokerId> {
+        let limit = if self.read_replicas.is_enabled() { usize::MAX } else { LARGE_CLUSTER };
+        let mut live: Vec<BrokerId> = image.live_from(leader.unwrap_or(0)).take(limit).collect();
+        if live.len() == limit {
+            return live[..LARGE_CLUSTER_REPLICAS].to_vec();
+        }
+        live.sort_unstable();
+        live
+    }
+
     /// Who leads a partition.
     pub(crate) fn led(&self, id: PartitionId, place: &TopicPartition) -> Led {
         let image = self.parts.image.load();
@@ -187,9 +203,7 @@ impl Broker {
         } else if image.class_of(place.shard) == Some(StorageClass::Memory) {
             [Vec::new(), Vec::new()]
         } else {
-            // Any broker can take it over from the store.
-            let live = image.brokers().filter(|broker| broker.is_live()).map(|broker| broker.registration.id);
-            let live: Vec<_> = live.collect();
+            let live = self.shared_replicas(&image, leader.map(|(leader, _)| leader));
             [live.clone(), live]
         };
         let offline = replicas.iter().copied().filter(|id| !is_live(id)).collect();
