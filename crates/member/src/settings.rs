@@ -1,6 +1,6 @@
 //! What a member is given.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use klamm_cluster::{Cluster, Command, Endpoint, ShardRole};
@@ -33,8 +33,10 @@ pub struct Settings {
     pub initial_format_level: FormatLevel,
     /// The storage classes of its stores, the default first.
     pub classes: Vec<StorageClass>,
-    /// How many shards each durable storage class has at least, if the stores are shared (`klamm.shards.min`).
+    /// How many shards each durable storage class has at least (`klamm.shards.min`).
     pub shards_min: usize,
+    /// How many shards a durable storage class has for each live broker (`klamm.shards.per.broker`).
+    pub shards_per_broker: BTreeMap<StorageClass, usize>,
     /// The size at which a journal file is complete, in bytes.
     pub file_bytes: u64,
     /// How much of the newest records stays in memory, in bytes.
@@ -44,14 +46,18 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The commands that add the shards which a cluster over shared stores lacks: one for each live broker, and spare ones for brokers to
-    /// come. A shard in memory loses its records with a move, so spare ones would be of no use.
+    /// The commands that add the shards which a cluster lacks: some for each live broker, and spare ones for brokers to come. A shard in
+    /// memory loses its records with a move, so each broker has one only.
     pub(crate) fn missing_shards(&self, cluster: &Cluster) -> Vec<Command> {
         let has_spares = cluster.format_level() >= FormatLevel::SCALE_OUT;
+        let live = cluster.brokers().filter(|broker| broker.is_live()).count();
         let mut commands = Vec::new();
         for class in &self.classes {
-            let needed = cluster.shards_needed(*class);
-            let wanted = if has_spares && class.is_durable() { needed.max(self.shards_min) } else { needed };
+            let mut wanted = cluster.shards_needed(*class);
+            if has_spares && class.is_durable() {
+                let per_broker = self.shards_per_broker.get(class).copied().unwrap_or(1);
+                wanted = wanted.max(self.shards_min).max(live * per_broker);
+            }
             // Each command adds one.
             commands.extend(
                 (cluster.shards_for(*class).count()..wanted).map(|_| Command::HaveShards(*class, wanted)),

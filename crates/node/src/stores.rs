@@ -5,6 +5,7 @@ mod optional;
 mod plan;
 mod read_only;
 mod replication;
+pub(crate) mod shard_count;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},

@@ -20,12 +20,14 @@ pub fn address_in(line: &str) -> Option<String> {
     line.strip_prefix("Klamm is ready on ")?.split(' ').next().map(str::to_owned)
 }
 
-/// A command without the `KLAMM_` variables of this process: they speak to tools and tests, or would be its configuration.
+/// A command without the `KLAMM_` variables of this process: they speak to tools and tests, or would be its configuration. A broker that
+/// it starts sees two cores on every machine; released binaries would refuse `KLAMM_CORES`.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("KLAMM_")) {
         command.env_remove(name);
     }
+    command.env("TOKIO_WORKER_THREADS", "2");
     command
 }
 

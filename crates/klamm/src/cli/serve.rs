@@ -177,6 +177,13 @@ pub(super) async fn broker(
     }
 }
 
+/// Fills `klamm.cores` in. The runtime has a thread for each core that the process may use, unless `TOKIO_WORKER_THREADS` is set.
+fn with_cores(mut config: Config) -> Config {
+    let threads = tokio::runtime::Handle::current().metrics().num_workers();
+    config.klamm_cores = config.klamm_cores.or(Some(threads.min(4096) as i64));
+    config
+}
+
 async fn live(
     env: Env,
     args: &ServeArgs,
@@ -188,7 +195,7 @@ async fn live(
         tracing::warn!("{told}");
     }
     container::log_unused(&*env.disk, &config).await;
-    let klamm = Klamm::start(config, env.clone()).await.map_err(Stop::failed)?;
+    let klamm = Klamm::start(with_cores(config), env.clone()).await.map_err(Stop::failed)?;
     if let Fit::GaveWay(told) = &fit {
         tracing::info!("{told}"); // of no use to whoever's broker does not start
     }
@@ -217,7 +224,7 @@ async fn live(
                     break signal;
                 }
                 match args.configure(&*env.disk).await {
-                    Ok((config, _)) => klamm.reload(&config).await,
+                    Ok((config, _)) => klamm.reload(&with_cores(config)).await,
                     Err(error) => tracing::error!(%error, "the configuration stays as it was"),
                 }
             }

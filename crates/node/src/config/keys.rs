@@ -273,6 +273,10 @@ keys! {
     klamm_format_level_initial: Option<i64>, "klamm.format.level.initial" = "", Kind::Optional(&FORMAT_LEVELS);
     /// The highest format level that this broker supports; it blocks a raise beyond. Empty: the newest.
     klamm_format_level_max: Option<i64>, "klamm.format.level.max" = "", Kind::Optional(&FORMAT_LEVELS);
+    /// The cores that the number of shards follows. Empty: those that the process may use; 1 in an embedded broker.
+    klamm_cores: Option<i64>, "klamm.cores" = "", Kind::Optional(&Kind::Int { min: 1, max: 4096 });
+    /// Shards of each durable storage class for each broker. Empty: on local disks one for every 4 cores, up to 8; else 1.
+    klamm_shards_per_broker: Option<i64>, "klamm.shards.per.broker" = "", Kind::Optional(&Kind::Int { min: 1, max: 64 });
     /// The fewest shards of each durable storage class in a cluster. Empty: 3, or 1 on local disks.
     klamm_shards_min: Option<i64>, "klamm.shards.min" = "", Kind::Optional(&Kind::Int { min: 1, max: 1000 });
     /// Memory for recent records, from which readers are served.

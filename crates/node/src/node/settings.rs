@@ -13,11 +13,8 @@ use klamm_net::Limits;
 use super::error::StartError;
 use crate::{
     config::{Config, ConfigError, Door},
-    stores::Stores,
+    stores::{Stores, shard_count},
 };
-
-/// The default of `klamm.shards.min` over shared stores. A cluster on its own disks begins with all its brokers, and so with their shards.
-const SHARED_SHARDS_MIN: usize = 3;
 
 /// What the settings are derived from.
 pub(super) struct Starting<'a> {
@@ -55,13 +52,13 @@ impl Starting<'_> {
         };
         let id = self.stores.id(config);
         let level_max = level_up_to(config.klamm_format_level_max, FormatLevel::NEWEST);
-        let shards_min = match config.klamm_shards_min {
-            Some(count) => count.clamp(1, 1000) as usize,
-            None if self.stores.plan.cluster.is_some() => 1,
-            None => SHARED_SHARDS_MIN,
-        };
+        let classes = self.stores.plan.classes();
         Settings {
-            shards_min,
+            shards_min: shard_count::min(config, &self.stores.plan),
+            shards_per_broker: classes
+                .iter()
+                .map(|class| (*class, shard_count::per_broker(config, *class)))
+                .collect(),
             turn: if self.stores.plan.cluster.is_some() { id.unwrap_or(1).unsigned_abs() - 1 } else { 0 },
             id,
             peer_host: peer_host.unwrap_or_else(|| host.clone()),
@@ -72,7 +69,7 @@ impl Starting<'_> {
             peer_listen,
             version: version_with_levels(env!("CARGO_PKG_VERSION"), FormatLevel::FIRST..=level_max),
             initial_format_level: level_up_to(config.klamm_format_level_initial, level_max),
-            classes: self.stores.plan.classes(),
+            classes,
             file_bytes: config.klamm_journal_file_bytes,
             tail_bytes: config.klamm_tail_bytes,
             groups: GroupConfig {
