@@ -50,7 +50,7 @@ pub struct BrokerConfig {
     pub slow_request: Duration,
     /// How many bytes a second are copied at most for partitions that move (`follower.replication.throttled.rate`).
     pub copy_rate: u64,
-    /// The store of each storage class, as DescribeLogDirs names it.
+    /// The stores of each storage class, as DescribeLogDirs names it.
     pub log_dirs: Vec<(StorageClass, String)>,
     /// Why a key can't get a value while the broker runs.
     pub check_change: fn(&str, &str) -> Result<(), String>,
@@ -90,6 +90,8 @@ pub struct Broker {
     pub(crate) commit_gate: CommitGate,
     /// Where SQL keeps its tables, if it does; not set while the broker starts.
     pub(crate) table_store: OnceLock<Option<Arc<dyn TableStore>>>,
+    /// Which of [`BrokerConfig::log_dirs`] has a shard, where its storage class may have several.
+    pub(crate) shard_dirs: OnceLock<BTreeMap<ShardId, String>>,
     /// Limits the log's lines about logins that failed.
     pub(crate) login_lines: LogLimit,
     /// Limits the log's lines about offsets of topics in memory that can't be reserved.
@@ -126,6 +128,7 @@ impl Broker {
             telemetry: Telemetry::default(),
             commit_gate: CommitGate::default(),
             table_store: OnceLock::new(),
+            shard_dirs: OnceLock::new(),
             config,
             env,
             authorizer,
@@ -169,6 +172,11 @@ impl Broker {
             duties.outbox.waker().notify_one();
             duties.mover.wake();
         }
+    }
+
+    /// Says which of [`BrokerConfig::log_dirs`] has each shard of the storage class `disk`. Only the first call counts.
+    pub fn set_shard_dirs(&self, dirs: BTreeMap<ShardId, String>) {
+        let _ = self.shard_dirs.set(dirs);
     }
 
     /// A listener, by its name.

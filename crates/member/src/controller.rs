@@ -227,7 +227,7 @@ impl Controller {
         }
         self.forget(common, now).await?;
         let image = common.parts.image.load();
-        let missing = common.settings.missing_shards(&image);
+        let missing = common.settings.missing_shards(&image, &*common.stores);
         if common.stores.are_shared() && !missing.is_empty() {
             self.cluster.submit(missing, Ack::Durable).await?;
         }

@@ -363,7 +363,7 @@ async fn begin(
         }
     };
     // Before the first topic, which would otherwise stay in one shard.
-    let mut commands = settings.missing_shards(&image.load());
+    let mut commands = settings.missing_shards(&image.load(), stores);
     commands.push(lead(env, registration.id));
     cluster.submit(commands, Ack::Durable).await?;
     let image = image.load();

@@ -48,7 +48,7 @@ pub struct Settings {
 impl Settings {
     /// The commands that add the shards which a cluster lacks: some for each live broker, and spare ones for brokers to come. A shard in
     /// memory loses its records with a move, so each broker has one only.
-    pub(crate) fn missing_shards(&self, cluster: &Cluster) -> Vec<Command> {
+    pub(crate) fn missing_shards(&self, cluster: &Cluster, stores: &dyn Stores) -> Vec<Command> {
         let has_spares = cluster.format_level() >= FormatLevel::SCALE_OUT;
         let live = cluster.brokers().filter(|broker| broker.is_live()).count();
         let mut commands = Vec::new();
@@ -56,7 +56,7 @@ impl Settings {
             let mut wanted = cluster.shards_needed(*class);
             if has_spares && class.is_durable() {
                 let per_broker = self.shards_per_broker.get(class).copied().unwrap_or(1);
-                wanted = wanted.max(self.shards_min).max(live * per_broker);
+                wanted = stores.shards_needed(*class, wanted.max(self.shards_min).max(live * per_broker));
             }
             // Each command adds one.
             commands.extend(
@@ -86,6 +86,10 @@ pub trait Stores: Send + Sync + 'static {
     /// Checks that the stores still have the shards that the metadata names. Called before shards are assigned, which resets their epochs.
     async fn verify(&self, _cluster: &Cluster) -> Result<(), OpenError> {
         Ok(())
+    }
+    /// How many shards a storage class needs so that each of its folders has its share of those that are `wanted`.
+    fn shards_needed(&self, _class: StorageClass, wanted: usize) -> usize {
+        wanted
     }
     /// The replicas of a shard, whoever owns it; None unless it is kept on the brokers' own disks.
     fn replication(&self, _shard: ShardId, _role: ShardRole) -> Option<Arc<dyn Replication>> {

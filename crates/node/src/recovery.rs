@@ -34,11 +34,7 @@ pub async fn salvage(config: &Config, env: &Env) -> Result<Option<Repair>, Recov
     if has_remote || (plan.index != plan.meta && !plan.logs.contains(&plan.index)) {
         return Err(unsupported());
     }
-    let log = match plan.log(StorageClass::Disk) {
-        Some(Place::Folder(log)) => Some(log.clone()),
-        _ => None,
-    };
-    let layout = Layout { meta: meta.clone(), log, classes: plan.classes() };
+    let layout = Layout { meta: meta.clone(), logs: plan.log_folders(), classes: plan.classes() };
     Box::pin(klamm_recovery::salvage(env, &layout)).await
 }
 

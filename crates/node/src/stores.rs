@@ -6,11 +6,12 @@ mod plan;
 mod read_only;
 mod replication;
 pub(crate) mod shard_count;
+mod shard_folders;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -31,6 +32,7 @@ pub use plan::PlanError;
 pub(crate) use plan::{Place, Plan, without_secrets};
 pub(crate) use read_only::ReadOnlyStores;
 use replication::Replication;
+use shard_folders::ShardFolders;
 
 /// The pause after a store did not answer at the start.
 const RETRY: Duration = Duration::from_secs(2);
@@ -63,6 +65,10 @@ pub(crate) struct Stores {
     pub(crate) plan: Plan,
     /// Folders that this process owns.
     folders: BTreeMap<PathBuf, DataFolder>,
+    /// Which of them has each shard of the storage class `disk`; known once the metadata is.
+    shard_folders: Mutex<ShardFolders>,
+    /// The format level at which a new cluster begins.
+    pub(crate) initial_level: FormatLevel,
     /// Remote stores by their URLs.
     backends: BTreeMap<String, Arc<dyn Backend>>,
     pub(crate) cache: Arc<BlockCache>,
@@ -104,6 +110,11 @@ pub(crate) async fn open(url: &str) -> Result<Arc<dyn Backend>, StoreError> {
 /// Deletes all that an object store has under the prefix that a URL names.
 pub(crate) async fn remove(url: &str) -> Result<(), StoreError> {
     klamm_store_object::remove(url, &environment()).await.map_err(refused)
+}
+
+/// A configured format level, or else `max`. A program may have put any number into its [`Config`].
+pub(crate) fn level_up_to(configured: Option<i64>, max: FormatLevel) -> FormatLevel {
+    configured.map_or(max, |level| FormatLevel(level.clamp(FormatLevel::FIRST.0.into(), max.0.into()) as i16))
 }
 
 fn refused(error: ConnectError) -> StoreError {
@@ -287,10 +298,13 @@ impl Stores {
         }
         let opened = Mutex::new(opened);
         let cache = BlockCache::new(cache_bytes);
+        let level_max = level_up_to(config.klamm_format_level_max, FormatLevel::NEWEST);
         Ok(Self {
             env: env.clone(),
             plan,
             folders,
+            shard_folders: Mutex::default(),
+            initial_level: level_up_to(config.klamm_format_level_initial, level_max),
             backends,
             cache,
             file_bytes,
@@ -372,10 +386,26 @@ impl Stores {
         shard: ShardId,
         class: StorageClass,
     ) -> Result<Option<ShardStore>, StoreError> {
+        if class == StorageClass::Disk {
+            let folder = self.shard_folders().place(shard);
+            if let Some(folder) = folder {
+                return self.shard(shard, &Place::Folder(folder)).await.map(Some);
+            }
+        }
         match self.plan.log(class) {
             Some(place) => self.shard(shard, place).await.map(Some),
             None => Ok(None),
         }
+    }
+
+    fn shard_folders(&self) -> MutexGuard<'_, ShardFolders> {
+        self.shard_folders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The folder of each shard of the storage class `disk`, as [`Plan::log_dirs`] names it.
+    pub(crate) fn shard_dirs(&self) -> BTreeMap<ShardId, String> {
+        let folders = self.shard_folders();
+        folders.iter().map(|(shard, folder)| (shard, folder.display().to_string())).collect()
     }
 
     async fn shard(&self, shard: ShardId, place: &Place) -> Result<ShardStore, StoreError> {
@@ -458,8 +488,19 @@ impl klamm_member::Stores for Stores {
 
     async fn verify(&self, cluster: &klamm_cluster::Cluster) -> Result<(), klamm_member::OpenError> {
         let refused = |error: StoreError| klamm_member::OpenError(error.to_string());
-        layout::check_shards(&*self.env.disk, &self.plan, cluster).await.map_err(refused)?;
+        let level = if cluster.id().is_some() { cluster.format_level() } else { self.initial_level };
+        self.plan.check_level(level).map_err(|error| refused(error.into()))?;
+        let found = layout::find_shards(&*self.env.disk, &self.plan, cluster).await.map_err(refused)?;
+        layout::check_shards(&*self.env.disk, &self.plan, cluster, &found).await.map_err(refused)?;
+        *self.shard_folders() = found;
         layout::end_first_start(&*self.env.disk, &self.plan).await.map_err(refused)
+    }
+
+    fn shards_needed(&self, class: StorageClass, wanted: usize) -> usize {
+        if class == StorageClass::Disk && self.plan.log_folders().len() > 1 {
+            return self.shard_folders().needed(wanted);
+        }
+        wanted
     }
 
     fn are_shared(&self) -> bool {

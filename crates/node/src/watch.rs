@@ -21,7 +21,7 @@ const WARNINGS_PERCENT: [u64; 3] = [90, 95, 99];
 /// A disk whose use goes up and down around a warning's limit by less than this is warned of once, in percent.
 const SLACK_PERCENT: u64 = 2;
 
-/// The space of the data folder's disk, as of the last look.
+/// The space of the data folder's disk, as of the last look; of several, that with the least left.
 pub(crate) type Seen = Arc<Mutex<Option<Space>>>;
 
 /// The task. Dropping this ends it.
@@ -31,22 +31,26 @@ impl Watch {
     /// Starts the task; it looks at once.
     pub(crate) fn start(
         Env { clock, disk, .. }: Env,
-        folder: Option<PathBuf>,
+        folders: Vec<PathBuf>,
         server: Weak<Server>,
         broker: Weak<Broker>,
         seen: Seen,
     ) -> Self {
         Self(tokio::spawn(async move {
-            let mut fullness = Fullness::default();
+            let mut folders: Vec<_> =
+                folders.into_iter().map(|folder| (folder, Fullness::default())).collect();
             while let (Some(server), Some(broker)) = (server.upgrade(), broker.upgrade()) {
                 log_left_out(&server, &broker, clock.monotonic());
                 drop((server, broker));
                 // There are places without a size, and a look that failed is made up for by the next.
-                if let Some(folder) = &folder
-                    && let Ok(space) = disk.space(folder).await
-                {
-                    *seen.lock() = Some(space);
+                let mut least = None::<Space>;
+                for (folder, fullness) in &mut folders {
+                    let Ok(space) = disk.space(folder).await else { continue };
                     fullness.log(folder, space);
+                    least = least.filter(|least| least.usable <= space.usable).or(Some(space));
+                }
+                if least.is_some() {
+                    *seen.lock() = least;
                 }
                 tokio::time::sleep(INTERVAL).await;
             }

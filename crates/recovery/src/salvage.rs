@@ -9,7 +9,10 @@ mod shard;
 mod start;
 mod walk;
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ClusterRecord, Command, Shard, ShardRole};
@@ -34,8 +37,8 @@ use crate::{
 pub struct Layout {
     /// The folder of the metadata and the groups.
     pub meta: PathBuf,
-    /// The folder of the records, if topics can be on disk. It may be the same one.
-    pub log: Option<PathBuf>,
+    /// The folders of the records; none if no topic can be on disk. One of them may be the same one.
+    pub logs: Vec<PathBuf>,
     /// The storage classes in the order of the configuration. They say what each shard holds if the metadata is lost.
     pub classes: Vec<StorageClass>,
 }
@@ -46,7 +49,9 @@ pub struct Layout {
 /// If a folder is in use, a cluster's or a later release's, or the disk refuses.
 pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, RecoveryError> {
     let mut folders = vec![Folder::open(env, &layout.meta).await?];
-    if let Some(log) = layout.log.as_ref().filter(|log| **log != layout.meta) {
+    // Sorted, because the marker of an interrupted run has their numbers.
+    let others: BTreeSet<&PathBuf> = layout.logs.iter().filter(|log| **log != layout.meta).collect();
+    for log in others {
         folders.push(Folder::open(env, log).await?);
     }
     if let Some(folder) = folders.iter().find(|folder| folder.has(REPLICAS)) {
@@ -163,7 +168,7 @@ impl Survey {
             self.files.insert(id, files);
         }
         let is_configured = |class: StorageClass| {
-            class == StorageClass::Memory || (class == StorageClass::Disk && layout.log.is_some())
+            class == StorageClass::Memory || (class == StorageClass::Disk && !layout.logs.is_empty())
         };
         for shard in known.values().filter(|shard| shard.partitions > 0) {
             if let ShardRole::Partitions(class) = shard.role
@@ -175,16 +180,29 @@ impl Survey {
                 )));
             }
         }
-        if layout.log.is_none() {
-            return Ok(());
+        let logs: Vec<usize> =
+            (0..folders.len()).filter(|number| layout.logs.contains(&folders[*number].path)).collect();
+        let Some(&first) = logs.first() else { return Ok(()) };
+        let mut present = BTreeMap::<ShardId, usize>::new();
+        for &number in &logs {
+            for id in folders[number].shards() {
+                if let Some(other) = present.insert(id, number) {
+                    return Err(RecoveryError::Stores(format!(
+                        "shard {id} is both in {} and in {}; move the outdated one away",
+                        folders[other].path.display(),
+                        folders[number].path.display()
+                    )));
+                }
+            }
         }
-        let number = folders.len() - 1;
         let mut ids: Vec<_> = cluster.shards_for(StorageClass::Disk).collect();
         if is_behind {
-            let present = folders[number].shards().into_iter();
-            ids.extend(present.filter(|id| *id != ShardId::CLUSTER && !known.contains_key(id)));
+            ids.extend(
+                present.keys().copied().filter(|id| *id != ShardId::CLUSTER && !known.contains_key(id)),
+            );
         }
         for id in ids {
+            let number = present.get(&id).copied().unwrap_or(first);
             let (mut state, mut files) = ShardFiles::read::<Partitions>(
                 env,
                 (number, &folders[number]),
@@ -195,7 +213,8 @@ impl Survey {
             .await?;
             if let Some(shard) = known.get(&id) {
                 // A separate folder of records may be exchanged once it has no partitions.
-                let is_needed = is_behind || shard.partitions > 0 || (number == 0 && shard.epoch > Epoch(0));
+                let is_fixed = number == 0 || logs.len() > 1;
+                let is_needed = is_behind || shard.partitions > 0 || (is_fixed && shard.epoch > Epoch(0));
                 files.compare(&mut state, shard.epoch, is_needed);
             }
             if state.loss.is_none() && !is_behind && lacks_partitions(&cluster, id, &state) {

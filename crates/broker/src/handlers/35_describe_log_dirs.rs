@@ -1,4 +1,4 @@
-//! DescribeLogDirs v1-4: the store of each storage class as a log directory, with the size of each partition in it. What moves to
+//! DescribeLogDirs v1-4: each store of records as a log directory, with the size of each partition in it. What moves to
 //! another class is a future replica there, with its lag. v4: the size of the disk (KIP-827).
 
 use std::{
@@ -41,7 +41,7 @@ pub(crate) async fn handle<'a>(
     let image = broker.parts.image.load();
     let mut results = Vec::new();
     for (class, name) in &broker.config.log_dirs {
-        let topics = topics(broker, &image, *class, asked.as_ref());
+        let topics = topics(broker, &image, *class, name, asked.as_ref());
         // Memory is there for those who use it.
         if *class == StorageClass::Memory && topics.is_empty() {
             continue;
@@ -62,13 +62,19 @@ pub(crate) async fn handle<'a>(
     Ok(DescribeLogDirsResponse { results, ..Default::default() })
 }
 
-/// The partitions that are in a storage class, or move there.
+/// The partitions that are in a store, or move there.
 fn topics<'a>(
     broker: &Broker,
     image: &Cluster,
     class: StorageClass,
+    name: &str,
     asked: Option<&BTreeMap<String, BTreeSet<i32>>>,
 ) -> Vec<DescribeLogDirsTopic<'a>> {
+    let is_here = |shard: ShardId| {
+        let dir = broker.shard_dirs.get().and_then(|dirs| dirs.get(&shard));
+        image.class_of(shard) == Some(class)
+            && (class != StorageClass::Disk || dir.is_none_or(|dir| dir == name))
+    };
     let mut topics = Vec::new();
     for topic in image.topics() {
         let wanted = asked.map(|asked| asked.get(topic.name.as_str()));
@@ -88,11 +94,11 @@ fn topics<'a>(
                 offset_lag,
                 is_future_key,
             };
-            if image.class_of(partition.shard) == Some(class) {
+            if is_here(partition.shard) {
                 partitions.push(told(present.bytes(), 0, false));
             }
             // Kafka's word for what moves to another directory is future.
-            if let Some(one) = image.move_of(id).filter(|one| image.class_of(one.to) == Some(class)) {
+            if let Some(one) = image.move_of(id).filter(|one| is_here(one.to)) {
                 let (marks, future) = (present.watermarks(), view(one.to));
                 let copied = future.as_ref().map_or(marks.log_start, |view| view.watermarks().high_watermark);
                 let bytes = future.map_or(0, |view| view.bytes());

@@ -46,6 +46,11 @@ impl Site {
         timeout(LIMIT, start).await.expect("the directories are released")
     }
 
+    async fn check_refused(&self, settings: &str, expected: &str) {
+        let Err(why) = self.start(settings).await else { panic!("it starts with {settings}") };
+        assert!(why.contains(expected), "{why}");
+    }
+
     /// The numbers of the shards in a data directory.
     fn shards(&self, directory: &str) -> Vec<u32> {
         let entries = fs::read_dir(self.0.file(directory)).unwrap();
@@ -118,4 +123,79 @@ async fn small_machines_and_level_one_keep_one_shard() {
         Box::pin(site.start(settings).await.unwrap().stop()).await;
         assert_eq!(site.shards("a"), expected, "{settings}");
     }
+}
+
+const TWO: &str = "store=file:@/a,file:@/b";
+
+#[tokio::test]
+async fn partitions_spread_over_two_directories() {
+    let site = Site(TempDir::new());
+    for is_first in [true, false] {
+        let broker = site.start(&format!("{TWO} klamm.shards.per.broker=4")).await.unwrap();
+        let client = broker.client();
+        if is_first {
+            Box::pin(write(&client)).await;
+        }
+        Box::pin(check_written(&client)).await;
+        let places = client.places(Some(TOPIC)).await.unwrap();
+        let partitions = |directory: &str| -> Vec<i32> {
+            let inside = places.iter().filter(|place| place.name.ends_with(directory));
+            inside.map(|place| place.partition).collect()
+        };
+        assert_eq!([partitions("/a"), partitions("/b")], [[0, 2, 4, 6], [1, 3, 5, 7]]);
+        drop(client);
+        Box::pin(broker.stop()).await;
+        assert_eq!((site.shards("a"), site.shards("b")), (vec![0, 1, 3, 5], vec![4, 6]));
+    }
+}
+
+#[tokio::test]
+async fn a_missing_directory_is_refused_until_its_shards_are_back() {
+    let site = Site(TempDir::new());
+    let rename = |from: &str, to: &str| fs::rename(site.0.file(from), site.0.file(to)).unwrap();
+    Box::pin(site.start("").await.unwrap().stop()).await;
+    let broker = site.start(TWO).await.unwrap();
+    Box::pin(write(&broker.client())).await;
+    Box::pin(broker.stop()).await;
+    assert_eq!(site.shards("b"), [4], "a directory that is added gets a shard");
+
+    rename("b", "unmounted");
+    site.check_refused(TWO, "shard-0004 is in none of the data directories").await;
+    assert!(site.shards("b").is_empty());
+    site.check_refused("", "shard-0004").await;
+
+    rename("unmounted/shard-0004", "a/shard-0004");
+    fs::create_dir(site.0.file("b/shard-0004")).unwrap();
+    site.check_refused(TWO, "are the same shard").await;
+    let broker = site.start("").await.unwrap();
+    Box::pin(check_written(&broker.client())).await;
+    Box::pin(broker.stop()).await;
+}
+
+#[tokio::test]
+async fn two_directories_need_level_two() {
+    let site = Site(TempDir::new());
+    site.check_refused(&format!("{TWO} klamm.format.level.initial=1"), "needs format level 2").await;
+    Box::pin(site.start("klamm.format.level.initial=1").await.unwrap().stop()).await;
+    site.check_refused(TWO, "needs format level 2").await;
+    assert_eq!(site.shards("a"), [0, 1, 3]);
+}
+
+#[tokio::test]
+async fn salvage_finds_shards_in_all_directories() {
+    let site = Site(TempDir::new());
+    let broker = site.start(TWO).await.unwrap();
+    Box::pin(write(&broker.client())).await;
+    Box::pin(check_written(&broker.client())).await;
+    Box::pin(broker.stop()).await;
+    let (config, env) = (site.config(TWO), Env::os());
+    let salvage = async {
+        loop {
+            match Box::pin(klamm::recovery::salvage(&config, &env)).await {
+                Err(error) if error.to_string().contains("in use") => sleep(Duration::from_millis(10)).await,
+                planned => return planned.unwrap().map(|repair| repair.report().to_string()),
+            }
+        }
+    };
+    assert_eq!(timeout(LIMIT, salvage).await.expect("the directories are released"), None);
 }

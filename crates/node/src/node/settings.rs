@@ -13,7 +13,7 @@ use klamm_net::Limits;
 use super::error::StartError;
 use crate::{
     config::{Config, ConfigError, Door},
-    stores::{Stores, shard_count},
+    stores::{Stores, level_up_to, shard_count},
 };
 
 /// What the settings are derived from.
@@ -68,7 +68,7 @@ impl Starting<'_> {
             rack: Some(config.broker_rack.clone()).filter(|rack| !rack.is_empty()),
             peer_listen,
             version: version_with_levels(env!("CARGO_PKG_VERSION"), FormatLevel::FIRST..=level_max),
-            initial_format_level: level_up_to(config.klamm_format_level_initial, level_max),
+            initial_format_level: self.stores.initial_level,
             classes,
             file_bytes: config.klamm_journal_file_bytes,
             tail_bytes: config.klamm_tail_bytes,
@@ -136,11 +136,6 @@ impl Starting<'_> {
             ..Limits::default()
         }
     }
-}
-
-/// A configured format level, or else `max`. A program may have put any number into its [`Config`].
-fn level_up_to(configured: Option<i64>, max: FormatLevel) -> FormatLevel {
-    configured.map_or(max, |level| FormatLevel(level.clamp(FormatLevel::FIRST.0.into(), max.0.into()) as i16))
 }
 
 /// A listener as the broker knows it. It offers OAUTHBEARER only if tokens can be checked.

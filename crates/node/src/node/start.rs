@@ -124,6 +124,7 @@ impl Klamm {
             klamm_member::StartError::Shard { shard, why } => start.failed(shard, why),
             klamm_member::StartError::Store(why) => StoreError::Refused(why).into(),
         })?;
+        broker.set_shard_dirs(stores.shard_dirs());
 
         if let Some((user, password)) = config.sasl_first_user.split_once(':') {
             broker.add_first_user(user, password).await;
@@ -181,8 +182,8 @@ impl Klamm {
             http.serve(watched);
         }
         let (weak_server, weak_broker) = (Arc::downgrade(&server), Arc::downgrade(&broker));
-        let folder = stores.plan.folder();
-        let watch = Watch::start(env.clone(), folder, weak_server, weak_broker, seen);
+        let folders = stores.plan.folder().into_iter().chain(stores.plan.log_folders().into_iter().skip(1));
+        let watch = Watch::start(env.clone(), folders.collect(), weak_server, weak_broker, seen);
         let failure = stores.failure();
         Ok(Self {
             env,

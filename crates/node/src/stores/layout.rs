@@ -5,17 +5,17 @@
 //! folder, `identity`, the log's first file, `values/`. Until shard 0 exists, its folder has the empty file [`FIRST_START`].
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     io::ErrorKind,
     path::{Path, PathBuf},
 };
 
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::{Disk, OpenMode};
-use klamm_model::{Epoch, ShardId};
+use klamm_model::{Epoch, ShardId, StorageClass};
 use klamm_store_file::{DataFolder, FolderError};
 
-use super::{Place, Plan, REPLICAS, StoreError};
+use super::{Place, Plan, REPLICAS, StoreError, shard_folders::ShardFolders};
 
 /// Names by which the data folders of other programs are recognised.
 const SIGNATURES: &[(&str, &[&str])] = &[
@@ -75,6 +75,18 @@ enum LayoutError {
         shard.display()
     )]
     Orphan { shard: PathBuf, meta: String },
+    #[error(
+        "shard-{:04} is in none of the data directories {folders}, although the metadata says that it holds partitions; mount its disk and \
+         name its directory, or restore all stores from a backup; to go on without it, run `klamm storage salvage`",
+        shard.0
+    )]
+    Nowhere { shard: ShardId, folders: String },
+    #[error(
+        "{} and {} are the same shard; move the outdated one away, or leave out the directory of another broker",
+        first.display(),
+        second.display()
+    )]
+    Duplicate { first: PathBuf, second: PathBuf },
     #[error("`{command}` was interrupted in {}; run it again", folder.display())]
     Unfinished { folder: PathBuf, command: &'static str },
 }
@@ -150,34 +162,74 @@ pub(super) async fn end_first_start(disk: &dyn Disk, plan: &Plan) -> Result<(), 
     })?)
 }
 
+/// Finds the shards with partitions in the folders of records.
+pub(super) async fn find_shards(
+    disk: &dyn Disk,
+    plan: &Plan,
+    cluster: &Cluster,
+) -> Result<ShardFolders, StoreError> {
+    let (folders, mut shards) = (plan.log_folders(), BTreeMap::<ShardId, usize>::new());
+    for (index, folder) in folders.iter().enumerate() {
+        for name in list(disk, folder).await? {
+            let Some(id) = shard_of(&name) else { continue };
+            if let Some(other) = shards.insert(id, index).filter(|other| *other != index) {
+                let (first, second) = (DataFolder::shard_in(&folders[other], id), folder.join(name));
+                return Err(LayoutError::Duplicate { first, second }.into());
+            }
+        }
+    }
+    shards.retain(|id, _| cluster.class_of(*id) == Some(StorageClass::Disk) || is_unknown(cluster, *id));
+    Ok(ShardFolders::new(folders, shards))
+}
+
+/// A salvage may leave an empty shard that the metadata does not know. It is used again when a shard gets its number.
+fn is_unknown(cluster: &Cluster, shard: ShardId) -> bool {
+    shard != ShardId::CLUSTER && cluster.shard(shard).is_none()
+}
+
 /// Checks that the folders have every shard that was served from them, and no shards of lost metadata.
-pub(super) async fn check_shards(disk: &dyn Disk, plan: &Plan, cluster: &Cluster) -> Result<(), StoreError> {
+pub(super) async fn check_shards(
+    disk: &dyn Disk,
+    plan: &Plan,
+    cluster: &Cluster,
+    found: &ShardFolders,
+) -> Result<(), StoreError> {
+    let folders = plan.log_folders();
     let shards: Vec<_> = cluster.shards().collect();
     // An interrupted start resets the epochs. Partitions prove that an earlier start was complete.
     let has_partitions = shards.iter().any(|(_, shard)| shard.partitions > 0);
     for (id, shard) in &shards {
         let was_served = shard.epoch > Epoch(0);
-        let (place, is_needed, holds) = match shard.role {
-            ShardRole::Groups => (Some(&plan.meta), was_served || has_partitions, "consumer groups"),
+        let (folder, is_needed, holds) = match shard.role {
+            ShardRole::Groups => (folder_of(&plan.meta), was_served || has_partitions, "consumer groups"),
+            ShardRole::Partitions(StorageClass::Disk) if folders.len() > 1 => {
+                let is_needed = shard.partitions > 0 || was_served;
+                if is_needed && found.get(*id).is_none() {
+                    let names: Vec<_> = folders.iter().map(|folder| folder.display().to_string()).collect();
+                    return Err(LayoutError::Nowhere { shard: *id, folders: names.join(" and ") }.into());
+                }
+                (found.get(*id), is_needed, "partitions")
+            }
             ShardRole::Partitions(class) => {
                 // A separate folder of records may be exchanged once it has no partitions.
                 let place = plan.log(class);
-                (place, shard.partitions > 0 || was_served && place == Some(&plan.meta), "partitions")
+                (
+                    place.and_then(folder_of),
+                    shard.partitions > 0 || was_served && place == Some(&plan.meta),
+                    "partitions",
+                )
             }
         };
-        if let (true, Some(folder)) = (is_needed, place.and_then(folder_of)) {
+        if let (true, Some(folder)) = (is_needed, folder) {
             let evidence = format!("the metadata says that it holds {holds}");
             require_journal(disk, &DataFolder::shard_in(folder, *id), evidence, RESTORE).await?;
         }
     }
     if shards.is_empty()
-        && let Some(folder) = plan.logs.iter().find_map(folder_of)
+        && let Some((id, folder)) = found.iter().next()
     {
-        let names = list(disk, folder).await?;
-        if let Some(name) = names.iter().find(|name| shard_of(name).is_some_and(|id| id != ShardId::CLUSTER))
-        {
-            return Err(LayoutError::Orphan { shard: folder.join(name), meta: plan.meta.to_string() }.into());
-        }
+        let shard = DataFolder::shard_in(folder, id);
+        return Err(LayoutError::Orphan { shard, meta: plan.meta.to_string() }.into());
     }
     Ok(())
 }

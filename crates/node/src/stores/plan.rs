@@ -1,7 +1,7 @@
 //! Decides from the configuration which store keeps what. Pure.
 //!
 //! *meta* keeps the cluster's topics and the consumer groups. *log* keeps records: there is one store for each
-//! storage class, and topics that do not choose a class use the first one. *index* keeps snapshots and the indexes of
+//! storage class, or several folders, and topics that do not choose a class use the first one. *index* keeps snapshots and the indexes of
 //! segments.
 
 use std::{
@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use klamm_model::StorageClass;
+use klamm_model::{FormatLevel, StorageClass};
 
 use super::replication::Replication;
 use crate::Config;
@@ -30,7 +30,7 @@ pub(crate) enum Place {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) meta: Place,
-    /// Not empty; each of another class.
+    /// Not empty; each of another class, except for folders.
     pub(crate) logs: Vec<Place>,
     pub(crate) index: Place,
     /// The brokers that keep something on their own disks.
@@ -259,6 +259,15 @@ impl Plan {
         plan.check().map(|()| plan)
     }
 
+    /// Refuses what a release of this format level could not open.
+    pub(super) fn check_level(&self, level: FormatLevel) -> Result<(), PlanError> {
+        if self.log_folders().len() < 2 {
+            return Ok(());
+        }
+        let allowed = level.require(FormatLevel::SCALE_OUT, "a second data directory for records");
+        allowed.map_err(|error| PlanError(error.to_string()))
+    }
+
     fn check(&self) -> Result<(), PlanError> {
         let refuse = |why: String| Err(PlanError(why));
         for place in self.logs.iter().chain([&self.meta]) {
@@ -268,8 +277,13 @@ impl Plan {
                 ));
             }
         }
+        let mut folders = BTreeSet::new();
+        if let Some(twice) = self.log_folders().into_iter().find(|folder| !folders.insert(folder.clone())) {
+            return refuse(format!("store.log names {} twice; keep one of them", twice.display()));
+        }
         let mut classes = BTreeSet::new();
-        if let Some(twice) = self.logs.iter().find(|log| !classes.insert(log.class())) {
+        let is_twice = |log: &&Place| log.class() != StorageClass::Disk && !classes.insert(log.class());
+        if let Some(twice) = self.logs.iter().find(is_twice) {
             let class = twice.class().name();
             return refuse(format!("store.log names two stores for storage class {class}; keep one of them"));
         }
@@ -289,7 +303,9 @@ impl Plan {
 
     /// The storage classes that topics can have; the first is that of topics that do not choose.
     pub(crate) fn classes(&self) -> Vec<StorageClass> {
-        let mut classes: Vec<_> = self.logs.iter().map(Place::class).collect();
+        let mut seen = BTreeSet::new();
+        let mut classes: Vec<_> =
+            self.logs.iter().map(Place::class).filter(|class| seen.insert(*class)).collect();
         // Memory is always there.
         if !classes.contains(&StorageClass::Memory) {
             classes.push(StorageClass::Memory);
@@ -319,10 +335,19 @@ impl Plan {
         places.filter_map(url).collect()
     }
 
-    /// The store of each storage class, for people.
+    /// The stores of each storage class, for people.
     pub(crate) fn log_dirs(&self) -> Vec<(StorageClass, String)> {
-        let place = |class| Some((class, self.log(class)?.to_string()));
-        self.classes().into_iter().filter_map(place).collect()
+        let memory = (!self.logs.contains(&Place::Memory)).then_some(&Place::Memory);
+        self.logs.iter().chain(memory).map(|log| (log.class(), log.to_string())).collect()
+    }
+
+    /// The folders of the storage class `disk`.
+    pub(crate) fn log_folders(&self) -> Vec<PathBuf> {
+        let folder = |log: &Place| match log {
+            Place::Folder(folder) => Some(folder.clone()),
+            Place::Remote(..) | Place::Memory => None,
+        };
+        self.logs.iter().filter_map(folder).collect()
     }
 
     /// A folder on this machine, if one keeps something.
@@ -334,7 +359,7 @@ impl Plan {
         self.cluster.as_ref().map(|cluster| cluster.folder.clone()).or(named)
     }
 
-    /// The store of a storage class.
+    /// The store of a storage class; of several folders, the first.
     pub(crate) fn log(&self, class: StorageClass) -> Option<&Place> {
         let memory = (class == StorageClass::Memory).then_some(&Place::Memory);
         self.logs.iter().find(|log| log.class() == class).or(memory)
@@ -386,6 +411,8 @@ mod tests {
             (("postgres://u:secret@h/d?sslkey=x", "", "", ""), "postgres://u@h/d"),
             (("s3://b", "", "s3://b,file:d", ""), "meta s3://b, log s3://b and d, index s3://b"),
             (("", "", "s3://b, gs://c", ""), "refused: store.log names two stores for storage class object"),
+            (("file:a,file:b", "", "", ""), "meta a, log a and b, index a"),
+            (("file:a,file:a/", "", "", ""), "refused: store.log names a/ twice"),
             (("s3://b", "memory:", "", ""), "refused: store.meta is in memory"),
             (("s3://b", "", "", "memory:"), "refused: store.index is in memory"),
             (("", "file:a,file:b", "", ""), "refused: store.meta takes one store"),

@@ -110,7 +110,7 @@ async fn an_interrupted_salvage_is_finished_by_the_next_run() {
         let temp = TempDir::fast();
         let data = temp.path();
         let damaged = write_damaged(&*env.disk, data).await;
-        let layout = Layout { meta: data.to_owned(), log: Some(data.to_owned()), classes: CLASSES.to_vec() };
+        let layout = Layout { meta: data.to_owned(), logs: vec![data.to_owned()], classes: CLASSES.to_vec() };
         let disk = Arc::new(Failing { disk: OsDisk::default(), left: AtomicI64::new(changes) });
         let failing = Env { disk, ..env.clone() };
         let repair = Box::pin(salvage(&failing, &layout)).await.unwrap().expect("it is damaged");
