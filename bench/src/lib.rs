@@ -3,6 +3,7 @@
 //! - `batch` builds batches, and `request` builds frames around them.
 //! - `node` is a broker in memory without sockets.
 //! - `client` is one connection, and `raw` is a load over several connections.
+//! - `controller` is the controller of a large, simulated cluster.
 //! - `floor` is the server that only moves bytes.
 //! - `cpu` reads the resources that a process has used.
 //! - `outcome` is the format in which a load reports its result.
@@ -12,6 +13,7 @@
 
 pub mod batch;
 pub mod client;
+pub mod controller;
 pub mod cpu;
 pub mod distance;
 pub mod floor;

@@ -11,6 +11,7 @@ mod remote;
 use std::{io, process::ExitCode};
 
 use clap::{Parser, Subcommand};
+use klamm_bench::controller::{self, Size, Step};
 
 /// Benchmarks of whole servers. (The hot paths have `cargo bench`; see bench/README.md.)
 #[derive(Parser)]
@@ -27,6 +28,8 @@ enum What {
     Compression(compare::compression::Args),
     /// Measures a broker over remote stores, beside the same work without a broker.
     Remote(remote::Args),
+    /// Measures the controller of a simulated cluster: by default 100 brokers with 1,000,000 partitions.
+    Controller(Size),
 }
 
 fn main() -> io::Result<ExitCode> {
@@ -34,5 +37,16 @@ fn main() -> io::Result<ExitCode> {
         What::Compare(args) => compare::run(&args),
         What::Compression(args) => compare::compression::run(&args),
         What::Remote(args) => remote::run(&args),
+        What::Controller(size) => measure_controller(size),
     }
+}
+
+fn measure_controller(size: Size) -> io::Result<ExitCode> {
+    println!("| step | ms | resident MB | result |\n|---|---|---|---|");
+    let print = |Step { name, took, resident_bytes, result }: Step| {
+        println!("| {name} | {:.2} | {} | {result} |", took.as_secs_f64() * 1e3, resident_bytes / 1_000_000);
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(Box::pin(controller::run(size, print)));
+    Ok(ExitCode::SUCCESS)
 }

@@ -120,6 +120,20 @@ pub async fn node(partitions: i32) -> Node {
     node
 }
 
+/// Broker 1, which knows this state of a cluster and serves no shard.
+pub fn observer(cluster: Arc<Cluster>) -> Node {
+    let (image, _) = Image::<Cluster>::new();
+    image.publish(cluster);
+    let broker = Broker::new(
+        broker_config(),
+        Tunables::default(),
+        Env::os(),
+        Arc::new(AllowClients),
+        Parts::new(image),
+    );
+    Node { broker: Arc::new(broker), stores: BTreeMap::new() }
+}
+
 /// Sends a frame and gives the answer's segments.
 ///
 /// # Panics

@@ -1,4 +1,5 @@
-//! What the hot paths copy, and how they wait.
+//! What the hot paths copy, how they wait, and the simulated controller.
 
+mod controller;
 mod copies;
 mod waiting;
