@@ -329,6 +329,7 @@ impl Sandbox {
         sandbox.set("KLAMM_LISTEN", "127.0.0.1:0");
         sandbox.set("KLAMM_BOOTSTRAP", "127.0.0.1:0");
         sandbox.set("KLAMM_HTTP", "");
+        sandbox.set("TOKIO_WORKER_THREADS", "2");
         sandbox.set("KLAMM_GROUP_INITIAL_REBALANCE_DELAY_MS", "0");
         for name in ["HTTP", "PEER_1", "PEER_2", "PEER_3", "PEER_4"] {
             sandbox.set(name, &format!("127.0.0.1:{}", free_port()));

@@ -14,6 +14,7 @@ mod frozen;
 mod help;
 mod log;
 mod recovery;
+mod shards;
 mod stores;
 mod upgrading;
 
