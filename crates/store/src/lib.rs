@@ -7,6 +7,7 @@
 //! - [`Carrier`] is the logic of the journal over any driver, by the rules of `docs/adr/0002`.
 //! - [`acquire`] takes over a shard for a new owner.
 //! - [`Segments`] and [`Snapshots`] hold what checkpoints need. [`Merge`] rewrites segments.
+//! - [`ExtentList`] keeps extents in memory, compressed.
 //! - [`memory`] implements all of this in memory.
 //! - [`suite`] contains the tests that every carrier must pass.
 
@@ -19,6 +20,7 @@ mod carrier;
 mod chain;
 mod driver;
 pub mod entry;
+mod extent_list;
 mod head;
 pub mod index;
 mod journal;
@@ -41,6 +43,7 @@ pub use driver::{
     Driver, DriverError, Listing, Name, PutError, Small, Value, Written, flatten, slice, value_bytes,
 };
 pub use entry::{Entry, EntryHash, EntryKind, Header, Key, Nonce};
+pub use extent_list::{ExtentIter, ExtentList};
 pub use head::Head;
 pub use journal::{AppendError, Journal, ReadError, Tail, TrimError};
 pub use merge::{BatchCheck, Merge, MergeSink, Rewrite};

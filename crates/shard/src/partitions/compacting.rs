@@ -64,7 +64,8 @@ impl CompactionPlan {
             let next = self.changed.partition_point(|offsets| offsets.end <= extent.base_offset);
             self.changed.get(next).is_some_and(|offsets| offsets.start <= extent.last_offset)
         };
-        view.state.lock().extents.iter().find(|(id, extent)| id.first >= at && changes(extent)).copied()
+        let state = view.state.lock();
+        state.extents.iter_from_slot(at).find(|(_, extent)| changes(extent))
     }
 }
 
@@ -112,25 +113,20 @@ impl PartitionView {
     /// How much there is to compact.
     pub fn dirt(&self) -> Dirt {
         let state = self.state.lock();
+        let clean_bytes = state.extents.bytes_before(state.compacted);
         let mut dirt = Dirt {
             compacted: state.compacted,
             sealed_end: state
                 .open
                 .front()
                 .map_or(state.high_watermark, |batch| batch.base_offset.max(state.log_start)),
-            clean_bytes: 0,
-            dirty_bytes: 0,
-            dirty_since_ms: None,
+            clean_bytes,
+            dirty_bytes: state.extents.bytes() - clean_bytes,
+            dirty_since_ms: state
+                .extents
+                .iter_from_offset(state.compacted)
+                .find_map(|(_, extent)| extent.age_from_ms),
         };
-        for (_, extent) in &state.extents {
-            match extent.last_offset < state.compacted {
-                true => dirt.clean_bytes += extent.bytes,
-                false => {
-                    dirt.dirty_bytes += extent.bytes;
-                    dirt.dirty_since_ms = dirt.dirty_since_ms.or(extent.age_from_ms);
-                }
-            }
-        }
         let unsealed = state.open.get(state.open_from(state.compacted));
         dirt.dirty_since_ms = dirt.dirty_since_ms.or(unsealed.and_then(|batch| batch.time.age_from_ms()));
         dirt
@@ -158,9 +154,9 @@ impl Partitions {
         view: &PartitionView,
         rules: Arc<Compaction>,
     ) -> Result<CompactionPlan, ReadError> {
-        let extents: Vec<_> = view.state.lock().extents.iter().map(|(_, extent)| *extent).collect();
+        let extents = view.state.lock().extents.clone();
         let mut changed = Vec::new();
-        for extent in extents {
+        for (_, extent) in extents.iter() {
             let end = rules.until().min(extent.last_offset + 1);
             let mut at = extent.base_offset.max(view.watermarks().log_start);
             while at < end {

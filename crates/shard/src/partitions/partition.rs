@@ -96,7 +96,7 @@ impl PartitionView {
     pub fn bytes(&self) -> u64 {
         let state = self.state.lock();
         let open = state.open.iter().rev().take_while(|batch| batch.last_offset >= state.log_start);
-        let sealed = state.extents.iter().map(|(_, extent)| extent.bytes).sum::<u64>();
+        let sealed = state.extents.bytes();
         open.map(|batch| u64::from(batch.bytes)).sum::<u64>() + sealed.saturating_sub(state.below_bytes())
     }
 
@@ -115,9 +115,14 @@ impl PartitionView {
                 return bytes;
             }
         }
-        let extents = state.extents.iter().rev().skip_while(|(_, extent)| extent.base_offset >= end);
-        for (_, extent) in extents.take_while(|(_, extent)| extent.last_offset >= from) {
+        for (_, extent) in state.extents.iter_from_offset(from) {
+            if extent.base_offset >= end {
+                break;
+            }
             bytes += extent.bytes;
+            if bytes >= enough {
+                break;
+            }
         }
         bytes
     }

@@ -3,13 +3,17 @@
 
 use bytes::Bytes;
 use klamm_model::{Epoch, Offset, PartitionId};
+use klamm_partition::Layer;
 use klamm_records::{
     BatchBuilder, Compression, DecompressCap, Limits, TimestampOffset, first_at_or_after, max_timestamp,
     single, validate,
 };
-use klamm_store::{BatchAt, Extent, SegmentError, SegmentId, Value, flatten};
+use klamm_store::{BatchAt, Extent, ExtentList, SegmentError, SegmentId, Value, flatten};
 
-use super::{PartitionView, Partitions, state::Source};
+use super::{
+    PartitionView, Partitions,
+    state::{Source, is_cut},
+};
 use crate::Served;
 
 /// How often a read is begun again because a file was sealed or trimmed under it.
@@ -257,57 +261,74 @@ impl Partitions {
         query: TimestampQuery,
         from: Offset,
     ) -> Result<Result<Option<Offset>, ReadError>, SegmentError> {
-        let (extents, open) = {
+        let (extents, layers, open) = {
             let state = view.state.lock();
             if state.dropped {
                 return Ok(Err(ReadError::Dropped));
             }
-            let extents = state.extents.iter().filter(|(_, extent)| extent.last_offset >= from);
-            let extents = extents.map(|(id, extent)| (*id, *extent, state.is_cut(extent)));
-            let open = state.open.iter().filter(|batch| batch.last_offset >= from);
-            (extents.collect::<Vec<_>>(), open.copied().collect::<Vec<_>>())
+            let open = state.open.range(state.open_from(from)..);
+            (state.extents.clone(), state.layers.clone(), open.copied().collect::<Vec<_>>())
         };
-        // Of an extent that does not count as a whole, the batches are looked at one by one.
-        let mut sealed = Vec::with_capacity(extents.len());
-        for (id, extent, is_cut) in extents {
-            let batches = if is_cut || extent.base_offset < from {
-                let mut batches = self.index(id, &extent).await?;
-                batches.retain(|batch| batch.last_offset >= from);
-                Some(batches)
-            } else {
-                None
-            };
-            sealed.push((id, extent, batches));
-        }
-        let latest = |batches: &[BatchAt]| batches.iter().map(|batch| batch.time.max_timestamp()).max();
         let time = match query {
             TimestampQuery::AtOrAfter(time) => time,
             TimestampQuery::Max => {
-                let sealed = sealed.iter().filter_map(|(_, extent, batches)| match batches {
-                    Some(batches) => latest(batches),
-                    None => Some(extent.max_timestamp),
-                });
-                match sealed.chain(latest(&open)).max() {
-                    Some(time) => time,
-                    None => return Ok(Ok(None)),
-                }
+                let sealed = self.max_sealed_timestamp(&extents, &layers, from).await?;
+                let Some(time) = sealed.max(latest(&open)) else { return Ok(Ok(None)) };
+                time
             }
         };
-        let first = |batches: &[BatchAt]| {
-            batches.iter().find(|batch| batch.time.max_timestamp() >= time).map(|batch| batch.base_offset)
-        };
-        for (id, extent, batches) in sealed {
-            let batches = match batches {
-                Some(batches) => batches,
-                None if extent.max_timestamp < time => continue,
-                None => self.index(id, &extent).await?,
-            };
-            if let Some(found) = first(&batches) {
+        let mut next = from;
+        while let Some((id, extent)) = extents.find_timestamp(next, time) {
+            let mut batches = self.index(id, &extent).await?;
+            if is_cut(&layers, &extent) || extent.base_offset < from {
+                batches.retain(|batch| batch.last_offset >= from);
+            }
+            if let Some(found) = first_reaching(&batches, time) {
                 return Ok(Ok(Some(found)));
             }
+            next = extent.last_offset + 1;
         }
-        Ok(Ok(first(&open)))
+        Ok(Ok(first_reaching(&open, time)))
     }
+
+    /// The largest timestamp of a partition's sealed batches from an offset on.
+    async fn max_sealed_timestamp(
+        &self,
+        extents: &ExtentList,
+        layers: &[Layer],
+        from: Offset,
+    ) -> Result<Option<i64>, SegmentError> {
+        let (mut max, mut next) = (None, from);
+        for (id, extent) in partial_extents(extents, layers, from) {
+            let mut batches = self.index(id, &extent).await?;
+            batches.retain(|batch| batch.last_offset >= from);
+            max = extents.max_timestamp(next..extent.last_offset).max(latest(&batches)).max(max);
+            next = extent.last_offset + 1;
+        }
+        Ok(extents.max_timestamp(next..Offset::MAX).max(max))
+    }
+}
+
+/// The extents from an offset on whose largest timestamp may be that of a batch which does not count, in order: the one that begins
+/// before the offset, and those in which a layer ends.
+fn partial_extents(extents: &ExtentList, layers: &[Layer], from: Offset) -> Vec<(SegmentId, Extent)> {
+    let ends = layers.iter().filter(|layer| layer.end > from).map(|layer| layer.end - 1);
+    let mut partial: Vec<_> = std::iter::once(from)
+        .chain(ends)
+        .filter_map(|offset| extents.iter_from_offset(offset).next())
+        .filter(|(_, extent)| extent.base_offset < from || is_cut(layers, extent))
+        .collect();
+    partial.dedup();
+    partial
+}
+
+fn latest(batches: &[BatchAt]) -> Option<i64> {
+    batches.iter().map(|batch| batch.time.max_timestamp()).max()
+}
+
+/// The base offset of the first batch whose largest timestamp is at least `time`.
+fn first_reaching(batches: &[BatchAt], time: i64) -> Option<Offset> {
+    batches.iter().find(|batch| batch.time.max_timestamp() >= time).map(|batch| batch.base_offset)
 }
 
 /// The batches of the tail that fit.

@@ -15,7 +15,10 @@
 use klamm_model::Offset;
 use klamm_store::{BatchAt, Extent, Keep, SegmentError, SegmentId};
 
-use super::{PartitionView, Partitions, ReadError, state::Edge};
+use super::{
+    PartitionView, Partitions, ReadError,
+    state::{Edge, is_cut},
+};
 
 /// Batches in a row: one, or an extent.
 #[derive(Debug, Clone, Copy)]
@@ -89,7 +92,7 @@ impl Partitions {
     /// change of the log's start.
     pub async fn kept_from(&self, view: &PartitionView, keep: &Keep) -> Result<Offset, ReadError> {
         let Some(first) = self.first_batch(view).await? else { return self.past_gap(view).await };
-        let (mut prefix, extents, open) = {
+        let (mut prefix, extents, layers, open) = {
             let state = view.state.lock();
             if (state.log_start, state.first_segment()) != (first.log_start, first.segment) {
                 return Ok(state.log_start); // it changed meanwhile: another time
@@ -97,7 +100,7 @@ impl Partitions {
             let open = state.open.range(state.open_from(state.log_start)..);
             let rest_bytes = match keep.bytes {
                 Some(_) => {
-                    let sealed = state.extents.iter().map(|(_, extent)| extent.bytes).sum::<u64>();
+                    let sealed = state.extents.bytes();
                     let open = open.clone().map(|batch| u64::from(batch.bytes)).sum::<u64>();
                     (sealed + open).saturating_sub(first.below_bytes)
                 }
@@ -107,12 +110,11 @@ impl Partitions {
             if prefix.judge(&Row::from(&first.first)) == Verdict::Stays {
                 return Ok(state.log_start);
             }
-            let extents = state.extents.iter().map(|(id, extent)| (*id, *extent, state.is_cut(extent)));
-            (prefix, extents.collect::<Vec<_>>(), open.copied().collect::<Vec<_>>())
+            (prefix, state.extents.clone(), state.layers.clone(), open.copied().collect::<Vec<_>>())
         };
-        for (id, extent, is_cut) in extents {
+        for (id, extent) in extents.iter() {
             // Where a part of it is another's, or lies below the log's start, its sums tell too much.
-            let whole = extent.base_offset >= first.log_start && !is_cut;
+            let whole = extent.base_offset >= first.log_start && !is_cut(&layers, &extent);
             if whole && prefix.judge(&Row::from(&extent)) == Verdict::Goes {
                 prefix.take(&Row::from(&extent));
                 continue;
@@ -137,7 +139,7 @@ impl Partitions {
     async fn past_gap(&self, view: &PartitionView) -> Result<Offset, ReadError> {
         let (log_start, front) = {
             let state = view.state.lock();
-            (state.log_start, state.extents.front().copied().filter(|(_, extent)| state.is_cut(extent)))
+            (state.log_start, state.extents.first().filter(|(_, extent)| state.is_cut(extent)))
         };
         let Some((id, extent)) = front else { return Ok(log_start) };
         let batches = self.index_if_there(id, &extent).await?;
@@ -153,12 +155,12 @@ impl Partitions {
             if let Some(edge) = state.known_edge() {
                 return Ok(Some(edge));
             }
-            let Some(front) = state.extents.front() else {
+            let Some(front) = state.extents.first() else {
                 let first = state.open.get(state.open_from(log_start));
                 let edge = |first: &BatchAt| Edge { log_start, segment: None, first: *first, below_bytes: 0 };
                 return Ok(first.map(edge));
             };
-            (log_start, *front)
+            (log_start, front)
         };
         let Some(batches) = self.index_if_there(id, &extent).await? else { return Ok(None) };
         let below = batches.partition_point(|batch| batch.last_offset < log_start);

@@ -4,11 +4,14 @@
 //! those of `open`, are contiguous up to the high watermark. `tail` holds the newest batches of `open` and `extents`, if
 //! they are in memory.
 
-use std::{collections::VecDeque, ops::Range};
+use std::{
+    collections::VecDeque,
+    ops::{Range, RangeInclusive},
+};
 
 use klamm_model::{Epoch, Offset, PartitionId, Slot};
 use klamm_partition::{EpochStart, Layer, Phase, StoredBatch, Transactions, epochs};
-use klamm_store::{BatchAt, Extent, Place, SegmentId};
+use klamm_store::{BatchAt, Extent, ExtentList, Place, SegmentId};
 
 use super::held::Load;
 use crate::Served;
@@ -40,7 +43,7 @@ pub(super) struct State {
     /// All batches that are not sealed.
     pub(super) open: VecDeque<BatchAt>,
     /// The sealed ones, by segment.
-    pub(super) extents: VecDeque<(SegmentId, Extent)>,
+    pub(super) extents: ExtentList,
     /// What retention found at the log's start.
     pub(super) edge: Option<Edge>,
     /// The topic was deleted.
@@ -74,6 +77,22 @@ pub(super) enum Source {
     Sealed(SegmentId, Extent),
 }
 
+/// [`State::is_cut`] for a partition with these layers.
+pub(super) fn is_cut(layers: &[Layer], extent: &Extent) -> bool {
+    layers.iter().any(|layer| layer.end == extent.last_offset + 1)
+}
+
+/// The slots in which these segments, which are neighbours, begin; and so does what they were merged into.
+fn slots_of(segments: &[SegmentId]) -> RangeInclusive<Slot> {
+    segments[0].first..=segments[segments.len() - 1].first
+}
+
+/// The numbers of the extents within [`slots_of`] these segments.
+fn extents_in(extents: &[(SegmentId, Extent)], segments: &[SegmentId]) -> Range<usize> {
+    let (first, last) = slots_of(segments).into_inner();
+    extents.partition_point(|(id, _)| id.first < first)..extents.partition_point(|(id, _)| id.first <= last)
+}
+
 impl State {
     /// A partition without records, which begins at an offset.
     pub(super) fn new(start: Offset, layers: Vec<Layer>) -> Self {
@@ -88,7 +107,7 @@ impl State {
             layers,
             tail: VecDeque::new(),
             open: VecDeque::new(),
-            extents: VecDeque::new(),
+            extents: ExtentList::default(),
             edge: None,
             dropped: false,
         }
@@ -117,7 +136,7 @@ impl State {
         fork.transactions = self.transactions.before(end);
         let open = self.open.range(self.open_from(fork.log_start)..);
         fork.open = open.copied().take_while(|batch| batch.base_offset < end).collect();
-        let extents = self.extents.iter().filter_map(|(id, extent)| Some((*id, fork.part(*extent)?)));
+        let extents = self.extents.iter().filter_map(|(id, extent)| Some((id, fork.part(extent)?)));
         fork.extents = extents.collect();
         fork
     }
@@ -147,7 +166,7 @@ impl State {
     /// Whether an extent of this partition may have batches behind those of this partition: what it says of all its batches
     /// says little of them then.
     pub(super) fn is_cut(&self, extent: &Extent) -> bool {
-        self.layers.iter().any(|layer| layer.end == extent.last_offset + 1)
+        is_cut(&self.layers, extent)
     }
 
     /// The batches that are neither sealed nor in a later file than `end`, with the ids under which segments have them.
@@ -179,21 +198,15 @@ impl State {
     /// Takes the extent of a segment in, unless all of it lies before the log's start.
     pub(super) fn restore(&mut self, id: SegmentId, extent: Extent) -> Load {
         if extent.last_offset >= self.log_start {
-            self.extents.push_back((id, extent));
+            self.extents.push(id, extent);
         }
         Load::of(&extent, self.log_start)
     }
 
-    /// The numbers of the extents in these segments, which are neighbours, or in what they were merged into.
-    fn extents_in(&self, segments: &[SegmentId]) -> Range<usize> {
-        let (first, last) = (segments[0].first, segments[segments.len() - 1].first);
-        let start = self.extents.partition_point(|(id, _)| id.first < first);
-        start..self.extents.partition_point(|(id, _)| id.first <= last)
-    }
-
     /// The offsets that are needed in these segments, which are neighbours, with the ids under which they have them.
     pub(super) fn needs(&self, segments: &[SegmentId]) -> Vec<(PartitionId, Range<Offset>)> {
-        let extents = self.extents.range(self.extents_in(segments));
+        let (first, last) = slots_of(segments).into_inner();
+        let extents = self.extents.iter_from_slot(first).take_while(|(id, _)| id.first <= last);
         let mut needs: Vec<(PartitionId, Range<Offset>)> = Vec::new();
         for (_, extent) in extents {
             if needs.last().is_none_or(|(stored, _)| *stored != extent.partition) {
@@ -208,47 +221,49 @@ impl State {
 
     /// The extents of one layer in these segments, which are neighbours, became one. Gives how many they were.
     pub(super) fn merge(&mut self, inputs: &[SegmentId], id: SegmentId, extent: Extent) -> usize {
-        let Range { start, end } = self.extents_in(inputs);
-        let of_layer = |(_, old): &(SegmentId, Extent)| old.partition == extent.partition;
-        let before = self.extents.range(start..end).take_while(|old| !of_layer(old)).count();
-        let count = self.extents.range(start + before..end).take_while(|old| of_layer(old)).count();
-        let replaced = start + before..start + before + count;
-        if extent.last_offset < self.log_start {
-            let mut old = self.extents.range(replaced);
-            assert!(old.all(|(_, old)| self.is_cut(old)), "extents before the log's start are forgotten");
-            return 0;
-        }
-        // All that a fork has of it is a gap: see `forget_gaps`.
-        if replaced.is_empty() && self.is_cut(&extent) {
-            return 0;
-        }
-        assert!(!replaced.is_empty(), "a merge adds nothing");
-        let (first, last) = (self.extents[replaced.start].1, self.extents[replaced.end - 1].1);
-        // A log may begin, and a fork's layer may end, in a gap that compaction left.
-        assert!(
-            last.last_offset == extent.last_offset || self.is_cut(&last) || self.is_cut(&extent),
-            "a merged extent ends where its inputs end"
-        );
-        assert!(
-            extent.base_offset <= first.base_offset || first.base_offset <= self.log_start,
-            "a merged extent has all that is needed"
-        );
-        self.extents[replaced.start] = (id, extent);
-        self.extents.drain(replaced.start + 1..replaced.end);
-        replaced.len()
+        let (layers, log_start) = (&self.layers[..], self.log_start);
+        self.extents.edit(slots_of(inputs), |extents| {
+            let Range { start, end } = extents_in(extents, inputs);
+            let of_layer = |(_, old): &(SegmentId, Extent)| old.partition == extent.partition;
+            let before = extents[start..end].iter().take_while(|old| !of_layer(old)).count();
+            let count = extents[start + before..end].iter().take_while(|old| of_layer(old)).count();
+            let replaced = start + before..start + before + count;
+            if extent.last_offset < log_start {
+                let mut old = extents[replaced].iter();
+                assert!(
+                    old.all(|(_, old)| is_cut(layers, old)),
+                    "extents before the log's start are forgotten"
+                );
+                return 0;
+            }
+            // All that a fork has of it is a gap: see `forget_gaps`.
+            if replaced.is_empty() && is_cut(layers, &extent) {
+                return 0;
+            }
+            assert!(!replaced.is_empty(), "a merge adds nothing");
+            let (first, last) = (extents[replaced.start].1, extents[replaced.end - 1].1);
+            // A log may begin, and a fork's layer may end, in a gap that compaction left.
+            assert!(
+                last.last_offset == extent.last_offset || is_cut(layers, &last) || is_cut(layers, &extent),
+                "a merged extent ends where its inputs end"
+            );
+            assert!(
+                extent.base_offset <= first.base_offset || first.base_offset <= log_start,
+                "a merged extent has all that is needed"
+            );
+            extents[replaced.start] = (id, extent);
+            extents.drain(replaced.start + 1..replaced.end);
+            replaced.len()
+        })
     }
 
     /// Forgets a fork's extents in merged segments if all their live offsets were a gap. Returns the load of each.
     pub(super) fn forget_gaps(&mut self, inputs: &[SegmentId]) -> Vec<(SegmentId, Load)> {
-        let mut gaps = Vec::new();
-        for at in self.extents_in(inputs).rev() {
-            let (id, extent) = self.extents[at];
-            if inputs.contains(&id) && self.is_cut(&extent) {
-                self.extents.remove(at);
-                gaps.push((id, Load::of(&extent, self.log_start)));
-            }
-        }
-        gaps
+        let (layers, log_start) = (&self.layers[..], self.log_start);
+        self.extents.edit(slots_of(inputs), |extents| {
+            let gaps = extents.extract_if(.., |(id, extent)| inputs.contains(id) && is_cut(layers, extent));
+            gaps.map(|(id, extent)| (id, Load::of(&extent, log_start))).collect()
+        })
     }
 
     /// Forgets what lies before an offset; gives the segments of the extents that change, with what of each was needed
@@ -268,9 +283,8 @@ impl State {
         }
         let changed = self.extents.iter().take_while(|(_, extent)| extent.base_offset < to);
         let changed =
-            changed.map(|(id, extent)| (*id, Load::of(extent, from), Load::of(extent, to))).collect();
-        let gone = self.extents.partition_point(|(_, extent)| extent.last_offset < to);
-        self.extents.drain(..gone);
+            changed.map(|(id, extent)| (id, Load::of(&extent, from), Load::of(&extent, to))).collect();
+        self.extents.remove_before(to);
         changed
     }
 
@@ -319,20 +333,18 @@ impl State {
                 served.take_while(|(_, s)| within(s.first.len() + s.second.len())).collect(),
             );
         }
-        // Behind the last segment there may be a gap, too: copies of compacted logs have them.
-        if self.extents.back().is_none_or(|(_, extent)| extent.last_offset < offset) {
-            let from = self.open.partition_point(|batch| batch.last_offset < offset);
-            let batches = self.open.range(from..).copied().take_while(|batch| batch.base_offset < end);
-            return Source::Open(batches.take_while(|batch| within(batch.bytes as usize)).collect());
+        if let Some((id, extent)) = self.extents.iter_from_offset(offset).next() {
+            return Source::Sealed(id, extent);
         }
-        let at = self.extents.partition_point(|(_, extent)| extent.last_offset < offset);
-        let (id, extent) = self.extents[at];
-        Source::Sealed(id, extent)
+        // Behind the last segment there may be a gap, too: copies of compacted logs have them.
+        let from = self.open.partition_point(|batch| batch.last_offset < offset);
+        let batches = self.open.range(from..).copied().take_while(|batch| batch.base_offset < end);
+        Source::Open(batches.take_while(|batch| within(batch.bytes as usize)).collect())
     }
 
     /// The segment that the log begins in; None if nothing is sealed.
     pub(super) fn first_segment(&self) -> Option<SegmentId> {
-        self.extents.front().map(|(id, _)| *id)
+        self.extents.first().map(|(id, _)| id)
     }
 
     /// The edge, if it is still known where it is.

@@ -9,7 +9,7 @@ use std::{
 
 use klamm_model::{Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{Fork, Partition, PartitionRecord, Partitions as Machine, Phase, StoredBatch, layers};
-use klamm_store::{BatchAt, BatchTime, Extent, Key, Merge, Place, SegmentId, SegmentInfo};
+use klamm_store::{BatchAt, BatchTime, Extent, ExtentList, Key, Merge, Place, SegmentId, SegmentInfo};
 
 use super::{
     PartitionView, Partitions,
@@ -82,8 +82,8 @@ impl PartitionsView {
         let mut state = view.state.lock();
         state.dropped = true;
         self.shared.erasure.lock().orphans.extend(state.unsealed(Slot(u64::MAX)));
-        for (id, extent) in &state.extents {
-            self.segments.recount(*id, Load::of(extent, state.log_start), Load::default());
+        for (id, extent) in state.extents.iter() {
+            self.segments.recount(id, Load::of(&extent, state.log_start), Load::default());
         }
         for layer in state.layers.iter().filter(|layer| layer.stored != view.id) {
             self.return_layer(layer.stored, view.id);
@@ -136,8 +136,8 @@ impl PartitionsView {
             }
             None => State::new(fork.end, layers::all(&[], fork.partition)),
         };
-        for (id, extent) in &state.extents {
-            self.segments.recount(*id, Load::default(), Load::of(extent, state.log_start));
+        for (id, extent) in state.extents.iter() {
+            self.segments.recount(id, Load::default(), Load::of(&extent, state.log_start));
         }
         self.begin(fork.partition, state);
     }
@@ -178,13 +178,13 @@ impl PartitionsView {
     /// For a read replica: all batches below `end` are in these segments now, whatever the owner has sealed, merged or deleted.
     pub(crate) fn replace_segments(&mut self, end: Slot, segments: &[SegmentInfo]) {
         self.segments.clear();
-        let mut extents = HashMap::<PartitionId, VecDeque<(SegmentId, Extent)>>::new();
+        let mut extents = HashMap::<PartitionId, ExtentList>::new();
         for info in segments {
             let mut loads = Vec::new();
             for (view, part) in self.parts(info) {
                 let log_start = view.state.lock().log_start;
                 if part.last_offset >= log_start {
-                    extents.entry(view.id).or_default().push_back((info.id, part));
+                    extents.entry(view.id).or_default().push(info.id, part);
                 }
                 loads.push(Load::of(&part, log_start));
             }

@@ -1,0 +1,257 @@
+//! A compressed list of extents in memory (`docs/adr/0033`). Extents lie in delta-encoded pages, and each page has a summary. A
+//! look-up searches the summaries, and decodes a page or two.
+//!
+//! Invariants: No page is empty. The extents of `tail` follow those of all pages. `bytes` is the sum of all extents' bytes.
+
+mod codec;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{VecDeque, vec_deque},
+    ops::{Range, RangeInclusive},
+    slice,
+    sync::Arc,
+};
+
+use klamm_model::{Offset, Slot};
+
+use self::codec::{Decoder, Entry};
+use crate::{Extent, SegmentId};
+
+const PAGE_EXTENTS_MAX: usize = 64;
+
+#[derive(Debug, Clone)]
+struct Page {
+    encoded: Arc<[u8]>,
+    /// The first slot of its last extent's segment.
+    last_slot: Slot,
+    last_offset: Offset,
+    max_timestamp: i64,
+    bytes: u64,
+}
+
+impl Page {
+    fn new(entries: &[Entry]) -> Self {
+        let (id, last) = entries.last().expect("a page is not empty");
+        Self {
+            encoded: codec::encode(entries).into(),
+            last_slot: id.first,
+            last_offset: last.last_offset,
+            max_timestamp: entries.iter().map(|(_, extent)| extent.max_timestamp).fold(i64::MIN, i64::max),
+            bytes: bytes_of(entries),
+        }
+    }
+
+    fn entries(&self) -> Decoder<'_> {
+        Decoder::new(&self.encoded)
+    }
+}
+
+fn bytes_of(entries: &[Entry]) -> u64 {
+    entries.iter().map(|(_, extent)| extent.bytes).sum()
+}
+
+/// Extents with their segments: those of one partition, or those of one segment. Methods that take an offset or a slot need the
+/// former, which are sorted by both.
+///
+/// A clone shares the pages, so it is a snapshot whose cost does not depend on the length.
+#[derive(Debug, Clone, Default)]
+pub struct ExtentList {
+    pages: Arc<VecDeque<Page>>,
+    /// The newest extents, until they fill a page.
+    tail: Vec<Entry>,
+    bytes: u64,
+}
+
+impl ExtentList {
+    /// The directory of a segment. Nothing will be appended, so all of it is encoded.
+    pub fn of_segment(id: SegmentId, extents: &[Extent]) -> Self {
+        let entries: Vec<Entry> = extents.iter().map(|extent| (id, *extent)).collect();
+        let pages: VecDeque<Page> = entries.chunks(PAGE_EXTENTS_MAX).map(Page::new).collect();
+        Self { pages: Arc::new(pages), tail: Vec::new(), bytes: bytes_of(&entries) }
+    }
+
+    /// Appends an extent.
+    pub fn push(&mut self, id: SegmentId, extent: Extent) {
+        self.bytes += extent.bytes;
+        self.tail.push((id, extent));
+        if self.tail.len() >= PAGE_EXTENTS_MAX {
+            Arc::make_mut(&mut self.pages).push_back(Page::new(&self.tail));
+            self.tail.clear();
+        }
+    }
+
+    /// The bytes of all extents' batches.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The heap memory that the list takes, in bytes, without the allocator's overhead.
+    pub fn memory_bytes(&self) -> usize {
+        let encoded: usize = self.pages.iter().map(|page| page.encoded.len() + size_of::<[usize; 2]>()).sum();
+        encoded + self.pages.capacity() * size_of::<Page>() + self.tail.capacity() * size_of::<Entry>()
+    }
+
+    /// The first extent.
+    pub fn first(&self) -> Option<(SegmentId, Extent)> {
+        self.iter().next()
+    }
+
+    /// All extents.
+    pub fn iter(&self) -> ExtentIter<'_> {
+        self.iter_pages(0)
+    }
+
+    /// The extents that end at or after an offset.
+    pub fn iter_from_offset(&self, offset: Offset) -> ExtentIter<'_> {
+        let mut iter = self.iter_pages(self.page_of(offset));
+        iter.peeked = iter.find(|(_, extent)| extent.last_offset >= offset);
+        iter
+    }
+
+    /// The extents in segments that begin at or after a slot.
+    pub fn iter_from_slot(&self, slot: Slot) -> ExtentIter<'_> {
+        let mut iter = self.iter_pages(self.pages.partition_point(|page| page.last_slot < slot));
+        iter.peeked = iter.find(|(id, _)| id.first >= slot);
+        iter
+    }
+
+    /// The bytes of the extents that end before an offset.
+    pub fn bytes_before(&self, offset: Offset) -> u64 {
+        let at = self.page_of(offset);
+        let rest = self.iter_pages(at).take_while(|(_, extent)| extent.last_offset < offset);
+        let whole: u64 = self.pages.range(..at).map(|page| page.bytes).sum();
+        whole + rest.map(|(_, extent)| extent.bytes).sum::<u64>()
+    }
+
+    /// The largest timestamp of the extents that end within these offsets; None if there are none.
+    pub fn max_timestamp(&self, offsets: Range<Offset>) -> Option<i64> {
+        let (first, last) = (self.page_of(offsets.start), self.page_of(offsets.end));
+        let at_edge = |at: usize| -> Option<i64> {
+            let entries = self.iter_pages(at).take(PAGE_EXTENTS_MAX);
+            let inside = entries.filter(|(_, extent)| offsets.contains(&extent.last_offset));
+            inside.map(|(_, extent)| extent.max_timestamp).max()
+        };
+        let between = self.pages.range((first + 1).min(last)..last).map(|page| page.max_timestamp).max();
+        at_edge(first).max(between).max(at_edge(last))
+    }
+
+    /// The first extent that ends at or after `offset`, and whose largest timestamp is at least `timestamp`.
+    pub fn find_timestamp(&self, offset: Offset, timestamp: i64) -> Option<(SegmentId, Extent)> {
+        let pages = self.pages.range(self.page_of(offset)..).filter(|page| page.max_timestamp >= timestamp);
+        let mut entries = pages.flat_map(Page::entries).chain(self.tail.iter().copied());
+        entries.find(|(_, extent)| extent.last_offset >= offset && extent.max_timestamp >= timestamp)
+    }
+
+    /// If the extents' batches lie one after the other: the bytes of the extent that has this position.
+    pub fn span_at(&self, position: u64) -> Option<Range<u64>> {
+        let (mut at, mut start) = (0, 0);
+        while let Some(page) = self.pages.get(at).filter(|page| start + page.bytes <= position) {
+            (at, start) = (at + 1, start + page.bytes);
+        }
+        for (_, extent) in self.iter_pages(at) {
+            if position < start + extent.bytes {
+                return Some(start..start + extent.bytes);
+            }
+            start += extent.bytes;
+        }
+        None
+    }
+
+    /// Removes the extents that end before an offset.
+    pub fn remove_before(&mut self, offset: Offset) {
+        if self.first().is_none_or(|(_, extent)| extent.last_offset >= offset) {
+            return;
+        }
+        self.bytes -= self.bytes_before(offset);
+        let (gone, is_kept) = (self.page_of(offset), |entry: &Entry| entry.1.last_offset >= offset);
+        let pages = Arc::make_mut(&mut self.pages);
+        pages.drain(..gone);
+        match pages.front_mut() {
+            Some(page) => {
+                let kept: Vec<Entry> = page.entries().filter(is_kept).collect();
+                *page = Page::new(&kept);
+            }
+            None => self.tail.retain(is_kept),
+        }
+    }
+
+    /// Lets `change` edit the extents in segments that begin within these slots. It gets them with some neighbours, and must keep
+    /// their order.
+    pub fn edit<R>(
+        &mut self,
+        slots: RangeInclusive<Slot>,
+        change: impl FnOnce(&mut Vec<(SegmentId, Extent)>) -> R,
+    ) -> R {
+        let pages = Arc::make_mut(&mut self.pages);
+        // With the page before them, so that pages which shrink are joined.
+        let start = pages.partition_point(|page| page.last_slot < *slots.start()).saturating_sub(1);
+        let last = pages.partition_point(|page| page.last_slot <= *slots.end());
+        let (has_tail, end) = (last == pages.len(), pages.len().min(last + 1));
+        let mut entries: Vec<Entry> = Vec::new();
+        for page in pages.drain(start..end) {
+            entries.extend(page.entries());
+        }
+        if has_tail {
+            entries.append(&mut self.tail);
+        }
+        self.bytes -= bytes_of(&entries);
+        let result = change(&mut entries);
+        self.bytes += bytes_of(&entries);
+        if has_tail {
+            let full = entries.len() - entries.len() % PAGE_EXTENTS_MAX;
+            self.tail.extend(entries.drain(full..));
+        }
+        for (at, chunk) in (start..).zip(entries.chunks(PAGE_EXTENTS_MAX)) {
+            pages.insert(at, Page::new(chunk));
+        }
+        result
+    }
+
+    /// The first page that reaches to an offset; the number of pages if none does.
+    fn page_of(&self, offset: Offset) -> usize {
+        self.pages.partition_point(|page| page.last_offset < offset)
+    }
+
+    fn iter_pages(&self, first: usize) -> ExtentIter<'_> {
+        let (pages, tail) = (self.pages.range(first..), self.tail.iter());
+        ExtentIter { peeked: None, page: Decoder::new(&[]), pages, tail }
+    }
+}
+
+impl FromIterator<(SegmentId, Extent)> for ExtentList {
+    fn from_iter<I: IntoIterator<Item = (SegmentId, Extent)>>(entries: I) -> Self {
+        let mut list = Self::default();
+        for (id, extent) in entries {
+            list.push(id, extent);
+        }
+        list
+    }
+}
+
+/// Extents of an [`ExtentList`], in order. A page is decoded when its turn comes.
+#[derive(Debug)]
+pub struct ExtentIter<'a> {
+    peeked: Option<Entry>,
+    page: Decoder<'a>,
+    pages: vec_deque::Iter<'a, Page>,
+    tail: slice::Iter<'a, Entry>,
+}
+
+impl Iterator for ExtentIter<'_> {
+    type Item = (SegmentId, Extent);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if let Some(entry) = self.peeked.take().or_else(|| self.page.next()) {
+            return Some(entry);
+        }
+        match self.pages.next() {
+            Some(page) => {
+                self.page = page.entries();
+                self.page.next()
+            }
+            None => self.tail.next().copied(),
+        }
+    }
+}
