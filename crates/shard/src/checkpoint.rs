@@ -10,18 +10,24 @@
 //! its own epoch. So an owner that was replaced, and does not know it yet, deletes nothing that its successor's
 //! checkpoints need.
 
+mod manifest;
 mod offline;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join, stream};
 use klamm_machine::{Corrupt, Machine, Pair, PayloadReader, PayloadWriter};
 use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, SnapshotError, Snapshots};
 
+use self::manifest::Target;
+pub(crate) use self::manifest::{ChunkHashes, Manifest};
+
 /// The largest chunk, but for a single larger pair.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// The lengths of a key and of its value.
+const PAIR_FRAME_BYTES: usize = 8;
 /// How many chunks are saved or deleted at a time: a store can be far away.
 const CALLS_MAX: usize = 8;
 /// One key in so many ends a chunk.
@@ -107,18 +113,26 @@ pub fn restore_chunk<M: Machine>(machine: &mut M, chunk: Bytes) -> Result<(), Co
     pairs(chunk).try_for_each(|pair| pair.and_then(|(key, value)| machine.restore(key, value)))
 }
 
+fn put_pair(chunk: &mut BytesMut, key: &[u8], value: &[u8]) {
+    for part in [key, value] {
+        chunk.put_u32(u32::try_from(part.len()).expect("pairs are below 4 GiB"));
+        chunk.put_slice(part);
+    }
+}
+
+fn ends_chunk(key: &[u8]) -> bool {
+    twox_hash::XxHash3_64::oneshot(key).is_multiple_of(CHUNK_PAIRS_MEAN)
+}
+
 /// Sorted pairs in chunks.
 fn chunks(pairs: Vec<Pair>) -> Vec<Bytes> {
     let (mut chunks, mut open) = (Vec::new(), BytesMut::new());
     for (key, value) in pairs {
-        if !open.is_empty() && open.len() + key.len() + value.len() + 8 > CHUNK_BYTES_MAX {
+        if !open.is_empty() && open.len() + key.len() + value.len() + PAIR_FRAME_BYTES > CHUNK_BYTES_MAX {
             chunks.push(open.split().freeze());
         }
-        for part in [&key, &value] {
-            open.put_u32(u32::try_from(part.len()).expect("pairs are below 4 GiB"));
-            open.put_slice(part);
-        }
-        if twox_hash::XxHash3_64::oneshot(&key).is_multiple_of(CHUNK_PAIRS_MEAN) {
+        put_pair(&mut open, &key, &value);
+        if ends_chunk(&key) {
             chunks.push(open.split().freeze());
         }
     }
@@ -212,7 +226,7 @@ impl Checkpoint {
     /// has. It counts once an entry with the returned checkpoint is durable.
     pub(crate) async fn save<M: Machine>(
         machine: &M,
-        segments: Vec<Pair>,
+        manifest: Manifest,
         slot: Slot,
         epoch: Epoch,
         before: Option<&Self>,
@@ -222,17 +236,16 @@ impl Checkpoint {
         let kept =
             before.into_iter().flat_map(Self::all).filter(|chunk| known.contains(&name(epoch, *chunk)));
         let kept: BTreeMap<u128, Slot> = kept.map(|chunk| (chunk.hash, chunk.saved)).collect();
-        let named = |chunks: &[Bytes]| {
-            let hashes = chunks.iter().map(|chunk| hash(chunk));
-            hashes.map(|hash| Chunk { hash, saved: kept.get(&hash).copied().unwrap_or(slot) }).collect()
-        };
-        let (state, segments) = (chunks(machine.snapshot()), chunks(segments));
-        let checkpoint = Self { slot, epoch, chunks: named(&state), segments: named(&segments) };
-        let all = checkpoint.names().zip(state.into_iter().chain(segments));
-        let new = all.filter(|(name, _)| !known.contains(name));
-        let puts = stream::iter(new).map(|(name, chunk)| async move { store.put(&name, chunk).await });
-        puts.buffer_unordered(CALLS_MAX).try_collect::<()>().await?;
-        Ok(checkpoint)
+        let state = chunks(machine.snapshot());
+        let hashes = state.iter().map(|chunk| hash(chunk));
+        let chunks =
+            hashes.map(|hash| Chunk { hash, saved: kept.get(&hash).copied().unwrap_or(slot) }).collect();
+        let checkpoint = Self { slot, epoch, chunks, segments: Vec::new() };
+        let new: Vec<(String, Bytes)> =
+            checkpoint.names().zip(state).filter(|(name, _)| !known.contains(name)).collect();
+        let target = Target { store, epoch, slot, known: &known, kept: &kept };
+        let ((), segments) = try_join(put_all(store, new), manifest.save(&target)).await?;
+        Ok(Self { segments, ..checkpoint })
     }
 
     async fn chunk(&self, expected: Chunk, store: &dyn Snapshots) -> Result<Bytes, LoadError> {
@@ -256,21 +269,15 @@ impl Checkpoint {
         Ok(machine)
     }
 
-    /// Loads what the store wanted to remember of its segments.
-    pub(crate) async fn load_segments(&self, store: &dyn Snapshots) -> Result<Vec<Pair>, LoadError> {
-        let mut all = Vec::new();
-        for expected in &self.segments {
-            for pair in pairs(self.chunk(*expected, store).await?) {
-                all.push(pair?);
-            }
-        }
-        Ok(all)
-    }
-
     /// Deletes all other chunks that its owner or an earlier one saved.
     pub(crate) async fn sweep(&self, store: &dyn Snapshots) -> Result<(), SnapshotError> {
         sweep(store, |epoch| epoch <= self.epoch, &self.names().collect()).await
     }
+}
+
+async fn put_all(store: &dyn Snapshots, chunks: Vec<(String, Bytes)>) -> Result<(), SnapshotError> {
+    let puts = stream::iter(chunks).map(|(name, chunk)| async move { store.put(&name, chunk).await });
+    puts.buffer_unordered(CALLS_MAX).try_collect().await
 }
 
 /// Deletes what owners before `epoch` saved, but for what the checkpoints name that its owner found: on the chain, from the
@@ -321,7 +328,7 @@ mod tests {
         before: Option<&Checkpoint>,
     ) -> Checkpoint {
         let (machine, slot, epoch) = (state(topics), Slot(slot), Epoch(epoch));
-        Checkpoint::save(&machine, Vec::new(), slot, epoch, before, store).await.unwrap()
+        Checkpoint::save(&machine, Manifest::default(), slot, epoch, before, store).await.unwrap()
     }
 
     #[test]

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use klamm_env::watch;
 use klamm_machine::Machine;
 use klamm_model::{PartitionId, Slot};
-use klamm_store::{BatchAt, SegmentId, SegmentInfo};
+use klamm_store::{BatchAt, CompressedSegment, SegmentId, SegmentInfo};
 
 use crate::{Published, View};
 
@@ -59,7 +59,7 @@ pub struct ImageView<M> {
 }
 
 impl<M: Machine> View<M> for ImageView<M> {
-    fn restore(&mut self, machine: &M, segments: &[SegmentInfo]) {
+    fn restore(&mut self, machine: &M, segments: &[CompressedSegment]) {
         self.state = machine.clone();
         self.segments = segments.iter().map(|info| (info.id, info.slots.end)).collect();
         self.loading = true;

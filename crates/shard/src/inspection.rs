@@ -3,7 +3,7 @@
 use klamm_machine::Machine;
 use klamm_model::Slot;
 use klamm_partition::{Partitions, layers};
-use klamm_store::{SegmentInfo, ShardStore, StorageCheck};
+use klamm_store::{CompressedSegment, ShardStore, StorageCheck};
 
 use crate::{
     checkpoint::{Checkpoint, LoadError},
@@ -72,14 +72,15 @@ async fn read<M: Machine>(
     live: fn(&M) -> Option<LiveOffsets>,
 ) -> Result<Inspected<M>, RecoverError> {
     let tail = store.journal.tail().await?;
-    let (mut machine, mut manifest, mut slot) = (M::default(), Vec::new(), Slot(0));
+    let (mut machine, mut slot) = (M::default(), Slot(0));
     if let Some(head) = &tail.head {
         let checkpoint = Checkpoint::decode(head.checkpoint.clone()).map_err(LoadError::from)?;
         machine = checkpoint.load(&*store.snapshots).await?;
-        manifest = checkpoint.load_segments(&*store.snapshots).await?;
+        checkpoint.begin_segments(store, tail.next.epoch).await??;
         slot = head.slot;
+    } else {
+        store.segments.begin(tail.next.epoch, slot, Vec::new()).await?;
     }
-    store.segments.begin(tail.next.epoch, slot, manifest).await?;
     let entries = tail.next.slot.0.saturating_sub(slot.0);
     while slot < tail.next.slot {
         let some = store.journal.read(slot, READ_BYTES).await?;
@@ -87,8 +88,8 @@ async fn read<M: Machine>(
         slot = last.header.key.slot.next();
         some.into_iter().try_for_each(|entry| following::replay(&mut machine, entry))?;
     }
-    let (live, segments) = (live(&machine), store.segments.list().await?);
-    let is_dead = |info: &&SegmentInfo| live.as_ref().is_some_and(|live| !live.needs(info));
+    let (live, segments) = (live(&machine), store.segments.list_compressed().await?);
+    let is_dead = |info: &&CompressedSegment| live.as_ref().is_some_and(|live| !live.needs(info));
     let dead: Vec<_> = segments.iter().filter(is_dead).map(|info| info.id).collect();
     let storage = store.segments.check_except(&dead).await?;
     Ok(Inspected { machine, entries, storage })

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use klamm_env::watch;
 use klamm_model::{Epoch, Slot};
 use klamm_partition::Partitions as Machine;
-use klamm_store::{Entry, EntryHash, EntryKind, SegmentInfo, ShardStore, Tail};
+use klamm_store::{CompressedSegment, Entry, EntryHash, EntryKind, ShardStore, Tail};
 
 use crate::{
     FollowError, Partitions, PartitionsView, Shard, ShardState, View as _,
@@ -134,9 +134,8 @@ impl Drop for ReadReplica {
 async fn open_segments(
     store: &ShardStore,
     checkpoint: &Checkpoint,
-) -> Result<Vec<SegmentInfo>, RecoverError> {
-    let manifest = checkpoint.load_segments(&*store.snapshots).await?;
+) -> Result<Vec<CompressedSegment>, RecoverError> {
     // No owner has epoch 0, so the store reports a deleted segment as gone, and not as lost.
-    store.segments.begin(Epoch(0), checkpoint.slot, manifest).await?;
-    Ok(store.segments.list().await?)
+    checkpoint.begin_segments(store, Epoch(0)).await??;
+    Ok(store.segments.list_compressed().await?)
 }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_machine::{At, Corrupt, Machine, PayloadReader, Record};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
-    AcquireError, Claim, Entry, EntryKind, Journal, Key, Ownership, SegmentError, SegmentInfo, ShardStore,
-    SnapshotError, acquire, flatten,
+    AcquireError, Claim, CompressedSegment, Entry, EntryKind, Journal, Key, Ownership, SegmentError,
+    ShardStore, SnapshotError, acquire, flatten,
 };
 
 use crate::{
@@ -119,13 +119,13 @@ async fn load<M: Machine, V: View<M>>(
     named: &mut BTreeSet<String>,
     view: &mut V,
 ) -> Result<Pass<M>, RecoverError> {
-    let (mut machine, mut slot, mut manifest) = (M::default(), Slot(0), Vec::new());
+    let (mut machine, mut slot) = (M::default(), Slot(0));
     if let Some(checkpoint) = &start {
         let loaded = async {
-            let machine = checkpoint.load(&*store.snapshots).await?;
-            Ok::<_, LoadError>((machine, checkpoint.load_segments(&*store.snapshots).await?))
+            let machine: M = checkpoint.load(&*store.snapshots).await?;
+            Ok::<_, LoadError>((machine, checkpoint.begin_segments(store, ownership.epoch).await?))
         };
-        (machine, manifest) = match loaded.await {
+        let (restored, begun) = match loaded.await {
             Err(LoadError::Store(SnapshotError::Missing(_)))
                 if store.journal.head().await? != ownership.head =>
             {
@@ -133,11 +133,13 @@ async fn load<M: Machine, V: View<M>>(
             }
             loaded => loaded?,
         };
-        slot = checkpoint.slot;
+        begun?;
+        (machine, slot) = (restored, checkpoint.slot);
         named.extend(checkpoint.names());
+    } else {
+        store.segments.begin(ownership.epoch, slot, Vec::new()).await?;
     }
-    store.segments.begin(ownership.epoch, slot, manifest).await?;
-    let segments = store.segments.list().await?;
+    let segments = store.segments.list_compressed().await?;
     check_segments(&*store.journal, ownership, slot, &segments).await?;
     let trimmed = slot;
     if planted(Bug::DropTailOnCheckpoint) && start.is_some() {
@@ -145,6 +147,7 @@ async fn load<M: Machine, V: View<M>>(
     }
     let (below, above): (Vec<_>, Vec<_>) = segments.into_iter().partition(|info| info.slots.end <= slot);
     view.restore(&machine, &below);
+    drop(below);
 
     // A crash between sealing and the head leaves sealed files above it. The last of them gets its checkpoint now: what
     // a later file's would do may be far off on a full disk.
@@ -184,7 +187,7 @@ async fn load<M: Machine, V: View<M>>(
     if let Some(checkpoint) = newer {
         return Ok(Pass::Newer(checkpoint));
     }
-    above.iter().for_each(|info| view.sealed(info));
+    above.iter().for_each(|info| view.sealed(&info.decompress()));
     view.loaded();
     let (ownership, named) = (ownership.clone(), BTreeSet::new());
     Ok(Pass::Loaded(Loaded { machine, ownership, boundaries, file_start, named, trimmed, replayed }))
@@ -196,9 +199,9 @@ async fn check_segments(
     journal: &dyn Journal,
     ownership: &Ownership,
     head: Slot,
-    segments: &[SegmentInfo],
+    segments: &[CompressedSegment],
 ) -> Result<(), RecoverError> {
-    let damaged = |info: &SegmentInfo, what| Err(SegmentError::Damaged { id: info.id, what }.into());
+    let damaged = |info: &CompressedSegment, what| Err(SegmentError::Damaged { id: info.id, what }.into());
     // A checkpoint is made where a segment ends: this segment is of another one.
     if let Some(info) = segments.iter().find(|info| info.slots.start < head && head < info.slots.end) {
         if journal.head().await? != ownership.head {

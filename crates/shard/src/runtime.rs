@@ -24,7 +24,7 @@ use self::{
 };
 use crate::{
     Ack, Shard, ShardState, View,
-    checkpoint::{Boundary, Checkpoint},
+    checkpoint::{Boundary, Checkpoint, ChunkHashes},
     cleaning::Cleaner,
     handle::{Progress, QUEUE_MAX, Request},
     pipeline::{Draft, InFlight, Waiting, poll_written},
@@ -242,6 +242,7 @@ struct Owner<'a, M: Machine, V> {
     trimmed: Slot,
     /// The newest one of this owner.
     checkpoint: Option<Checkpoint>,
+    chunk_hashes: ChunkHashes,
     /// Callers of [`Shard::checkpoint`], each with the slot that the journal's head has to reach.
     checkpoint_waiters: Vec<(Slot, oneshot::Sender<()>)>,
     background: Option<BoxFuture<'static, Result<Done, SegmentError>>>,
@@ -272,6 +273,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             gathering: Gathering::new(context.store.pace),
             trimmed,
             checkpoint: None,
+            chunk_hashes: ChunkHashes::default(),
             checkpoint_waiters: Vec::new(),
             background: Some(sweep.map(Ok).boxed()),
             cleaner: Cleaner::new(context.config.shard, &context.store.segments),

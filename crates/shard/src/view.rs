@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use klamm_machine::{At, Machine};
 use klamm_model::{PartitionId, Slot};
-use klamm_store::{BatchAt, Key, Merge, SegmentId, SegmentInfo};
+use klamm_store::{BatchAt, CompressedSegment, Key, Merge, SegmentId, SegmentInfo};
 
 /// The bytes of a record that readers are served from, in at most two shared pieces.
 #[derive(Debug, Clone, Default)]
@@ -41,7 +41,7 @@ pub struct Published<'a, R> {
 /// The published side of a shard.
 pub trait View<M: Machine>: Send + 'static {
     /// Begins anew from a snapshot and the segments below it.
-    fn restore(&mut self, machine: &M, segments: &[SegmentInfo]);
+    fn restore(&mut self, machine: &M, segments: &[CompressedSegment]);
     /// All that was durable when the shard was taken over is taken in.
     fn loaded(&mut self) {}
     /// Takes in the next durable entry.

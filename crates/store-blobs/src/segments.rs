@@ -8,11 +8,12 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::try_join;
+use futures_util::{TryStreamExt as _, future::try_join};
 use klamm_model::{Bug, Epoch, PartitionId, Slot, is_newer, planted};
 use klamm_store::{
-    BatchAt, BlobError, Driver as _, DriverError, EntryKind, Extent, Header, Key, Listing, Merge, MergeSink,
-    Name, Pace, Place, SegmentError, SegmentId, SegmentInfo, Segments, StorageCheck, Tiering, Value,
+    BatchAt, BlobError, CompressedSegment, Driver as _, DriverError, EntryKind, Extent, Header, Key, Listing,
+    ManifestEntry, ManifestStream, Merge, MergeSink, Name, Pace, Place, SegmentError, SegmentId, SegmentInfo,
+    Segments, StorageCheck, Tiering, Value,
     entry::HEADER_BYTES,
     flatten,
     index::{block_bytes, check_block, decode_block, encode_blocks},
@@ -39,6 +40,15 @@ impl RemoteShard {
 
     fn index_name(&self, written: &Written) -> Arc<str> {
         format!("{}/indexes/{written}", self.folder).into()
+    }
+
+    fn begin_with(&self, epoch: Epoch, head: Slot, table: Table) {
+        *self.table.lock() = table;
+        self.tiers.iter().for_each(|tiers| tiers.forget());
+        self.entries.forget_below(head);
+        self.epoch.store(epoch.0, Ordering::Relaxed);
+        self.head.store(head.0, Ordering::Relaxed);
+        self.active_bytes.store(0, Ordering::Relaxed);
     }
 
     /// The bytes of a batch that is still in the journal. `entries` holds what was read for its neighbours.
@@ -111,7 +121,8 @@ impl RemoteShard {
             }
         }
         let info = SegmentInfo { id, slots, bytes: data_bytes + index_bytes, extents };
-        self.table.lock().insert(Stored { info: info.clone(), written, data_bytes, index_bytes }, replaces);
+        let stored = Stored::new(&info, written, data_bytes, index_bytes);
+        self.table.lock().insert(stored, replaces);
         Ok(info)
     }
 
@@ -210,17 +221,33 @@ impl Segments for RemoteShard {
         head: Slot,
         manifest: Vec<(Bytes, Bytes)>,
     ) -> Result<(), SegmentError> {
-        *self.table.lock() = Table::begin(manifest)?;
-        self.tiers.iter().for_each(|tiers| tiers.forget());
-        self.entries.forget_below(head);
-        self.epoch.store(epoch.0, Ordering::Relaxed);
-        self.head.store(head.0, Ordering::Relaxed);
-        self.active_bytes.store(0, Ordering::Relaxed);
+        let mut table = Table::default();
+        table.restore(manifest)?;
+        self.begin_with(epoch, head, table);
+        Ok(())
+    }
+
+    async fn begin_streamed(
+        &self,
+        epoch: Epoch,
+        head: Slot,
+        mut manifest: ManifestStream<'_>,
+    ) -> Result<(), SegmentError> {
+        let mut table = Table::default();
+        while let Some(pairs) = manifest.try_next().await? {
+            table.restore(pairs)?;
+        }
+        self.begin_with(epoch, head, table);
         Ok(())
     }
 
     fn manifest(&self, end: Slot) -> Vec<(Bytes, Bytes)> {
         self.table.lock().manifest(end)
+    }
+
+    fn manifest_entries(&self, end: Slot) -> Vec<Arc<dyn ManifestEntry>> {
+        let below = self.table.lock().checkpoint(end);
+        below.into_iter().map(|stored| stored as Arc<dyn ManifestEntry>).collect()
     }
 
     fn head_moved(&self, end: Slot) {
@@ -251,6 +278,10 @@ impl Segments for RemoteShard {
     }
 
     async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError> {
+        Ok(self.table.lock().current().map(|stored| stored.info.decompress()).collect())
+    }
+
+    async fn list_compressed(&self) -> Result<Vec<CompressedSegment>, SegmentError> {
         Ok(self.table.lock().current().map(|stored| stored.info.clone()).collect())
     }
 
@@ -303,7 +334,7 @@ impl Segments for RemoteShard {
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
         let inputs: Vec<SegmentInfo> = {
             let table = self.table.lock();
-            let infos = merge.inputs.iter().map(|id| Ok(table.get(*id)?.info.clone()));
+            let infos = merge.inputs.iter().map(|id| Ok(table.get(*id)?.info.decompress()));
             infos.collect::<Result<_, SegmentError>>()?
         };
         merge.check_inputs(&inputs, self.head())?;

@@ -13,8 +13,8 @@ use std::{
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
-    SegmentError, SegmentId, SegmentInfo,
-    index::{decode_directory, encode_directory},
+    CompressedSegment, ManifestEntry, SegmentError, SegmentId, SegmentInfo,
+    index::{decode_directory, directory_bytes, encode_directory},
 };
 
 /// A pair of a checkpoint: what identifies a segment, and the rest.
@@ -54,40 +54,56 @@ impl Written {
 }
 
 /// A segment in the stores.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct Stored {
-    pub(crate) info: SegmentInfo,
+    pub(crate) info: CompressedSegment,
     pub(crate) written: Written,
     pub(crate) data_bytes: u64,
     pub(crate) index_bytes: u64,
+    /// Its key in the manifest.
+    key: [u8; KEY_BYTES],
+    extent_count: usize,
 }
 
-impl Stored {
-    /// Where the batches of the partition are that has this position.
-    pub(crate) fn partition_at(&self, position: u64) -> Range<u64> {
-        let mut start = 0;
-        for extent in &self.info.extents {
-            let end = start + extent.bytes;
-            if position < end {
-                return start..end;
-            }
-            start = end;
-        }
-        start..self.data_bytes.max(start)
+impl ManifestEntry for Stored {
+    fn key(&self) -> &[u8] {
+        &self.key
     }
 
-    fn encode(&self) -> Pair {
-        let mut key = BytesMut::with_capacity(KEY_BYTES);
-        key.put_u64(self.info.id.first.0);
-        key.put_u32(self.info.id.generation);
-        let mut value = BytesMut::new();
+    /// Each try to write a segment has its own.
+    fn version(&self) -> Option<u64> {
+        Some((u64::from(self.written.epoch.0) << 32) | u64::from(self.written.serial))
+    }
+
+    fn value_bytes(&self) -> usize {
+        FIXED_BYTES + directory_bytes(self.extent_count)
+    }
+
+    fn value(&self) -> Bytes {
+        let mut value = BytesMut::with_capacity(self.value_bytes());
         value.put_u64(self.info.slots.end.0);
         value.put_u32(self.written.epoch.0);
         value.put_u32(self.written.serial);
         value.put_u64(self.data_bytes);
         value.put_u64(self.index_bytes);
-        value.put_slice(&encode_directory(&self.info.extents));
-        (key.freeze(), value.freeze())
+        value.put_slice(&encode_directory(&self.info.decompress().extents));
+        value.freeze()
+    }
+}
+
+impl Stored {
+    pub(crate) fn new(info: &SegmentInfo, written: Written, data_bytes: u64, index_bytes: u64) -> Self {
+        let mut key = [0; KEY_BYTES];
+        key[..8].copy_from_slice(&info.id.first.0.to_be_bytes());
+        key[8..].copy_from_slice(&info.id.generation.to_be_bytes());
+        let extent_count = info.extents.len();
+        Self { info: CompressedSegment::new(info), written, data_bytes, index_bytes, key, extent_count }
+    }
+
+    /// Where the batches of the partition are that has this position.
+    pub(crate) fn partition_at(&self, position: u64) -> Range<u64> {
+        let end = self.info.extents.bytes();
+        self.info.extents.span_at(position).unwrap_or(end..self.data_bytes.max(end))
     }
 
     fn decode((mut key, mut value): Pair) -> Result<Self, String> {
@@ -102,7 +118,7 @@ impl Stored {
         let slots = id.first..Slot(end);
         let written = Written { first: slots.start.0, end: slots.end.0, epoch, serial };
         let info = SegmentInfo { id, slots, bytes: data_bytes + index_bytes, extents };
-        Ok(Self { info, written, data_bytes, index_bytes })
+        Ok(Self::new(&info, written, data_bytes, index_bytes))
     }
 }
 
@@ -119,22 +135,28 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// An owner begins with what the checkpoint at the head remembers.
-    pub(crate) fn begin(pairs: Vec<Pair>) -> Result<Self, SegmentError> {
-        let stored = pairs.into_iter().map(|pair| {
+    /// Takes in pairs of the checkpoint at the head, with which an owner begins.
+    pub(crate) fn restore(&mut self, pairs: Vec<Pair>) -> Result<(), SegmentError> {
+        for pair in pairs {
             let id = SegmentId::sealed(Slot(0));
-            Stored::decode(pair).map_err(|what| SegmentError::Damaged { id, what })
-        });
-        let segments = stored.map(|stored| stored.map(|stored| (stored.info.id, Arc::new(stored))));
-        let segments: BTreeMap<_, _> = segments.collect::<Result<_, _>>()?;
-        Ok(Self { head: segments.keys().copied().collect(), segments, ..Self::default() })
+            let stored = Stored::decode(pair).map_err(|what| SegmentError::Damaged { id, what })?;
+            self.head.insert(stored.info.id);
+            self.insert(stored, &[]);
+        }
+        Ok(())
     }
 
-    /// What a checkpoint up to `end` has to remember.
-    pub(crate) fn manifest(&mut self, end: Slot) -> Vec<Pair> {
+    /// The segments that a checkpoint up to `end` has to remember.
+    pub(crate) fn checkpoint(&mut self, end: Slot) -> Vec<Arc<Stored>> {
         let below: Vec<_> = self.current().filter(|stored| stored.info.slots.end <= end).cloned().collect();
         self.saved.insert(end, below.iter().map(|stored| stored.info.id).collect());
-        below.iter().map(|stored| stored.encode()).collect()
+        below
+    }
+
+    /// [`Table::checkpoint`], encoded.
+    pub(crate) fn manifest(&mut self, end: Slot) -> Vec<Pair> {
+        let below = self.checkpoint(end);
+        below.iter().map(|stored| (Bytes::copy_from_slice(&stored.key), stored.value())).collect()
     }
 
     /// The checkpoint up to `end` is the head.
@@ -187,12 +209,8 @@ mod tests {
 
     fn stored(first: u64, end: u64, generation: u32) -> Stored {
         let id = SegmentId { first: Slot(first), generation };
-        Stored {
-            info: SegmentInfo { id, slots: Slot(first)..Slot(end), bytes: 7, extents: Vec::new() },
-            written: Written { first, end, epoch: Epoch(3), serial: generation },
-            data_bytes: 5,
-            index_bytes: 2,
-        }
+        let info = SegmentInfo { id, slots: Slot(first)..Slot(end), bytes: 7, extents: Vec::new() };
+        Stored::new(&info, Written { first, end, epoch: Epoch(3), serial: generation }, 5, 2)
     }
 
     fn ids(ids: impl IntoIterator<Item = SegmentId>) -> Vec<(u64, u32)> {
@@ -225,7 +243,9 @@ mod tests {
         assert_eq!(ids(table.replaced()), [], "it is saved, and not at the head");
         table.head_moved(Slot(30));
         assert_eq!(ids(table.replaced()), [(0, 0), (10, 0)]);
-        let next = Table::begin(manifest).unwrap();
+        assert_eq!(manifest[0].1.len(), stored(0, 20, 1).value_bytes());
+        let mut next = Table::default();
+        next.restore(manifest).unwrap();
         assert_eq!(ids(next.current().map(|stored| stored.info.id)), [(0, 1), (20, 0)]);
     }
 

@@ -247,8 +247,8 @@ impl RemoteShard {
         for is_healed in [false, true] {
             let Some(bytes) = tiers.near.get(name).await.map_err(io)? else { return Ok(None) };
             let mut is_whole = true;
-            for extent in &stored.info.extents {
-                is_whole &= self.index(id, extent).await?.iter().all(|batch| {
+            for (_, extent) in stored.info.extents.iter() {
+                is_whole &= self.index(id, &extent).await?.iter().all(|batch| {
                     let Place::Segment { position, .. } = batch.place else { return false };
                     let (start, end) = (position as usize, position as usize + batch.bytes as usize);
                     end <= bytes.len() && check(batch, &bytes.slice(start..end))
@@ -271,10 +271,10 @@ fn leave(segments: &[Arc<Stored>], keep: &KeepOf<'_>) -> Vec<bool> {
     let mut partitions = BTreeMap::<PartitionId, (Option<Keep>, u64)>::new();
     let mut goes = |stored: &Arc<Stored>| {
         let mut is_wanted = false;
-        for extent in &stored.info.extents {
+        for (_, extent) in stored.info.extents.iter() {
             let id = extent.partition;
             let (keep, behind) = partitions.entry(id).or_insert_with(|| (keep(id), 0));
-            is_wanted |= keep.is_some_and(|keep| is_kept(&keep, extent, *behind));
+            is_wanted |= keep.is_some_and(|keep| is_kept(&keep, &extent, *behind));
             *behind += extent.bytes;
         }
         !is_wanted
@@ -314,7 +314,7 @@ mod tests {
         let (id, slots) = (SegmentId::sealed(Slot(first)), Slot(first)..Slot(first + 1));
         let info = SegmentInfo { id, slots, bytes: 10, extents: of.iter().map(extent).collect() };
         let written = Written { first, end: first + 1, epoch: Epoch(1), serial: 1 };
-        Arc::new(Stored { info, written, data_bytes: 10, index_bytes: 0 })
+        Arc::new(Stored::new(&info, written, 10, 0))
     }
 
     #[test]

@@ -8,7 +8,7 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::Bo
 use klamm_env::File;
 use klamm_model::{PartitionId, Slot};
 use klamm_store::{
-    BatchAt, Extent, Merge, Place, SegmentError, SegmentId, SegmentInfo, Segments, Value,
+    BatchAt, CompressedSegment, Extent, Merge, Place, SegmentError, SegmentId, SegmentInfo, Segments, Value,
     entry::HEADER_BYTES,
     index::{decode_block, decode_directory, encode_blocks, encode_directory},
 };
@@ -111,6 +111,17 @@ impl Segments for FileStore {
         Ok(infos.into_iter().flatten().collect())
     }
 
+    async fn list_compressed(&self) -> Result<Vec<CompressedSegment>, SegmentError> {
+        // As in `list`.
+        let _turn = self.merge_turn.lock().await;
+        let segments = self.shared.catalog.lock().segments();
+        let reads: Vec<_> =
+            segments.into_iter().map(|(id, trailer)| self.compressed_info(id, trailer)).collect();
+        let infos: Vec<Option<CompressedSegment>> =
+            futures_util::stream::iter(reads).buffered(DIRECTORIES_AT_ONCE).try_collect().await?;
+        Ok(infos.into_iter().flatten().collect())
+    }
+
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
         let directory_at = self.shared.catalog.lock().segment(id).map(|trailer| trailer.directory_at);
         let block = self.block(id, extent, directory_at.ok_or(SegmentError::Gone(id))?).await?;
@@ -201,6 +212,15 @@ impl FileStore {
             batch.place = Place::Segment { id, position };
         }
         Ok(())
+    }
+
+    async fn compressed_info(
+        &self,
+        id: SegmentId,
+        trailer: Trailer,
+    ) -> Result<Option<CompressedSegment>, SegmentError> {
+        let info = self.info(id, trailer).await?;
+        Ok(info.as_ref().map(CompressedSegment::new))
     }
 
     /// A segment's directory; None if it is deleted meanwhile. A disk that can't read it won't read it later: that is damage,

@@ -113,9 +113,14 @@ pub fn decode_block(id: SegmentId, block: &Bytes) -> Vec<BatchAt> {
     batches
 }
 
+/// The size of a directory of so many extents.
+pub fn directory_bytes(extents: usize) -> usize {
+    12 + extents * EXTENT_BYTES
+}
+
 /// The directory's bytes.
 pub fn encode_directory(extents: &[Extent]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(12 + extents.len() * EXTENT_BYTES);
+    let mut out = Vec::with_capacity(directory_bytes(extents.len()));
     out.put_u32(DIRECTORY_MAGIC);
     out.put_u32(u32::try_from(extents.len()).expect("a file holds fewer partitions"));
     for extent in extents {
@@ -243,6 +248,7 @@ mod tests {
         }
 
         let directory = encode_directory(&extents);
+        assert_eq!(directory.len(), directory_bytes(extents.len()));
         assert_eq!(decode_directory(&directory, 2000), Ok(extents));
         for bit in 0..directory.len() * 8 {
             let mut bad = directory.clone();

@@ -24,6 +24,7 @@ mod extent_list;
 mod head;
 pub mod index;
 mod journal;
+mod manifest;
 pub mod memory;
 mod merge;
 mod pace;
@@ -46,12 +47,13 @@ pub use entry::{Entry, EntryHash, EntryKind, Header, Key, Nonce};
 pub use extent_list::{ExtentIter, ExtentList};
 pub use head::Head;
 pub use journal::{AppendError, Journal, ReadError, Tail, TrimError};
+pub use manifest::{ManifestEntry, ManifestStream};
 pub use merge::{BatchCheck, Merge, MergeSink, Rewrite};
 pub use pace::Pace;
 pub use replication::Replication;
 pub use segments::{
-    BatchAt, Extent, Keep, KeepOf, Place, SegmentError, SegmentId, SegmentInfo, Segments, StorageCheck,
-    Tiering, extents,
+    BatchAt, CompressedSegment, Extent, Keep, KeepOf, Place, SegmentError, SegmentId, SegmentInfo, Segments,
+    StorageCheck, Tiering, extents,
 };
 pub use snapshots::{SnapshotError, Snapshots};
 pub use usage::{Count, Request, Usage};

@@ -7,14 +7,14 @@
 //! A complete and durable file is sealed: it gets its index and is a segment from then on. Only
 //! [`Segments::merge`] rewrites segments. It leaves out what nobody needs any more.
 
-use std::{fmt, ops::Range};
+use std::{fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::{TryStreamExt as _, future::BoxFuture};
 use klamm_model::{Epoch, Offset, PartitionId, Slot};
 
-use crate::{BatchCheck, BatchTime, Key, Merge, Value};
+use crate::{BatchCheck, BatchTime, ExtentList, Key, ManifestEntry, ManifestStream, Merge, Value};
 
 /// A segment's name within its shard. A name is never used for other bytes: whoever holds a place in a segment that was
 /// replaced is told that it is gone, and looks again.
@@ -110,6 +110,34 @@ pub struct SegmentInfo {
     pub extents: Vec<Extent>,
 }
 
+/// A [`SegmentInfo`] whose extents are compressed. Clones share them.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct CompressedSegment {
+    /// Its name.
+    pub id: SegmentId,
+    /// The slots that it holds.
+    pub slots: Range<Slot>,
+    /// Its bytes in the store.
+    pub bytes: u64,
+    /// Its contents, sorted by partition.
+    pub extents: ExtentList,
+}
+
+impl CompressedSegment {
+    /// Compresses a segment's extents.
+    pub fn new(info: &SegmentInfo) -> Self {
+        let extents = ExtentList::of_segment(info.id, &info.extents);
+        Self { id: info.id, slots: info.slots.clone(), bytes: info.bytes, extents }
+    }
+
+    /// What it was made of.
+    pub fn decompress(&self) -> SegmentInfo {
+        let extents = self.extents.iter().map(|(_, extent)| extent).collect();
+        SegmentInfo { id: self.id, slots: self.slots.clone(), bytes: self.bytes, extents }
+    }
+}
+
 /// Why a segment could not be written or read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
@@ -182,11 +210,28 @@ pub trait Segments: Send + Sync + 'static {
         let _ = (epoch, head, manifest);
         Ok(())
     }
+    /// [`Segments::begin`] with a manifest that need not be in memory at once. Nothing changes if the stream fails.
+    async fn begin_streamed(
+        &self,
+        epoch: Epoch,
+        head: Slot,
+        mut manifest: ManifestStream<'_>,
+    ) -> Result<(), SegmentError> {
+        let mut all = Vec::new();
+        while let Some(pairs) = manifest.try_next().await? {
+            all.extend(pairs);
+        }
+        self.begin(epoch, head, all).await
+    }
     /// What a checkpoint up to `end` has to remember of the segments, as sorted pairs. Nothing where the store finds its
     /// segments by itself.
     fn manifest(&self, end: Slot) -> Vec<(Bytes, Bytes)> {
         let _ = end;
         Vec::new()
+    }
+    /// [`Segments::manifest`] with values that are encoded on demand. A checkpoint calls one of the two.
+    fn manifest_entries(&self, end: Slot) -> Vec<Arc<dyn ManifestEntry>> {
+        self.manifest(end).into_iter().map(|pair| Arc::new(pair) as Arc<dyn ManifestEntry>).collect()
     }
     /// The journal begins at the checkpoint up to `end` now: nobody will begin from an earlier one.
     fn head_moved(&self, end: Slot) {
@@ -194,7 +239,7 @@ pub trait Segments: Send + Sync + 'static {
     }
     /// Compares what is named with what is there.
     async fn check(&self) -> Result<StorageCheck, SegmentError> {
-        let segments = self.list().await?;
+        let segments = self.list_compressed().await?;
         let bytes = segments.iter().map(|info| info.bytes).sum();
         Ok(StorageCheck { segments: segments.len(), bytes, ..StorageCheck::default() })
     }
@@ -246,6 +291,11 @@ pub trait Segments: Send + Sync + 'static {
     /// All segments, sorted by id, without those that a merge replaced: no two have a slot in common. They are so until
     /// the next merge or deletion is asked for: one whose caller did not wait for its end is done, or never will be.
     async fn list(&self) -> Result<Vec<SegmentInfo>, SegmentError>;
+    /// [`Segments::list`] in a fraction of the memory.
+    async fn list_compressed(&self) -> Result<Vec<CompressedSegment>, SegmentError> {
+        let segments = self.list().await?;
+        Ok(segments.iter().map(CompressedSegment::new).collect())
+    }
     /// The batches of an extent, sorted by offset, each at a `Place::Segment`.
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError>;
     /// The bytes of batches, in the given order. Neighbours are read together where that pays.

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use klamm_model::{Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{Layer, Partitions as Machine};
-use klamm_store::{BatchAt, Place, SegmentError, SegmentId, SegmentInfo};
+use klamm_store::{BatchAt, CompressedSegment, Place, SegmentError, SegmentId};
 use tokio::sync::oneshot;
 
 use super::Partitions;
@@ -51,9 +51,9 @@ impl LiveOffsets {
         self.0.get(&stored).into_iter().flatten().any(|live| live.start <= first && last < live.end)
     }
 
-    pub(crate) fn needs(&self, segment: &SegmentInfo) -> bool {
+    pub(crate) fn needs(&self, segment: &CompressedSegment) -> bool {
         let mut extents = segment.extents.iter();
-        extents.any(|extent| self.overlaps(extent.partition, extent.base_offset, extent.last_offset))
+        extents.any(|(_, extent)| self.overlaps(extent.partition, extent.base_offset, extent.last_offset))
     }
 }
 
@@ -108,7 +108,7 @@ impl Partitions {
         if self.journal_has_deleted() && !shard.checkpoint().await {
             return Err(EraseError::Checkpoint);
         }
-        let (segments, mut damage) = (self.segments.list().await?, None);
+        let (segments, mut damage) = (self.segments.list_compressed().await?, None);
         let (live, mut queue) = (self.live_offsets(), Vec::new());
         for segment in &segments {
             match self.has_deleted(segment, &live).await {
@@ -159,8 +159,12 @@ impl Partitions {
     }
 
     /// Reads an index only where a log begins or a fork ends.
-    async fn has_deleted(&self, segment: &SegmentInfo, live: &LiveOffsets) -> Result<bool, SegmentError> {
-        for extent in &segment.extents {
+    async fn has_deleted(
+        &self,
+        segment: &CompressedSegment,
+        live: &LiveOffsets,
+    ) -> Result<bool, SegmentError> {
+        for (_, extent) in segment.extents.iter() {
             let (stored, first, last) = (extent.partition, extent.base_offset, extent.last_offset);
             if live.covers(stored, first, last) {
                 continue;
@@ -168,7 +172,7 @@ impl Partitions {
             if !live.overlaps(stored, first, last) {
                 return Ok(true);
             }
-            let batches = self.segments.index(segment.id, extent).await?;
+            let batches = self.segments.index(segment.id, &extent).await?;
             if batches.iter().any(|batch| !live.overlaps(stored, batch.base_offset, batch.last_offset)) {
                 return Ok(true);
             }

@@ -40,6 +40,9 @@ impl Load {
         if extent.last_offset < log_start {
             return Self::default();
         }
+        if log_start <= extent.base_offset {
+            return Self { extents: 1, batches: u64::from(extent.batches), bytes: extent.bytes };
+        }
         let offsets = |from: Offset| u128::from(extent.last_offset.abs_diff(from)) + 1;
         let (live, all) = (offsets(log_start.max(extent.base_offset)), offsets(extent.base_offset));
         let batches = (u128::from(extent.batches) * live).div_ceil(all);

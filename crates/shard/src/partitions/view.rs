@@ -9,7 +9,9 @@ use std::{
 
 use klamm_model::{Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{Fork, Partition, PartitionRecord, Partitions as Machine, Phase, StoredBatch, layers};
-use klamm_store::{BatchAt, BatchTime, Extent, ExtentList, Key, Merge, Place, SegmentId, SegmentInfo};
+use klamm_store::{
+    BatchAt, BatchTime, CompressedSegment, Extent, ExtentList, Key, Merge, Place, SegmentId, SegmentInfo,
+};
 
 use super::{
     PartitionView, Partitions,
@@ -176,19 +178,19 @@ impl PartitionsView {
     }
 
     /// For a read replica: all batches below `end` are in these segments now, whatever the owner has sealed, merged or deleted.
-    pub(crate) fn replace_segments(&mut self, end: Slot, segments: &[SegmentInfo]) {
+    pub(crate) fn replace_segments(&mut self, end: Slot, segments: &[CompressedSegment]) {
         self.segments.clear();
         let mut extents = HashMap::<PartitionId, ExtentList>::new();
-        for info in segments {
+        for info in segments.iter().map(CompressedSegment::decompress) {
             let mut loads = Vec::new();
-            for (view, part) in self.parts(info) {
+            for (view, part) in self.parts(&info) {
                 let log_start = view.state.lock().log_start;
                 if part.last_offset >= log_start {
                     extents.entry(view.id).or_default().push(info.id, part);
                 }
                 loads.push(Load::of(&part, log_start));
             }
-            self.segments.hold(info, loads.into_iter());
+            self.segments.hold(&info, loads.into_iter());
         }
         let is_sealed = |batch: &BatchAt| matches!(batch.place, Place::Journal { key, .. } if key.slot < end);
         for view in self.shared.views.read().values() {
@@ -208,7 +210,7 @@ impl PartitionsView {
 }
 
 impl View<Machine> for PartitionsView {
-    fn restore(&mut self, machine: &Machine, segments: &[SegmentInfo]) {
+    fn restore(&mut self, machine: &Machine, segments: &[CompressedSegment]) {
         self.resident.clear();
         self.resident_bytes = 0;
         self.segments.clear();
@@ -227,8 +229,8 @@ impl View<Machine> for PartitionsView {
             state.phase = partition.phase;
             self.begin(id, state);
         }
-        for info in segments {
-            self.hold(info, |state, extent| state.restore(info.id, extent));
+        for info in segments.iter().map(CompressedSegment::decompress) {
+            self.hold(&info, |state, extent| state.restore(info.id, extent));
         }
         // Whoever waits on the old views asks again.
         old.iter().for_each(|(_, view)| view.waiters.wake());

@@ -12,7 +12,7 @@ use klamm_store::{AppendError, EntryKind, Head, SegmentError, SegmentInfo, Shard
 use super::{Owner, RETRY};
 use crate::{
     View,
-    checkpoint::{Boundary, Checkpoint, sweep_left_over},
+    checkpoint::{Boundary, Checkpoint, Manifest, sweep_left_over},
     pipeline::Content,
 };
 
@@ -136,7 +136,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             (boundary.slots.clone(), boundary.machine.clone(), self.epoch, self.context.store.clone());
         let (shard, clock, lines) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::each_minute());
-        let before = self.checkpoint.clone();
+        let (before, hashes) = (self.checkpoint.clone(), self.chunk_hashes.clone());
         let mut batches = (!boundary.sealed).then(|| self.view.batches(&slots));
         // A remote segment is a copy of the listed batches. A local one is the journal file itself.
         if let Some(batches) = batches.as_mut().filter(|_| !store.is_shared) {
@@ -151,9 +151,9 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                     None => None,
                 };
                 loop {
-                    let segments = store.segments.manifest(end);
+                    let manifest = Manifest::new(store.segments.manifest_entries(end), hashes.clone());
                     let (before, snapshots) = (before.as_ref(), &*store.snapshots);
-                    match Checkpoint::save(&machine, segments, end, epoch, before, snapshots).await {
+                    match Checkpoint::save(&machine, manifest, end, epoch, before, snapshots).await {
                         Ok(checkpoint) => return Ok(Done::Sealed(info, checkpoint)),
                         Err(error) if lines.allows(clock.monotonic()) => {
                             tracing::warn!(shard = shard.0, %error, "can't save a snapshot; trying again each second");

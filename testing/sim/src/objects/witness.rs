@@ -10,7 +10,7 @@ use klamm_machine::Machine as _;
 use klamm_model::{Epoch, PartitionId, Slot};
 use klamm_partition::{PartitionRecord, Partitions as Machine};
 use klamm_shard::{PartitionsView, Published, View};
-use klamm_store::{BatchAt, Merge, SegmentId, SegmentInfo};
+use klamm_store::{BatchAt, CompressedSegment, Merge, SegmentId, SegmentInfo};
 use parking_lot::Mutex;
 use twox_hash::XxHash3_64;
 
@@ -74,7 +74,7 @@ impl Witness {
 }
 
 impl View<Machine> for Witness {
-    fn restore(&mut self, machine: &Machine, segments: &[SegmentInfo]) {
+    fn restore(&mut self, machine: &Machine, segments: &[CompressedSegment]) {
         self.machine = machine.clone();
         self.inner.restore(machine, segments);
     }
