@@ -4,7 +4,11 @@
 //! ranges of two merged segments are either nested or disjoint; a segment that is nested in another one was replaced
 //! by it.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+};
 
 use klamm_env::File;
 use klamm_model::Slot;
@@ -33,11 +37,16 @@ pub(crate) struct JournalFile {
 #[derive(Default)]
 pub(crate) struct Catalog {
     files: BTreeMap<Slot, JournalFile>,
+    /// The files that may have entries. Those of older files were forgotten, so a look-up need not visit them.
+    keyed: BTreeSet<Slot>,
     merged: BTreeMap<SegmentId, Trailer>,
 }
 
 impl Catalog {
     pub(crate) fn insert(&mut self, first: Slot, file: JournalFile) {
+        if !file.keys.is_empty() {
+            self.keyed.insert(first);
+        }
         assert!(self.files.insert(first, file).is_none(), "a file has its first slot for itself");
     }
 
@@ -46,24 +55,38 @@ impl Catalog {
     }
 
     pub(crate) fn get_mut(&mut self, first: Slot) -> Option<&mut JournalFile> {
-        self.files.get_mut(&first)
+        let file = self.files.get_mut(&first)?;
+        // The caller may add entries.
+        self.keyed.insert(first);
+        Some(file)
     }
 
     pub(crate) fn remove(&mut self, first: Slot) -> Option<JournalFile> {
+        self.keyed.remove(&first);
         self.files.remove(&first)
     }
 
-    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (Slot, &JournalFile)> {
+    fn iter(&self) -> impl Iterator<Item = (Slot, &JournalFile)> {
         self.files.iter().map(|(first, file)| (*first, file))
     }
 
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut JournalFile> {
-        self.files.values_mut()
+    /// The entries of each file that may have some, with the file's first slot.
+    pub(crate) fn keys(&self) -> impl DoubleEndedIterator<Item = (Slot, &Keys)> {
+        self.keyed.iter().map(|first| (*first, &self.files[first].keys))
+    }
+
+    /// Forgets these entries, which are sorted.
+    pub(crate) fn forget(&mut self, sorted: &[Key]) {
+        self.keyed.retain(|first| {
+            let keys = &mut self.files.get_mut(first).expect("`keyed` names files").keys;
+            keys.forget(sorted);
+            !keys.is_empty()
+        });
     }
 
     /// The entry, and the first slot of its file.
     pub(crate) fn find(&self, key: Key) -> Option<(Slot, Found)> {
-        self.iter().rev().find_map(|(first, file)| Some((first, file.keys.get(key)?)))
+        self.keys().rev().find_map(|(first, keys)| Some((first, keys.get(key)?)))
     }
 
     /// Complete files that are not sealed.
@@ -124,5 +147,33 @@ impl Catalog {
             return Vec::new();
         }
         self.all().into_iter().filter(|(.., replaced)| *replaced).map(|(id, ..)| id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use klamm_model::Epoch;
+
+    use super::*;
+
+    #[test]
+    fn look_ups_skip_files_whose_entries_were_forgotten() {
+        let key = |slot: u64| Key { epoch: Epoch(1), slot: Slot(slot) };
+        let mut catalog = Catalog::default();
+        for first in 0..100 {
+            let file =
+                JournalFile { slots_end: None, end: 0, handle: None, sealed: None, keys: Keys::default() };
+            catalog.insert(Slot(first), file);
+            assert!(catalog.get_mut(Slot(first)).unwrap().keys.insert(key(first), 0, 96));
+        }
+        catalog.forget(&(0..98).map(key).collect::<Vec<_>>());
+        assert_eq!(catalog.keys().count(), 2);
+        let files = [97, 98, 99, 100].map(|slot| catalog.find(key(slot)).map(|(first, _)| first.0));
+        assert_eq!(files, [None, Some(98), Some(99), None]);
+
+        let removed = catalog.remove(Slot(98)).unwrap();
+        assert_eq!(catalog.find(key(98)), None);
+        catalog.insert(Slot(98), removed);
+        assert!(catalog.find(key(98)).is_some());
     }
 }

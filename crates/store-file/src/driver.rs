@@ -62,10 +62,10 @@ impl Driver for FileStore {
             return Ok(self.shared.heads.lock().keys().map(|slot| Name::Head(*slot)).collect());
         }
         let mut keys: Vec<Key> = Vec::new();
-        for (_, file) in self.shared.catalog.lock().iter() {
+        for (_, of_file) in self.shared.catalog.lock().keys() {
             match listing {
-                Listing::EntriesBelow(slot) => keys.extend(file.keys.below(slot)),
-                Listing::EntriesFrom(key) => keys.extend(file.keys.from(key)),
+                Listing::EntriesBelow(slot) => keys.extend(of_file.below(slot)),
+                Listing::EntriesFrom(key) => keys.extend(of_file.from(key)),
                 Listing::Heads => unreachable!("answered above"),
             }
         }
@@ -88,7 +88,7 @@ impl Driver for FileStore {
         }
         keys.sort_unstable();
         if !keys.is_empty() {
-            self.shared.catalog.lock().iter_mut().for_each(|file| file.keys.forget(&keys));
+            self.shared.catalog.lock().forget(&keys);
         }
         Ok(())
     }

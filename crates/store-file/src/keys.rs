@@ -77,6 +77,10 @@ impl Keys {
         self.runs.retain(|(_, run)| !run.is_empty());
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
     /// No more entries come.
     pub(crate) fn complete(&mut self) {
         self.runs.iter_mut().for_each(|(_, run)| run.shrink_to_fit());
