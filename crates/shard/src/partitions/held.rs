@@ -1,7 +1,10 @@
 //! The segments that the shard keeps, and how much of each is live. Invariant: a segment's load is the sum of the
 //! loads of its extents. An extent's load counts only what lies at or above its partition's log start.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use klamm_model::{Offset, Slot};
 use klamm_store::{Extent, SegmentId, SegmentInfo};
@@ -79,14 +82,49 @@ struct Held {
     barred: bool,
 }
 
+/// Sums over segments, so that a change of one segment needs no walk over all.
+#[derive(Default, Clone, Copy)]
+struct Totals {
+    bytes: u64,
+    live_bytes: u64,
+    /// [`Candidate::bytes`] and [`Candidate::needed`] of the segments that are not barred.
+    mergeable_bytes: u64,
+    mergeable_needed: u64,
+}
+
+impl Totals {
+    fn add(&mut self, held: &Held) {
+        self.bytes += held.bytes;
+        self.live_bytes += held.live.bytes;
+        if !held.barred {
+            self.mergeable_bytes += held.bytes;
+            self.mergeable_needed += held.live.needed();
+        }
+    }
+
+    fn subtract(&mut self, held: &Held) {
+        self.bytes -= held.bytes;
+        self.live_bytes -= held.live.bytes;
+        if !held.barred {
+            self.mergeable_bytes -= held.bytes;
+            self.mergeable_needed -= held.live.needed();
+        }
+    }
+}
+
 /// All segments that are kept.
 #[derive(Default)]
 pub(super) struct Segments {
     held: BTreeMap<SegmentId, Held>,
+    totals: Totals,
+    /// Those of which nothing is live.
+    dead: BTreeSet<SegmentId>,
     merged_bytes: u64,
     /// Up to where the last looks for dead segments and for something to merge went, if nothing changed since.
     swept: Option<Slot>,
     planned: Option<Slot>,
+    /// The slot and file size for which no small segments can be joined, as long as no segment comes or goes, and no small one changes.
+    nothing_to_join: Option<(Slot, u64)>,
     /// Somebody has the figures as they are.
     told: bool,
 }
@@ -97,24 +135,49 @@ impl Segments {
     }
 
     pub(super) fn clear(&mut self) {
-        self.held.clear();
-        self.changed();
+        *self = Self { merged_bytes: self.merged_bytes, ..Self::default() };
+    }
+
+    fn insert(&mut self, id: SegmentId, held: Held) {
+        self.totals.add(&held);
+        if held.live.extents == 0 {
+            self.dead.insert(id);
+        }
+        self.nothing_to_join = None;
+        assert!(self.held.insert(id, held).is_none(), "a segment is held once");
+    }
+
+    fn remove(&mut self, id: SegmentId) -> Option<Held> {
+        let held = self.held.remove(&id)?;
+        self.totals.subtract(&held);
+        self.dead.remove(&id);
+        self.nothing_to_join = None;
+        Some(held)
     }
 
     /// Holds a segment; of it `live` is needed.
     pub(super) fn hold(&mut self, info: &SegmentInfo, live: impl Iterator<Item = Load>) {
         let mut sum = Load::default();
         live.for_each(|load| sum.add(load));
-        let held = Held { slots: info.slots.clone(), bytes: info.bytes, live: sum, barred: false };
-        assert!(self.held.insert(info.id, held).is_none(), "a segment is held once");
+        self.insert(info.id, Held { slots: info.slots.clone(), bytes: info.bytes, live: sum, barred: false });
         self.changed();
     }
 
     /// So much of a segment was live, and so much is now.
     pub(super) fn recount(&mut self, id: SegmentId, was: Load, is: Load) {
-        let live = &mut self.held.get_mut(&id).expect("extents are of held segments").live;
-        live.subtract(was);
-        live.add(is);
+        let held = self.held.get_mut(&id).expect("extents are of held segments");
+        self.totals.subtract(held);
+        held.live.subtract(was);
+        held.live.add(is);
+        self.totals.add(held);
+        if held.live.extents == 0 {
+            self.dead.insert(id);
+        } else {
+            self.dead.remove(&id);
+        }
+        if self.nothing_to_join.is_some_and(|(_, file_bytes)| policy::is_joinable(held.bytes, file_bytes)) {
+            self.nothing_to_join = None;
+        }
         self.changed();
     }
 
@@ -129,7 +192,9 @@ impl Segments {
         let live: u64 = inputs.iter().map(|id| self.held[id].live.extents).sum();
         assert_eq!(live, extents, "what was live is in the merged segment");
         if let Some((info, loads)) = merged {
-            self.held.retain(|id, _| !inputs.contains(id));
+            for id in inputs {
+                self.remove(*id);
+            }
             self.hold(info, loads.into_iter());
             self.merged_bytes += info.bytes;
         }
@@ -138,8 +203,10 @@ impl Segments {
 
     /// A merge failed; it is tried again, without the segment that is damaged.
     pub(super) fn merge_failed(&mut self, damaged: Option<SegmentId>) {
-        if let Some(held) = damaged.and_then(|id| self.held.get_mut(&id)) {
-            held.barred = true;
+        if let Some(id) = damaged
+            && let Some(held) = self.remove(id)
+        {
+            self.insert(id, Held { barred: true, ..held });
         }
         self.changed();
     }
@@ -150,8 +217,11 @@ impl Segments {
             return Vec::new();
         }
         self.swept = Some(below);
-        let dead = |_: &SegmentId, held: &mut Held| held.live.extents == 0 && held.slots.end <= below;
-        self.held.extract_if(.., dead).map(|(id, _)| id).collect()
+        let dead: Vec<_> = self.dead.iter().copied().filter(|id| self.held[id].slots.end <= below).collect();
+        for id in &dead {
+            self.remove(*id);
+        }
+        dead
     }
 
     /// The segments below a slot to merge next.
@@ -159,15 +229,21 @@ impl Segments {
         if self.planned == Some(below) {
             return None;
         }
-        let free = self.held.iter().take_while(|(_, held)| held.slots.end <= below);
-        let (ids, candidates): (Vec<_>, Vec<_>) = free.map(|(id, held)| (*id, held.candidate())).unzip();
-        match policy::choose(&candidates, file_bytes) {
-            Some(run) => Some(ids[run].to_vec()),
-            None => {
-                self.planned = Some(below);
-                None
-            }
+        let mut free = self.totals;
+        for held in self.held.values().rev().take_while(|held| held.slots.end > below) {
+            free.subtract(held);
         }
+        let has_garbage = policy::has_too_much_garbage(free.mergeable_bytes, free.mergeable_needed);
+        if has_garbage || self.nothing_to_join != Some((below, file_bytes)) {
+            let free = self.held.iter().take_while(|(_, held)| held.slots.end <= below);
+            let (ids, candidates): (Vec<_>, Vec<_>) = free.map(|(id, held)| (*id, held.candidate())).unzip();
+            if let Some(run) = policy::choose(&candidates, file_bytes) {
+                return Some(ids[run].to_vec());
+            }
+            self.nothing_to_join = (!has_garbage).then_some((below, file_bytes));
+        }
+        self.planned = Some(below);
+        None
     }
 
     /// The slot after a segment that can be merged; None if it is not there any more, or damaged.
@@ -180,16 +256,8 @@ impl Segments {
         if std::mem::replace(&mut self.told, true) {
             return None;
         }
-        let mut figures = SegmentFigures {
-            segments: self.held.len(),
-            merged_bytes: self.merged_bytes,
-            ..Default::default()
-        };
-        for held in self.held.values() {
-            figures.bytes += held.bytes;
-            figures.live_bytes += held.live.bytes;
-        }
-        Some(figures)
+        let Totals { bytes, live_bytes, .. } = self.totals;
+        Some(SegmentFigures { segments: self.held.len(), bytes, live_bytes, merged_bytes: self.merged_bytes })
     }
 }
 
@@ -204,6 +272,34 @@ mod tests {
     use klamm_model::{PartitionId, TopicId};
 
     use super::*;
+
+    #[test]
+    fn totals_follow_changes() {
+        let id = |first: u64| SegmentId::sealed(Slot(first));
+        let load = |bytes: u64| Load { extents: 1, batches: 1, bytes };
+        let mut segments = Segments::default();
+        for first in 0..4 {
+            let slots = Slot(first)..Slot(first + 1);
+            let info = SegmentInfo { id: id(first), slots, bytes: 10_000, extents: Vec::new() };
+            segments.hold(&info, std::iter::once(load(10_000)));
+        }
+        assert_eq!(segments.plan(Slot(3), 10_000), None);
+
+        segments.recount(id(3), load(10_000), Load::default());
+        segments.recount(id(1), load(10_000), load(9_000));
+        assert_eq!(segments.take_dead(Slot(3)), [], "the journal needs it");
+        assert_eq!(segments.plan(Slot(3), 10_000), None, "garbage that the journal needs does not count");
+        assert_eq!(segments.nothing_to_join, Some((Slot(3), 10_000)));
+
+        segments.recount(id(1), load(9_000), load(100));
+        assert_eq!(segments.plan(Slot(3), 10_000), Some(vec![id(1)]));
+        segments.merge_failed(Some(id(1)));
+        assert_eq!(segments.plan(Slot(3), 10_000), None);
+
+        assert_eq!(segments.take_dead(Slot(4)), [id(3)]);
+        let expected = SegmentFigures { segments: 3, bytes: 30_000, live_bytes: 20_100, merged_bytes: 0 };
+        assert_eq!(segments.new_figures(), Some(expected));
+    }
 
     #[test]
     fn the_load_of_an_extent() {

@@ -47,11 +47,21 @@ pub(super) fn choose(segments: &[Candidate], file_bytes: u64) -> Option<Range<us
     let free = || segments.iter().filter(|segment| !segment.barred);
     let (bytes, needed) =
         free().fold((0, 0), |(bytes, needed), segment| (bytes + segment.bytes, needed + segment.needed));
-    if bytes * 10 > needed * GARBAGE_MAX {
+    if has_too_much_garbage(bytes, needed) {
         worst(segments).map(|seed| grow(segments, seed, file_bytes))
     } else {
         small(segments, file_bytes)
     }
+}
+
+/// Whether segments that take `bytes` together, of which `needed` are needed, are merged to free space.
+pub(super) fn has_too_much_garbage(bytes: u64, needed: u64) -> bool {
+    bytes * 10 > needed * GARBAGE_MAX
+}
+
+/// Whether a segment is so small that it may be joined with its neighbours.
+pub(super) fn is_joinable(bytes: u64, file_bytes: u64) -> bool {
+    bytes * JOIN_MIN as u64 <= file_bytes
 }
 
 fn worst(segments: &[Candidate]) -> Option<usize> {
@@ -94,7 +104,7 @@ fn grow(segments: &[Candidate], seed: usize, file_bytes: u64) -> Range<usize> {
 fn small(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
     let (mut run, mut needed) = (0..0, 0);
     for (number, segment) in segments.iter().enumerate() {
-        let is_small = !segment.barred && segment.bytes * JOIN_MIN as u64 <= file_bytes;
+        let is_small = !segment.barred && is_joinable(segment.bytes, file_bytes);
         if is_small && needed + segment.needed <= file_bytes {
             run.end = number + 1;
             needed += segment.needed;
