@@ -3,7 +3,7 @@
 //! Code map: [`Shard`] is the handle that requests go through, and `runtime` is the task behind it. Its `background`
 //! seals files and trims the journal. `pipeline` has the entries in flight, `room` limits what may be written to a
 //! full disk, `recovery` loads a shard, `following` and `read_replica` read one of another broker,
-//! `checkpoint` saves snapshots, and `cleaning` deletes and merges old segments.
+//! `checkpoint` saves snapshots and manifests, and `cleaning` deletes and merges old segments.
 //! [`View`] is what readers see; it never has anything that is not durable. The cluster's view is an [`Image`]. The
 //! view of partitions is [`Partitions`], which fetches read without entering the queue.
 //!

@@ -10,6 +10,7 @@ mod forking;
 mod full;
 mod journal;
 mod lifecycle;
+mod many_segments;
 mod merging;
 mod read_replica;
 mod reading;

@@ -1,0 +1,112 @@
+//! A partition in more segments than a page of extents holds: results are exact, and only the indexes that are needed are read.
+
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use klamm_partition::Command;
+use klamm_records::DecompressCap;
+use klamm_store::{
+    BlobError, BlobInfo, Blobs, Keep, Pace, ShardStore, Value,
+    memory::{MemoryBlobs, MemoryStore},
+};
+use klamm_store_blobs::BlockCache;
+use parking_lot::Mutex;
+
+use super::{SHARD, batch, eventually, partition, serve};
+use crate::TimestampQuery;
+
+const SEGMENTS: i64 = 150;
+/// Segments of one batch are too large to be joined.
+const FILE_BYTES: u64 = 1500;
+
+/// Notes which indexes are read.
+#[derive(Default)]
+struct Observed {
+    inner: MemoryBlobs,
+    indexes: Mutex<BTreeSet<String>>,
+}
+
+impl Observed {
+    /// How many indexes were read since the last call.
+    fn take_index_loads(&self) -> usize {
+        std::mem::take(&mut *self.indexes.lock()).len()
+    }
+}
+
+#[async_trait::async_trait]
+impl Blobs for Observed {
+    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+        self.inner.put(name, value).await
+    }
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+        self.get_range(name, 0..u64::MAX).await
+    }
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+        if name.contains("/indexes/") {
+            self.indexes.lock().insert(name.to_owned());
+        }
+        self.inner.get_range(name, range).await
+    }
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+        self.inner.list(folder).await
+    }
+    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+        self.inner.delete(names).await
+    }
+}
+
+/// One process's end of the stores, with an empty cache.
+fn open(journal: &Arc<MemoryStore>, blobs: &Arc<Observed>) -> ShardStore {
+    let (log, index) = (Arc::clone(blobs) as Arc<dyn Blobs>, Arc::clone(blobs) as Arc<dyn Blobs>);
+    klamm_store_blobs::open(
+        SHARD,
+        Arc::clone(journal) as _,
+        log,
+        index,
+        BlockCache::new(1 << 20),
+        Pace::LOCAL,
+    )
+}
+
+fn value(number: i64) -> String {
+    format!("{number:0>200}")
+}
+
+#[tokio::test(start_paused = true)]
+async fn look_ups_read_only_the_indexes_that_they_need() {
+    let (journal, blobs) = (Arc::<MemoryStore>::default(), Arc::<Observed>::default());
+    let served = serve(&open(&journal, &blobs), FILE_BYTES, 0).await;
+    served.create(1).await;
+    for number in 0..SEGMENTS {
+        served.send(0, batch(&value(number), number * 10, None)).await.unwrap().unwrap();
+        assert!(served.shard.checkpoint().await);
+    }
+    served.shard.stop().await;
+    blobs.take_index_loads();
+
+    let served = serve(&open(&journal, &blobs), FILE_BYTES, 0).await;
+    let (view, batch_bytes) = (served.view(0), batch(&value(0), 0, None).bytes().len() as u64);
+    assert_eq!(view.bytes(), SEGMENTS as u64 * batch_bytes);
+    assert_eq!(view.dirt().dirty_bytes, view.bytes());
+    assert_eq!(view.available_bytes(10, 140, u64::MAX), 130 * batch_bytes);
+    assert_eq!(blobs.take_index_loads(), 0, "a start and sizes need no index");
+
+    for (query, offset) in [(TimestampQuery::AtOrAfter(995), 100), (TimestampQuery::Max, SEGMENTS - 1)] {
+        let found = served.partitions.find_by_time(&view, query, DecompressCap::default()).await.unwrap();
+        assert_eq!(found.map(|(found, _)| found.offset), Some(offset));
+        assert_eq!(blobs.take_index_loads(), 1, "{query:?}");
+    }
+    let keep = Keep { since_ms: Some(700), bytes: None };
+    assert_eq!(served.partitions.kept_from(&view, &keep).await, Ok(70));
+    assert_eq!(blobs.take_index_loads(), 2, "those at the old start and at the new one");
+
+    served.shard.ask(Command::MoveLogStart { partition: partition(0), to: Some(30) }).await.unwrap();
+    assert_eq!(view.bytes(), (SEGMENTS as u64 - 30) * batch_bytes);
+    served.shard.stop().await;
+
+    // An owner of larger files joins the segments, over the ends of pages.
+    let served = serve(&open(&journal, &blobs), 100_000, 0).await;
+    eventually(async || served.partitions.figures().merged_bytes > 0).await;
+    assert_eq!(served.values(0, 30).await, (30..SEGMENTS).map(value).collect::<Vec<_>>());
+    assert_eq!(served.view(0).bytes(), (SEGMENTS as u64 - 30) * batch_bytes);
+}
