@@ -67,12 +67,12 @@ pub async fn run(size: Size, mut report: impl FnMut(Step)) -> Controller {
     report(Step::since(
         began,
         "register the brokers",
-        format!("{} shards", controller.cluster().shards().count()),
+        format!("{} shards", controller.published().shards().count()),
     ));
 
     let (began, before) = (Instant::now(), controller.journal_bytes());
     (0..size.topics).for_each(|number| controller.create_topic(number));
-    let partitions: usize = controller.cluster().topics().map(|topic| topic.partitions.len()).sum();
+    let partitions: usize = controller.published().topics().map(|topic| topic.partitions.len()).sum();
     let journal_bytes = controller.journal_bytes() - before;
     report(Step::since(
         began,
@@ -80,7 +80,7 @@ pub async fn run(size: Size, mut report: impl FnMut(Step)) -> Controller {
         format!("{partitions} partitions, {journal_bytes} bytes of records"),
     ));
 
-    snapshot_and_restore(controller.cluster(), &mut report);
+    snapshot_and_restore(controller.published(), &mut report);
 
     let began = Instant::now();
     let moves = controller.heartbeat_round();
@@ -102,7 +102,7 @@ pub async fn run(size: Size, mut report: impl FnMut(Step)) -> Controller {
     let moves = controller.add_broker();
     report(Step::since(began, "add a broker", format!("{moves} shards moved")));
 
-    let mut session = node::observer(Arc::new(controller.cluster().clone())).session();
+    let mut session = node::observer(Arc::new(controller.published().clone())).session();
     let one = MetadataRequestTopic { name: Some(simulated::topic_name(0).into()), ..Default::default() };
     for (name, topics) in [("Metadata of one topic", Some(vec![one])), ("Metadata of all topics", None)] {
         let asked = MetadataRequest { topics, ..Default::default() };

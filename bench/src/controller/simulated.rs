@@ -67,7 +67,7 @@ impl Controller {
     }
 
     /// The state of shard 0.
-    pub fn cluster(&self) -> &Cluster {
+    pub fn published(&self) -> &Cluster {
         &self.published
     }
 

@@ -16,7 +16,7 @@ async fn partitions_stay_led_and_metadata_stays_small() {
     for (replicated, class) in [(false, StorageClass::Object), (true, StorageClass::Replicated)] {
         let size = Size { brokers: 12, shards_per_broker: 2, topics: 48, partitions: 5, replicated };
         let controller = Box::pin(controller::run(size, |_| {})).await;
-        let cluster = controller.cluster();
+        let cluster = controller.published();
         let counts: Vec<u32> =
             cluster.shards_for(class).map(|id| cluster.shard(id).unwrap().partitions).collect();
         assert_eq!(counts, [10; 24]);
