@@ -11,7 +11,7 @@ use klamm_model::BrokerId;
 
 use crate::{
     cluster::Introduction,
-    node::{EXPECT, Node, RETIRE, Standing, WHO},
+    node::{EXPECT, JoinState, Node, RETIRE, WHO},
 };
 
 /// Logs a call if it is an operator's request for a change.
@@ -33,8 +33,8 @@ pub(crate) fn operator_call(node: &Weak<Node>, address: &str, kind: u16, body: &
 }
 
 fn broker_of(node: &Weak<Node>, disk: u64) -> Option<BrokerId> {
-    match &*node.upgrade()?.standing.borrow() {
-        Standing::Member(cluster) => cluster.seats.get(&disk).map(|seat| seat.broker),
+    match &*node.upgrade()?.join_state.borrow() {
+        JoinState::Member(cluster) => cluster.nodes.get(&disk).map(|info| info.broker),
         _ => None,
     }
 }

@@ -10,7 +10,7 @@ use klamm_store_remote::Failure;
 use crate::{
     command::{Command, Outcome, Part, ValueName},
     node::Node,
-    reach::Reach,
+    router::Route,
     shard::{Shard, Shards},
 };
 
@@ -63,7 +63,7 @@ fn split(value: &Value, find: impl Fn(&Bytes) -> Option<Part>) -> Vec<Source> {
 impl RaftBlobs {
     async fn try_put(&self, name: &str, value: &Value) -> Result<(), Failure> {
         let id = shard_of(name);
-        let (group, shard) = (self.0.reach(id).await?, self.1.get(id));
+        let (group, shard) = (self.0.route(id).await?, self.1.get(id));
         if !self.compose(&group, name, value, shard.as_deref()).await? {
             // What it was to consist of is gone.
             self.compose(&group, name, value, None).await?;
@@ -74,7 +74,7 @@ impl RaftBlobs {
     /// Puts a value that consists of what the group has, and of new pieces. False if something was not there any more.
     async fn compose(
         &self,
-        group: &Reach,
+        group: &Route,
         name: &str,
         value: &Value,
         known: Option<&Shard>,
@@ -113,13 +113,13 @@ impl RaftBlobs {
     }
 
     async fn try_get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, Failure> {
-        let group = self.0.reach(shard_of(name)).await?;
+        let group = self.0.route(shard_of(name)).await?;
         let name = ValueName::Blob(name.into());
         let range = range.start..range.end.max(range.start);
         let value = match group.read(&name, range.clone()).await? {
             Some(value) => Some(value),
             None => {
-                group.catch_up().await?;
+                group.ensure_linearizable().await?;
                 group.read(&name, range).await?
             }
         };
@@ -127,8 +127,8 @@ impl RaftBlobs {
     }
 
     async fn try_list(&self, folder: &str) -> Result<Vec<BlobInfo>, Failure> {
-        let group = self.0.reach(shard_of(folder)).await?;
-        group.catch_up().await?;
+        let group = self.0.route(shard_of(folder)).await?;
+        group.ensure_linearizable().await?;
         // '0' is the character after '/'.
         let range =
             ValueName::Blob(format!("{folder}/").into())..ValueName::Blob(format!("{folder}0").into());
@@ -160,15 +160,15 @@ impl Blobs for RaftBlobs {
 
     /// A name never stands for other bytes, so what this replica has needs no leader.
     async fn read_local(&self, name: &str, ranges: &[Range<u64>]) -> Option<Vec<Value>> {
-        let group = self.0.here(shard_of(name)).await.ok()??;
+        let group = self.0.local_group(shard_of(name)).await.ok()??;
         let stored = group.find(&ValueName::Blob(name.into()))?;
         group.machine.disk.read_ranges(&stored, ranges).await.ok()
     }
 
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
-        Ok(match self.0.reach(shard_of(name)).await? {
-            Reach::Here(group) => group.read_elsewhere(&ValueName::Blob(name.into()), 0..0).await.is_some(),
-            Reach::There(_) => false,
+        Ok(match self.0.route(shard_of(name)).await? {
+            Route::Local(group) => group.read_repair(&ValueName::Blob(name.into()), 0..0).await.is_some(),
+            Route::Remote(_) => false,
         })
     }
 
@@ -179,7 +179,7 @@ impl Blobs for RaftBlobs {
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
         for alike in names.chunk_by(|one, other| shard_of(one) == shard_of(other)) {
             let names = alike.iter().map(|name| ValueName::Blob(name.as_str().into())).collect();
-            let group = self.0.reach(shard_of(&alike[0])).await?;
+            let group = self.0.route(shard_of(&alike[0])).await?;
             group.propose(Command::Delete { names }).await?;
         }
         Ok(())

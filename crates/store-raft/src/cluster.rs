@@ -12,7 +12,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::BrokerId;
 
 use crate::{
-    roster::{NO_NUMBER, Seat, Seats, decode_seats, encode_seats},
+    placement::{NO_BROKER_ID, NodeInfo, Nodes, decode_nodes, encode_nodes},
     wire::bytes,
 };
 
@@ -24,9 +24,9 @@ const VERSION: u8 = 2;
 pub(crate) struct Cluster {
     pub(crate) id: [u8; 16],
     /// Those with which it began. A recovered cluster has the disks of its predecessors here, marked as leaving (`docs/adr/0027`).
-    pub(crate) founders: Seats,
+    pub(crate) founders: Nodes,
     /// Those that it has.
-    pub(crate) seats: Seats,
+    pub(crate) nodes: Nodes,
     /// The entry of the metadata's group that says so; 0 for the founders.
     pub(crate) version: u64,
 }
@@ -45,16 +45,16 @@ pub(crate) struct Identity {
 pub(crate) struct Introduction {
     /// 0: somebody who only asks.
     pub(crate) disk: u64,
-    pub(crate) seat: Seat,
+    pub(crate) info: NodeInfo,
     /// All slots of its log below are durable.
     pub(crate) durable: u64,
     /// Where it knows of brokers.
     pub(crate) known: Vec<String>,
 }
 
-/// What the other one answers.
+/// The response to an [`Introduction`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct PeerStatus {
     pub(crate) by: Introduction,
     pub(crate) cluster: Option<Cluster>,
     /// Why the asking broker can't take part; empty if it can.
@@ -71,7 +71,7 @@ pub(crate) enum Step {
     /// There is one, and it does not know this disk.
     Apply(Cluster),
     /// It founds one with these disks, if they promise to join no other.
-    Found(Seats),
+    Found(Nodes),
     /// It can't go on like this.
     Refused(String),
 }
@@ -79,19 +79,19 @@ pub(crate) enum Step {
 impl Cluster {
     /// Whether a disk belongs to a cluster that this one was recovered from.
     pub(crate) fn supersedes(&self, disk: u64) -> bool {
-        self.founders.get(&disk).is_some_and(|seat| seat.is_leaving)
+        self.founders.get(&disk).is_some_and(|info| info.is_leaving)
     }
 
     fn encode(&self, out: &mut PayloadWriter) {
         out.raw(&self.id);
         out.u64(self.version);
-        encode_seats(out, &self.founders);
-        encode_seats(out, &self.seats);
+        encode_nodes(out, &self.founders);
+        encode_nodes(out, &self.nodes);
     }
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let (id, version) = (input.array()?, input.u64()?);
-        Ok(Self { id, version, founders: decode_seats(input)?, seats: decode_seats(input)? })
+        Ok(Self { id, version, founders: decode_nodes(input)?, nodes: decode_nodes(input)? })
     }
 }
 
@@ -161,25 +161,25 @@ impl Identity {
 impl Introduction {
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
         out.u64(self.disk);
-        self.seat.encode(out);
+        self.info.encode(out);
         out.u64(self.durable);
         out.u32(self.known.len() as u32);
         self.known.iter().for_each(|address| out.bytes(address.as_bytes()));
     }
 
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let (disk, seat, durable) = (input.u64()?, Seat::decode(input)?, input.u64()?);
+        let (disk, info, durable) = (input.u64()?, NodeInfo::decode(input)?, input.u64()?);
         let known = (0..input.count(4)?).map(|_| input.text()).collect::<Result<_, _>>()?;
-        Ok(Self { disk, seat, durable, known })
+        Ok(Self { disk, info, durable, known })
     }
 
     /// Who goes first founds the cluster.
     fn rank(&self) -> (bool, BrokerId, u64) {
-        (self.seat.broker == NO_NUMBER, self.seat.broker, self.disk)
+        (self.info.broker == NO_BROKER_ID, self.info.broker, self.disk)
     }
 }
 
-impl Told {
+impl PeerStatus {
     pub(crate) fn encode(&self) -> Bytes {
         bytes(|out| {
             self.by.encode(out);
@@ -195,27 +195,27 @@ impl Told {
 }
 
 /// What brokers said that are in a cluster, or in none. Addresses go from one cluster to another with the machines.
-pub(crate) fn of_cluster(cluster: &Cluster, told: Vec<Told>) -> Vec<Told> {
-    let is_of = |told: &Told| told.cluster.as_ref().is_none_or(|other| other.id == cluster.id);
-    told.into_iter().filter(is_of).collect()
+pub(crate) fn of_cluster(cluster: &Cluster, reported: Vec<PeerStatus>) -> Vec<PeerStatus> {
+    let is_of = |reported: &PeerStatus| reported.cluster.as_ref().is_none_or(|other| other.id == cluster.id);
+    reported.into_iter().filter(is_of).collect()
 }
 
 /// The newest cluster that somebody told of.
-pub(crate) fn newest(told: &[Told]) -> Option<&Cluster> {
-    told.iter().filter_map(|told| told.cluster.as_ref()).max_by_key(|cluster| cluster.version)
+pub(crate) fn newest(reported: &[PeerStatus]) -> Option<&Cluster> {
+    reported.iter().filter_map(|reported| reported.cluster.as_ref()).max_by_key(|cluster| cluster.version)
 }
 
 /// Decides what a broker without a cluster does, from what the others answered. A cluster begins with at least `expects` brokers;
 /// 0 if this one may not begin any.
-pub(crate) fn next(own: &Introduction, expects: usize, others: &[Told]) -> Step {
+pub(crate) fn next(own: &Introduction, expects: usize, others: &[PeerStatus]) -> Step {
     if let Some(cluster) = newest(others) {
-        let is_known = cluster.seats.contains_key(&own.disk);
+        let is_known = cluster.nodes.contains_key(&own.disk);
         return if is_known { Step::Join(cluster.clone()) } else { Step::Apply(cluster.clone()) };
     }
-    let others = || others.iter().map(|told| &told.by).filter(|other| other.disk != own.disk);
-    let number = own.seat.broker;
-    if let Some(other) = others().find(|other| number != NO_NUMBER && other.seat.broker == number) {
-        let at = &other.seat.address;
+    let others = || others.iter().map(|reported| &reported.by).filter(|other| other.disk != own.disk);
+    let number = own.info.broker;
+    if let Some(other) = others().find(|other| number != NO_BROKER_ID && other.info.broker == number) {
+        let at = &other.info.address;
         return Step::Refused(format!(
             "the broker at {at} has the id {number}, too; give them different ones"
         ));
@@ -225,19 +225,19 @@ pub(crate) fn next(own: &Introduction, expects: usize, others: &[Told]) -> Step 
     if expects == 0 || all.len() < expects || all[0].disk != own.disk {
         return Step::Wait;
     }
-    let mut seats = Seats::new();
+    let mut nodes = Nodes::new();
     for one in all {
-        let broker = free_number(&seats, one.seat.broker);
-        seats.insert(one.disk, Seat { broker, ..one.seat.clone() });
+        let broker = free_broker_id(&nodes, one.info.broker);
+        nodes.insert(one.disk, NodeInfo { broker, ..one.info.clone() });
     }
-    Step::Found(seats)
+    Step::Found(nodes)
 }
 
 /// The id that a broker gets: the one that it wants, or the lowest that nobody has.
-pub(crate) fn free_number(seats: &Seats, wanted: BrokerId) -> BrokerId {
-    let is_taken = |number| seats.values().any(|seat| seat.broker == number);
+pub(crate) fn free_broker_id(nodes: &Nodes, wanted: BrokerId) -> BrokerId {
+    let is_taken = |number| nodes.values().any(|info| info.broker == number);
     let lowest = (1..).find(|number| !is_taken(*number)).expect("clusters are small");
-    if wanted == NO_NUMBER { lowest } else { wanted }
+    if wanted == NO_BROKER_ID { lowest } else { wanted }
 }
 
 #[cfg(test)]
@@ -245,47 +245,49 @@ mod tests {
     use super::*;
 
     fn own(disk: u64, broker: BrokerId) -> Introduction {
-        let seat = Seat { broker, address: format!("h{disk}:1"), ..Seat::default() };
-        Introduction { disk, seat, ..Introduction::default() }
+        let info = NodeInfo { broker, address: format!("h{disk}:1"), ..NodeInfo::default() };
+        Introduction { disk, info, ..Introduction::default() }
     }
 
-    fn new(disk: u64, broker: BrokerId) -> Told {
-        Told { by: own(disk, broker), cluster: None, refusal: String::new() }
+    fn new(disk: u64, broker: BrokerId) -> PeerStatus {
+        PeerStatus { by: own(disk, broker), cluster: None, refusal: String::new() }
     }
 
     #[test]
     fn a_cluster_begins_once() {
         let id = [7; 16];
-        let step = |disk, broker, expects, others: &[Told]| next(&own(disk, broker), expects, others);
+        let step = |disk, broker, expects, others: &[PeerStatus]| next(&own(disk, broker), expects, others);
         assert_eq!(step(10, 1, 3, &[new(20, 2)]), Step::Wait, "one is missing");
-        let Step::Found(seats) = step(10, 1, 3, &[new(20, 2), new(30, 3)]) else { panic!("it founds it") };
-        assert_eq!(seats.keys().copied().collect::<Vec<_>>(), [10, 20, 30]);
+        let Step::Found(nodes) = step(10, 1, 3, &[new(20, 2), new(30, 3)]) else { panic!("it founds it") };
+        assert_eq!(nodes.keys().copied().collect::<Vec<_>>(), [10, 20, 30]);
         assert_eq!(step(20, 2, 3, &[new(10, 1), new(30, 3)]), Step::Wait, "another one founds it");
         assert_eq!(step(10, 1, 0, &[new(20, 2), new(30, 3)]), Step::Wait, "nobody said how many");
         assert!(matches!(step(10, 1, 2, &[new(20, 1)]), Step::Refused(_)), "one id for two");
 
-        let Step::Found(seats) = step(20, -1, 2, &[new(30, -1)]) else { panic!("it founds it") };
-        assert_eq!(seats.values().map(|seat| seat.broker).collect::<Vec<_>>(), [1, 2], "they get ids");
+        let Step::Found(nodes) = step(20, -1, 2, &[new(30, -1)]) else { panic!("it founds it") };
+        assert_eq!(nodes.values().map(|info| info.broker).collect::<Vec<_>>(), [1, 2], "they get ids");
         assert_eq!(step(30, -1, 2, &[new(20, -1)]), Step::Wait);
 
-        let cluster = Cluster { id, founders: seats.clone(), seats, version: 3 };
-        let knows = Told { cluster: Some(cluster.clone()), ..new(20, 1) };
-        let other =
-            Told { cluster: Some(Cluster { id: [8; 16], version: 9, ..cluster.clone() }), ..new(40, 1) };
+        let cluster = Cluster { id, founders: nodes.clone(), nodes, version: 3 };
+        let knows = PeerStatus { cluster: Some(cluster.clone()), ..new(20, 1) };
+        let other = PeerStatus {
+            cluster: Some(Cluster { id: [8; 16], version: 9, ..cluster.clone() }),
+            ..new(40, 1)
+        };
         let all = vec![new(5, 7), knows.clone(), other];
         assert_eq!(of_cluster(&cluster, all), [new(5, 7), knows.clone()], "another cluster does not count");
         assert_eq!(step(30, -1, 2, &[new(5, 7), knows.clone()]), Step::Join(cluster.clone()));
         assert_eq!(step(31, -1, 2, &[new(5, 7), knows.clone()]), Step::Apply(cluster.clone()));
-        assert_eq!(Told::decode(knows.encode()), Ok(knows));
+        assert_eq!(PeerStatus::decode(knows.encode()), Ok(knows));
         let identity = Identity { disk: 4, cluster: Some(cluster), seen: [(5, 6)].into() };
         assert_eq!(Identity::decode(identity.encode()), Ok(identity));
     }
 
     #[test]
     fn ids_are_given_out() {
-        let seat = |broker| Seat { broker, ..Seat::default() };
-        let seats = Seats::from([(10, seat(1)), (30, seat(3))]);
-        assert_eq!(free_number(&seats, NO_NUMBER), 2);
-        assert_eq!(free_number(&seats, 9), 9);
+        let info = |broker| NodeInfo { broker, ..NodeInfo::default() };
+        let nodes = Nodes::from([(10, info(1)), (30, info(3))]);
+        assert_eq!(free_broker_id(&nodes, NO_BROKER_ID), 2);
+        assert_eq!(free_broker_id(&nodes, 9), 9);
     }
 }

@@ -10,7 +10,7 @@ use klamm_store_remote::{Failure, append_max, rest};
 use crate::{
     command::{Command, Outcome, ValueName},
     node::Node,
-    reach::Reach,
+    router::Route,
     shard::Shard,
 };
 
@@ -23,15 +23,15 @@ pub(crate) struct RaftDriver(pub(crate) Arc<Node>, pub(crate) Arc<Shard>);
 impl RaftDriver {
     async fn try_get(&self, name: Name) -> Result<Option<Value>, Failure> {
         let Self(node, shard) = self;
-        let group = node.reach(shard.id).await?;
+        let group = node.route(shard.id).await?;
         let is_followed = shard.id == ShardId::CLUSTER.0 && matches!(name, Name::Entry(_));
         let name = ValueName::Journal(name);
         match &group {
             // All brokers follow the metadata, and can't afford two round trips for each entry. An entry that was trimmed meanwhile
             // misleads no scan: each begins and ends with a listing, which asks the leader.
-            Reach::Here(group) if is_followed => group.catch_up_to(&name).await?,
+            Route::Local(group) if is_followed => group.ensure_linearizable_or_found(&name).await?,
             // Another broker may have removed what this replica has yet.
-            _ => group.catch_up().await?,
+            _ => group.ensure_linearizable().await?,
         }
         let Some(value) = group.read(&name, 0..u64::MAX).await? else { return Ok(None) };
         shard.origins.lock().add(&name, &value);
@@ -43,13 +43,13 @@ impl RaftDriver {
 impl Driver for RaftDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
         let Self(node, shard) = self;
-        let group = node.reach(shard.id).await?;
+        let group = node.route(shard.id).await?;
         let value_name = ValueName::Journal(name);
         let command = Command::Put { name: value_name.clone(), value: value.clone() };
         match group.propose(command).await? {
             Outcome::Done => {
                 shard.origins.lock().add(&value_name, &value);
-                group.wish_to_lead();
+                group.request_leadership();
                 Ok(())
             }
             Outcome::Exists | Outcome::Missing => Err(PutError::Exists),
@@ -63,7 +63,7 @@ impl Driver for RaftDriver {
     /// Comes after a [`Self::get`], so this replica has what there was then. What it has needs no leader.
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
         let Self(node, shard) = self;
-        if let Reach::Here(group) = node.reach(shard.id).await? {
+        if let Route::Local(group) = node.route(shard.id).await? {
             let name = ValueName::Journal(name);
             match group.find(&name) {
                 Some(stored) if stored.bytes() > bytes_max as u64 => return Ok(Small::Larger),
@@ -80,8 +80,8 @@ impl Driver for RaftDriver {
     }
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        let group = self.0.reach(self.1.id).await?;
-        group.catch_up().await?;
+        let group = self.0.route(self.1.id).await?;
+        group.ensure_linearizable().await?;
         let first = Name::Entry(Key { epoch: Epoch(0), slot: Slot(0) });
         let range = match listing {
             Listing::Heads => Name::Head(Slot(0))..Name::Head(Slot(u64::MAX)),
@@ -104,7 +104,7 @@ impl Driver for RaftDriver {
         }
         let names: Vec<_> = names.iter().copied().map(ValueName::Journal).collect();
         self.1.origins.lock().remove(&names);
-        self.0.reach(self.1.id).await?.propose(Command::Delete { names }).await?;
+        self.0.route(self.1.id).await?.propose(Command::Delete { names }).await?;
         Ok(())
     }
 

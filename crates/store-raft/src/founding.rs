@@ -14,8 +14,8 @@ use openraft::{
 use crate::{
     cluster::Cluster,
     command::{Command, ValueName},
-    group::{Group, unanswered},
-    roster::{Seats, decode_seats, encode_seats, place},
+    group::{Group, indeterminate},
+    placement::{Nodes, decode_nodes, encode_nodes, place},
     types::{Entry, LogId},
     wire::bytes,
 };
@@ -26,9 +26,9 @@ const TURN: Duration = Duration::from_secs(1);
 impl Group {
     /// Begins a group that nobody used yet. If several brokers do that, they do the same. Whoever needs the group first leads it first;
     /// one that is merely asked for its vote does not begin it, too.
-    pub(crate) async fn begin(self: &Arc<Self>, cluster: &Cluster) -> Result<(), Failure> {
-        let begin = async {
-            let failed = |error| unanswered(format!("a replica of shard {}: {error}", self.id));
+    pub(crate) async fn bootstrap(self: &Arc<Self>, cluster: &Cluster) -> Result<(), Failure> {
+        let bootstrap = async {
+            let failed = |error| indeterminate(format!("a replica of shard {}: {error}", self.id));
             if self.raft.is_initialized().await.map_err(failed)?
                 && !self.machine.log.index.lock().lacks_founders()
             {
@@ -52,9 +52,9 @@ impl Group {
             }
             // A caller that gives up must not leave the replica stopped.
             let restarted = tokio::spawn(Arc::clone(self).restart_with(founders)).await;
-            restarted.map_err(|panic| unanswered(panic.to_string()))?
+            restarted.map_err(|panic| indeterminate(panic.to_string()))?
         };
-        self.begun.get_or_try_init(|| begin).await.copied()
+        self.bootstrapped.get_or_try_init(|| bootstrap).await.copied()
     }
 
     /// Whether the log gets an entry within this time.
@@ -64,7 +64,7 @@ impl Group {
 
     /// The candidate that this replica voted for has sent no entry, and may be lost. A replica without members never stands for
     /// election. So it gets entry 0 while Raft is stopped, keeps its vote, and starts again at its next use.
-    async fn restart_with(self: Arc<Self>, founders: Seats) -> Result<(), Failure> {
+    async fn restart_with(self: Arc<Self>, founders: Nodes) -> Result<(), Failure> {
         let node = self.node.get()?;
         self.stop().await;
         let mut log = self.machine.log.clone();
@@ -77,23 +77,23 @@ impl Group {
             written = log.append([entry], IOFlushed::noop()).await;
         }
         node.remove(&self);
-        written.map_err(|error| unanswered(format!("a replica of shard {}: {error}", self.id)))
+        written.map_err(|error| indeterminate(format!("a replica of shard {}: {error}", self.id)))
     }
 
     /// The disks with which the group begins: what somebody wrote first into the metadata's group.
-    async fn founders(&self, cluster: &Cluster) -> Result<Seats, Failure> {
+    async fn founders(&self, cluster: &Cluster) -> Result<Nodes, Failure> {
         let node = self.node.get()?;
-        let zero = Box::pin(node.reach(ShardId::CLUSTER.0)).await?;
+        let zero = Box::pin(node.route(ShardId::CLUSTER.0)).await?;
         let name = ValueName::Blob(format!("founders/{}", self.id).into());
-        let placed = place(&cluster.seats, self.id);
-        let seats = cluster.seats.iter().filter(|(disk, _)| placed.contains(disk));
-        let value = vec![bytes(|out| encode_seats(out, &seats.map(|(d, s)| (*d, s.clone())).collect()))];
+        let placed = place(&cluster.nodes, self.id);
+        let nodes = cluster.nodes.iter().filter(|(disk, _)| placed.contains(disk));
+        let value = vec![bytes(|out| encode_nodes(out, &nodes.map(|(d, s)| (*d, s.clone())).collect()))];
         zero.propose(Command::Put { name: name.clone(), value }).await?;
-        zero.catch_up().await?;
+        zero.ensure_linearizable().await?;
         let written = zero.read(&name, 0..u64::MAX).await?.map(flatten);
-        let seats = written.map(|written| decode_seats(&mut PayloadReader::new(written)));
-        seats
+        let nodes = written.map(|written| decode_nodes(&mut PayloadReader::new(written)));
+        nodes
             .and_then(Result::ok)
-            .ok_or_else(|| unanswered("the founders of a group are not there".to_owned()))
+            .ok_or_else(|| indeterminate("the founders of a group are not there".to_owned()))
     }
 }

@@ -32,16 +32,16 @@ use tokio::{
 use crate::{
     command::{Command, Outcome, ValueName},
     group_log::{GroupLog, Index},
-    incoming::Incoming,
     machine::Machine,
     network::Network,
     node::{
-        APPEND, GET, LEAD, LIST, MEMBERS, Node, PRE_VOTE, PROPOSE, READ, SEAT, SNAPSHOT, TRANSFER, VALUE,
-        VALUES, VOTE, about,
+        APPEND, GET, LIST, MEMBERS, Node, PRE_VOTE, PROPOSE, READ, REQUEST_LEADERSHIP, SET_NODE, SNAPSHOT,
+        TRANSFER, VALUE, VALUES, VOTE, group_body,
     },
     pieces::{Piece, Place, Stored},
-    reach::{Away, PART_BYTES, Tried, elsewhere, read_tried, write_names, write_tried},
-    roster::{Seat, Seats},
+    placement::{NodeInfo, Nodes},
+    router::{PART_BYTES, RemoteGroup, Routed, read_routed, redirect, write_names, write_routed},
+    snapshot_install::StagedSnapshot,
     timing::{ELECTION_MS, HEARTBEAT_MS},
     types::{Membership, Raft, Types},
     values::Usage,
@@ -50,10 +50,10 @@ use crate::{
 
 /// The pause while a group has no leader.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long one question to a leader may take.
-const ASK_MAX: Duration = Duration::from_secs(3);
-/// Between two wishes to lead.
-const LEAD_EVERY: Duration = Duration::from_millis(500);
+/// How long one call to a leader may take.
+const CALL_MAX: Duration = Duration::from_secs(3);
+/// Between two requests for leadership.
+const LEADERSHIP_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A replica.
 pub(crate) struct Group {
@@ -65,17 +65,17 @@ pub(crate) struct Group {
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Whether the replicas were where they should be when this one, the leader, looked last.
     pub(crate) is_settled: AtomicBool,
-    /// How often in a row the group seemed to have no replica here.
-    elsewhere: AtomicU32,
+    /// How many checks in a row found this replica removed from its group.
+    removed_checks: AtomicU32,
     /// When the last AppendEntries came whose sender this replica accepted as its leader.
     pub(crate) leader_heard: Mutex<Option<InstantOf<Types>>>,
     /// Up to which entry the last pass of garbage collection asked for a purge, if the snapshot covered that entry.
     purge_requested: Mutex<Option<u64>>,
-    /// When this broker wished to lead last.
-    wished: Mutex<Option<Duration>>,
-    pub(crate) begun: OnceCell<()>,
+    /// When this broker last requested leadership.
+    leadership_requested: Mutex<Option<Duration>>,
+    pub(crate) bootstrapped: OnceCell<()>,
     /// What it copied for a snapshot of another replica.
-    pub(crate) incoming: Incoming,
+    pub(crate) staged: StagedSnapshot,
     /// One value is healed at a time.
     healing: tokio::sync::Mutex<()>,
     /// How many readers asked to catch up, and for how many of them this replica did.
@@ -92,7 +92,7 @@ impl NodeRef {
     }
 }
 
-pub(crate) fn unanswered(text: String) -> Failure {
+pub(crate) fn indeterminate(text: String) -> Failure {
     Failure { text, refused: false }
 }
 
@@ -140,33 +140,33 @@ impl Group {
             machine,
             changing: Default::default(),
             is_settled: Default::default(),
-            elsewhere: Default::default(),
+            removed_checks: Default::default(),
             leader_heard: Default::default(),
             purge_requested: Default::default(),
-            wished: Default::default(),
-            begun: Default::default(),
-            incoming: Default::default(),
+            leadership_requested: Default::default(),
+            bootstrapped: Default::default(),
+            staged: Default::default(),
             healing: Default::default(),
             readers: Default::default(),
             caught_up: Default::default(),
         }))
     }
 
-    /// Who has replicas now, or is about to.
+    /// The effective membership, which may not be committed yet.
     pub(crate) fn members(&self) -> Membership {
         self.raft.metrics().borrow_watched().membership_config.membership().clone()
     }
 
-    /// Who has replicas, as all of them agreed, and in which entry.
-    pub(crate) fn settled(&self) -> Option<(u64, Seats)> {
+    /// The applied membership, and the index of its entry.
+    pub(crate) fn applied_membership(&self) -> Option<(u64, Nodes)> {
         let applied = self.machine.applied.lock();
         let index = applied.membership.log_id().as_ref()?.index();
         let nodes = applied.membership.membership().nodes();
-        Some((index, nodes.map(|(disk, seat)| (*disk, seat.clone())).collect()))
+        Some((index, nodes.map(|(disk, info)| (*disk, info.clone())).collect()))
     }
 
     /// Whether this replica is one of the group.
-    pub(crate) fn takes_part(&self) -> bool {
+    pub(crate) fn is_member(&self) -> bool {
         let metrics = self.raft.metrics();
         metrics.borrow_watched().membership_config.membership().get_node(self.raft.node_id()).is_some()
     }
@@ -177,13 +177,13 @@ impl Group {
     }
 
     /// Whether this replica votes, and so could lead.
-    fn has_voice(&self) -> bool {
+    fn is_voter(&self) -> bool {
         let metrics = self.raft.metrics();
         let members = metrics.borrow_watched().membership_config.membership().clone();
         members.voter_ids().any(|disk| disk == *self.raft.node_id())
     }
 
-    pub(crate) fn leads(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.raft.is_leader()
     }
 
@@ -199,13 +199,13 @@ impl Group {
         }
     }
 
-    /// Counts how often in a row the group seemed to be elsewhere.
-    pub(crate) fn seems_elsewhere(&self, is_elsewhere: bool) -> u32 {
-        if !is_elsewhere {
-            self.elsewhere.store(0, Ordering::Relaxed);
+    /// Counts the checks in a row that found this replica removed from its group.
+    pub(crate) fn count_removed(&self, is_removed: bool) -> u32 {
+        if !is_removed {
+            self.removed_checks.store(0, Ordering::Relaxed);
             return 0;
         }
-        self.elsewhere.fetch_add(1, Ordering::Relaxed) + 1
+        self.removed_checks.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Deletes the replica.
@@ -219,40 +219,40 @@ impl Group {
     pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, Failure> {
         let node = self.node.get()?;
         let body = |leader| {
-            about(self.id, leader, |out| {
+            group_body(self.id, leader, |out| {
                 out.raw(&command.head());
                 command.value().iter().for_each(|piece| out.shared(piece));
             })
         };
         let forward = |leader| {
             let call = node.call(leader, None, PROPOSE, body(leader), DEADLINE);
-            async { read_tried(call.await, |input| Outcome::of_code(input.u8()?)) }
+            async { read_routed(call.await, |input| Outcome::of_code(input.u8()?)) }
         };
         self.with_leader(|| self.write(command.clone()), forward).await
     }
 
     /// Waits until this replica has all that was agreed on before the call. Those who wait together ask the leader once.
-    pub(crate) async fn catch_up(&self) -> Result<(), Failure> {
+    pub(crate) async fn ensure_linearizable(&self) -> Result<(), Failure> {
         let reader = self.readers.fetch_add(1, Ordering::SeqCst) + 1;
         let mut caught_up = self.caught_up.lock().await;
         if *caught_up < reader {
             let readers = self.readers.load(Ordering::SeqCst);
-            self.read_all().await?;
+            self.read_barrier().await?;
             *caught_up = readers;
         }
         Ok(())
     }
 
-    /// As [`Self::catch_up`], but it returns as soon as this replica has the value.
-    pub(crate) async fn catch_up_to(&self, name: &ValueName) -> Result<(), Failure> {
+    /// As [`Self::ensure_linearizable`], but it returns as soon as this replica has the value.
+    pub(crate) async fn ensure_linearizable_or_found(&self, name: &ValueName) -> Result<(), Failure> {
         let wait = self.raft.wait(None);
         tokio::select! { biased;
             Ok(_) = wait.metrics(|_| self.find(name).is_some(), "a value") => Ok(()),
-            caught_up = self.catch_up() => caught_up,
+            caught_up = self.ensure_linearizable() => caught_up,
         }
     }
 
-    async fn read_all(&self) -> Result<(), Failure> {
+    async fn read_barrier(&self) -> Result<(), Failure> {
         let index = self.commit_index().await?;
         self.wait_for_applied(index).await
     }
@@ -261,8 +261,8 @@ impl Group {
     pub(crate) async fn commit_index(&self) -> Result<u64, Failure> {
         let node = self.node.get()?;
         let forward = |leader| {
-            let call = node.call(leader, None, READ, about(self.id, leader, |_| {}), ASK_MAX);
-            async { read_tried(call.await, PayloadReader::u64) }
+            let call = node.call(leader, None, READ, group_body(self.id, leader, |_| {}), CALL_MAX);
+            async { read_routed(call.await, PayloadReader::u64) }
         };
         self.with_leader(|| self.read_index(), forward).await
     }
@@ -270,7 +270,7 @@ impl Group {
     /// Waits until this replica has applied the log up to this entry, for [`DEADLINE`] at most.
     pub(crate) async fn wait_for_applied(&self, index: u64) -> Result<(), Failure> {
         let applied = self.raft.wait(Some(DEADLINE)).applied_index_at_least(Some(index), "a read").await;
-        applied.map(drop).map_err(|error| unanswered(error.to_string()))
+        applied.map(drop).map_err(|error| indeterminate(error.to_string()))
     }
 
     /// Asks the leader, whoever that is, until it answers.
@@ -280,69 +280,72 @@ impl Group {
         forward: impl Fn(u64) -> F,
     ) -> Result<T, Failure>
     where
-        L: Future<Output = Result<Tried<T>, String>>,
-        F: Future<Output = Result<Tried<T>, String>>,
+        L: Future<Output = Result<Routed<T>, String>>,
+        F: Future<Output = Result<Routed<T>, String>>,
     {
         let (own, mut last) = (*self.raft.node_id(), "it has no leader".to_owned());
-        let ask = async {
+        let call = async {
             loop {
-                let mut tried = local().await;
-                if let Ok(Tried::Elsewhere(Some(leader))) = tried
+                let mut routed = local().await;
+                if let Ok(Routed::Redirect(Some(leader))) = routed
                     && leader != own
                 {
-                    tried = forward(leader).await;
+                    routed = forward(leader).await;
                 }
-                match tried {
-                    Ok(Tried::Done(answer)) => return answer,
-                    Ok(Tried::Elsewhere(_)) => {}
+                match routed {
+                    Ok(Routed::Done(response)) => return response,
+                    Ok(Routed::Redirect(_)) => {}
                     Err(why) => last = why,
                 }
                 sleep(PAUSE).await;
             }
         };
-        let answer = timeout(DEADLINE, ask).await;
-        answer.map_err(|_| unanswered(format!("the replicas of shard {} do not answer: {last}", self.id)))
+        let response = timeout(DEADLINE, call).await;
+        response
+            .map_err(|_| indeterminate(format!("the replicas of shard {} do not answer: {last}", self.id)))
     }
 
-    async fn write(&self, command: Command) -> Result<Tried<Outcome>, String> {
+    async fn write(&self, command: Command) -> Result<Routed<Outcome>, String> {
         match self.raft.client_write(command).await {
-            Ok(written) => Ok(Tried::Done(written.data)),
+            Ok(written) => Ok(Routed::Done(written.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
-                Ok(Tried::Elsewhere(to.leader_id))
+                Ok(Routed::Redirect(to.leader_id))
             }
             Err(error) => Err(error.to_string()),
         }
     }
 
-    async fn read_index(&self) -> Result<Tried<u64>, String> {
+    async fn read_index(&self) -> Result<Routed<u64>, String> {
         if !self.raft.is_leader() {
-            return Ok(Tried::Elsewhere(self.raft.current_leader().await));
+            return Ok(Routed::Redirect(self.raft.current_leader().await));
         }
         let read = self.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
-        read.map(|(id, _)| Tried::Done(id.index())).map_err(|error| error.to_string())
+        read.map(|(id, _)| Routed::Done(id.index())).map_err(|error| error.to_string())
     }
 
-    /// Lets this broker lead soon: it writes more than others.
-    pub(crate) fn wish_to_lead(self: &Arc<Self>) {
+    /// Asks the leader to transfer leadership to this broker: it writes more than others.
+    pub(crate) fn request_leadership(self: &Arc<Self>) {
         let Ok(node) = self.node.get() else { return };
         let now = node.env.clock.monotonic();
         {
-            let mut wished = self.wished.lock();
+            let mut leadership_requested = self.leadership_requested.lock();
             if self.raft.is_leader()
-                || !self.has_voice()
-                || wished.is_some_and(|wished| now < wished + LEAD_EVERY)
+                || !self.is_voter()
+                || leadership_requested.is_some_and(|leadership_requested| {
+                    now < leadership_requested + LEADERSHIP_REQUEST_INTERVAL
+                })
             {
                 return;
             }
-            *wished = Some(now);
+            *leadership_requested = Some(now);
         }
         let group = Arc::clone(self);
         tokio::spawn(async move {
             // A leader that transfers to itself takes no writes until the next election.
             let own = *group.raft.node_id();
             if let Some(leader) = group.raft.current_leader().await.filter(|leader| *leader != own) {
-                let body = about(group.id, leader, |out| out.u64(own));
-                let _ = node.call(leader, None, LEAD, body, ASK_MAX).await;
+                let body = group_body(group.id, leader, |out| out.u64(own));
+                let _ = node.call(leader, None, REQUEST_LEADERSHIP, body, CALL_MAX).await;
             }
         });
     }
@@ -369,22 +372,22 @@ impl Group {
                 Ok(value) => return Ok(Some(value)),
                 // It got another place meanwhile.
                 Err(_) if last.as_ref() != Some(&stored) => last = Some(stored),
-                Err(error) => return Err(unanswered(format!("a replica of shard {}: {error}", self.id))),
+                Err(error) => return Err(indeterminate(format!("a replica of shard {}: {error}", self.id))),
             }
         }
     }
 
     /// Bytes of a value that this disk can't read, or has damaged, from another one. The value gets a new place here.
-    pub(crate) async fn read_elsewhere(&self, name: &ValueName, range: Range<u64>) -> Option<Value> {
+    pub(crate) async fn read_repair(&self, name: &ValueName, range: Range<u64>) -> Option<Value> {
         let before = self.find(name);
         let _turn = self.healing.lock().await;
         if self.find(name) != before {
             return self.read(name, range).await.ok()?; // somebody else needed it, too
         }
         let node = self.node.get().ok()?;
-        let cluster = node.known_cluster().filter(|cluster| cluster.seats.len() > 1)?;
-        let away = Away::new(&node, self.id, cluster).without(*self.raft.node_id());
-        let value = away.read(name, 0..u64::MAX).await.ok()??;
+        let cluster = node.known_cluster().filter(|cluster| cluster.nodes.len() > 1)?;
+        let remote = RemoteGroup::new(&node, self.id, cluster).without(*self.raft.node_id());
+        let value = remote.read(name, 0..u64::MAX).await.ok()??;
         let whole = flatten(value);
         tracing::warn!(
             shard = self.id,
@@ -400,7 +403,7 @@ impl Group {
             }
         }
         // A start would find the old place otherwise.
-        self.move_on().await;
+        self.trigger_snapshot().await;
         let end = range.end.min(whole.len() as u64);
         Some(vec![whole.slice(range.start.min(end) as usize..end as usize)])
     }
@@ -408,7 +411,7 @@ impl Group {
     /// The first slot of the shared log that is needed.
     pub(crate) fn needs(&self) -> Option<Slot> {
         let state = self.machine.applied.lock().state.needs();
-        self.machine.log.index.lock().needs().into_iter().chain(state).chain(self.incoming.needs()).min()
+        self.machine.log.index.lock().needs().into_iter().chain(state).chain(self.staged.needs()).min()
     }
 
     /// Whether the shared log can begin at `horizon` only after a new snapshot.
@@ -427,8 +430,8 @@ impl Group {
         let earlier = std::mem::replace(&mut *self.purge_requested.lock(), requested);
         // A leader postpones a purge while a follower needs the entries. If it is deposed meanwhile, `openraft` ignores the same
         // request, and purges only after another snapshot.
-        if requested.is_some() && requested == earlier && !self.leads() {
-            self.move_on().await;
+        if requested.is_some() && requested == earlier && !self.is_leader() {
+            self.trigger_snapshot().await;
         }
         if let Some(last) = last {
             // It fails only if Raft has ended, which `fatal_error` reports.
@@ -439,7 +442,7 @@ impl Group {
     /// Looks at what its values use of the disk, and those in its snapshot and in one that arrives; says of each whether these are the
     /// values that are there now.
     pub(crate) fn visit(&self, mut visit: impl FnMut(&Usage, bool)) {
-        self.incoming.with_usage(|usage| visit(usage, false));
+        self.staged.with_usage(|usage| visit(usage, false));
         let saved = self.machine.log.index.lock().saved.clone();
         visit(self.machine.applied.lock().state.values.usage(), true);
         if let Some(saved) = saved {
@@ -453,12 +456,12 @@ impl Group {
     }
 
     /// Makes a snapshot, which moves values away from the oldest files of the shared log.
-    pub(crate) async fn move_on(&self) {
+    pub(crate) async fn trigger_snapshot(&self) {
         let _ = self.raft.trigger().snapshot().await;
     }
 
-    /// Lets the replica lead that has most.
-    pub(crate) async fn hand_over(&self) {
+    /// Transfers leadership to the replica with the longest log.
+    pub(crate) async fn transfer_leadership(&self) {
         let next = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -477,7 +480,7 @@ impl Group {
     }
 
     /// Answers another replica, or somebody who looks for the leader.
-    pub(crate) async fn answer(
+    pub(crate) async fn handle_call(
         self: &Arc<Self>,
         kind: u16,
         input: &mut PayloadReader,
@@ -485,11 +488,11 @@ impl Group {
         // It goes on if the connection breaks off: Raft may have a snapshot already. And a call that is dropped while it waits for a Raft that
         // stops leaves openraft in a state in which the next such call panics.
         let (group, mut input) = (Arc::clone(self), input.clone());
-        let answered = tokio::spawn(async move { group.answer_here(kind, &mut input).await });
-        answered.await.unwrap_or_else(|panic| Err(panic.to_string()))
+        let task = tokio::spawn(async move { group.dispatch(kind, &mut input).await });
+        task.await.unwrap_or_else(|panic| Err(panic.to_string()))
     }
 
-    async fn answer_here(self: &Arc<Self>, kind: u16, input: &mut PayloadReader) -> Result<Bytes, String> {
+    async fn dispatch(self: &Arc<Self>, kind: u16, input: &mut PayloadReader) -> Result<Bytes, String> {
         let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
         if matches!(kind, VOTE | TRANSFER) {
             self.resume_ticks();
@@ -518,11 +521,11 @@ impl Group {
             }
             PROPOSE => {
                 let command = input.take(input.remaining()).and_then(Command::decode).map_err(corrupt)?;
-                let tried = self.write(command).await?;
-                Ok(write_tried(tried, |out, outcome| out.u8(outcome.code())))
+                let routed = self.write(command).await?;
+                Ok(write_routed(routed, |out, outcome| out.u8(outcome.code())))
             }
-            READ => Ok(write_tried(self.read_index().await?, |out, index| out.u64(index))),
-            LEAD => {
+            READ => Ok(write_routed(self.read_index().await?, |out, index| out.u64(index))),
+            REQUEST_LEADERSHIP => {
                 let to = input.u64().map_err(corrupt)?;
                 self.raft.trigger().transfer_leader(to).await.map_err(|error| error.to_string())?;
                 Ok(Bytes::new())
@@ -564,22 +567,22 @@ impl Group {
                 }
                 Ok(flatten(out.finish()))
             }
-            SEAT => {
-                if !self.leads() {
-                    return Ok(elsewhere(self.raft.current_leader().await));
+            SET_NODE => {
+                if !self.is_leader() {
+                    return Ok(redirect(self.raft.current_leader().await));
                 }
-                let (disk, seat) = (input.u64().map_err(corrupt)?, Seat::decode(input).map_err(corrupt)?);
+                let (disk, info) = (input.u64().map_err(corrupt)?, NodeInfo::decode(input).map_err(corrupt)?);
                 // A change that is broken off half-way would be finished later only.
                 let group = Arc::clone(self);
-                let told = tokio::spawn(async move { group.seat(disk, seat).await }).await;
-                let told = told.unwrap_or_else(|panic| Err(panic.to_string()));
-                Ok(write_tried(Tried::Done(told), |out, told| {
-                    out.bytes(told.err().unwrap_or_default().as_bytes());
+                let result = tokio::spawn(async move { group.set_node(disk, info).await }).await;
+                let result = result.unwrap_or_else(|panic| Err(panic.to_string()));
+                Ok(write_routed(Routed::Done(result), |out, result| {
+                    out.bytes(result.err().unwrap_or_default().as_bytes());
                 }))
             }
-            crate::node::AWAIT_REPLICAS => self.answer_await_replicas(input).await,
-            MEMBERS if !self.leads() => Ok(elsewhere(self.raft.current_leader().await)),
-            MEMBERS => Ok(write_tried(Tried::Done(self.members()), |out, members| {
+            crate::node::AWAIT_REPLICAS => self.handle_await_replicas(input).await,
+            MEMBERS if !self.is_leader() => Ok(redirect(self.raft.current_leader().await)),
+            MEMBERS => Ok(write_routed(Routed::Done(self.members()), |out, members| {
                 let disks: Vec<_> = members.nodes().map(|(disk, _)| *disk).collect();
                 out.u32(disks.len() as u32);
                 disks.into_iter().for_each(|disk| out.u64(disk));
@@ -587,10 +590,10 @@ impl Group {
             GET => {
                 let name = ValueName::decode(input).map_err(corrupt)?;
                 let (at, bytes) = (input.u64().map_err(corrupt)?, input.u64().map_err(corrupt)?);
-                self.catch_up().await.map_err(|failure| failure.text)?;
+                self.ensure_linearizable().await.map_err(|failure| failure.text)?;
                 let range = at..at.saturating_add(bytes.min(PART_BYTES));
                 let value = self.read(&name, range).await.map_err(|failure| failure.text)?;
-                Ok(write_tried(Tried::Done(value), |out, value| {
+                Ok(write_routed(Routed::Done(value), |out, value| {
                     out.u8(value.is_some().into());
                     value.iter().flatten().for_each(|piece| out.shared(piece));
                 }))
@@ -598,8 +601,8 @@ impl Group {
             LIST => {
                 let range =
                     ValueName::decode(input).map_err(corrupt)?..ValueName::decode(input).map_err(corrupt)?;
-                self.catch_up().await.map_err(|failure| failure.text)?;
-                Ok(write_tried(Tried::Done(self.list(range)), |out, names| write_names(out, &names)))
+                self.ensure_linearizable().await.map_err(|failure| failure.text)?;
+                Ok(write_routed(Routed::Done(self.list(range)), |out, names| write_names(out, &names)))
             }
             other => Err(format!("this broker does not know calls of kind {other}; it has another version")),
         }

@@ -32,7 +32,7 @@ impl Node {
             for group in self.started() {
                 group.raft.runtime_config().tick(!group.is_in_contact());
                 // Also out of contact: the lease is about to expire then, and the first tick comes later.
-                if group.leads() {
+                if group.is_leader() {
                     // It fails only if Raft has ended, which `fatal_error` reports.
                     let _ = group.raft.trigger().heartbeat().await;
                 }
@@ -43,7 +43,7 @@ impl Node {
 
 impl Group {
     fn is_in_contact(&self) -> bool {
-        let silence = if self.leads() {
+        let silence = if self.is_leader() {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             metrics.last_quorum_acked.as_ref().map(|at| at.elapsed())

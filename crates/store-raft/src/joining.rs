@@ -13,10 +13,10 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use crate::{
-    cluster::{Cluster, Identity, Introduction, Step, Told, newest, next, of_cluster},
-    node::{HOLDS, Node, PROMISE, Standing, WHO},
-    reach::Away,
-    roster::{Seat, Seats},
+    cluster::{Cluster, Identity, Introduction, PeerStatus, Step, newest, next, of_cluster},
+    node::{HOLDS, JoinState, Node, PROMISE, WHO},
+    placement::{NodeInfo, Nodes},
+    router::RemoteGroup,
     wire::bytes,
 };
 
@@ -41,11 +41,11 @@ impl Node {
     pub(crate) async fn join(self: Arc<Self>) {
         let (mut refused, mut seen, mut greeted) = (String::new(), self.seen.lock().clone(), 0);
         loop {
-            let standing = self.standing.borrow().clone();
-            let pause = match standing {
-                Standing::Looking => self.look(&mut refused).await,
-                Standing::Returning(cluster) => self.come_back(&cluster).await,
-                Standing::Member(cluster) => {
+            let join_state = self.join_state.borrow().clone();
+            let pause = match join_state {
+                JoinState::Looking => self.discover(&mut refused).await,
+                JoinState::Returning(cluster) => self.rejoin(&cluster).await,
+                JoinState::Member(cluster) => {
                     greeted += 1;
                     let now = self.seen.lock().clone();
                     // What it has seen of others has to outlive a start of all.
@@ -54,30 +54,30 @@ impl Node {
                     }
                     self.greet(&cluster).await
                 }
-                Standing::Refused(_) => return,
+                JoinState::Refused(_) => return,
             };
             sleep(pause).await;
         }
     }
 
     /// Asks all brokers that it knows of who they are.
-    async fn ask_all(&self) -> Vec<Told> {
+    async fn ask_all(&self) -> Vec<PeerStatus> {
         let own = self.introduction();
         let body = bytes(|out| own.encode(out));
-        let others = own.known.iter().filter(|address| **address != own.seat.address);
+        let others = own.known.iter().filter(|address| **address != own.info.address);
         let asked = others.map(|address| async {
-            let answer = self.call_at(address, WHO, body.clone(), WHO_MAX).await.ok()?;
-            Told::decode(answer).ok().filter(|told| told.by.disk != self.disk)
+            let response = self.call_at(address, WHO, body.clone(), WHO_MAX).await.ok()?;
+            PeerStatus::decode(response).ok().filter(|reported| reported.by.disk != self.disk)
         });
-        let told: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-        told.iter().for_each(|told| self.meet(&told.by));
-        told
+        let reported: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        reported.iter().for_each(|reported| self.learn_addresses(&reported.by));
+        reported
     }
 
     /// Remembers where it may find others.
-    fn meet(&self, other: &Introduction) {
+    fn learn_addresses(&self, other: &Introduction) {
         let mut known = self.known.lock();
-        for address in other.known.iter().chain([&other.seat.address]).filter(|address| !address.is_empty()) {
+        for address in other.known.iter().chain([&other.info.address]).filter(|address| !address.is_empty()) {
             if known.len() < KNOWN_MAX {
                 known.insert(address.clone());
             }
@@ -85,22 +85,22 @@ impl Node {
     }
 
     /// Answers a broker that introduces itself.
-    pub(crate) async fn introduced(&self, other: Introduction) -> Told {
+    pub(crate) async fn introduced(&self, other: Introduction) -> PeerStatus {
         if self.known_cluster().is_some_and(|cluster| cluster.supersedes(other.disk)) {
             // Without a cluster in it: the caller ignores answers of other clusters, and must not learn of this one's disks.
-            return Told { by: self.introduction(), cluster: None, refusal: SUPERSEDED.to_owned() };
+            return PeerStatus { by: self.introduction(), cluster: None, refusal: SUPERSEDED.to_owned() };
         }
-        self.meet(&other);
-        let refusal = if other.disk == 0 { String::new() } else { self.judge(&other).await };
+        self.learn_addresses(&other);
+        let refusal = if other.disk == 0 { String::new() } else { self.validate_disk(&other).await };
         if other.disk != 0 && refusal.is_empty() {
-            self.heard.lock().insert(other.disk, other.seat.address.clone());
+            self.heard.lock().insert(other.disk, other.info.address.clone());
         }
         let cluster = self.known_cluster().map(|cluster| (*cluster).clone());
-        Told { by: self.introduction(), cluster, refusal }
+        PeerStatus { by: self.introduction(), cluster, refusal }
     }
 
     /// Why a disk can't take part; nothing if it can.
-    async fn judge(&self, other: &Introduction) -> String {
+    async fn validate_disk(&self, other: &Introduction) -> String {
         {
             let mut seen = self.seen.lock();
             let seen = seen.entry(other.disk).or_default();
@@ -108,35 +108,40 @@ impl Node {
                 return format!(
                     "this data folder is an old copy, or its disk lost what was durable: the cluster knows {} entries of its log, \
                      and it has {}. Start with an empty folder, and run `klamm cluster replace-disk {}`",
-                    seen, other.durable, other.seat.broker
+                    seen, other.durable, other.info.broker
                 );
             }
             *seen = other.durable;
         }
         let cluster = self.known_cluster();
-        let seat = cluster.as_ref().and_then(|cluster| cluster.seats.get(&other.disk));
-        let Some(seat) = seat.filter(|seat| seat.address != other.seat.address) else { return String::new() };
+        let info = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&other.disk));
+        let Some(info) = info.filter(|info| info.address != other.info.address) else { return String::new() };
         // It has moved, or this is a copy of a disk that is in use.
         let body = bytes(|out| Introduction::default().encode(out));
-        let told = self.call_at(&seat.address, WHO, body, WHO_MAX).await.ok().map(Told::decode);
-        match told {
-            Some(Ok(told)) if told.by.disk == other.disk && told.by.seat.address == seat.address => format!(
-                "this data folder is a copy of that of broker {}, which runs at {}; start with an empty folder",
-                seat.broker, seat.address
-            ),
+        let reported = self.call_at(&info.address, WHO, body, WHO_MAX).await.ok().map(PeerStatus::decode);
+        match reported {
+            Some(Ok(reported))
+                if reported.by.disk == other.disk && reported.by.info.address == info.address =>
+            {
+                format!(
+                    "this data folder is a copy of that of broker {}, which runs at {}; start with an empty folder",
+                    info.broker, info.address
+                )
+            }
             _ => String::new(),
         }
     }
 
     /// Looks for a cluster once. Gives the pause until the next time.
-    async fn look(self: &Arc<Self>, refused: &mut String) -> Duration {
-        let (told, own) = (self.ask_all().await, self.introduction());
-        match next(&own, self.expects.load(Ordering::Relaxed), &told) {
+    async fn discover(self: &Arc<Self>, refused: &mut String) -> Duration {
+        let (reported, own) = (self.ask_all().await, self.introduction());
+        match next(&own, self.expects.load(Ordering::Relaxed), &reported) {
             Step::Wait => PAUSE,
             Step::Join(cluster) => self.enter(cluster).await,
-            Step::Found(seats) => self.found(seats).await,
+            Step::Found(nodes) => self.found(nodes).await,
             Step::Apply(cluster) => {
-                let applied = Away::new(self, 0, Arc::new(cluster)).seat(self.disk, own.seat).await;
+                let applied =
+                    RemoteGroup::new(self, 0, Arc::new(cluster)).set_node(self.disk, own.info).await;
                 let why = match applied {
                     Ok(Ok(())) => return PAUSE,
                     Ok(Err(why)) => why,
@@ -149,19 +154,19 @@ impl Node {
                 REFUSED_PAUSE
             }
             Step::Refused(why) => {
-                self.standing.send_replace(Standing::Refused(why));
+                self.join_state.send_replace(JoinState::Refused(why));
                 PAUSE
             }
         }
     }
 
     /// Founds a cluster if all others promise to join no other one.
-    async fn found(&self, seats: Seats) -> Duration {
+    async fn found(&self, nodes: Nodes) -> Duration {
         let clock = &self.env.clock;
         let until = clock.monotonic() + PROMISED / 2;
         let body = bytes(|out| out.u64(self.disk));
-        let others = seats.iter().filter(|(disk, _)| **disk != self.disk);
-        let asked = others.map(|(_, seat)| self.call_at(&seat.address, PROMISE, body.clone(), WHO_MAX));
+        let others = nodes.iter().filter(|(disk, _)| **disk != self.disk);
+        let asked = others.map(|(_, info)| self.call_at(&info.address, PROMISE, body.clone(), WHO_MAX));
         let is_agreed = self.promise(self.disk).is_ok() && join_all(asked).await.iter().all(Result::is_ok);
         if !is_agreed || clock.monotonic() > until {
             // What it promised to another founder, it keeps.
@@ -169,21 +174,21 @@ impl Node {
             return PAUSE + Duration::from_millis(self.env.entropy.u64() % 500);
         }
         let id = self.env.entropy.bytes16();
-        let cluster = Cluster { id, founders: seats.clone(), seats, version: 0 };
-        tracing::info!(brokers = cluster.seats.len(), "the cluster begins");
+        let cluster = Cluster { id, founders: nodes.clone(), nodes, version: 0 };
+        tracing::info!(brokers = cluster.nodes.len(), "the cluster begins");
         if self.save(Some(&Arc::new(cluster.clone()))).await.is_err() || clock.monotonic() > until {
             // The others may have promised to join another one by now.
             let _ = self.save(None).await;
             return REFUSED_PAUSE;
         }
-        self.standing.send_replace(Standing::Member(Arc::new(cluster)));
+        self.join_state.send_replace(JoinState::Member(Arc::new(cluster)));
         Duration::ZERO
     }
 
     /// Promises to join the cluster that a broker founds, and no other.
     pub(crate) fn promise(&self, founder: u64) -> Result<(), String> {
         let (now, mut promised) = (self.env.clock.monotonic(), self.promised.lock());
-        if *self.standing.borrow() != Standing::Looking {
+        if *self.join_state.borrow() != JoinState::Looking {
             return Err("this broker has a cluster".to_owned());
         }
         if promised.is_some_and(|(other, until)| other != founder && now < until) {
@@ -200,7 +205,7 @@ impl Node {
             tracing::warn!(%error, "can't write the identity of this disk; trying again");
             return REFUSED_PAUSE;
         }
-        self.standing.send_replace(Standing::Member(cluster));
+        self.join_state.send_replace(JoinState::Member(cluster));
         Duration::ZERO
     }
 
@@ -212,32 +217,32 @@ impl Node {
     }
 
     /// A broker that was in the cluster before takes part again when, with it, most brokers have seen that its disk is as it was.
-    async fn come_back(&self, cluster: &Arc<Cluster>) -> Duration {
-        self.known.lock().extend(cluster.seats.values().map(|seat| seat.address.clone()));
-        let told = of_cluster(cluster, self.ask_all().await);
-        let cluster = match newest(&told).filter(|other| other.version > cluster.version) {
+    async fn rejoin(&self, cluster: &Arc<Cluster>) -> Duration {
+        self.known.lock().extend(cluster.nodes.values().map(|info| info.address.clone()));
+        let reported = of_cluster(cluster, self.ask_all().await);
+        let cluster = match newest(&reported).filter(|other| other.version > cluster.version) {
             Some(newer) => Arc::new(newer.clone()),
             None => Arc::clone(cluster),
         };
-        if let Some(why) = self.refusal(&cluster, &told) {
-            self.standing.send_replace(Standing::Refused(why));
+        if let Some(why) = self.refusal(&cluster, &reported) {
+            self.join_state.send_replace(JoinState::Refused(why));
             return PAUSE;
         }
-        let stays = |disk: &u64| cluster.seats.get(disk).is_some_and(|seat| !seat.is_leaving);
-        let all = cluster.seats.keys().filter(|disk| stays(disk)).count();
-        let greeted = told.iter().filter(|told| stays(&told.by.disk)).count() + 1;
+        let stays = |disk: &u64| cluster.nodes.get(disk).is_some_and(|info| !info.is_leaving);
+        let all = cluster.nodes.keys().filter(|disk| stays(disk)).count();
+        let greeted = reported.iter().filter(|reported| stays(&reported.by.disk)).count() + 1;
         if greeted * 2 <= all {
             return PAUSE;
         }
-        self.standing.send_replace(Standing::Member(cluster));
+        self.join_state.send_replace(JoinState::Member(cluster));
         Duration::ZERO
     }
 
-    fn refusal(&self, cluster: &Cluster, told: &[Told]) -> Option<String> {
-        if let Some(told) = told.iter().find(|told| !told.refusal.is_empty()) {
-            return Some(told.refusal.clone());
+    fn refusal(&self, cluster: &Cluster, reported: &[PeerStatus]) -> Option<String> {
+        if let Some(reported) = reported.iter().find(|reported| !reported.refusal.is_empty()) {
+            return Some(reported.refusal.clone());
         }
-        (!cluster.seats.contains_key(&self.disk)).then(|| {
+        (!cluster.nodes.contains_key(&self.disk)).then(|| {
             "this broker was removed from its cluster; start it with an empty folder to add it again"
                 .to_owned()
         })
@@ -245,12 +250,12 @@ impl Node {
 
     /// Greets the others from time to time, so that they would know an old copy of this disk.
     async fn greet(&self, cluster: &Arc<Cluster>) -> Duration {
-        let told = of_cluster(cluster, self.ask_all().await);
-        let newer = newest(&told).filter(|newer| newer.version > cluster.version);
-        if let Some(why) = self.refusal(newer.unwrap_or(cluster), &told) {
+        let reported = of_cluster(cluster, self.ask_all().await);
+        let newer = newest(&reported).filter(|newer| newer.version > cluster.version);
+        if let Some(why) = self.refusal(newer.unwrap_or(cluster), &reported) {
             // Others get its shards while it can still tell them.
             if let Some(newer) = newer {
-                self.standing.send_replace(Standing::Member(Arc::new(newer.clone())));
+                self.join_state.send_replace(JoinState::Member(Arc::new(newer.clone())));
             }
             (self.settings.ended)(why);
         }
@@ -260,25 +265,25 @@ impl Node {
     /// Lets a disk go: others get its replicas. One that has left stays away.
     pub(crate) async fn retire(self: &Arc<Self>, disk: u64, is_lost: bool) -> Result<(), String> {
         let cluster = self.cluster().await.map_err(|failure| failure.text)?;
-        let Some(seat) = cluster.seats.get(&disk).filter(|seat| !seat.is_leaving) else { return Ok(()) };
-        let broker = seat.broker;
-        if cluster.seats.values().filter(|seat| !seat.is_leaving).count() == 1 {
+        let Some(info) = cluster.nodes.get(&disk).filter(|info| !info.is_leaving) else { return Ok(()) };
+        let broker = info.broker;
+        if cluster.nodes.values().filter(|info| !info.is_leaving).count() == 1 {
             return Err(format!("broker {broker} is the last that stays"));
         }
         if is_lost {
             let body = bytes(|out| Introduction::default().encode(out));
-            let told = self.call_at(&seat.address, WHO, body, WHO_MAX).await.ok().map(Told::decode);
-            if let Some(Ok(told)) = told
-                && told.by.disk == disk
+            let reported = self.call_at(&info.address, WHO, body, WHO_MAX).await.ok().map(PeerStatus::decode);
+            if let Some(Ok(reported)) = reported
+                && reported.by.disk == disk
             {
                 return Err(format!(
                     "broker {broker} runs, and has its disk; use `klamm cluster remove` instead"
                 ));
             }
         }
-        let seat = Seat { is_leaving: true, ..seat.clone() };
-        let away = Away::new(self, 0, Arc::clone(&cluster));
-        away.seat(disk, seat).await.map_err(|failure| failure.text)?
+        let info = NodeInfo { is_leaving: true, ..info.clone() };
+        let remote = RemoteGroup::new(self, 0, Arc::clone(&cluster));
+        remote.set_node(disk, info).await.map_err(|failure| failure.text)?
     }
 
     /// Whether a disk is in one of this broker's groups, the metadata's apart.
@@ -291,11 +296,11 @@ impl Node {
 
     /// Whether no group needs a disk any more, as all brokers that stay say.
     pub(crate) async fn is_free(&self, cluster: &Cluster, disk: u64) -> bool {
-        let stay = cluster.seats.iter().filter(|(other, seat)| !seat.is_leaving && **other != self.disk);
-        let asked = stay.map(|(other, seat)| async move {
+        let stay = cluster.nodes.iter().filter(|(other, info)| !info.is_leaving && **other != self.disk);
+        let asked = stay.map(|(other, info)| async move {
             let body: Bytes = bytes(|out| out.u64(disk));
-            let answer = self.call(*other, Some(seat), HOLDS, body, WHO_MAX).await;
-            answer.is_ok_and(|answer| answer[..] == [0])
+            let response = self.call(*other, Some(info), HOLDS, body, WHO_MAX).await;
+            response.is_ok_and(|response| response[..] == [0])
         });
         !self.holds(disk) && join_all(asked).await.into_iter().all(|is_free| is_free)
     }

@@ -6,9 +6,10 @@
 //!
 //! ```text
 //! driver, blobs     what a shard asks for; origins: bytes that the group has already
-//! reach, replicas   the way to a group, also for a broker without a replica of it; what others may know of the copies
+//! router, replicas  routes to a group, also for a broker without a replica of it; what others may know of the copies
 //! readiness         whether this broker's replicas have caught up
-//! group, incoming   one replica: finds the leader, proposes, reads; copies what it lacks from another one
+//! group             one replica: finds the leader, proposes, reads
+//! snapshot_install  InstallSnapshot on a follower: copies the values that it lacks
 //! pipeline          AppendEntries on the leader, several in flight; follower: taken in order
 //! heartbeats        one timer for all groups, in place of their ticks
 //! machine, state    what commands do, and where this disk has the bytes
@@ -17,9 +18,9 @@
 //! reader            the bytes of a value, from wherever its pieces are
 //! relocation        other places for values in files that leave
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
-//! files, tidying    large values that stay for long; space that is free again
+//! files, gc         large values that stay for long; garbage collection of the shared log
 //! cluster, joining  how brokers find each other and become a cluster
-//! roster, keeper    which disks have a group's replicas, and how they get them
+//! placement         which disks should have a group's replicas; reconciler: the membership changes that get them there
 //! node, operator    calls between the brokers, and from whoever changes the cluster
 //! survivor          one disk read offline, and made a cluster of its own
 //! ```
@@ -35,12 +36,11 @@ mod driver;
 mod files;
 mod follower;
 mod founding;
+mod gc;
 mod group;
 mod group_log;
 mod heartbeats;
-mod incoming;
 mod joining;
-mod keeper;
 mod log;
 mod machine;
 mod network;
@@ -50,19 +50,20 @@ mod origins;
 mod piece_table;
 mod pieces;
 mod pipeline;
-mod reach;
+mod placement;
 mod reader;
 mod readiness;
+mod reconciler;
 mod relocation;
 mod replicas;
-mod roster;
+mod router;
 mod runtime;
 mod shard;
+mod snapshot_install;
 mod state;
 mod survivor;
 #[cfg(test)]
 mod tests;
-mod tidying;
 mod timing;
 mod types;
 mod values;
@@ -87,8 +88,8 @@ use crate::{
     group_log::Index,
     log::{SharedLog, claim},
     machine::Disk,
-    node::{Answers, Node, Standing},
-    replicas::Copies,
+    node::{JoinState, Node, RpcHandler},
+    replicas::RaftReplication,
     shard::Shards,
 };
 
@@ -181,14 +182,14 @@ pub async fn open(
     };
     let me = node::member(&settings.secret);
     let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, found);
-    let server = PeerServer::start_shared(&env, listener, me, Answers(Arc::downgrade(&node)));
+    let server = PeerServer::start_shared(&env, listener, me, RpcHandler(Arc::downgrade(&node)));
     let (server, port) = server.map_err(refused(what()))?;
     let server = Mutex::new(Some(server));
     let tasks = vec![
         tokio::spawn(Arc::clone(&node).join()),
-        tokio::spawn(Arc::clone(&node).keep()),
+        tokio::spawn(Arc::clone(&node).reconcile()),
         tokio::spawn(Arc::clone(&node).send_heartbeats()),
-        tokio::spawn(Arc::clone(&node).tidy_always()),
+        tokio::spawn(Arc::clone(&node).run_gc()),
     ];
     Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server, port }))
 }
@@ -197,7 +198,7 @@ impl Replicas {
     /// This broker's id, once it is in the cluster.
     pub fn number(&self) -> Option<BrokerId> {
         let cluster = self.node.known_cluster()?;
-        cluster.seats.get(&self.node.disk).map(|seat| seat.broker)
+        cluster.nodes.get(&self.node.disk).map(|info| info.broker)
     }
 
     /// A network like `net`, in which listening on `address` shares the replicas' port: the listener gets the calls for a broker's id.
@@ -208,8 +209,8 @@ impl Replicas {
     /// The brokers that should have a shard's replicas, by id; none while the cluster is unknown.
     pub fn placement(&self, shard: ShardId) -> Vec<BrokerId> {
         let Some(cluster) = self.node.known_cluster() else { return Vec::new() };
-        let disks = roster::place(&cluster.seats, shard.0);
-        let mut brokers: Vec<_> = disks.iter().map(|disk| cluster.seats[disk].broker).collect();
+        let disks = placement::place(&cluster.nodes, shard.0);
+        let mut brokers: Vec<_> = disks.iter().map(|disk| cluster.nodes[disk].broker).collect();
         brokers.sort_unstable();
         brokers
     }
@@ -218,7 +219,7 @@ impl Replicas {
     pub fn lacks(&self, broker: BrokerId) -> bool {
         self.node
             .known_cluster()
-            .is_some_and(|cluster| cluster.seats.values().all(|seat| seat.broker != broker))
+            .is_some_and(|cluster| cluster.nodes.values().all(|info| info.broker != broker))
     }
 }
 
@@ -226,21 +227,21 @@ impl Replicas {
 impl Backend for Replicas {
     async fn check(&self) -> Result<(), ConnectError> {
         let node = &self.node;
-        let answers = async { node.reach(ShardId::CLUSTER.0).await?.catch_up().await };
-        if let Ok(answer) = timeout(CHECK_MAX, answers).await {
-            return Ok(answer?);
+        let barrier = async { node.route(ShardId::CLUSTER.0).await?.ensure_linearizable().await };
+        if let Ok(response) = timeout(CHECK_MAX, barrier).await {
+            return Ok(response?);
         }
         let expects = node.expects.load(std::sync::atomic::Ordering::Relaxed);
         let seeds = node.settings.seeds.join(", ");
-        Err(ConnectError::Unreachable(match &*node.standing.borrow() {
-            Standing::Looking if expects == 0 => format!(
+        Err(ConnectError::Unreachable(match &*node.join_state.borrow() {
+            JoinState::Looking if expects == 0 => format!(
                 "no cluster is found at {seeds}; begin one with `klamm cluster init`, or start its brokers"
             ),
-            Standing::Looking => {
+            JoinState::Looking => {
                 format!("the cluster begins with {expects} brokers at {seeds}; start the others")
             }
-            Standing::Returning(cluster) | Standing::Member(cluster) => {
-                let all: Vec<_> = cluster.seats.values().map(|seat| seat.address.as_str()).collect();
+            JoinState::Returning(cluster) | JoinState::Member(cluster) => {
+                let all: Vec<_> = cluster.nodes.values().map(|info| info.address.as_str()).collect();
                 let needed = all.len() / 2 + 1;
                 format!(
                     "the cluster needs {needed} of the {} brokers at {}; start the others. If their disks are lost for good, \
@@ -249,7 +250,7 @@ impl Backend for Replicas {
                     all.join(", ")
                 )
             }
-            Standing::Refused(why) => why.clone(),
+            JoinState::Refused(why) => why.clone(),
         }))
     }
 
@@ -266,7 +267,7 @@ impl Backend for Replicas {
     }
 
     fn replication(&self, shard: ShardId) -> Option<Arc<dyn Replication>> {
-        Some(Arc::new(Copies(Arc::clone(&self.node), shard.0)))
+        Some(Arc::new(RaftReplication(Arc::clone(&self.node), shard.0)))
     }
 
     async fn close(&self) {

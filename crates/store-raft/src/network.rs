@@ -26,9 +26,9 @@ use parking_lot::Mutex;
 
 use crate::{
     group_log::Index,
-    node::{APPEND, Node, PRE_VOTE, SNAPSHOT, TRANSFER, VOTE, about, about_in_pieces, at},
+    node::{APPEND, Node, PRE_VOTE, SNAPSHOT, TRANSFER, VOTE, at, group_body, group_body_in_pieces},
     pipeline::{AppendResult, Call, Transport, replicate},
-    roster::Seat,
+    placement::NodeInfo,
     state::State,
     timing::{APPEND_MAX, VOTE_MAX},
     types::{LogId, Snapshot, Types, Vote},
@@ -40,44 +40,44 @@ const COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// How long a replica may take to copy all values.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(3600);
 
-/// Makes [`Line`]s.
+/// Makes [`RaftClient`]s.
 pub(crate) struct Network {
     pub(crate) group: u32,
     pub(crate) node: Weak<Node>,
     pub(crate) index: Arc<Mutex<Index>>,
 }
 
-/// The way to another replica of a group.
-pub(crate) struct Line {
+/// The client for Raft's RPCs to another replica of a group.
+pub(crate) struct RaftClient {
     group: u32,
     node: Weak<Node>,
     index: Arc<Mutex<Index>>,
     to: u64,
-    seat: Seat,
+    info: NodeInfo,
     /// Heartbeats use the control connection. All of a replication stream uses the bulk connection, which keeps its order.
     is_for_heartbeats: bool,
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Line;
+    type Network = RaftClient;
 
-    async fn new_client(&mut self, to: u64, seat: &Seat) -> Line {
-        Line {
+    async fn new_client(&mut self, to: u64, info: &NodeInfo) -> RaftClient {
+        RaftClient {
             group: self.group,
             node: self.node.clone(),
             index: Arc::clone(&self.index),
             to,
-            seat: seat.clone(),
+            info: info.clone(),
             is_for_heartbeats: false,
         }
     }
 
-    async fn new_heartbeat_client(&mut self, to: u64, seat: &Seat) -> Line {
-        Line { is_for_heartbeats: true, ..self.new_client(to, seat).await }
+    async fn new_heartbeat_client(&mut self, to: u64, info: &NodeInfo) -> RaftClient {
+        RaftClient { is_for_heartbeats: true, ..self.new_client(to, info).await }
     }
 }
 
-impl Line {
+impl RaftClient {
     async fn call<T>(
         &self,
         kind: u16,
@@ -86,8 +86,8 @@ impl Line {
         read: impl FnOnce(&mut PayloadReader) -> Result<T, Corrupt>,
     ) -> Result<T, RPCError<Types>> {
         let node = self.node.upgrade().ok_or_else(ended)?;
-        let answer = node.call(self.to, Some(&self.seat), kind, body, within).await.map_err(rpc_error)?;
-        read(&mut PayloadReader::new(answer)).map_err(corrupt_response)
+        let response = node.call(self.to, Some(&self.info), kind, body, within).await.map_err(rpc_error)?;
+        read(&mut PayloadReader::new(response)).map_err(corrupt_response)
     }
 }
 
@@ -132,15 +132,15 @@ impl Call for AppendCall {
 }
 
 #[async_trait]
-impl Transport for Line {
+impl Transport for RaftClient {
     async fn send(
         &self,
         request: &AppendEntriesRequest<Types>,
         within: Duration,
     ) -> Result<Box<dyn Call>, RPCError<Types>> {
         let (node, to) = (self.node.upgrade().ok_or_else(ended)?, self.to);
-        let address = node.address(to, Some(&self.seat)).map_err(rpc_error)?;
-        let body = about_in_pieces(self.group, to, |out| wire::write_append(out, request));
+        let address = node.address(to, Some(&self.info)).map_err(rpc_error)?;
+        let body = group_body_in_pieces(self.group, to, |out| wire::write_append(out, request));
         let peers = if self.is_for_heartbeats { &node.control } else { &node.bulk };
         let sent = peers.send(&at(&address), APPEND, body, within).await;
         let call = sent.inspect_err(|error| node.call_failed(to, &address, error)).map_err(rpc_error)?;
@@ -161,7 +161,7 @@ impl Transport for Line {
     }
 }
 
-impl RaftNetworkV2<Types> for Line {
+impl RaftNetworkV2<Types> for RaftClient {
     type SnapshotData = State;
 
     async fn append_entries(
@@ -183,8 +183,8 @@ impl RaftNetworkV2<Types> for Line {
     {
         // All brokers follow the metadata on their own replicas.
         let commit_delay = if self.group == ShardId::CLUSTER.0 { Duration::ZERO } else { COMMIT_DELAY };
-        let line: &'s Line = self;
-        Box::pin(std::future::ready(Ok(replicate(line, input, commit_delay))))
+        let client: &'s RaftClient = self;
+        Box::pin(std::future::ready(Ok(replicate(client, input, commit_delay))))
     }
 
     async fn vote(
@@ -192,7 +192,7 @@ impl RaftNetworkV2<Types> for Line {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let body = about(self.group, self.to, |out| wire::write_vote_request(out, &request));
+        let body = group_body(self.group, self.to, |out| wire::write_vote_request(out, &request));
         self.call(VOTE, body, VOTE_MAX, wire::read_voted).await
     }
 
@@ -204,7 +204,7 @@ impl RaftNetworkV2<Types> for Line {
         if !self.index.lock().pace.may_stand() {
             return Err(NetworkError::from_string("the last election may not be over").into());
         }
-        let body = about(self.group, self.to, |out| wire::write_vote_request(out, &request));
+        let body = group_body(self.group, self.to, |out| wire::write_vote_request(out, &request));
         self.call(PRE_VOTE, body, VOTE_MAX, wire::read_voted).await
     }
 
@@ -217,14 +217,14 @@ impl RaftNetworkV2<Types> for Line {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let manifest =
             snapshot.snapshot.values.iter().map(|(name, stored)| (name.clone(), stored.bytes())).collect();
-        let body = about(self.group, self.to, |out| {
+        let body = group_body(self.group, self.to, |out| {
             wire::write_vote(out, &vote);
             wire::write_snapshot_meta(out, &snapshot.meta);
             wire::write_manifest(out, &manifest);
         });
         tokio::select! { biased;
             closed = cancel => Err(closed.into()),
-            answer = self.call(SNAPSHOT, body, SNAPSHOT_MAX, wire::read_vote) => Ok(SnapshotResponse::new(answer?)),
+            response = self.call(SNAPSHOT, body, SNAPSHOT_MAX, wire::read_vote) => Ok(SnapshotResponse::new(response?)),
         }
     }
 
@@ -233,7 +233,7 @@ impl RaftNetworkV2<Types> for Line {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let body = about(self.group, self.to, |out| wire::write_transfer(out, &request));
+        let body = group_body(self.group, self.to, |out| wire::write_transfer(out, &request));
         self.call(TRANSFER, body, VOTE_MAX, |_| Ok(Ok(()))).await
     }
 }

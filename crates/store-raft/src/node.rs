@@ -24,7 +24,7 @@ use crate::{
     group::Group,
     group_log::Index,
     machine::Disk,
-    roster::{NO_NUMBER, Seat, place},
+    placement::{NO_BROKER_ID, NodeInfo, place},
     wire::{bytes, read_append},
 };
 
@@ -56,9 +56,9 @@ pub(crate) const PROPOSE: u16 = 32;
 /// To the leader: up to which entry must a reader have applied the log?
 pub(crate) const READ: u16 = 33;
 /// To the leader: let the caller lead.
-pub(crate) const LEAD: u16 = 34;
-/// To the leader: give a disk this seat.
-pub(crate) const SEAT: u16 = 35;
+pub(crate) const REQUEST_LEADERSHIP: u16 = 34;
+/// To the leader: add a disk to the cluster, or change its [`NodeInfo`].
+pub(crate) const SET_NODE: u16 = 35;
 /// Bytes of a value.
 pub(crate) const GET: u16 = 36;
 /// Names of values.
@@ -71,11 +71,11 @@ pub(crate) const AWAIT_REPLICAS: u16 = 48;
 /// An entry with one large record is sent as a whole.
 const MESSAGE_BYTES_MAX: usize = 300 << 20;
 /// How long a stop waits for other brokers to lead.
-const HAND_OVER_MAX: Duration = Duration::from_secs(1);
+const TRANSFER_MAX: Duration = Duration::from_secs(1);
 
-/// How a broker stands to its cluster.
+/// How far a broker has joined its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum JoinState {
     /// It looks for the others.
     Looking,
     /// It was in the cluster before, and asks the others whether its disk is as they know it.
@@ -93,7 +93,7 @@ pub(crate) struct Node {
     pub(crate) storage: Disk,
     pub(crate) settings: Settings,
     pub(crate) throttle: Throttle,
-    pub(crate) standing: watch::Sender<Standing>,
+    pub(crate) join_state: watch::Sender<JoinState>,
     /// With how many brokers the cluster begins.
     pub(crate) expects: AtomicUsize,
     /// Where there may be other brokers.
@@ -136,9 +136,9 @@ impl Node {
         storage: Disk,
         found: BTreeMap<u32, Index>,
     ) -> Arc<Self> {
-        let standing = match identity.cluster {
-            Some(cluster) => Standing::Returning(Arc::new(cluster)),
-            None => Standing::Looking,
+        let join_state = match identity.cluster {
+            Some(cluster) => JoinState::Returning(Arc::new(cluster)),
+            None => JoinState::Looking,
         };
         let [control, bulk] = [(); 2].map(|()| Peers::new(env.clone(), member(&settings.secret)));
         let indexes = found.into_iter().map(|(id, index)| (id, Arc::new(Mutex::new(index)))).collect();
@@ -148,7 +148,7 @@ impl Node {
             folder,
             disk: identity.disk,
             storage,
-            standing: watch::Sender::new(standing),
+            join_state: watch::Sender::new(join_state),
             expects: AtomicUsize::new(settings.expects),
             known: Mutex::new(settings.seeds.iter().cloned().collect()),
             heard: Mutex::default(),
@@ -165,62 +165,63 @@ impl Node {
 
     /// The cluster, once this broker is in it.
     pub(crate) async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
-        let mut standing = self.standing.subscribe();
-        let is_known = |standing: &Standing| matches!(standing, Standing::Member(_) | Standing::Refused(_));
-        match standing.wait_for(is_known).await.as_deref() {
-            Ok(Standing::Member(cluster)) => Ok(Arc::clone(cluster)),
-            Ok(Standing::Refused(why)) => Err(Failure { text: why.clone(), refused: true }),
+        let mut join_state = self.join_state.subscribe();
+        let is_known =
+            |join_state: &JoinState| matches!(join_state, JoinState::Member(_) | JoinState::Refused(_));
+        match join_state.wait_for(is_known).await.as_deref() {
+            Ok(JoinState::Member(cluster)) => Ok(Arc::clone(cluster)),
+            Ok(JoinState::Refused(why)) => Err(Failure { text: why.clone(), refused: true }),
             _ => Err(Failure { text: "the replicas are closed".to_owned(), refused: true }),
         }
     }
 
     /// The cluster as far as this broker knows it.
     pub(crate) fn known_cluster(&self) -> Option<Arc<Cluster>> {
-        match &*self.standing.borrow() {
-            Standing::Returning(cluster) | Standing::Member(cluster) => Some(Arc::clone(cluster)),
-            Standing::Looking | Standing::Refused(_) => None,
+        match &*self.join_state.borrow() {
+            JoinState::Returning(cluster) | JoinState::Member(cluster) => Some(Arc::clone(cluster)),
+            JoinState::Looking | JoinState::Refused(_) => None,
         }
     }
 
     /// This broker, as it introduces itself.
     pub(crate) fn introduction(&self) -> Introduction {
         let cluster = self.known_cluster();
-        let broker = cluster.as_ref().and_then(|cluster| Some(cluster.seats.get(&self.disk)?.broker));
+        let broker = cluster.as_ref().and_then(|cluster| Some(cluster.nodes.get(&self.disk)?.broker));
         let known = self.known.lock().iter().cloned().collect();
         let durable = self.storage.log.durable().0;
-        Introduction { disk: self.disk, seat: self.own_seat(broker), durable, known }
+        Introduction { disk: self.disk, info: self.own_info(broker), durable, known }
     }
 
     /// What the configuration says of this broker.
-    pub(crate) fn own_seat(&self, broker: Option<BrokerId>) -> Seat {
+    pub(crate) fn own_info(&self, broker: Option<BrokerId>) -> NodeInfo {
         let Settings { number, address, rack, .. } = &self.settings;
-        let broker = broker.or(*number).unwrap_or(NO_NUMBER);
-        Seat { broker, address: address.clone(), rack: rack.clone(), is_leaving: false }
+        let broker = broker.or(*number).unwrap_or(NO_BROKER_ID);
+        NodeInfo { broker, address: address.clone(), rack: rack.clone(), is_leaving: false }
     }
 
-    /// Calls the broker that has a disk. `seat` is what the caller knows of it.
+    /// Calls the broker that has a disk. `info` is what the caller knows of it.
     pub(crate) async fn call(
         &self,
         disk: u64,
-        seat: Option<&Seat>,
+        info: Option<&NodeInfo>,
         kind: u16,
         body: Bytes,
         within: Duration,
     ) -> Result<Bytes, PeerError> {
-        let address = self.address(disk, seat)?;
-        let answer = self.call_at(&address, kind, body, within).await;
-        answer.inspect_err(|error| self.call_failed(disk, &address, error))
+        let address = self.address(disk, info)?;
+        let response = self.call_at(&address, kind, body, within).await;
+        response.inspect_err(|error| self.call_failed(disk, &address, error))
     }
 
-    /// Where the broker is that has a disk. `seat` is what the caller knows of it.
-    pub(crate) fn address(&self, disk: u64, seat: Option<&Seat>) -> Result<String, PeerError> {
+    /// Where the broker is that has a disk. `info` is what the caller knows of it.
+    pub(crate) fn address(&self, disk: u64, info: Option<&NodeInfo>) -> Result<String, PeerError> {
         if let Some(address) = self.heard.lock().get(&disk) {
             return Ok(address.clone());
         }
         let cluster = self.known_cluster();
-        let known = cluster.as_ref().and_then(|cluster| cluster.seats.get(&disk)).or(seat);
+        let known = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&disk)).or(info);
         let unknown = || PeerError::NotSent(format!("no broker has disk {disk:016x}"));
-        known.map(|seat| seat.address.clone()).ok_or_else(unknown)
+        known.map(|info| info.address.clone()).ok_or_else(unknown)
     }
 
     /// Forgets an address at which a disk was not reached: it may be where the cluster knows it.
@@ -245,31 +246,31 @@ impl Node {
     }
 
     /// This broker's replica of a group, if it has one that takes part. A group that nobody used yet begins.
-    pub(crate) async fn here(self: &Arc<Self>, id: u32) -> Result<Option<Arc<Group>>, Failure> {
+    pub(crate) async fn local_group(self: &Arc<Self>, id: u32) -> Result<Option<Arc<Group>>, Failure> {
         let cluster = self.cluster().await?;
         let running = self.groups.lock().get(&id).and_then(|cell| cell.get().cloned());
         // One that has to go may be out of the group already, and not know it.
         let is_placed = self.is_placed(&cluster, id);
-        if let Some(group) = running.filter(|group| group.leads() || is_placed && group.takes_part()) {
+        if let Some(group) = running.filter(|group| group.is_leader() || is_placed && group.is_member()) {
             return Ok(Some(group));
         }
         if !is_placed {
             return Ok(None);
         }
         let group = self.replica(id).await?;
-        group.begin(&cluster).await?;
-        Ok(group.takes_part().then_some(group))
+        group.bootstrap(&cluster).await?;
+        Ok(group.is_member().then_some(group))
     }
 
     /// Whether this broker runs a replica of a group that takes part in it.
     pub(crate) fn has_replica(&self, id: u32) -> bool {
         let running = self.groups.lock().get(&id).and_then(|cell| cell.get().cloned());
-        running.is_some_and(|group| group.takes_part())
+        running.is_some_and(|group| group.is_member())
     }
 
     /// Whether this broker should have a replica of a group. All have the metadata.
     pub(crate) fn is_placed(&self, cluster: &Cluster, id: u32) -> bool {
-        id == 0 || place(&cluster.seats, id).contains(&self.disk)
+        id == 0 || place(&cluster.nodes, id).contains(&self.disk)
     }
 
     /// This broker's replica of a group, which is started if need be.
@@ -295,16 +296,16 @@ impl Node {
     /// Lets others lead, and ends all groups.
     pub(crate) async fn close(&self) {
         let groups = self.started();
-        let _ = timeout(HAND_OVER_MAX, join_all(groups.iter().map(|group| group.hand_over()))).await;
+        let _ = timeout(TRANSFER_MAX, join_all(groups.iter().map(|group| group.transfer_leadership()))).await;
         join_all(groups.iter().map(|group| group.stop())).await;
-        self.standing.send_replace(Standing::Refused("the replicas are closed".to_owned()));
+        self.join_state.send_replace(JoinState::Refused("the replicas are closed".to_owned()));
     }
 }
 
-/// Answers the other brokers.
-pub(crate) struct Answers(pub(crate) Weak<Node>);
+/// Handles the calls of other brokers.
+pub(crate) struct RpcHandler(pub(crate) Weak<Node>);
 
-impl PeerHandler for Answers {
+impl PeerHandler for RpcHandler {
     fn audit(&self, address: &str, kind: u16, body: &Bytes) {
         crate::audit::operator_call(&self.0, address, kind, body);
     }
@@ -317,7 +318,7 @@ impl PeerHandler for Answers {
         let node = self.0.upgrade()?;
         let input = &mut PayloadReader::new(body.clone());
         let (id, to) = (input.u32().ok()?, input.u64().ok()?);
-        let is_member = matches!(*node.standing.borrow(), Standing::Member(_));
+        let is_member = matches!(*node.join_state.borrow(), JoinState::Member(_));
         let group = node.groups.lock().get(&id).and_then(|cell| cell.get().cloned());
         let group = group.filter(|_| is_member && to == node.disk)?;
         Some(group.submit(read_append(input).ok()?))
@@ -329,8 +330,8 @@ impl PeerHandler for Answers {
         let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
         match kind {
             WHO => {
-                let told = node.introduced(Introduction::decode(input).map_err(corrupt)?).await;
-                return Ok(told.encode());
+                let reported = node.introduced(Introduction::decode(input).map_err(corrupt)?).await;
+                return Ok(reported.encode());
             }
             PROMISE => return node.promise(input.u64().map_err(corrupt)?).map(|()| Bytes::new()),
             EXPECT => {
@@ -364,22 +365,22 @@ impl PeerHandler for Answers {
         }
         let group = match kind < PROPOSE {
             true => node.replica(id).await.map(Some),
-            false => node.here(id).await,
+            false => node.local_group(id).await,
         };
         match group.map_err(|failure| failure.text)? {
-            Some(group) => group.answer(kind, input).await,
-            None => Ok(crate::reach::elsewhere(None)),
+            Some(group) => group.handle_call(kind, input).await,
+            None => Ok(crate::router::redirect(None)),
         }
     }
 }
 
 /// The body of a call about a group, for the broker that has this disk.
-pub(crate) fn about(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Bytes {
-    flatten(about_in_pieces(group, to, write))
+pub(crate) fn group_body(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Bytes {
+    flatten(group_body_in_pieces(group, to, write))
 }
 
 /// The same, with large pieces shared and not copied.
-pub(crate) fn about_in_pieces(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Value {
+pub(crate) fn group_body_in_pieces(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Value {
     let mut out = PayloadWriter::default();
     out.u32(group);
     out.u64(to);

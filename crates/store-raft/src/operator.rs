@@ -10,13 +10,13 @@ use klamm_model::BrokerId;
 use klamm_peer::Peers;
 
 use crate::{
-    cluster::{Cluster, Introduction, Told, newest},
+    cluster::{Cluster, Introduction, PeerStatus, newest},
     node::{EXPECT, RETIRE, SETTLED, WHO, at, member},
-    roster::Seat,
+    placement::NodeInfo,
     wire::bytes,
 };
 
-const ASK_MAX: Duration = Duration::from_secs(2);
+const CALL_MAX: Duration = Duration::from_secs(2);
 /// How long a broker may take to change the cluster.
 const CHANGE_MAX: Duration = Duration::from_secs(20);
 
@@ -43,23 +43,25 @@ impl Operator {
         Self { peers: Peers::new(env, member(secret)), seeds }
     }
 
-    async fn who(&self, address: &str, known: Vec<String>) -> Option<Told> {
+    async fn who(&self, address: &str, known: Vec<String>) -> Option<PeerStatus> {
         let body = bytes(|out| Introduction { known, ..Introduction::default() }.encode(out));
-        let answer = self.peers.call(&at(address), WHO, body, ASK_MAX).await.ok()?;
-        Told::decode(answer).ok()
+        let response = self.peers.call(&at(address), WHO, body, CALL_MAX).await.ok()?;
+        PeerStatus::decode(response).ok()
     }
 
     /// What all brokers say that can be found.
-    async fn ask_all(&self) -> Result<Vec<Told>, String> {
-        let (mut asked, mut told) = (BTreeSet::new(), Vec::<Told>::new());
+    async fn ask_all(&self) -> Result<Vec<PeerStatus>, String> {
+        let (mut asked, mut reported) = (BTreeSet::new(), Vec::<PeerStatus>::new());
         loop {
-            let known = told.iter().flat_map(|told| told.by.known.iter().chain([&told.by.seat.address]));
+            let known = reported
+                .iter()
+                .flat_map(|reported| reported.by.known.iter().chain([&reported.by.info.address]));
             let next: BTreeSet<_> =
                 self.seeds.iter().chain(known).filter(|a| !asked.contains(*a)).cloned().collect();
             if next.is_empty() {
                 break;
             }
-            told.extend(
+            reported.extend(
                 join_all(next.iter().map(|address| self.who(address, Vec::new())))
                     .await
                     .into_iter()
@@ -67,20 +69,20 @@ impl Operator {
             );
             asked.extend(next);
         }
-        told.sort_by_key(|told| told.by.disk);
-        told.dedup_by_key(|told| told.by.disk);
-        match told.is_empty() {
+        reported.sort_by_key(|reported| reported.by.disk);
+        reported.dedup_by_key(|reported| reported.by.disk);
+        match reported.is_empty() {
             true => Err(format!(
                 "no broker answers at {}; is it there, and the secret right?",
                 self.seeds.join(", ")
             )),
-            false => Ok(told),
+            false => Ok(reported),
         }
     }
 
     async fn cluster(&self) -> Result<Cluster, String> {
-        let told = self.ask_all().await?;
-        newest(&told)
+        let reported = self.ask_all().await?;
+        newest(&reported)
             .cloned()
             .ok_or_else(|| "there is no cluster yet; begin it with: klamm cluster init".to_owned())
     }
@@ -90,19 +92,19 @@ impl Operator {
     /// # Errors
     /// If there is a cluster, or no broker.
     pub async fn init(&self, brokers_min: usize) -> Result<Option<usize>, String> {
-        let told = self.ask_all().await?;
-        if let Some(cluster) = newest(&told) {
-            return Err(format!("the cluster has begun already; it has {} brokers", cluster.seats.len()));
+        let reported = self.ask_all().await?;
+        if let Some(cluster) = newest(&reported) {
+            return Err(format!("the cluster has begun already; it has {} brokers", cluster.nodes.len()));
         }
-        if told.len() < brokers_min {
+        if reported.len() < brokers_min {
             return Ok(None);
         }
-        let body = bytes(|out| out.u32(told.len() as u32));
-        for told in &told {
-            let to = at(&told.by.seat.address);
-            self.peers.call(&to, EXPECT, body.clone(), ASK_MAX).await.map_err(|error| error.to_string())?;
+        let body = bytes(|out| out.u32(reported.len() as u32));
+        for reported in &reported {
+            let to = at(&reported.by.info.address);
+            self.peers.call(&to, EXPECT, body.clone(), CALL_MAX).await.map_err(|error| error.to_string())?;
         }
-        Ok(Some(told.len()))
+        Ok(Some(reported.len()))
     }
 
     /// Tells a broker that waits where the cluster is.
@@ -111,10 +113,10 @@ impl Operator {
     /// If there is no cluster, or the broker does not answer or is in one.
     pub async fn join(&self, broker: &str) -> Result<(), String> {
         let cluster = self.cluster().await?;
-        let known = cluster.seats.values().map(|seat| seat.address.clone()).collect();
+        let known = cluster.nodes.values().map(|info| info.address.clone()).collect();
         match self.who(broker, known).await {
             None => Err(format!("no broker answers at {broker}")),
-            Some(told) if told.cluster.is_some() => {
+            Some(reported) if reported.cluster.is_some() => {
                 Err(format!("the broker at {broker} is in a cluster already"))
             }
             Some(_) => Ok(()),
@@ -131,8 +133,8 @@ impl Operator {
             out.u8(is_lost.into());
         });
         let mut last = String::new();
-        for (_, seat) in self.cluster().await?.seats.iter().filter(|(other, _)| **other != disk) {
-            match self.peers.call(&at(&seat.address), RETIRE, body.clone(), CHANGE_MAX).await {
+        for (_, info) in self.cluster().await?.nodes.iter().filter(|(other, _)| **other != disk) {
+            match self.peers.call(&at(&info.address), RETIRE, body.clone(), CHANGE_MAX).await {
                 Ok(Bytes { .. }) => return Ok(()),
                 Err(error @ klamm_peer::PeerError::Refused(_)) => return Err(error.to_string()),
                 Err(error) => last = error.to_string(),
@@ -148,10 +150,10 @@ impl Operator {
     pub async fn is_settled(&self) -> Result<bool, String> {
         let cluster = self.cluster().await?;
         let (mut known, mut settled) = (BTreeSet::new(), BTreeSet::new());
-        for seat in cluster.seats.values() {
-            let answer = self.peers.call(&at(&seat.address), SETTLED, Bytes::new(), ASK_MAX).await;
-            let Ok(answer) = answer else { return Ok(false) };
-            let mut input = PayloadReader::new(answer);
+        for info in cluster.nodes.values() {
+            let response = self.peers.call(&at(&info.address), SETTLED, Bytes::new(), CALL_MAX).await;
+            let Ok(response) = response else { return Ok(false) };
+            let mut input = PayloadReader::new(response);
             for all in [&mut known, &mut settled] {
                 let groups = input
                     .count(4)
@@ -168,12 +170,12 @@ impl Operator {
     /// If there is no cluster.
     pub async fn disks(&self) -> Result<Vec<Seated>, String> {
         let cluster = self.cluster().await?;
-        let seated = |(disk, seat): (&u64, &Seat)| Seated {
-            broker: seat.broker,
+        let seated = |(disk, info): (&u64, &NodeInfo)| Seated {
+            broker: info.broker,
             disk: *disk,
-            address: seat.address.clone(),
+            address: info.address.clone(),
         };
-        let mut all: Vec<_> = cluster.seats.iter().map(seated).collect();
+        let mut all: Vec<_> = cluster.nodes.iter().map(seated).collect();
         all.sort_by_key(|seated| seated.broker);
         Ok(all)
     }

@@ -10,7 +10,7 @@ use crate::{Replicas, node::Node};
 /// A group without a leader for so long lacks its quorum. Only other brokers can give it one, so waiting would hold up their restart.
 const LEADERLESS_MAX: Duration = Duration::from_secs(30);
 /// Between two looks at a replica that has not started.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Replicas {
     /// Ends when this broker's replica of a shard has what its group had committed at the call. It waits as long as the group has a
@@ -39,6 +39,6 @@ async fn catch_up(node: Arc<Node>, id: u32) {
             tracing::warn!(shard = id, "a shard's replicas have no leader; readiness does not wait for them");
             return;
         }
-        sleep(LOOK).await;
+        sleep(CHECK_INTERVAL).await;
     }
 }

@@ -14,54 +14,54 @@ use tokio::time::sleep;
 use crate::{
     group::Group,
     node::{AWAIT_REPLICAS, Node},
-    reach::{Away, Tried, elsewhere, write_tried},
+    router::{RemoteGroup, Routed, redirect, write_routed},
 };
 
 /// A copy that was silent for this time does not keep up.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Nor does one that lacks more entries.
-const BEHIND_MAX: u64 = 1000;
+const LAG_MAX: u64 = 1000;
 /// A leader waits this long for its followers; then the caller checks who leads.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 /// The pause between two such waits.
 const RETRY: Duration = Duration::from_millis(10);
 
 /// The copies of a shard.
-pub(crate) struct Copies(pub(crate) Arc<Node>, pub(crate) u32);
+pub(crate) struct RaftReplication(pub(crate) Arc<Node>, pub(crate) u32);
 
-impl Copies {
+impl RaftReplication {
     fn group(&self) -> Option<Arc<Group>> {
         self.0.started().into_iter().find(|group| group.id == self.1)
     }
 
     /// Has the leader wait until so many voters have the log up to `index`, or else up to its commit index. Returns that index, and
     /// whether they have it.
-    async fn ask_leader(&self, index: Option<u64>, replicas: usize) -> Result<(u64, bool), Failure> {
-        let away = Away::new(&self.0, self.1, self.0.cluster().await?);
+    async fn call_leader(&self, index: Option<u64>, replicas: usize) -> Result<(u64, bool), Failure> {
+        let remote = RemoteGroup::new(&self.0, self.1, self.0.cluster().await?);
         let write = |out: &mut PayloadWriter| {
             out.u64(index.unwrap_or_default());
             out.u32(replicas as u32);
         };
-        away.ask(AWAIT_REPLICAS, write, |input| Ok((input.u64()?, input.u8()? != 0))).await
+        remote.call(AWAIT_REPLICAS, write, |input| Ok((input.u64()?, input.u8()? != 0))).await
     }
 }
 
 #[async_trait]
-impl Replication for Copies {
+impl Replication for RaftReplication {
     fn replicas(&self) -> Option<Vec<Replica>> {
-        let group = self.group().filter(|group| group.leads())?;
+        let group = self.group().filter(|group| group.is_leader())?;
         let metrics = group.raft.metrics();
         let metrics = metrics.borrow_watched();
         let (replication, heartbeat) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
         let last = metrics.last_log_index.unwrap_or_default();
         let members = metrics.membership_config.membership();
         let voters = members.voter_ids().filter_map(|disk| Some((disk, members.get_node(&disk)?)));
-        let replica = |(disk, seat): (u64, &crate::roster::Seat)| {
+        let replica = |(disk, info): (u64, &crate::placement::NodeInfo)| {
             let matched = replication.get(&disk).copied().flatten().map_or(0, |matched| matched.index());
             let is_heard =
                 heartbeat.get(&disk).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < SILENCE_MAX);
-            let keeps_up = is_heard && matched + BEHIND_MAX >= last;
-            Replica { broker: seat.broker, is_in_sync: disk == metrics.id || keeps_up }
+            let keeps_up = is_heard && matched + LAG_MAX >= last;
+            Replica { broker: info.broker, is_in_sync: disk == metrics.id || keeps_up }
         };
         let mut replicas: Vec<_> = voters.map(replica).collect();
         replicas.sort_unstable();
@@ -72,12 +72,12 @@ impl Replication for Copies {
         // The first leader that answers fixes the index, so that later writes do not prolong the wait.
         let mut index = None;
         loop {
-            let is_reached = match self.group().filter(|group| group.leads()) {
+            let is_reached = match self.group().filter(|group| group.is_leader()) {
                 Some(group) => {
                     let index = *index.get_or_insert_with(|| group.written_index());
                     group.await_replicas(index, replicas).await
                 }
-                None => match self.ask_leader(index, replicas).await {
+                None => match self.call_leader(index, replicas).await {
                     Ok((awaited, is_reached)) => {
                         index = Some(awaited);
                         is_reached
@@ -125,11 +125,11 @@ impl Group {
     }
 
     /// Answers [`AWAIT_REPLICAS`].
-    pub(crate) async fn answer_await_replicas(&self, input: &mut PayloadReader) -> Result<Bytes, String> {
+    pub(crate) async fn handle_await_replicas(&self, input: &mut PayloadReader) -> Result<Bytes, String> {
         let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
         let (index, replicas) = (input.u64().map_err(corrupt)?, input.u32().map_err(corrupt)?);
-        if !self.leads() {
-            return Ok(elsewhere(self.raft.current_leader().await));
+        if !self.is_leader() {
+            return Ok(redirect(self.raft.current_leader().await));
         }
         let index = match index {
             // A deposed leader's own index would lack the caller's write.
@@ -137,7 +137,7 @@ impl Group {
             index => index,
         };
         let is_reached = self.await_replicas(index, replicas as usize).await;
-        Ok(write_tried(Tried::Done(is_reached), |out, is_reached| {
+        Ok(write_routed(Routed::Done(is_reached), |out, is_reached| {
             out.u64(index);
             out.u8(is_reached.into());
         }))

@@ -30,7 +30,7 @@ use crate::{
     },
     piece_table::PieceTables,
     pieces::Place,
-    roster::{Seat, Seats, encode_seats, place},
+    placement::{NodeInfo, Nodes, encode_nodes, place},
     state::State,
     wire::bytes,
 };
@@ -67,7 +67,7 @@ impl RaftLogs {
 /// A disk of a cluster.
 pub struct Survivor {
     disk: u64,
-    seat: Seat,
+    info: NodeInfo,
     cluster: Cluster,
     groups: BTreeMap<u32, Replayed>,
     log: Arc<dyn LogFiles>,
@@ -95,40 +95,40 @@ impl Survivor {
         let identity =
             identity.map_err(|error| io::Error::other(format!("its identity can't be read: {error}")))?;
         let cluster = identity.cluster.ok_or_else(|| io::Error::other("it has never been in a cluster"))?;
-        let seat = cluster.seats.get(&identity.disk).cloned();
-        let seat = seat.ok_or_else(|| io::Error::other("it was removed from its cluster"))?;
+        let info = cluster.nodes.get(&identity.disk).cloned();
+        let info = info.ok_or_else(|| io::Error::other("it was removed from its cluster"))?;
         let mut groups = BTreeMap::new();
         for (id, index) in &logs.0 {
             groups.insert(*id, index.apply_all(&*log).await?);
         }
         let files = Arc::new(Files::unchanged(env, &folder.join("values")));
-        Ok(Self { disk: identity.disk, seat, cluster, groups, log, files })
+        Ok(Self { disk: identity.disk, info, cluster, groups, log, files })
     }
 
     /// The id of the broker that has this disk.
     pub fn broker(&self) -> BrokerId {
-        self.seat.broker
+        self.info.broker
     }
 
     /// All disks that the identity or a group names.
-    fn seats(&self) -> Seats {
+    fn nodes(&self) -> Nodes {
         let members = self.groups.values().flat_map(|group| &group.members);
-        members.chain(&self.cluster.seats).map(|(disk, seat)| (*disk, seat.clone())).collect()
+        members.chain(&self.cluster.nodes).map(|(disk, info)| (*disk, info.clone())).collect()
     }
 
     /// The other disks of the cluster, by broker.
     pub fn others(&self) -> Vec<Seated> {
-        let others = self.seats().into_iter().filter(|(disk, _)| *disk != self.disk);
+        let others = self.nodes().into_iter().filter(|(disk, _)| *disk != self.disk);
         let mut others: Vec<_> =
-            others.map(|(disk, seat)| Seated { broker: seat.broker, disk, address: seat.address }).collect();
+            others.map(|(disk, info)| Seated { broker: info.broker, disk, address: info.address }).collect();
         others.sort_by_key(|other| other.broker);
         others
     }
 
     /// The other brokers that should have a replica of a shard.
     pub fn placement(&self, shard: ShardId) -> BTreeSet<BrokerId> {
-        let disks = place(&self.cluster.seats, shard.0).into_iter().filter(|disk| *disk != self.disk);
-        disks.map(|disk| self.cluster.seats[&disk].broker).collect()
+        let disks = place(&self.cluster.nodes, shard.0).into_iter().filter(|disk| *disk != self.disk);
+        disks.map(|disk| self.cluster.nodes[&disk].broker).collect()
     }
 
     /// The shards of which this disk has a journal.
@@ -150,12 +150,12 @@ impl Survivor {
     /// Makes this disk the only member of all groups, and appends entries to the journals of shards. A shard that has no replica here gets
     /// one. The first record goes to slot `first` of the shared log.
     pub fn force(mut self, env: &Env, first: Slot, journals: &BTreeMap<ShardId, Vec<Entry>>) -> Forced {
-        let (disk, seat) = (env.entropy.u64().max(1), Seat { is_leaving: false, ..self.seat.clone() });
-        let seats = Seats::from([(disk, seat.clone())]);
-        let mut superseded = self.seats();
-        let earlier = self.cluster.founders.iter().filter(|(_, seat)| seat.is_leaving);
-        superseded.extend(earlier.map(|(disk, seat)| (*disk, seat.clone())));
-        superseded.values_mut().for_each(|seat| seat.is_leaving = true);
+        let (disk, info) = (env.entropy.u64().max(1), NodeInfo { is_leaving: false, ..self.info.clone() });
+        let nodes = Nodes::from([(disk, info.clone())]);
+        let mut superseded = self.nodes();
+        let earlier = self.cluster.founders.iter().filter(|(_, info)| info.is_leaving);
+        superseded.extend(earlier.map(|(disk, info)| (*disk, info.clone())));
+        superseded.values_mut().for_each(|info| info.is_leaving = true);
 
         let mut values = Vec::<(u32, ValueName, Value)>::new();
         for (shard, entries) in journals {
@@ -167,7 +167,7 @@ impl Survivor {
         // Without its founders, a joining broker would begin a group anew. With old ones, a new group would never begin.
         for id in self.groups.keys().filter(|id| **id != 0) {
             let name = ValueName::Blob(format!("{FOUNDERS}{id}").into());
-            values.push((0, name, vec![bytes(|out| encode_seats(out, &seats))]));
+            values.push((0, name, vec![bytes(|out| encode_nodes(out, &nodes))]));
         }
         let zero = self.groups.entry(0).or_default();
         zero.state
@@ -183,9 +183,9 @@ impl Survivor {
         }
         for (id, group) in &self.groups {
             let at = (group.term + 1, group.index + INDEX_MARGIN);
-            records.extend(snapshot_records(*id, &group.state, at, (disk, &seat)));
+            records.extend(snapshot_records(*id, &group.state, at, (disk, &info)));
         }
-        let cluster = Cluster { id: env.entropy.bytes16(), founders: superseded, seats, version };
+        let cluster = Cluster { id: env.entropy.bytes16(), founders: superseded, nodes, version };
         let identity = Identity { disk, cluster: Some(cluster), seen: BTreeMap::new() };
         Forced { records, identity: identity.encode() }
     }

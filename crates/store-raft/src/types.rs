@@ -5,7 +5,7 @@ use openraft::{impls::leader_id_std::LeaderId, type_config::alias};
 use crate::{
     command::{Command, Outcome},
     machine::Machine,
-    roster::Seat,
+    placement::NodeInfo,
     runtime::Runtime,
 };
 
@@ -15,7 +15,7 @@ openraft::declare_raft_types!(
         D = Command,
         R = Outcome,
         NodeId = u64,
-        Node = Seat,
+        Node = NodeInfo,
         LeaderId = LeaderId<u64, u64>,
         AsyncRuntime = Runtime,
 );
@@ -24,7 +24,7 @@ pub(crate) type Raft = openraft::Raft<Types, Machine>;
 pub(crate) type LogId = alias::LogIdOf<Types>;
 pub(crate) type Vote = alias::VoteOf<Types>;
 pub(crate) type Entry = alias::EntryOf<Types>;
-pub(crate) type Membership = openraft::Membership<u64, Seat>;
+pub(crate) type Membership = openraft::Membership<u64, NodeInfo>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = alias::SnapshotOf<Types, crate::state::State>;

@@ -11,7 +11,7 @@ use openraft::{
 
 use crate::{
     command::{Command, ValueName},
-    roster::{decode_seats, encode_seats},
+    placement::{decode_nodes, encode_nodes},
     types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Types, Vote},
 };
 
@@ -53,7 +53,7 @@ fn write_membership(out: &mut PayloadWriter, membership: &Membership) {
         out.u32(config.len() as u32);
         config.iter().for_each(|node| out.u64(*node));
     }
-    encode_seats(out, &membership.nodes().map(|(disk, seat)| (*disk, seat.clone())).collect());
+    encode_nodes(out, &membership.nodes().map(|(disk, info)| (*disk, info.clone())).collect());
 }
 
 fn read_membership(input: &mut PayloadReader) -> Read<Membership> {
@@ -61,7 +61,7 @@ fn read_membership(input: &mut PayloadReader) -> Read<Membership> {
     for _ in 0..input.count(4)? {
         configs.push((0..input.count(8)?).map(|_| input.u64()).collect::<Read<BTreeSet<_>>>()?);
     }
-    let nodes = decode_seats(input)?;
+    let nodes = decode_nodes(input)?;
     if configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
@@ -222,7 +222,7 @@ mod tests {
     use std::fmt::Debug;
 
     use super::*;
-    use crate::roster::{Seat, Seats};
+    use crate::placement::{NodeInfo, Nodes};
 
     /// What is read is what was written, and what was cut short is refused.
     fn check<T: Debug>(
@@ -241,8 +241,8 @@ mod tests {
     fn messages_are_read_as_they_were_written() {
         let id = |term, index| Some(LogId::new_term_index(term, index));
         let vote = Vote::new_committed(5, u64::MAX);
-        let seat = |broker| Seat { broker, address: "h:1".to_owned(), ..Seat::default() };
-        let nodes = Seats::from([1, 2, 3, 9].map(|disk| (disk, seat(disk as i32))));
+        let info = |broker| NodeInfo { broker, address: "h:1".to_owned(), ..NodeInfo::default() };
+        let nodes = Nodes::from([1, 2, 3, 9].map(|disk| (disk, info(disk as i32))));
         let membership = Membership::new(vec![[1, 2].into(), [2, 3].into()], nodes).unwrap();
         let put = Command::Put { name: ValueName::Blob("a".into()), value: vec![vec![7; 5000].into()] };
         let payloads =

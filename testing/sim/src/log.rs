@@ -303,12 +303,13 @@ mod tests {
 
     #[test]
     fn replicas_say_in_these_words_what_changes() {
-        let (keeper, log) = (
-            include_str!("../../../crates/store-raft/src/keeper.rs"),
+        let (reconciler, log) = (
+            include_str!("../../../crates/store-raft/src/reconciler.rs"),
             include_str!("../../../crates/store-raft/src/group_log.rs"),
         );
         assert!(
-            keeper.contains(&format!("\"{REPLICAS_MOVE}\"")) && log.contains(&format!("\"{NEW_LEADER}\""))
+            reconciler.contains(&format!("\"{REPLICAS_MOVE}\""))
+                && log.contains(&format!("\"{NEW_LEADER}\""))
         );
     }
 

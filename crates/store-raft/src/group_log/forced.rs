@@ -10,7 +10,7 @@ use openraft::EntryPayload;
 use super::{Index, RECORD_BYTES, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, VALUES, record};
 use crate::{
     pieces::{Piece, Place, Stored},
-    roster::{Seat, Seats},
+    placement::{NodeInfo, Nodes},
     state::State,
     survivor::LogFiles,
     types::{LogId, Membership, SnapshotMeta, StoredMembership, Vote},
@@ -21,15 +21,15 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     pub(crate) state: State,
-    pub(crate) members: Seats,
+    pub(crate) members: Nodes,
     /// No vote and no entry on this disk has a higher term.
     pub(crate) term: u64,
     /// No entry on this disk has a higher index.
     pub(crate) index: u64,
 }
 
-fn seats_of(membership: &Membership) -> Seats {
-    membership.nodes().map(|(disk, seat)| (*disk, seat.clone())).collect()
+fn nodes_of(membership: &Membership) -> Nodes {
+    membership.nodes().map(|(disk, info)| (*disk, info.clone())).collect()
 }
 
 impl Index {
@@ -38,7 +38,7 @@ impl Index {
         let (mut replayed, mut last) = (Replayed::default(), None::<LogId>);
         if let Some(saved) = &self.saved {
             replayed.state = (*saved.state).clone();
-            replayed.members = seats_of(saved.meta.last_membership.membership());
+            replayed.members = nodes_of(saved.meta.last_membership.membership());
             last = saved.meta.last_log_id;
         }
         while let Some(located) = self.entries.get(&last.map_or(0, |last| last.index() + 1)) {
@@ -50,7 +50,7 @@ impl Index {
                     let bytes = command.value().iter().map(|piece| piece.len()).sum();
                     replayed.state.apply(command, self.value_of(located.log_id.index(), bytes));
                 }
-                EntryPayload::Membership(membership) => replayed.members = seats_of(membership),
+                EntryPayload::Membership(membership) => replayed.members = nodes_of(membership),
                 EntryPayload::Blank => {}
             }
             last = Some(located.log_id);
@@ -78,11 +78,11 @@ pub(crate) fn snapshot_records(
     group: u32,
     state: &State,
     (term, index): (u64, u64),
-    (disk, seat): (u64, &Seat),
+    (disk, info): (u64, &NodeInfo),
 ) -> Vec<Value> {
     let id = LogId::new_term_index(term, index);
-    let membership = Membership::new(vec![BTreeSet::from([disk])], Seats::from([(disk, seat.clone())]));
-    let membership = membership.expect("its only voter has a seat");
+    let membership = Membership::new(vec![BTreeSet::from([disk])], Nodes::from([(disk, info.clone())]));
+    let membership = membership.expect("its only voter is a node");
     let meta =
         SnapshotMeta { last_log_id: Some(id), last_membership: StoredMembership::new(Some(id), membership) };
     let (mut parts, mut records) = (state.parts(RECORD_BYTES), Vec::<Value>::new());

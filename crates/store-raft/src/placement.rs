@@ -10,14 +10,14 @@ use twox_hash::XxHash3_64;
 use crate::types::Membership;
 
 /// How many disks have a copy of each group, if there are so many.
-const COPIES: usize = 3;
+const REPLICATION_FACTOR: usize = 3;
 
-/// The number of a broker that has none yet.
-pub(crate) const NO_NUMBER: BrokerId = -1;
+/// The id of a broker that has none yet.
+pub(crate) const NO_BROKER_ID: BrokerId = -1;
 
-/// A disk's place in the cluster.
+/// What the cluster knows of a disk, which is a node to Raft.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Seat {
+pub(crate) struct NodeInfo {
     /// The id of the broker that has the disk.
     pub(crate) broker: BrokerId,
     /// Where the others reach it.
@@ -28,9 +28,9 @@ pub(crate) struct Seat {
 }
 
 /// Disks, by their random numbers.
-pub(crate) type Seats = BTreeMap<u64, Seat>;
+pub(crate) type Nodes = BTreeMap<u64, NodeInfo>;
 
-impl Seat {
+impl NodeInfo {
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
         out.i32(self.broker);
         out.bytes(self.address.as_bytes());
@@ -44,53 +44,53 @@ impl Seat {
     }
 }
 
-/// The least that a disk with its seat takes.
-const SEAT_BYTES_MIN: usize = 21;
+/// The least that a disk with its [`NodeInfo`] takes.
+const NODE_BYTES_MIN: usize = 21;
 
-pub(crate) fn encode_seats(out: &mut PayloadWriter, seats: &Seats) {
-    out.u32(seats.len() as u32);
-    for (disk, seat) in seats {
+pub(crate) fn encode_nodes(out: &mut PayloadWriter, nodes: &Nodes) {
+    out.u32(nodes.len() as u32);
+    for (disk, info) in nodes {
         out.u64(*disk);
-        seat.encode(out);
+        info.encode(out);
     }
 }
 
-pub(crate) fn decode_seats(input: &mut PayloadReader) -> Result<Seats, Corrupt> {
-    (0..input.count(SEAT_BYTES_MIN)?).map(|_| Ok((input.u64()?, Seat::decode(input)?))).collect()
+pub(crate) fn decode_nodes(input: &mut PayloadReader) -> Result<Nodes, Corrupt> {
+    (0..input.count(NODE_BYTES_MIN)?).map(|_| Ok((input.u64()?, NodeInfo::decode(input)?))).collect()
 }
 
 /// The disks that should have a group's replicas. They are in as many racks as possible. If a disk comes or goes, few groups are
 /// concerned: each has its own order of the disks.
-pub(crate) fn place(seats: &Seats, group: u32) -> BTreeSet<u64> {
+pub(crate) fn place(nodes: &Nodes, group: u32) -> BTreeSet<u64> {
     let rank = |disk: u64| XxHash3_64::oneshot_with_seed(disk, &group.to_be_bytes());
-    let mut left: Vec<_> = seats.iter().filter(|(_, seat)| !seat.is_leaving).collect();
+    let mut left: Vec<_> = nodes.iter().filter(|(_, info)| !info.is_leaving).collect();
     left.sort_by_key(|(disk, _)| rank(**disk));
     let (mut placed, mut racks) = (BTreeSet::new(), BTreeMap::<&str, usize>::new());
-    while placed.len() < COPIES && !left.is_empty() {
-        let used = |seat: &Seat| racks.get(seat.rack.as_str()).copied().unwrap_or_default();
+    while placed.len() < REPLICATION_FACTOR && !left.is_empty() {
+        let used = |info: &NodeInfo| racks.get(info.rack.as_str()).copied().unwrap_or_default();
         let next = (0..left.len()).min_by_key(|at| used(left[*at].1)).expect("some are left");
-        let (disk, seat) = left.remove(next);
+        let (disk, info) = left.remove(next);
         placed.insert(*disk);
-        *racks.entry(&seat.rack).or_default() += 1;
+        *racks.entry(&info.rack).or_default() += 1;
     }
     placed
 }
 
-/// The next change on the way to these voters, with their seats. One disk after the other learns the group before it gets a voice.
+/// The next change on the way to these voters. One disk after the other catches up as a learner before it votes.
 /// Who is not wanted any more goes last, unless `all_learn`.
 pub(crate) fn next_change(
     members: &Membership,
-    wanted: &Seats,
+    wanted: &Nodes,
     all_learn: bool,
     has_caught_up: impl Fn(u64) -> bool,
-) -> Option<ChangeMembers<u64, Seat>> {
-    if let Some((disk, seat)) = wanted.iter().find(|(disk, _)| members.get_node(disk).is_none()) {
-        return Some(ChangeMembers::AddNodes([(*disk, seat.clone())].into()));
+) -> Option<ChangeMembers<u64, NodeInfo>> {
+    if let Some((disk, info)) = wanted.iter().find(|(disk, _)| members.get_node(disk).is_none()) {
+        return Some(ChangeMembers::AddNodes([(*disk, info.clone())].into()));
     }
     let (configs, voters) = (members.get_joint_config(), wanted.keys().copied().collect::<BTreeSet<_>>());
     if configs.len() != 1 || configs[0] != voters {
-        let has_voice = |disk: &u64| configs.last().is_some_and(|config| config.contains(disk));
-        let are_ready = voters.iter().all(|disk| has_voice(disk) || has_caught_up(*disk));
+        let is_voter = |disk: &u64| configs.last().is_some_and(|config| config.contains(disk));
+        let are_ready = voters.iter().all(|disk| is_voter(disk) || has_caught_up(*disk));
         return are_ready.then_some(ChangeMembers::ReplaceAllVoters(voters));
     }
     let others: BTreeSet<_> = members.learner_ids().collect();
@@ -101,18 +101,18 @@ pub(crate) fn next_change(
 mod tests {
     use super::*;
 
-    fn seats(racks: &[&str]) -> Seats {
-        let seat = |rack: &&str| Seat { rack: (*rack).to_owned(), ..Seat::default() };
-        (1..).zip(racks.iter().map(seat)).collect()
+    fn nodes(racks: &[&str]) -> Nodes {
+        let info = |rack: &&str| NodeInfo { rack: (*rack).to_owned(), ..NodeInfo::default() };
+        (1..).zip(racks.iter().map(info)).collect()
     }
 
     #[test]
     fn groups_are_spread_over_disks_and_racks() {
-        assert_eq!(place(&seats(&["", ""]), 7), [1, 2].into());
-        let racks = seats(&["a", "a", "a", "b", "c"]);
+        assert_eq!(place(&nodes(&["", ""]), 7), [1, 2].into());
+        let racks = nodes(&["a", "a", "a", "b", "c"]);
         let (mut uses, mut moved) = (BTreeMap::<u64, usize>::new(), 0);
         let mut more = racks.clone();
-        more.insert(6, Seat { rack: "a".to_owned(), ..Seat::default() });
+        more.insert(6, NodeInfo { rack: "a".to_owned(), ..NodeInfo::default() });
         for group in 0..300 {
             let placed = place(&racks, group);
             assert!(placed.len() == 3 && placed.contains(&4) && placed.contains(&5), "{placed:?}");
@@ -127,16 +127,16 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_learns_before_it_votes() {
-        let mut all = seats(&["", "", "", ""]);
+    fn a_learner_catches_up_before_it_votes() {
+        let mut all = nodes(&["", "", "", ""]);
         let members = |voters: &[&[u64]], nodes: &[u64]| {
-            let nodes: Seats = nodes.iter().map(|disk| (*disk, Seat::default())).collect();
+            let nodes: Nodes = nodes.iter().map(|disk| (*disk, NodeInfo::default())).collect();
             Membership::new(voters.iter().map(|set| set.iter().copied().collect()).collect(), nodes).unwrap()
         };
-        let all_but_two: Seats = all.extract_if(.., |disk, _| *disk != 2).collect();
+        let all_but_two: Nodes = all.extract_if(.., |disk, _| *disk != 2).collect();
         let next = |members, is_ready| next_change(&members, &all_but_two, false, |_| is_ready);
         let voters = Some(ChangeMembers::ReplaceAllVoters([1, 3, 4].into()));
-        let add = Some(ChangeMembers::AddNodes([(4, Seat::default())].into()));
+        let add = Some(ChangeMembers::AddNodes([(4, NodeInfo::default())].into()));
         assert_eq!(next(members(&[&[1, 2, 3]], &[1, 2, 3]), true), add);
         assert_eq!(next(members(&[&[1, 2, 3]], &[1, 2, 3, 4]), false), None);
         assert_eq!(next(members(&[&[1, 2, 3]], &[1, 2, 3, 4]), true), voters);

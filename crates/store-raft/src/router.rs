@@ -1,4 +1,4 @@
-//! The way to a group's values, also for a broker that has no replica.
+//! Routes calls to a group, also for a broker that has no replica.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -13,8 +13,8 @@ use crate::{
     cluster::Cluster,
     command::{Command, Outcome, ValueName},
     group::Group,
-    node::{GET, LIST, MEMBERS, Node, PROPOSE, SEAT, about},
-    roster::{Seat, place},
+    node::{GET, LIST, MEMBERS, Node, PROPOSE, SET_NODE, group_body},
+    placement::{NodeInfo, place},
     wire::bytes,
 };
 
@@ -23,22 +23,22 @@ pub(crate) const PART_BYTES: u64 = 4 << 20;
 /// The pause after nobody answered.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What came of a question.
+/// The result of a call that only some replicas can serve.
 #[derive(Debug)]
-pub(crate) enum Tried<T> {
+pub(crate) enum Routed<T> {
     Done(T),
-    /// Somebody else has to be asked: this disk, or any.
-    Elsewhere(Option<u64>),
+    /// Another disk has to be called: this one, or any.
+    Redirect(Option<u64>),
 }
 
 /// A group, as this broker reaches it.
-pub(crate) enum Reach {
-    Here(Arc<Group>),
-    There(Away),
+pub(crate) enum Route {
+    Local(Arc<Group>),
+    Remote(RemoteGroup),
 }
 
 /// A group whose replicas are on other brokers.
-pub(crate) struct Away {
+pub(crate) struct RemoteGroup {
     node: Arc<Node>,
     id: u32,
     cluster: Arc<Cluster>,
@@ -46,91 +46,91 @@ pub(crate) struct Away {
 
 impl Node {
     /// A group, for who wants to use it.
-    pub(crate) async fn reach(self: &Arc<Self>, id: u32) -> Result<Reach, Failure> {
-        if let Some(group) = self.here(id).await? {
-            return Ok(Reach::Here(group));
+    pub(crate) async fn route(self: &Arc<Self>, id: u32) -> Result<Route, Failure> {
+        if let Some(group) = self.local_group(id).await? {
+            return Ok(Route::Local(group));
         }
-        Ok(Reach::There(Away::new(self, id, self.cluster().await?)))
+        Ok(Route::Remote(RemoteGroup::new(self, id, self.cluster().await?)))
     }
 }
 
-impl Reach {
+impl Route {
     /// Has the group agree on a command. A failure that is no refusal says that it may have, or may still.
     pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, Failure> {
         match self {
-            Self::Here(group) => group.propose(command).await,
-            Self::There(away) => away.propose(&command).await,
+            Self::Local(group) => group.propose(command).await,
+            Self::Remote(remote) => remote.propose(&command).await,
         }
     }
 
     /// Has what follows see all that was agreed on before the call.
-    pub(crate) async fn catch_up(&self) -> Result<(), Failure> {
+    pub(crate) async fn ensure_linearizable(&self) -> Result<(), Failure> {
         match self {
-            Self::Here(group) => group.catch_up().await,
+            Self::Local(group) => group.ensure_linearizable().await,
             // Each answer sees it.
-            Self::There(_) => Ok(()),
+            Self::Remote(_) => Ok(()),
         }
     }
 
     /// These bytes of a value; None if there is no such value.
     pub(crate) async fn read(&self, name: &ValueName, range: Range<u64>) -> Result<Option<Value>, Failure> {
         match self {
-            Self::Here(group) => match group.read(name, range.clone()).await {
+            Self::Local(group) => match group.read(name, range.clone()).await {
                 // This disk has lost it, or part of it.
-                Err(failure) => group.read_elsewhere(name, range).await.ok_or(failure).map(Some),
+                Err(failure) => group.read_repair(name, range).await.ok_or(failure).map(Some),
                 read => read,
             },
-            Self::There(away) => away.read(name, range).await,
+            Self::Remote(remote) => remote.read(name, range).await,
         }
     }
 
     /// Names of values, with their sizes.
     pub(crate) async fn list(&self, range: Range<ValueName>) -> Result<Vec<(ValueName, u64)>, Failure> {
         match self {
-            Self::Here(group) => Ok(group.list(range)),
-            Self::There(away) => away.list(range).await,
+            Self::Local(group) => Ok(group.list(range)),
+            Self::Remote(remote) => remote.list(range).await,
         }
     }
 
-    /// Lets this broker lead soon, if it can: it writes more than others.
-    pub(crate) fn wish_to_lead(&self) {
-        if let Self::Here(group) = self {
-            group.wish_to_lead();
+    /// Requests leadership for this broker, if it has a replica: it writes more than others.
+    pub(crate) fn request_leadership(&self) {
+        if let Self::Local(group) = self {
+            group.request_leadership();
         }
     }
 }
 
-impl Away {
+impl RemoteGroup {
     pub(crate) fn new(node: &Arc<Node>, id: u32, cluster: Arc<Cluster>) -> Self {
         Self { node: Arc::clone(node), id, cluster }
     }
 
     /// Asks one broker after the other until one answers; those first that should have a replica.
-    pub(crate) async fn ask<T>(
+    pub(crate) async fn call<T>(
         &self,
         kind: u16,
         write: impl Fn(&mut PayloadWriter),
         read: impl Fn(&mut PayloadReader) -> Result<T, Corrupt>,
     ) -> Result<T, Failure> {
-        let seats = &self.cluster.seats;
-        let mut disks: Vec<u64> = place(seats, self.id).into_iter().collect();
-        disks.extend(seats.keys().filter(|disk| !disks.contains(disk)).collect::<Vec<_>>());
+        let nodes = &self.cluster.nodes;
+        let mut disks: Vec<u64> = place(nodes, self.id).into_iter().collect();
+        disks.extend(nodes.keys().filter(|disk| !disks.contains(disk)).collect::<Vec<_>>());
         if disks.is_empty() {
             return Err(Failure { text: "no other broker has replicas".to_owned(), refused: false });
         }
         let (mut next, mut last) = (0, String::new());
-        let ask = async {
+        let call = async {
             let mut hint = None;
             loop {
                 let disk = hint.take().unwrap_or_else(|| {
                     next += 1;
                     disks[(next - 1) % disks.len()]
                 });
-                let body = about(self.id, disk, &write);
-                let answer = self.node.call(disk, seats.get(&disk), kind, body, DEADLINE / 4).await;
-                match read_tried(answer, &read) {
-                    Ok(Tried::Done(answer)) => return answer,
-                    Ok(Tried::Elsewhere(leader)) => hint = leader.filter(|leader| *leader != disk),
+                let body = group_body(self.id, disk, &write);
+                let response = self.node.call(disk, nodes.get(&disk), kind, body, DEADLINE / 4).await;
+                match read_routed(response, &read) {
+                    Ok(Routed::Done(response)) => return response,
+                    Ok(Routed::Redirect(leader)) => hint = leader.filter(|leader| *leader != disk),
                     Err(why) => last = why,
                 }
                 if hint.is_none() && next % disks.len() == 0 {
@@ -138,8 +138,8 @@ impl Away {
                 }
             }
         };
-        let answer = timeout(DEADLINE, ask).await;
-        answer.map_err(|_| Failure {
+        let response = timeout(DEADLINE, call).await;
+        response.map_err(|_| Failure {
             text: format!("the replicas of shard {} do not answer: {last}", self.id),
             refused: false,
         })
@@ -147,7 +147,7 @@ impl Away {
 
     /// The same without one disk.
     pub(crate) fn without(mut self, disk: u64) -> Self {
-        Arc::make_mut(&mut self.cluster).seats.remove(&disk);
+        Arc::make_mut(&mut self.cluster).nodes.remove(&disk);
         self
     }
 
@@ -156,7 +156,7 @@ impl Away {
             out.raw(&command.head());
             command.value().iter().for_each(|piece| out.shared(piece));
         };
-        self.ask(PROPOSE, write, |input| Outcome::of_code(input.u8()?)).await
+        self.call(PROPOSE, write, |input| Outcome::of_code(input.u8()?)).await
     }
 
     pub(crate) async fn read(&self, name: &ValueName, range: Range<u64>) -> Result<Option<Value>, Failure> {
@@ -172,7 +172,7 @@ impl Away {
             let read = |input: &mut PayloadReader| {
                 Ok(if input.u8()? == 0 { None } else { Some(input.take(input.remaining())?) })
             };
-            let Some(part) = self.ask(GET, write, read).await? else { return Ok(None) };
+            let Some(part) = self.call(GET, write, read).await? else { return Ok(None) };
             at += part.len() as u64;
             let is_last = (part.len() as u64) < bytes || at == range.end;
             value.push(part);
@@ -187,26 +187,26 @@ impl Away {
             range.start.encode(out);
             range.end.encode(out);
         };
-        self.ask(LIST, write, read_names).await
+        self.call(LIST, write, read_names).await
     }
 
     /// The disks that have replicas, or learn.
     pub(crate) async fn members(&self) -> Result<Vec<u64>, Failure> {
         let read = |input: &mut PayloadReader| (0..input.count(8)?).map(|_| input.u64()).collect();
-        self.ask(MEMBERS, |_| {}, read).await
+        self.call(MEMBERS, |_| {}, read).await
     }
 
-    /// Gives a disk a seat in the cluster. The inner error says why the cluster refuses.
-    pub(crate) async fn seat(&self, disk: u64, seat: Seat) -> Result<Result<(), String>, Failure> {
+    /// Adds a disk to the cluster, or changes its [`NodeInfo`]. The inner error says why the cluster refuses.
+    pub(crate) async fn set_node(&self, disk: u64, info: NodeInfo) -> Result<Result<(), String>, Failure> {
         let write = |out: &mut PayloadWriter| {
             out.u64(disk);
-            seat.encode(out);
+            info.encode(out);
         };
         let read = |input: &mut PayloadReader| {
             let why = input.text()?;
             Ok(if why.is_empty() { Ok(()) } else { Err(why) })
         };
-        self.ask(SEAT, write, read).await
+        self.call(SET_NODE, write, read).await
     }
 }
 
@@ -223,33 +223,33 @@ pub(crate) fn read_names(input: &mut PayloadReader) -> Result<Vec<(ValueName, u6
     (0..input.count(13)?).map(|_| Ok((ValueName::decode(input)?, input.u64()?))).collect()
 }
 
-/// An answer of somebody who can give it, or who knows who can.
-pub(crate) fn write_tried<T>(tried: Tried<T>, write: impl FnOnce(&mut PayloadWriter, T)) -> Bytes {
-    match tried {
-        Tried::Done(answer) => bytes(|out| {
+/// Encodes a response or a redirect.
+pub(crate) fn write_routed<T>(routed: Routed<T>, write: impl FnOnce(&mut PayloadWriter, T)) -> Bytes {
+    match routed {
+        Routed::Done(response) => bytes(|out| {
             out.u8(0);
-            write(out, answer);
+            write(out, response);
         }),
-        Tried::Elsewhere(leader) => elsewhere(leader),
+        Routed::Redirect(leader) => redirect(leader),
     }
 }
 
-/// The answer that somebody else has to be asked.
-pub(crate) fn elsewhere(leader: Option<u64>) -> Bytes {
+/// Encodes a redirect.
+pub(crate) fn redirect(leader: Option<u64>) -> Bytes {
     bytes(|out| {
         out.u8(1);
         out.u64(leader.unwrap_or_default());
     })
 }
 
-pub(crate) fn read_tried<T>(
-    answer: Result<Bytes, PeerError>,
+pub(crate) fn read_routed<T>(
+    response: Result<Bytes, PeerError>,
     read: impl FnOnce(&mut PayloadReader) -> Result<T, Corrupt>,
-) -> Result<Tried<T>, String> {
-    let mut input = PayloadReader::new(answer.map_err(|error| error.to_string())?);
+) -> Result<Routed<T>, String> {
+    let mut input = PayloadReader::new(response.map_err(|error| error.to_string())?);
     let read = |input: &mut PayloadReader| match input.u8()? {
-        0 => read(input).map(Tried::Done),
-        _ => Ok(Tried::Elsewhere(Some(input.u64()?).filter(|disk| *disk != 0))),
+        0 => read(input).map(Routed::Done),
+        _ => Ok(Routed::Redirect(Some(input.u64()?).filter(|disk| *disk != 0))),
     };
     read(&mut input).map_err(|corrupt| corrupt.to_string())
 }

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use crate::{
     command::ValueName,
     group::Group,
-    node::{VALUE, VALUES, about},
+    node::{VALUE, VALUES, group_body},
     pieces::{Piece, Place, Stored},
-    reach::PART_BYTES,
+    router::PART_BYTES,
     state::State,
     types::Snapshot,
     values::Usage,
@@ -29,7 +29,7 @@ const SMALL_BYTES: u64 = 1 << 20;
 
 /// What a replica copied for a snapshot that it does not have yet.
 #[derive(Debug, Default)]
-pub(crate) struct Incoming {
+pub(crate) struct StagedSnapshot {
     /// One snapshot is taken in at a time.
     turn: tokio::sync::Mutex<()>,
     state: Mutex<State>,
@@ -37,7 +37,7 @@ pub(crate) struct Incoming {
     last: AtomicU64,
 }
 
-impl Incoming {
+impl StagedSnapshot {
     fn keep(&self, values: impl IntoIterator<Item = (ValueName, Stored)>) {
         self.state.lock().values.extend(values);
     }
@@ -58,7 +58,7 @@ impl Incoming {
     }
 
     /// Forgets what was copied if the replica got so far in another way.
-    pub(crate) fn tidy(&self, applied: u64) {
+    pub(crate) fn discard_if_obsolete(&self, applied: u64) {
         if self.turn.try_lock().is_ok() && applied >= self.last.load(Ordering::Relaxed) {
             self.state.lock().values.clear();
         }
@@ -72,9 +72,9 @@ impl Group {
         let vote = wire::read_vote(input).map_err(corrupt)?;
         let meta = wire::read_snapshot_meta(input).map_err(corrupt)?;
         let manifest = wire::read_manifest(input).map_err(corrupt)?;
-        let _turn = self.incoming.turn.try_lock().map_err(|_| "another snapshot is being taken in")?;
+        let _turn = self.staged.turn.try_lock().map_err(|_| "another snapshot is being taken in")?;
         let last = meta.last_log_id.map(|last| last.index());
-        self.incoming.last.store(last.unwrap_or_default(), Ordering::Relaxed);
+        self.staged.last.store(last.unwrap_or_default(), Ordering::Relaxed);
         let is_missing = |(name, bytes): &&(ValueName, u64)| self.known(name, *bytes).is_none();
         let missing: Vec<_> = manifest.iter().filter(is_missing).collect();
         tracing::info!(
@@ -88,10 +88,10 @@ impl Group {
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: state }).await;
         let response = installed.map_err(|error| error.to_string())?;
         if response.vote == vote {
-            // Until then, the values count as incoming, and their files stay.
+            // Until then, the values count as staged, and their files stay.
             let applied = self.raft.wait(None).applied_index_at_least(last, "a snapshot").await;
             applied.map_err(|error| error.to_string())?;
-            self.incoming.state.lock().values.clear();
+            self.staged.state.lock().values.clear();
         }
         Ok(bytes(|out| wire::write_vote(out, &response.vote)))
     }
@@ -99,7 +99,7 @@ impl Group {
     /// A value that this replica has, or has copied.
     fn known(&self, name: &ValueName, bytes: u64) -> Option<Stored> {
         let is_whole = |stored: &Stored| stored.bytes() == bytes;
-        self.find(name).filter(is_whole).or_else(|| self.incoming.find(name).filter(is_whole))
+        self.find(name).filter(is_whole).or_else(|| self.staged.find(name).filter(is_whole))
     }
 
     /// The state that a snapshot names, of what is here.
@@ -110,7 +110,7 @@ impl Group {
             Ok((name.clone(), stored))
         };
         let state = State { values: manifest.iter().map(known).collect::<Result<_, String>>()? };
-        *self.incoming.state.lock() = state.clone();
+        *self.staged.state.lock() = state.clone();
         Ok(state)
     }
 
@@ -135,14 +135,15 @@ impl Group {
     /// Copies small values. They get a file together.
     async fn fetch_small(&self, from: u64, values: Vec<(ValueName, u64)>) -> Result<(), String> {
         let node = self.node.get().map_err(|failure| failure.text)?;
-        let body = about(self.id, from, |out| {
+        let body = group_body(self.id, from, |out| {
             out.u32(values.len() as u32);
             values.iter().for_each(|(name, _)| name.encode(out));
         });
-        let answer =
+        let response =
             node.call(from, None, VALUES, body, DEADLINE).await.map_err(|error| error.to_string())?;
-        node.throttle.pass(answer.len()).await;
-        let (mut input, mut gathered, mut copied) = (PayloadReader::new(answer), BytesMut::new(), Vec::new());
+        node.throttle.pass(response.len()).await;
+        let (mut input, mut gathered, mut copied) =
+            (PayloadReader::new(response), BytesMut::new(), Vec::new());
         for (name, bytes) in values {
             let mut value = input.bytes().map_err(|corrupt| corrupt.to_string())?;
             if value.len() as u64 != bytes {
@@ -163,7 +164,7 @@ impl Group {
         let mut value = BytesMut::new();
         while (value.len() as u64) < bytes {
             let at = value.len() as u64;
-            let body = about(self.id, from, |out| {
+            let body = group_body(self.id, from, |out| {
                 name.encode(out);
                 out.u64(at);
                 out.u64((bytes - at).min(PART_BYTES));
@@ -190,7 +191,7 @@ impl Group {
         let number = self.machine.disk.files.put(file).await.map_err(|error| error.to_string())?;
         let stored =
             |(name, at, bytes)| (name, Stored::new([Piece { place: Place::File { number, at }, bytes }]));
-        self.incoming.keep(values.into_iter().map(stored));
+        self.staged.keep(values.into_iter().map(stored));
         Ok(())
     }
 }

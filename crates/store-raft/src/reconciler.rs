@@ -11,25 +11,25 @@ use openraft::{ChangeMembers, async_runtime::WatchReceiver as _};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    cluster::{Cluster, free_number},
+    cluster::{Cluster, free_broker_id},
     group::Group,
-    node::{Node, Standing},
-    reach::Away,
-    roster::{Seat, Seats, next_change, place},
+    node::{JoinState, Node},
+    placement::{NodeInfo, Nodes, next_change, place},
+    router::RemoteGroup,
 };
 
-/// Between two looks.
-const LOOK: Duration = Duration::from_millis(500);
-/// A change that takes longer is tried again at the next look.
+/// Between two passes.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// A change that takes longer is tried again in the next pass.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 /// A replica has caught up if it lacks fewer entries.
-const BEHIND_MAX: u64 = 100;
-/// So many looks in a row a group must seem to be elsewhere before its replica here goes.
-const LOOKS_MAX: u32 = 6;
+const LAG_MAX: u64 = 100;
+/// So many checks in a row must find a replica removed from its group before it is deleted.
+const REMOVED_CHECKS_MAX: u32 = 6;
 
 impl Node {
-    /// Looks after the members of this broker's groups for as long as the node lives.
-    pub(crate) async fn keep(self: Arc<Self>) {
+    /// Reconciles the membership of this broker's groups for as long as the node lives.
+    pub(crate) async fn reconcile(self: Arc<Self>) {
         let Ok(_) = self.cluster().await else { return };
         let [found, _] = self.settled();
         for id in found {
@@ -39,11 +39,11 @@ impl Node {
         }
         loop {
             let Ok(cluster) = self.cluster().await else { return };
-            let cluster = self.follow(cluster).await;
-            self.correct(&cluster).await;
+            let cluster = self.refresh_cluster(cluster).await;
+            self.update_own_info(&cluster).await;
             let groups = self.started();
-            join_all(groups.iter().map(|group| self.keep_group(group, &cluster))).await;
-            sleep(LOOK).await;
+            join_all(groups.iter().map(|group| self.reconcile_group(group, &cluster))).await;
+            sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -59,20 +59,22 @@ impl Node {
     }
 
     /// The cluster as the metadata's group says it.
-    async fn follow(&self, known: Arc<Cluster>) -> Arc<Cluster> {
+    async fn refresh_cluster(&self, known: Arc<Cluster>) -> Arc<Cluster> {
         let Some(zero) = self.started().into_iter().find(|group| group.id == 0) else { return known };
-        let Some((version, seats)) = zero.settled().filter(|(version, _)| *version > known.version) else {
+        let Some((version, nodes)) =
+            zero.applied_membership().filter(|(version, _)| *version > known.version)
+        else {
             return known;
         };
-        let cluster = Arc::new(Cluster { version, seats, ..(*known).clone() });
+        let cluster = Arc::new(Cluster { version, nodes, ..(*known).clone() });
         if let Err(error) = self.save(Some(&cluster)).await {
             tracing::warn!(%error, "can't write the identity of this disk; trying again");
             return known;
         }
-        self.standing.send_if_modified(|standing| {
-            let is_member = matches!(standing, Standing::Member(_));
+        self.join_state.send_if_modified(|join_state| {
+            let is_member = matches!(join_state, JoinState::Member(_));
             if is_member {
-                *standing = Standing::Member(Arc::clone(&cluster));
+                *join_state = JoinState::Member(Arc::clone(&cluster));
             }
             is_member
         });
@@ -80,14 +82,15 @@ impl Node {
     }
 
     /// Tells the cluster if this broker's address or rack is another one than before.
-    async fn correct(self: &Arc<Self>, cluster: &Arc<Cluster>) {
-        let Some(known) = cluster.seats.get(&self.disk) else { return };
-        let mut own = self.own_seat(Some(known.broker));
+    async fn update_own_info(self: &Arc<Self>, cluster: &Arc<Cluster>) {
+        let Some(known) = cluster.nodes.get(&self.disk) else { return };
+        let mut own = self.own_info(Some(known.broker));
         own.is_leaving = known.is_leaving;
         if *known != own {
-            let told =
-                timeout(CHANGE_MAX, Away::new(self, 0, Arc::clone(cluster)).seat(self.disk, own)).await;
-            tracing::info!(?told, "this broker has moved");
+            let result =
+                timeout(CHANGE_MAX, RemoteGroup::new(self, 0, Arc::clone(cluster)).set_node(self.disk, own))
+                    .await;
+            tracing::info!(?result, "this broker has moved");
         }
     }
 
@@ -103,28 +106,28 @@ impl Node {
         let settled = self
             .started()
             .into_iter()
-            .filter(|group| group.leads() && group.is_settled.load(Ordering::Relaxed));
+            .filter(|group| group.is_leader() && group.is_settled.load(Ordering::Relaxed));
         [known, settled.map(|group| group.id).collect()]
     }
 
-    async fn keep_group(self: &Arc<Self>, group: &Arc<Group>, cluster: &Cluster) {
+    async fn reconcile_group(self: &Arc<Self>, group: &Arc<Group>, cluster: &Cluster) {
         if let Some(error) = group.fatal_error() {
             return self.replica_failed(&format!("replica of shard {}: {error}", group.id));
         }
-        if group.leads() {
-            let kept = timeout(CHANGE_MAX, group.keep(self, cluster)).await;
-            if let Ok(Err(why)) = kept {
+        if group.is_leader() {
+            let reconciled = timeout(CHANGE_MAX, group.reconcile(self, cluster)).await;
+            if let Ok(Err(why)) = reconciled {
                 tracing::debug!(shard = group.id, why, "the members of a group do not change yet");
             }
             return;
         }
-        let is_elsewhere = !self.is_placed(cluster, group.id) && {
+        let is_removed = !self.is_placed(cluster, group.id) && {
             // Nobody tells a replica that it is out of its group.
-            let away = Away::new(self, group.id, Arc::new(cluster.clone())).without(self.disk);
-            let members = timeout(CHANGE_MAX, away.members()).await;
+            let remote = RemoteGroup::new(self, group.id, Arc::new(cluster.clone())).without(self.disk);
+            let members = timeout(CHANGE_MAX, remote.members()).await;
             members.is_ok_and(|members| members.is_ok_and(|members| !members.contains(&self.disk)))
         };
-        if group.seems_elsewhere(is_elsewhere) >= LOOKS_MAX {
+        if group.count_removed(is_removed) >= REMOVED_CHECKS_MAX {
             match group.forget().await {
                 Ok(()) => self.remove(group),
                 Err(error) => {
@@ -137,15 +140,15 @@ impl Node {
 
 impl Group {
     /// Brings the group one step nearer to its place.
-    async fn keep(&self, node: &Arc<Node>, cluster: &Cluster) -> Result<(), String> {
+    async fn reconcile(&self, node: &Arc<Node>, cluster: &Cluster) -> Result<(), String> {
         let _turn = self.changing.lock().await;
         let members = self.members();
-        let all: Seats = members.nodes().map(|(disk, seat)| (*disk, seat.clone())).collect();
+        let all: Nodes = members.nodes().map(|(disk, info)| (*disk, info.clone())).collect();
         let is_zero = self.id == 0;
-        let seats = if is_zero { &all } else { &cluster.seats };
-        let placed = place(seats, self.id);
-        let wanted: Seats =
-            seats.iter().filter(|(disk, _)| placed.contains(disk)).map(|(d, s)| (*d, s.clone())).collect();
+        let nodes = if is_zero { &all } else { &cluster.nodes };
+        let placed = place(nodes, self.id);
+        let wanted: Nodes =
+            nodes.iter().filter(|(disk, _)| placed.contains(disk)).map(|(d, s)| (*d, s.clone())).collect();
         let (last, replication) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -153,7 +156,7 @@ impl Group {
         };
         let has_caught_up = |disk: u64| {
             let matched = replication.get(&disk).copied().flatten();
-            matched.is_some_and(|matched| matched.index() + BEHIND_MAX >= last)
+            matched.is_some_and(|matched| matched.index() + LAG_MAX >= last)
         };
         let change = next_change(&members, &wanted, is_zero, has_caught_up);
         let are_voters = members.voter_ids().collect::<BTreeSet<_>>() == placed;
@@ -163,9 +166,9 @@ impl Group {
             return self.change(change).await;
         }
         if is_zero {
-            for (disk, seat) in all.iter().filter(|(_, seat)| seat.is_leaving) {
+            for (disk, info) in all.iter().filter(|(_, info)| info.is_leaving) {
                 if node.is_free(cluster, *disk).await {
-                    tracing::info!(broker = seat.broker, "a disk has left the cluster");
+                    tracing::info!(broker = info.broker, "a disk has left the cluster");
                     return self.change(ChangeMembers::RemoveNodes([*disk].into())).await;
                 }
             }
@@ -173,24 +176,24 @@ impl Group {
         Ok(())
     }
 
-    /// Gives a disk a seat, if this replica leads.
-    pub(crate) async fn seat(&self, disk: u64, mut seat: Seat) -> Result<(), String> {
+    /// Adds a disk or changes its [`NodeInfo`], if this replica leads.
+    pub(crate) async fn set_node(&self, disk: u64, mut info: NodeInfo) -> Result<(), String> {
         let _turn = self.changing.lock().await;
         let members = self.members();
-        let mut others: Seats = members.nodes().map(|(disk, seat)| (*disk, seat.clone())).collect();
+        let mut others: Nodes = members.nodes().map(|(disk, info)| (*disk, info.clone())).collect();
         others.remove(&disk);
-        if let Some(other) = others.values().find(|other| !other.is_leaving && other.broker == seat.broker) {
+        if let Some(other) = others.values().find(|other| !other.is_leaving && other.broker == info.broker) {
             return Err(format!(
                 "the cluster knows another disk as that of broker {}, at {}; start the broker with the data folder that it had. If \
                  that is lost: klamm cluster replace-disk {}",
                 other.broker, other.address, other.broker
             ));
         }
-        seat.broker = free_number(&others, seat.broker);
-        self.change(ChangeMembers::SetNodes([(disk, seat)].into())).await
+        info.broker = free_broker_id(&others, info.broker);
+        self.change(ChangeMembers::SetNodes([(disk, info)].into())).await
     }
 
-    async fn change(&self, change: ChangeMembers<u64, Seat>) -> Result<(), String> {
+    async fn change(&self, change: ChangeMembers<u64, NodeInfo>) -> Result<(), String> {
         let changed = self.raft.change_membership(change, self.id == 0).await;
         changed.map(drop).map_err(|error| error.to_string())
     }

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::{Replicas, group::Group, group_log::GroupLog, node::Node};
 
 /// How often the shared log is looked after.
-const TIDY: Duration = Duration::from_secs(2);
+const GC_INTERVAL: Duration = Duration::from_secs(2);
 /// An idle broker looks this often: a follower may apply entries without a write.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// For each so many files that values use, the shared log grows by one more file between two snapshots.
@@ -61,7 +61,7 @@ impl Roots {
         let mut roots = Self { log_start, groups: Vec::new(), kept_bytes: 0 };
         for group in groups {
             let snapshot = group.machine.log.index.lock().saved.as_ref().map(|saved| saved.slot);
-            roots.groups.push((group.id, snapshot, group.incoming.with_usage(|usage| usage.files.total())));
+            roots.groups.push((group.id, snapshot, group.staged.with_usage(|usage| usage.files.total())));
             roots.kept_bytes += group.machine.applied.lock().state.values.usage().kept.total();
         }
         roots
@@ -94,7 +94,7 @@ fn used_files(group: &Group) -> usize {
 
 impl Node {
     /// Looks after the shared log for as long as the node lives.
-    pub(crate) async fn tidy_always(self: Arc<Self>) {
+    pub(crate) async fn run_gc(self: Arc<Self>) {
         let Ok(_) = self.cluster().await else { return };
         let mut erasure = Erasure {
             began: self.env.clock.monotonic(),
@@ -104,13 +104,13 @@ impl Node {
         };
         let (mut swept, mut written) = (None, Slot(0));
         loop {
-            sleep(TIDY).await;
+            sleep(GC_INTERVAL).await;
             let durable = self.storage.log.durable();
             let is_quiet = std::mem::replace(&mut written, durable) == durable;
             let next_erasure = self.erase_if_due(&mut erasure);
-            let tidied = self.tidy(&mut erasure, &mut swept).await;
+            let collected = self.collect_garbage(&mut erasure, &mut swept).await;
             self.purge_logs().await;
-            match tidied {
+            match collected {
                 Ok(true) if is_quiet => {
                     // Either end of the wait leads to the next pass.
                     let _ = timeout(next_erasure.min(IDLE_MAX), self.storage.log.wait_durable(durable)).await;
@@ -168,7 +168,11 @@ impl Node {
 
     /// Frees the oldest files of the shared log, and files that nobody refers to. `swept` is what the last sweep saw, unless it left
     /// work. Returns whether nothing is left to do.
-    async fn tidy(&self, erasure: &mut Erasure, swept: &mut Option<Roots>) -> Result<bool, String> {
+    async fn collect_garbage(
+        &self,
+        erasure: &mut Erasure,
+        swept: &mut Option<Roots>,
+    ) -> Result<bool, String> {
         let (log, groups) = (&self.storage.log, self.started());
         let files = log.files();
         let mut horizon = erasure.below;
@@ -191,7 +195,7 @@ impl Node {
         if horizon > log.start() {
             self.storage.leaving.lock().horizon = horizon;
             for group in groups.iter().filter(|group| group.needs_snapshot(horizon)) {
-                group.move_on().await;
+                group.trigger_snapshot().await;
             }
         }
         let _turn = self.storage.deleting.write().await;
@@ -224,7 +228,7 @@ impl Node {
             leaving.positions = leaving.positions.split_off(&needed);
         }
         for group in &groups {
-            group.incoming.tidy(group.last_applied());
+            group.staged.discard_if_obsolete(group.last_applied());
         }
         let (roots, erased) = (Roots::of(log.start(), &groups), self.next_to_erase(erasure));
         let slack_bytes = (stride as u64 - 1) * self.settings.file_bytes;
@@ -277,7 +281,7 @@ impl Node {
                 is_affected |= leaving.iter().any(|file| usage.kept.by_key().contains_key(file));
             });
             if is_affected {
-                group.move_on().await;
+                group.trigger_snapshot().await;
             }
         }
         Ok(false)
