@@ -11,7 +11,8 @@ use klamm_model::BrokerId;
 
 use crate::{
     cluster::Introduction,
-    node::{EXPECT, JoinState, Node, RETIRE, WHO},
+    node::{JoinState, Node},
+    rpc::{EXPECT, RETIRE, WHO},
 };
 
 /// Logs a call if it is an operator's request for a change.

@@ -14,9 +14,10 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::{Cluster, Identity, Introduction, PeerStatus, Step, newest, next, of_cluster},
-    node::{HOLDS, JoinState, Node, PROMISE, WHO},
+    node::{JoinState, Node},
     placement::{NodeInfo, Nodes},
     router::RemoteGroup,
+    rpc::{HOLDS, PROMISE, WHO},
     wire::bytes,
 };
 

@@ -22,6 +22,7 @@
 //! cluster, joining  how brokers find each other and become a cluster
 //! placement         which disks should have a group's replicas; reconciler: the membership changes that get them there
 //! node, operator    calls between the brokers, and from whoever changes the cluster
+//! rpc               the kinds and headers of those calls; `server` in `node` and `group` handles them
 //! survivor          one disk read offline, and made a cluster of its own
 //! ```
 //!
@@ -57,6 +58,7 @@ mod reconciler;
 mod relocation;
 mod replicas;
 mod router;
+mod rpc;
 mod runtime;
 mod shard;
 mod snapshot_install;
@@ -88,7 +90,7 @@ use crate::{
     group_log::Index,
     log::{SharedLog, claim},
     machine::Disk,
-    node::{JoinState, Node, RpcHandler},
+    node::{JoinState, Node, server::RpcHandler},
     replicas::RaftReplication,
     shard::Shards,
 };
@@ -180,7 +182,7 @@ pub async fn open(
         leaving: Arc::default(),
         deleting: Arc::default(),
     };
-    let me = node::member(&settings.secret);
+    let me = rpc::member(&settings.secret);
     let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, found);
     let server = PeerServer::start_shared(&env, listener, me, RpcHandler(Arc::downgrade(&node)));
     let (server, port) = server.map_err(refused(what()))?;

@@ -26,9 +26,10 @@ use parking_lot::Mutex;
 
 use crate::{
     group_log::Index,
-    node::{APPEND, Node, PRE_VOTE, SNAPSHOT, TRANSFER, VOTE, at, group_body, group_body_in_pieces},
+    node::Node,
     pipeline::{AppendResult, Call, Transport, replicate},
     placement::NodeInfo,
+    rpc::{APPEND, PRE_VOTE, SNAPSHOT, TRANSFER, VOTE, at, group_body, group_body_in_pieces},
     state::State,
     timing::{APPEND_MAX, VOTE_MAX},
     types::{LogId, Snapshot, Types, Vote},

@@ -1,19 +1,19 @@
-//! This broker's part in all groups: what they share, and how the brokers call each other.
+//! This broker's part in all groups: what they share, and how it calls the other brokers.
+
+pub(crate) mod server;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
-    sync::{Arc, Weak, atomic::AtomicUsize},
+    sync::{Arc, atomic::AtomicUsize},
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_env::{Env, Throttle, watch};
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::BrokerId;
-use klamm_peer::{Limits, Member, NOBODY, PeerAddress, PeerError, PeerHandler, Peers, Response, Secret};
-use klamm_store::{Value, flatten};
+use klamm_peer::{PeerError, Peers};
 use klamm_store_remote::Failure;
 use parking_lot::Mutex;
 use tokio::{sync::OnceCell, time::timeout};
@@ -25,51 +25,9 @@ use crate::{
     group_log::Index,
     machine::Disk,
     placement::{NO_BROKER_ID, NodeInfo, place},
-    wire::{bytes, read_append},
+    rpc::{GET, PROPOSE, SNAPSHOT, VALUE, VALUES, at, member},
 };
 
-/// Who are you? An introduction, answered by what the other one tells.
-pub(crate) const WHO: u16 = 0;
-/// Will you join the cluster that the caller founds, and no other?
-pub(crate) const PROMISE: u16 = 1;
-/// With how many brokers may the cluster begin?
-pub(crate) const EXPECT: u16 = 2;
-/// Let a disk go.
-pub(crate) const RETIRE: u16 = 3;
-/// Is a disk in one of your groups?
-pub(crate) const HOLDS: u16 = 4;
-/// Which groups do you know, and which do you lead that are where they should be?
-pub(crate) const SETTLED: u16 = 5;
-
-/// Calls from here on are about a group, and for one disk. First come those that only replicas make.
-pub(crate) const APPEND: u16 = 16;
-pub(crate) const VOTE: u16 = 17;
-pub(crate) const PRE_VOTE: u16 = 18;
-pub(crate) const TRANSFER: u16 = 19;
-pub(crate) const SNAPSHOT: u16 = 20;
-/// Bytes of a value that a snapshot names.
-pub(crate) const VALUE: u16 = 21;
-/// The same for many small values.
-pub(crate) const VALUES: u16 = 22;
-/// To the leader: agree on a command. This and the following are for anybody.
-pub(crate) const PROPOSE: u16 = 32;
-/// To the leader: up to which entry must a reader have applied the log?
-pub(crate) const READ: u16 = 33;
-/// To the leader: let the caller lead.
-pub(crate) const REQUEST_LEADERSHIP: u16 = 34;
-/// To the leader: add a disk to the cluster, or change its [`NodeInfo`].
-pub(crate) const SET_NODE: u16 = 35;
-/// Bytes of a value.
-pub(crate) const GET: u16 = 36;
-/// Names of values.
-pub(crate) const LIST: u16 = 37;
-/// To the leader: which disks have replicas?
-pub(crate) const MEMBERS: u16 = 38;
-/// To the leader: wait until so many voters have the log. An earlier release refuses it, and the caller's write times out.
-pub(crate) const AWAIT_REPLICAS: u16 = 48;
-
-/// An entry with one large record is sent as a whole.
-const MESSAGE_BYTES_MAX: usize = 300 << 20;
 /// How long a stop waits for other brokers to lead.
 const TRANSFER_MAX: Duration = Duration::from_secs(1);
 
@@ -110,21 +68,6 @@ pub(crate) struct Node {
     groups: Mutex<BTreeMap<u32, Arc<OnceCell<Arc<Group>>>>>,
     /// What the shared log has of each group.
     pub(crate) indexes: Mutex<BTreeMap<u32, Arc<Mutex<Index>>>>,
-}
-
-/// How a broker's calls prove that they come from the cluster. Disks tell brokers apart, not their ids.
-pub(crate) fn member(secret: &str) -> Member {
-    let limits = Limits {
-        body_bytes_max: MESSAGE_BYTES_MAX,
-        calls_bytes_max: 2 * MESSAGE_BYTES_MAX,
-        ..Limits::default()
-    };
-    Member { id: NOBODY, secret: Secret::of_text(secret), limits }
-}
-
-/// Where a call goes.
-pub(crate) fn at(address: &str) -> PeerAddress {
-    PeerAddress { id: NOBODY, address: address.to_owned() }
 }
 
 impl Node {
@@ -300,90 +243,4 @@ impl Node {
         join_all(groups.iter().map(|group| group.stop())).await;
         self.join_state.send_replace(JoinState::Refused("the replicas are closed".to_owned()));
     }
-}
-
-/// Handles the calls of other brokers.
-pub(crate) struct RpcHandler(pub(crate) Weak<Node>);
-
-impl PeerHandler for RpcHandler {
-    fn audit(&self, address: &str, kind: u16, body: &Bytes) {
-        crate::audit::operator_call(&self.0, address, kind, body);
-    }
-
-    /// Takes AppendEntries for a running replica. All else, errors included, is left to `handle`.
-    fn submit(&self, kind: u16, body: &Bytes) -> Option<Response> {
-        if kind != APPEND {
-            return None;
-        }
-        let node = self.0.upgrade()?;
-        let input = &mut PayloadReader::new(body.clone());
-        let (id, to) = (input.u32().ok()?, input.u64().ok()?);
-        let is_member = matches!(*node.join_state.borrow(), JoinState::Member(_));
-        let group = node.groups.lock().get(&id).and_then(|cell| cell.get().cloned());
-        let group = group.filter(|_| is_member && to == node.disk)?;
-        Some(group.submit(read_append(input).ok()?))
-    }
-
-    async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, String> {
-        let node = self.0.upgrade().ok_or("this broker has ended")?;
-        let input = &mut PayloadReader::new(body);
-        let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
-        match kind {
-            WHO => {
-                let reported = node.introduced(Introduction::decode(input).map_err(corrupt)?).await;
-                return Ok(reported.encode());
-            }
-            PROMISE => return node.promise(input.u64().map_err(corrupt)?).map(|()| Bytes::new()),
-            EXPECT => {
-                node.expects
-                    .store(input.u32().map_err(corrupt)? as usize, std::sync::atomic::Ordering::Relaxed);
-                return Ok(Bytes::new());
-            }
-            RETIRE => {
-                let (disk, is_lost) = (input.u64().map_err(corrupt)?, input.u8().map_err(corrupt)? != 0);
-                return node.retire(disk, is_lost).await.map(|()| Bytes::new());
-            }
-            HOLDS => {
-                let disk = input.u64().map_err(corrupt)?;
-                return Ok(bytes(|out| out.u8(node.holds(disk).into())));
-            }
-            SETTLED => {
-                return Ok(bytes(|out| {
-                    for groups in node.settled() {
-                        out.u32(groups.len() as u32);
-                        groups.into_iter().for_each(|group| out.u32(group));
-                    }
-                }));
-            }
-            _ => {}
-        }
-        // A candidate may know of the new cluster before its voters do.
-        node.cluster().await.map_err(|failure| failure.text)?;
-        let (id, to) = (input.u32().map_err(corrupt)?, input.u64().map_err(corrupt)?);
-        if to != node.disk {
-            return Err("another broker was here before; the caller does not know yet".to_owned());
-        }
-        let group = match kind < PROPOSE {
-            true => node.replica(id).await.map(Some),
-            false => node.local_group(id).await,
-        };
-        match group.map_err(|failure| failure.text)? {
-            Some(group) => group.handle_call(kind, input).await,
-            None => Ok(crate::router::redirect(None)),
-        }
-    }
-}
-
-/// The body of a call about a group, for the broker that has this disk.
-pub(crate) fn group_body(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Bytes {
-    flatten(group_body_in_pieces(group, to, write))
-}
-
-/// The same, with large pieces shared and not copied.
-pub(crate) fn group_body_in_pieces(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Value {
-    let mut out = PayloadWriter::default();
-    out.u32(group);
-    out.u64(to);
-    write(&mut out);
-    out.finish()
 }

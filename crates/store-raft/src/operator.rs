@@ -11,8 +11,8 @@ use klamm_peer::Peers;
 
 use crate::{
     cluster::{Cluster, Introduction, PeerStatus, newest},
-    node::{EXPECT, RETIRE, SETTLED, WHO, at, member},
     placement::NodeInfo,
+    rpc::{EXPECT, RETIRE, SETTLED, WHO, at, member},
     wire::bytes,
 };
 

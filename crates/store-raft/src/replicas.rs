@@ -13,8 +13,9 @@ use tokio::time::sleep;
 
 use crate::{
     group::Group,
-    node::{AWAIT_REPLICAS, Node},
-    router::{RemoteGroup, Routed, redirect, write_routed},
+    node::Node,
+    router::RemoteGroup,
+    rpc::{AWAIT_REPLICAS, Routed, redirect, write_routed},
 };
 
 /// A copy that was silent for this time does not keep up.

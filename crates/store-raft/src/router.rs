@@ -2,9 +2,7 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_peer::PeerError;
 use klamm_store::Value;
 use klamm_store_remote::{DEADLINE, Failure};
 use tokio::time::{sleep, timeout};
@@ -13,23 +11,13 @@ use crate::{
     cluster::Cluster,
     command::{Command, Outcome, ValueName},
     group::Group,
-    node::{GET, LIST, MEMBERS, Node, PROPOSE, SET_NODE, group_body},
+    node::Node,
     placement::{NodeInfo, place},
-    wire::bytes,
+    rpc::{GET, LIST, MEMBERS, PART_BYTES, PROPOSE, Routed, SET_NODE, group_body, read_names, read_routed},
 };
 
-/// Values come in parts of this size.
-pub(crate) const PART_BYTES: u64 = 4 << 20;
 /// The pause after nobody answered.
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// The result of a call that only some replicas can serve.
-#[derive(Debug)]
-pub(crate) enum Routed<T> {
-    Done(T),
-    /// Another disk has to be called: this one, or any.
-    Redirect(Option<u64>),
-}
 
 /// A group, as this broker reaches it.
 pub(crate) enum Route {
@@ -208,48 +196,4 @@ impl RemoteGroup {
         };
         self.call(SET_NODE, write, read).await
     }
-}
-
-/// Names with sizes, as they are sent.
-pub(crate) fn write_names(out: &mut PayloadWriter, names: &[(ValueName, u64)]) {
-    out.u32(names.len() as u32);
-    for (name, bytes) in names {
-        name.encode(out);
-        out.u64(*bytes);
-    }
-}
-
-pub(crate) fn read_names(input: &mut PayloadReader) -> Result<Vec<(ValueName, u64)>, Corrupt> {
-    (0..input.count(13)?).map(|_| Ok((ValueName::decode(input)?, input.u64()?))).collect()
-}
-
-/// Encodes a response or a redirect.
-pub(crate) fn write_routed<T>(routed: Routed<T>, write: impl FnOnce(&mut PayloadWriter, T)) -> Bytes {
-    match routed {
-        Routed::Done(response) => bytes(|out| {
-            out.u8(0);
-            write(out, response);
-        }),
-        Routed::Redirect(leader) => redirect(leader),
-    }
-}
-
-/// Encodes a redirect.
-pub(crate) fn redirect(leader: Option<u64>) -> Bytes {
-    bytes(|out| {
-        out.u8(1);
-        out.u64(leader.unwrap_or_default());
-    })
-}
-
-pub(crate) fn read_routed<T>(
-    response: Result<Bytes, PeerError>,
-    read: impl FnOnce(&mut PayloadReader) -> Result<T, Corrupt>,
-) -> Result<Routed<T>, String> {
-    let mut input = PayloadReader::new(response.map_err(|error| error.to_string())?);
-    let read = |input: &mut PayloadReader| match input.u8()? {
-        0 => read(input).map(Routed::Done),
-        _ => Ok(Routed::Redirect(Some(input.u64()?).filter(|disk| *disk != 0))),
-    };
-    read(&mut input).map_err(|corrupt| corrupt.to_string())
 }

@@ -14,9 +14,8 @@ use parking_lot::Mutex;
 use crate::{
     command::ValueName,
     group::Group,
-    node::{VALUE, VALUES, group_body},
     pieces::{Piece, Place, Stored},
-    router::PART_BYTES,
+    rpc::{PART_BYTES, VALUE, VALUES, group_body},
     state::State,
     types::Snapshot,
     values::Usage,
