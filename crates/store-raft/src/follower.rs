@@ -17,12 +17,13 @@ use openraft::{
 };
 use tokio::{runtime::Handle, task::coop::unconstrained};
 
-use crate::{group::Group, types::Types, wire};
+use crate::{error::ReplicaError, group::Group, types::Types, wire};
 
 impl Group {
     /// Puts a request into Raft's queue before it returns, unless that is full.
     pub(crate) fn submit(self: Arc<Self>, request: AppendEntriesRequest<Types>) -> Response {
-        let mut response: Response = Box::pin(async move { self.append(request).await });
+        let mut response: Response =
+            Box::pin(async move { self.append(request).await.map_err(|error| error.to_string()) });
         // The first poll enqueues. The task's cooperative budget must not put it off.
         let early = unconstrained(&mut response).now_or_never();
         match early {
@@ -32,9 +33,9 @@ impl Group {
     }
 
     /// Responds once the entries are durable.
-    pub(crate) async fn append(&self, request: AppendEntriesRequest<Types>) -> Result<Bytes, String> {
+    pub(crate) async fn append(&self, request: AppendEntriesRequest<Types>) -> Result<Bytes, ReplicaError> {
         let came = Types::now();
-        let response = self.raft.append_entries(request).await.map_err(|error| error.to_string())?;
+        let response = self.raft.append_entries(request).await.map_err(ReplicaError::raft)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             let mut heard = self.leader_heard.lock();
             *heard = Some(heard.map_or(came, |heard| heard.max(came)));

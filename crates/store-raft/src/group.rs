@@ -31,6 +31,7 @@ use tokio::{
 
 use crate::{
     command::{Command, Outcome, ValueName},
+    error::ReplicaError,
     group_log::{GroupLog, Index},
     machine::Machine,
     network::Network,
@@ -277,10 +278,10 @@ impl Group {
         forward: impl Fn(u64) -> F,
     ) -> Result<T, Failure>
     where
-        L: Future<Output = Result<Routed<T>, String>>,
-        F: Future<Output = Result<Routed<T>, String>>,
+        L: Future<Output = Result<Routed<T>, ReplicaError>>,
+        F: Future<Output = Result<Routed<T>, ReplicaError>>,
     {
-        let (own, mut last) = (*self.raft.node_id(), "it has no leader".to_owned());
+        let (own, mut last) = (*self.raft.node_id(), ReplicaError::NoLeader);
         let call = async {
             loop {
                 let mut routed = local().await;
@@ -292,7 +293,7 @@ impl Group {
                 match routed {
                     Ok(Routed::Done(response)) => return response,
                     Ok(Routed::Redirect(_)) => {}
-                    Err(why) => last = why,
+                    Err(error) => last = error,
                 }
                 sleep(PAUSE).await;
             }
@@ -302,22 +303,22 @@ impl Group {
             .map_err(|_| indeterminate(format!("the replicas of shard {} do not answer: {last}", self.id)))
     }
 
-    async fn write(&self, command: Command) -> Result<Routed<Outcome>, String> {
+    async fn write(&self, command: Command) -> Result<Routed<Outcome>, ReplicaError> {
         match self.raft.client_write(command).await {
             Ok(written) => Ok(Routed::Done(written.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
                 Ok(Routed::Redirect(to.leader_id))
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(ReplicaError::raft(error)),
         }
     }
 
-    async fn read_index(&self) -> Result<Routed<u64>, String> {
+    async fn read_index(&self) -> Result<Routed<u64>, ReplicaError> {
         if !self.raft.is_leader() {
             return Ok(Routed::Redirect(self.raft.current_leader().await));
         }
         let read = self.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
-        read.map(|(id, _)| Routed::Done(id.index())).map_err(|error| error.to_string())
+        read.map(|(id, _)| Routed::Done(id.index())).map_err(ReplicaError::raft)
     }
 
     /// Asks the leader to transfer leadership to this broker: it writes more than others.

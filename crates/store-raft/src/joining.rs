@@ -14,6 +14,7 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::{Cluster, Identity, Introduction, PeerStatus, Step, newest, next, of_cluster},
+    error::{MembershipError, ReplicaError},
     node::{JoinState, Node},
     placement::{NodeInfo, Nodes},
     router::RemoteGroup,
@@ -145,7 +146,7 @@ impl Node {
                     RemoteGroup::new(self, 0, Arc::new(cluster)).set_node(self.disk, own.info).await;
                 let why = match applied {
                     Ok(Ok(())) => return PAUSE,
-                    Ok(Err(why)) => why,
+                    Ok(Err(refusal)) => refusal.to_string(),
                     Err(failure) => failure.text,
                 };
                 if *refused != why {
@@ -187,13 +188,13 @@ impl Node {
     }
 
     /// Promises to join the cluster that a broker founds, and no other.
-    pub(crate) fn promise(&self, founder: u64) -> Result<(), String> {
+    pub(crate) fn promise(&self, founder: u64) -> Result<(), MembershipError> {
         let (now, mut promised) = (self.env.clock.monotonic(), self.promised.lock());
         if *self.join_state.borrow() != JoinState::Looking {
-            return Err("this broker has a cluster".to_owned());
+            return Err(MembershipError::AlreadyMember);
         }
         if promised.is_some_and(|(other, until)| other != founder && now < until) {
-            return Err("this broker is about to join another cluster".to_owned());
+            return Err(MembershipError::AlreadyPromised);
         }
         *promised = Some((founder, now + PROMISED));
         Ok(())
@@ -264,12 +265,12 @@ impl Node {
     }
 
     /// Lets a disk go: others get its replicas. One that has left stays away.
-    pub(crate) async fn retire(self: &Arc<Self>, disk: u64, is_lost: bool) -> Result<(), String> {
-        let cluster = self.cluster().await.map_err(|failure| failure.text)?;
+    pub(crate) async fn retire(self: &Arc<Self>, disk: u64, is_lost: bool) -> Result<(), ReplicaError> {
+        let cluster = self.cluster().await?;
         let Some(info) = cluster.nodes.get(&disk).filter(|info| !info.is_leaving) else { return Ok(()) };
         let broker = info.broker;
         if cluster.nodes.values().filter(|info| !info.is_leaving).count() == 1 {
-            return Err(format!("broker {broker} is the last that stays"));
+            return Err(MembershipError::LastBroker(broker).into());
         }
         if is_lost {
             let body = bytes(|out| Introduction::default().encode(out));
@@ -277,14 +278,12 @@ impl Node {
             if let Some(Ok(reported)) = reported
                 && reported.by.disk == disk
             {
-                return Err(format!(
-                    "broker {broker} runs, and has its disk; use `klamm cluster remove` instead"
-                ));
+                return Err(MembershipError::DiskNotLost(broker).into());
             }
         }
         let info = NodeInfo { is_leaving: true, ..info.clone() };
         let remote = RemoteGroup::new(self, 0, Arc::clone(&cluster));
-        remote.set_node(disk, info).await.map_err(|failure| failure.text)?
+        remote.set_node(disk, info).await?.map_err(ReplicaError::Membership)
     }
 
     /// Whether a disk is in one of this broker's groups, the metadata's apart.

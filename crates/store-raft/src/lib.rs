@@ -23,6 +23,7 @@
 //! placement         which disks should have a group's replicas; reconciler: the membership changes that get them there
 //! node, operator    calls between the brokers, and from whoever changes the cluster
 //! rpc               the kinds and headers of those calls; `server` in `node` and `group` handles them
+//! error             why such a call fails
 //! survivor          one disk read offline, and made a cluster of its own
 //! ```
 //!
@@ -34,6 +35,7 @@ mod blobs;
 mod cluster;
 mod command;
 mod driver;
+mod error;
 mod files;
 mod follower;
 mod founding;

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     cluster::{Cluster, free_broker_id},
+    error::{MembershipError, ReplicaError},
     group::Group,
     node::{JoinState, Node},
     placement::{NodeInfo, Nodes, next_change, place},
@@ -117,7 +118,11 @@ impl Node {
         if group.is_leader() {
             let reconciled = timeout(CHANGE_MAX, group.reconcile(self, cluster)).await;
             if let Ok(Err(why)) = reconciled {
-                tracing::debug!(shard = group.id, why, "the members of a group do not change yet");
+                tracing::debug!(
+                    shard = group.id,
+                    why = why.to_string(),
+                    "the members of a group do not change yet"
+                );
             }
             return;
         }
@@ -140,7 +145,7 @@ impl Node {
 
 impl Group {
     /// Brings the group one step nearer to its place.
-    async fn reconcile(&self, node: &Arc<Node>, cluster: &Cluster) -> Result<(), String> {
+    async fn reconcile(&self, node: &Arc<Node>, cluster: &Cluster) -> Result<(), ReplicaError> {
         let _turn = self.changing.lock().await;
         let members = self.members();
         let all: Nodes = members.nodes().map(|(disk, info)| (*disk, info.clone())).collect();
@@ -177,24 +182,21 @@ impl Group {
     }
 
     /// Adds a disk or changes its [`NodeInfo`], if this replica leads.
-    pub(crate) async fn set_node(&self, disk: u64, mut info: NodeInfo) -> Result<(), String> {
+    pub(crate) async fn set_node(&self, disk: u64, mut info: NodeInfo) -> Result<(), ReplicaError> {
         let _turn = self.changing.lock().await;
         let members = self.members();
         let mut others: Nodes = members.nodes().map(|(disk, info)| (*disk, info.clone())).collect();
         others.remove(&disk);
         if let Some(other) = others.values().find(|other| !other.is_leaving && other.broker == info.broker) {
-            return Err(format!(
-                "the cluster knows another disk as that of broker {}, at {}; start the broker with the data folder that it had. If \
-                 that is lost: klamm cluster replace-disk {}",
-                other.broker, other.address, other.broker
-            ));
+            let (broker, address) = (other.broker, other.address.clone());
+            return Err(MembershipError::DuplicateBroker { broker, address }.into());
         }
         info.broker = free_broker_id(&others, info.broker);
         self.change(ChangeMembers::SetNodes([(disk, info)].into())).await
     }
 
-    async fn change(&self, change: ChangeMembers<u64, NodeInfo>) -> Result<(), String> {
+    async fn change(&self, change: ChangeMembers<u64, NodeInfo>) -> Result<(), ReplicaError> {
         let changed = self.raft.change_membership(change, self.id == 0).await;
-        changed.map(drop).map_err(|error| error.to_string())
+        changed.map(drop).map_err(ReplicaError::raft)
     }
 }

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::{PayloadReader, PayloadWriter};
 use klamm_model::Replica;
 use klamm_store::Replication;
 use klamm_store_remote::Failure;
@@ -12,6 +12,7 @@ use openraft::{Instant as _, async_runtime::WatchReceiver as _};
 use tokio::time::sleep;
 
 use crate::{
+    error::ReplicaError,
     group::Group,
     node::Node,
     router::RemoteGroup,
@@ -126,15 +127,17 @@ impl Group {
     }
 
     /// Answers [`AWAIT_REPLICAS`].
-    pub(crate) async fn handle_await_replicas(&self, input: &mut PayloadReader) -> Result<Bytes, String> {
-        let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
-        let (index, replicas) = (input.u64().map_err(corrupt)?, input.u32().map_err(corrupt)?);
+    pub(crate) async fn handle_await_replicas(
+        &self,
+        input: &mut PayloadReader,
+    ) -> Result<Bytes, ReplicaError> {
+        let (index, replicas) = (input.u64()?, input.u32()?);
         if !self.is_leader() {
             return Ok(redirect(self.raft.current_leader().await));
         }
         let index = match index {
             // A deposed leader's own index would lack the caller's write.
-            0 => self.commit_index().await.map_err(|failure| failure.text)?,
+            0 => self.commit_index().await?,
             index => index,
         };
         let is_reached = self.await_replicas(index, replicas as usize).await;

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use crate::{
     cluster::Cluster,
     command::{Command, Outcome, ValueName},
+    error::MembershipError,
     group::Group,
     node::Node,
     placement::{NodeInfo, place},
@@ -119,7 +120,7 @@ impl RemoteGroup {
                 match read_routed(response, &read) {
                     Ok(Routed::Done(response)) => return response,
                     Ok(Routed::Redirect(leader)) => hint = leader.filter(|leader| *leader != disk),
-                    Err(why) => last = why,
+                    Err(error) => last = error.to_string(),
                 }
                 if hint.is_none() && next % disks.len() == 0 {
                     sleep(PAUSE).await;
@@ -185,14 +186,18 @@ impl RemoteGroup {
     }
 
     /// Adds a disk to the cluster, or changes its [`NodeInfo`]. The inner error says why the cluster refuses.
-    pub(crate) async fn set_node(&self, disk: u64, info: NodeInfo) -> Result<Result<(), String>, Failure> {
+    pub(crate) async fn set_node(
+        &self,
+        disk: u64,
+        info: NodeInfo,
+    ) -> Result<Result<(), MembershipError>, Failure> {
         let write = |out: &mut PayloadWriter| {
             out.u64(disk);
             info.encode(out);
         };
         let read = |input: &mut PayloadReader| {
             let why = input.text()?;
-            Ok(if why.is_empty() { Ok(()) } else { Err(why) })
+            Ok(if why.is_empty() { Ok(()) } else { Err(MembershipError::Refused(why)) })
         };
         self.call(SET_NODE, write, read).await
     }

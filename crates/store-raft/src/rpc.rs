@@ -5,7 +5,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_peer::{Limits, Member, NOBODY, PeerAddress, PeerError, Secret};
 use klamm_store::{Value, flatten};
 
-use crate::{command::ValueName, wire::bytes};
+use crate::{command::ValueName, error::ReplicaError, wire::bytes};
 
 /// Who are you? An introduction, answered by what the other one tells.
 pub(crate) const WHO: u16 = 0;
@@ -36,7 +36,7 @@ pub(crate) const PROPOSE: u16 = 32;
 pub(crate) const READ: u16 = 33;
 /// To the leader: let the caller lead.
 pub(crate) const REQUEST_LEADERSHIP: u16 = 34;
-/// To the leader: add a disk to the cluster, or change its [`NodeInfo`].
+/// To the leader: add a disk to the cluster, or change its `NodeInfo`.
 pub(crate) const SET_NODE: u16 = 35;
 /// Bytes of a value.
 pub(crate) const GET: u16 = 36;
@@ -124,11 +124,11 @@ pub(crate) fn redirect(leader: Option<u64>) -> Bytes {
 pub(crate) fn read_routed<T>(
     response: Result<Bytes, PeerError>,
     read: impl FnOnce(&mut PayloadReader) -> Result<T, Corrupt>,
-) -> Result<Routed<T>, String> {
-    let mut input = PayloadReader::new(response.map_err(|error| error.to_string())?);
+) -> Result<Routed<T>, ReplicaError> {
+    let mut input = PayloadReader::new(response?);
     let read = |input: &mut PayloadReader| match input.u8()? {
         0 => read(input).map(Routed::Done),
         _ => Ok(Routed::Redirect(Some(input.u64()?).filter(|disk| *disk != 0))),
     };
-    read(&mut input).map_err(|corrupt| corrupt.to_string())
+    read(&mut input).map_err(ReplicaError::BadResponse)
 }

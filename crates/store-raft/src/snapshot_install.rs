@@ -6,13 +6,14 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use klamm_machine::{Corrupt, PayloadReader};
+use klamm_machine::PayloadReader;
 use klamm_model::{Bug, Slot, planted};
 use klamm_store_remote::DEADLINE;
 use parking_lot::Mutex;
 
 use crate::{
     command::ValueName,
+    error::{ReplicaError, SnapshotError},
     group::Group,
     pieces::{Piece, Place, Stored},
     rpc::{PART_BYTES, VALUE, VALUES, group_body},
@@ -66,12 +67,11 @@ impl StagedSnapshot {
 
 impl Group {
     /// Takes in a snapshot.
-    pub(crate) async fn install(&self, input: &mut PayloadReader) -> Result<Bytes, String> {
-        let corrupt = |corrupt: Corrupt| format!("a snapshot of replicas: {corrupt}");
-        let vote = wire::read_vote(input).map_err(corrupt)?;
-        let meta = wire::read_snapshot_meta(input).map_err(corrupt)?;
-        let manifest = wire::read_manifest(input).map_err(corrupt)?;
-        let _turn = self.staged.turn.try_lock().map_err(|_| "another snapshot is being taken in")?;
+    pub(crate) async fn install(&self, input: &mut PayloadReader) -> Result<Bytes, ReplicaError> {
+        let vote = wire::read_vote(input).map_err(SnapshotError::BadRequest)?;
+        let meta = wire::read_snapshot_meta(input).map_err(SnapshotError::BadRequest)?;
+        let manifest = wire::read_manifest(input).map_err(SnapshotError::BadRequest)?;
+        let _turn = self.staged.turn.try_lock().map_err(|_| SnapshotError::InProgress)?;
         let last = meta.last_log_id.map(|last| last.index());
         self.staged.last.store(last.unwrap_or_default(), Ordering::Relaxed);
         let is_missing = |(name, bytes): &&(ValueName, u64)| self.known(name, *bytes).is_none();
@@ -85,11 +85,11 @@ impl Group {
         self.fetch_all(vote.leader_id.voted_for, missing).await?;
         let state = self.assemble(&manifest).await?;
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: state }).await;
-        let response = installed.map_err(|error| error.to_string())?;
+        let response = installed.map_err(ReplicaError::raft)?;
         if response.vote == vote {
             // Until then, the values count as staged, and their files stay.
             let applied = self.raft.wait(None).applied_index_at_least(last, "a snapshot").await;
-            applied.map_err(|error| error.to_string())?;
+            applied.map_err(ReplicaError::raft)?;
             self.staged.state.lock().values.clear();
         }
         Ok(bytes(|out| wire::write_vote(out, &response.vote)))
@@ -102,19 +102,19 @@ impl Group {
     }
 
     /// The state that a snapshot names, of what is here.
-    async fn assemble(&self, manifest: &[(ValueName, u64)]) -> Result<State, String> {
+    async fn assemble(&self, manifest: &[(ValueName, u64)]) -> Result<State, ReplicaError> {
         let _places = self.machine.disk.deleting.read().await;
         let known = |(name, bytes): &(ValueName, u64)| {
-            let stored = self.known(name, *bytes).ok_or("a value went while others were copied")?;
+            let stored = self.known(name, *bytes).ok_or(SnapshotError::ValueGone)?;
             Ok((name.clone(), stored))
         };
-        let state = State { values: manifest.iter().map(known).collect::<Result<_, String>>()? };
+        let state = State { values: manifest.iter().map(known).collect::<Result<_, SnapshotError>>()? };
         *self.staged.state.lock() = state.clone();
         Ok(state)
     }
 
     /// Copies values from another replica.
-    async fn fetch_all(&self, from: u64, values: Vec<&(ValueName, u64)>) -> Result<(), String> {
+    async fn fetch_all(&self, from: u64, values: Vec<&(ValueName, u64)>) -> Result<(), ReplicaError> {
         let (mut small, mut small_bytes) = (Vec::new(), 0);
         for (name, bytes) in values {
             if *bytes > SMALL_BYTES {
@@ -132,21 +132,20 @@ impl Group {
     }
 
     /// Copies small values. They get a file together.
-    async fn fetch_small(&self, from: u64, values: Vec<(ValueName, u64)>) -> Result<(), String> {
-        let node = self.node.get().map_err(|failure| failure.text)?;
+    async fn fetch_small(&self, from: u64, values: Vec<(ValueName, u64)>) -> Result<(), ReplicaError> {
+        let node = self.node.get()?;
         let body = group_body(self.id, from, |out| {
             out.u32(values.len() as u32);
             values.iter().for_each(|(name, _)| name.encode(out));
         });
-        let response =
-            node.call(from, None, VALUES, body, DEADLINE).await.map_err(|error| error.to_string())?;
+        let response = node.call(from, None, VALUES, body, DEADLINE).await?;
         node.throttle.pass(response.len()).await;
         let (mut input, mut gathered, mut copied) =
             (PayloadReader::new(response), BytesMut::new(), Vec::new());
         for (name, bytes) in values {
-            let mut value = input.bytes().map_err(|corrupt| corrupt.to_string())?;
+            let mut value = input.bytes().map_err(ReplicaError::BadResponse)?;
             if value.len() as u64 != bytes {
-                return Err("a value has another size than the snapshot says".to_owned());
+                return Err(SnapshotError::SizeMismatch.into());
             }
             if planted(Bug::LoseTail) {
                 value.truncate(value.len() / 2);
@@ -158,8 +157,8 @@ impl Group {
     }
 
     /// Copies a value.
-    async fn fetch(&self, from: u64, name: &ValueName, bytes: u64) -> Result<(), String> {
-        let node = self.node.get().map_err(|failure| failure.text)?;
+    async fn fetch(&self, from: u64, name: &ValueName, bytes: u64) -> Result<(), ReplicaError> {
+        let node = self.node.get()?;
         let mut value = BytesMut::new();
         while (value.len() as u64) < bytes {
             let at = value.len() as u64;
@@ -168,10 +167,9 @@ impl Group {
                 out.u64(at);
                 out.u64((bytes - at).min(PART_BYTES));
             });
-            let part =
-                node.call(from, None, VALUE, body, DEADLINE).await.map_err(|error| error.to_string())?;
+            let part = node.call(from, None, VALUE, body, DEADLINE).await?;
             if part.is_empty() {
-                return Err("a value ended before its end".to_owned());
+                return Err(SnapshotError::Truncated.into());
             }
             value.extend_from_slice(&part);
             // Others need the disks and the network, too.
@@ -185,9 +183,9 @@ impl Group {
     }
 
     /// Writes values into a file; each has a position and a length there.
-    async fn store(&self, file: &[u8], values: Vec<(ValueName, u64, u64)>) -> Result<(), String> {
+    async fn store(&self, file: &[u8], values: Vec<(ValueName, u64, u64)>) -> Result<(), ReplicaError> {
         let _places = self.machine.disk.deleting.read().await;
-        let number = self.machine.disk.files.put(file).await.map_err(|error| error.to_string())?;
+        let number = self.machine.disk.files.put(file).await?;
         let stored =
             |(name, at, bytes)| (name, Stored::new([Piece { place: Place::File { number, at }, bytes }]));
         self.staged.keep(values.into_iter().map(stored));

@@ -3,12 +3,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader};
+use klamm_machine::PayloadReader;
 use klamm_store::flatten;
 
 use super::Group;
 use crate::{
     command::{Command, ValueName},
+    error::ReplicaError,
     placement::NodeInfo,
     rpc::{
         APPEND, AWAIT_REPLICAS, GET, LIST, MEMBERS, PART_BYTES, PRE_VOTE, PROPOSE, READ, REQUEST_LEADERSHIP,
@@ -23,82 +24,79 @@ impl Group {
         self: &Arc<Self>,
         kind: u16,
         input: &mut PayloadReader,
-    ) -> Result<Bytes, String> {
+    ) -> Result<Bytes, ReplicaError> {
         // It goes on if the connection breaks off: Raft may have a snapshot already. And a call that is dropped while it waits for a Raft that
         // stops leaves openraft in a state in which the next such call panics.
         let (group, mut input) = (Arc::clone(self), input.clone());
         let task = tokio::spawn(async move { group.dispatch(kind, &mut input).await });
-        task.await.unwrap_or_else(|panic| Err(panic.to_string()))
+        task.await?
     }
 
-    async fn dispatch(self: &Arc<Self>, kind: u16, input: &mut PayloadReader) -> Result<Bytes, String> {
-        let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
+    async fn dispatch(self: &Arc<Self>, kind: u16, input: &mut PayloadReader) -> Result<Bytes, ReplicaError> {
         if matches!(kind, VOTE | TRANSFER) {
             self.resume_ticks();
         }
         match kind {
             SNAPSHOT => self.install(input).await,
-            APPEND => self.append(wire::read_append(input).map_err(corrupt)?).await,
-            VOTE | PRE_VOTE if self.machine.log.index.lock().is_blank => {
-                Err("this broker had a replica, gave it up, and has got nothing since".to_owned())
-            }
+            APPEND => self.append(wire::read_append(input)?).await,
+            VOTE | PRE_VOTE if self.machine.log.index.lock().is_blank => Err(ReplicaError::BlankReplica),
             VOTE | PRE_VOTE => {
-                let request = wire::read_vote_request(input).map_err(corrupt)?;
+                let request = wire::read_vote_request(input)?;
                 let response = match kind {
                     VOTE => self.raft.vote(request).await,
                     _ => self.raft.pre_vote(request).await,
                 };
-                let mut response = response.map_err(|error| error.to_string())?;
+                let mut response = response.map_err(ReplicaError::raft)?;
                 response.vote_granted &= kind == VOTE || self.machine.log.index.lock().pace.may_grant();
                 Ok(bytes(|out| wire::write_voted(out, &response)))
             }
             TRANSFER => {
-                let request = wire::read_transfer(input).map_err(corrupt)?;
+                let request = wire::read_transfer(input)?;
                 let response = self.raft.handle_transfer_leader(request).await;
-                response.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+                response.map_err(ReplicaError::raft)?.map_err(ReplicaError::raft)?;
                 Ok(Bytes::new())
             }
             PROPOSE => {
-                let command = input.take(input.remaining()).and_then(Command::decode).map_err(corrupt)?;
+                let command = input.take(input.remaining()).and_then(Command::decode)?;
                 let routed = self.write(command).await?;
                 Ok(write_routed(routed, |out, outcome| out.u8(outcome.code())))
             }
             READ => Ok(write_routed(self.read_index().await?, |out, index| out.u64(index))),
             REQUEST_LEADERSHIP => {
-                let to = input.u64().map_err(corrupt)?;
-                self.raft.trigger().transfer_leader(to).await.map_err(|error| error.to_string())?;
+                let to = input.u64()?;
+                self.raft.trigger().transfer_leader(to).await.map_err(ReplicaError::raft)?;
                 Ok(Bytes::new())
             }
             VALUE => {
-                let name = ValueName::decode(input).map_err(corrupt)?;
-                let (at, bytes) = (input.u64().map_err(corrupt)?, input.u64().map_err(corrupt)?);
+                let name = ValueName::decode(input)?;
+                let (at, bytes) = (input.u64()?, input.u64()?);
                 let range = at..at + bytes.min(PART_BYTES);
-                if let Some(value) = self.read(&name, range.clone()).await.map_err(|failure| failure.text)? {
+                if let Some(value) = self.read(&name, range.clone()).await? {
                     return Ok(flatten(value));
                 }
                 // It was removed since the snapshot.
                 let saved = self.machine.log.index.lock().saved.clone();
                 let stored = saved.and_then(|saved| saved.state.values.get(&name).cloned());
-                let stored = stored.ok_or("the value is not there any more")?.slice(range);
-                self.machine.disk.read(&stored).await.map(flatten).map_err(|error| error.to_string())
+                let stored = stored.ok_or(ReplicaError::ValueGone)?.slice(range);
+                self.machine.disk.read(&stored).await.map(flatten).map_err(ReplicaError::Io)
             }
             VALUES => {
-                let names = (0..input.count(5).map_err(corrupt)?).map(|_| ValueName::decode(input));
-                let names = names.collect::<Result<Vec<_>, _>>().map_err(corrupt)?;
+                let names = (0..input.count(5)?).map(|_| ValueName::decode(input));
+                let names = names.collect::<Result<Vec<_>, _>>()?;
                 let saved = self.machine.log.index.lock().saved.clone();
                 let (mut out, mut payloads) = (klamm_machine::PayloadWriter::default(), BTreeMap::new());
                 for name in names {
                     let saved = || saved.as_ref().and_then(|saved| saved.state.values.get(&name).cloned());
                     let value = match self.find(&name).or_else(saved) {
                         Some(stored) => self.machine.disk.read_with(&stored, &mut payloads).await,
-                        None => return Err("a value is not there any more".to_owned()),
+                        None => return Err(ReplicaError::BatchValueGone),
                     };
                     // It may have got another place meanwhile.
                     let value = match value {
                         Ok(value) => Some(value),
-                        Err(_) => self.read(&name, 0..u64::MAX).await.map_err(|failure| failure.text)?,
+                        Err(_) => self.read(&name, 0..u64::MAX).await?,
                     };
-                    out.bytes(&flatten(value.ok_or("a value is not there any more")?));
+                    out.bytes(&flatten(value.ok_or(ReplicaError::BatchValueGone)?));
                     // Neighbours are in the same payload, or in the next one.
                     while payloads.len() > 2 {
                         payloads.pop_first();
@@ -110,13 +108,13 @@ impl Group {
                 if !self.is_leader() {
                     return Ok(redirect(self.raft.current_leader().await));
                 }
-                let (disk, info) = (input.u64().map_err(corrupt)?, NodeInfo::decode(input).map_err(corrupt)?);
+                let (disk, info) = (input.u64()?, NodeInfo::decode(input)?);
                 // A change that is broken off half-way would be finished later only.
                 let group = Arc::clone(self);
                 let result = tokio::spawn(async move { group.set_node(disk, info).await }).await;
-                let result = result.unwrap_or_else(|panic| Err(panic.to_string()));
+                let result = result.unwrap_or_else(|panic| Err(ReplicaError::Task(panic)));
                 Ok(write_routed(Routed::Done(result), |out, result| {
-                    out.bytes(result.err().unwrap_or_default().as_bytes());
+                    out.bytes(result.err().map(|error| error.to_string()).unwrap_or_default().as_bytes());
                 }))
             }
             AWAIT_REPLICAS => self.handle_await_replicas(input).await,
@@ -127,23 +125,22 @@ impl Group {
                 disks.into_iter().for_each(|disk| out.u64(disk));
             })),
             GET => {
-                let name = ValueName::decode(input).map_err(corrupt)?;
-                let (at, bytes) = (input.u64().map_err(corrupt)?, input.u64().map_err(corrupt)?);
-                self.ensure_linearizable().await.map_err(|failure| failure.text)?;
+                let name = ValueName::decode(input)?;
+                let (at, bytes) = (input.u64()?, input.u64()?);
+                self.ensure_linearizable().await?;
                 let range = at..at.saturating_add(bytes.min(PART_BYTES));
-                let value = self.read(&name, range).await.map_err(|failure| failure.text)?;
+                let value = self.read(&name, range).await?;
                 Ok(write_routed(Routed::Done(value), |out, value| {
                     out.u8(value.is_some().into());
                     value.iter().flatten().for_each(|piece| out.shared(piece));
                 }))
             }
             LIST => {
-                let range =
-                    ValueName::decode(input).map_err(corrupt)?..ValueName::decode(input).map_err(corrupt)?;
-                self.ensure_linearizable().await.map_err(|failure| failure.text)?;
+                let range = ValueName::decode(input)?..ValueName::decode(input)?;
+                self.ensure_linearizable().await?;
                 Ok(write_routed(Routed::Done(self.list(range)), |out, names| write_names(out, &names)))
             }
-            other => Err(format!("this broker does not know calls of kind {other}; it has another version")),
+            other => Err(ReplicaError::UnknownKind(other)),
         }
     }
 }

@@ -3,13 +3,14 @@
 use std::sync::Weak;
 
 use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader};
+use klamm_machine::PayloadReader;
 use klamm_model::BrokerId;
 use klamm_peer::{PeerHandler, Response};
 
 use super::{JoinState, Node};
 use crate::{
     cluster::Introduction,
+    error::ReplicaError,
     rpc::{APPEND, EXPECT, HOLDS, PROMISE, PROPOSE, RETIRE, SETTLED, WHO, redirect},
     wire::{bytes, read_append},
 };
@@ -37,26 +38,33 @@ impl PeerHandler for RpcHandler {
     }
 
     async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, String> {
-        let node = self.0.upgrade().ok_or("this broker has ended")?;
+        self.dispatch(kind, body).await.map_err(|error| error.to_string())
+    }
+}
+
+impl RpcHandler {
+    async fn dispatch(&self, kind: u16, body: Bytes) -> Result<Bytes, ReplicaError> {
+        let node = self.0.upgrade().ok_or(ReplicaError::Stopped)?;
         let input = &mut PayloadReader::new(body);
-        let corrupt = |corrupt: Corrupt| format!("a call between replicas: {corrupt}");
         match kind {
             WHO => {
-                let reported = node.introduced(Introduction::decode(input).map_err(corrupt)?).await;
+                let reported = node.introduced(Introduction::decode(input)?).await;
                 return Ok(reported.encode());
             }
-            PROMISE => return node.promise(input.u64().map_err(corrupt)?).map(|()| Bytes::new()),
+            PROMISE => {
+                node.promise(input.u64()?)?;
+                return Ok(Bytes::new());
+            }
             EXPECT => {
-                node.expects
-                    .store(input.u32().map_err(corrupt)? as usize, std::sync::atomic::Ordering::Relaxed);
+                node.expects.store(input.u32()? as usize, std::sync::atomic::Ordering::Relaxed);
                 return Ok(Bytes::new());
             }
             RETIRE => {
-                let (disk, is_lost) = (input.u64().map_err(corrupt)?, input.u8().map_err(corrupt)? != 0);
+                let (disk, is_lost) = (input.u64()?, input.u8()? != 0);
                 return node.retire(disk, is_lost).await.map(|()| Bytes::new());
             }
             HOLDS => {
-                let disk = input.u64().map_err(corrupt)?;
+                let disk = input.u64()?;
                 return Ok(bytes(|out| out.u8(node.holds(disk).into())));
             }
             SETTLED => {
@@ -70,16 +78,16 @@ impl PeerHandler for RpcHandler {
             _ => {}
         }
         // A candidate may know of the new cluster before its voters do.
-        node.cluster().await.map_err(|failure| failure.text)?;
-        let (id, to) = (input.u32().map_err(corrupt)?, input.u64().map_err(corrupt)?);
+        node.cluster().await?;
+        let (id, to) = (input.u32()?, input.u64()?);
         if to != node.disk {
-            return Err("another broker was here before; the caller does not know yet".to_owned());
+            return Err(ReplicaError::WrongDisk);
         }
         let group = match kind < PROPOSE {
             true => node.replica(id).await.map(Some),
             false => node.local_group(id).await,
         };
-        match group.map_err(|failure| failure.text)? {
+        match group? {
             Some(group) => group.handle_call(kind, input).await,
             None => Ok(redirect(None)),
         }

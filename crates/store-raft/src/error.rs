@@ -1,0 +1,119 @@
+//! Why a call between replicas failed. A caller on another broker gets the text only, so the texts are part of the protocol.
+
+use std::{error::Error, io};
+
+use klamm_machine::Corrupt;
+use klamm_model::BrokerId;
+use klamm_peer::PeerError;
+use klamm_store_remote::Failure;
+use tokio::task::JoinError;
+
+/// Why a replica did not serve a call, or got no response to its own.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReplicaError {
+    #[error("a call between replicas: {0}")]
+    BadRequest(#[from] Corrupt),
+    #[error("{0}")]
+    BadResponse(Corrupt),
+    #[error("this broker does not know calls of kind {0}; it has another version")]
+    UnknownKind(u16),
+    #[error("another broker was here before; the caller does not know yet")]
+    WrongDisk,
+    #[error("this broker has ended")]
+    Stopped,
+    #[error("it has no leader")]
+    NoLeader,
+    /// A replica that was deleted may not vote until a leader has sent it something.
+    #[error("this broker had a replica, gave it up, and has got nothing since")]
+    BlankReplica,
+    #[error("the value is not there any more")]
+    ValueGone,
+    /// The same for one of several values.
+    #[error("a value is not there any more")]
+    BatchValueGone,
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    #[error(transparent)]
+    Membership(#[from] MembershipError),
+    /// An error of `openraft`, which has a type for each operation.
+    #[error("{0}")]
+    Raft(Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The task that served the call panicked or was cancelled.
+    #[error(transparent)]
+    Task(#[from] JoinError),
+    /// An operation of the store that the call needs has failed.
+    #[error("{}", .0.text)]
+    Store(Failure),
+}
+
+/// Why a follower did not install a snapshot. The leader tries again.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SnapshotError {
+    #[error("a snapshot of replicas: {0}")]
+    BadRequest(Corrupt),
+    #[error("another snapshot is being taken in")]
+    InProgress,
+    #[error("a value went while others were copied")]
+    ValueGone,
+    #[error("a value has another size than the snapshot says")]
+    SizeMismatch,
+    #[error("a value ended before its end")]
+    Truncated,
+}
+
+/// Why a disk may not join or leave a cluster.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MembershipError {
+    #[error("this broker has a cluster")]
+    AlreadyMember,
+    #[error("this broker is about to join another cluster")]
+    AlreadyPromised,
+    #[error(
+        "the cluster knows another disk as that of broker {broker}, at {address}; start the broker with the data folder that it had. If \
+         that is lost: klamm cluster replace-disk {broker}"
+    )]
+    DuplicateBroker { broker: BrokerId, address: String },
+    #[error("broker {0} is the last that stays")]
+    LastBroker(BrokerId),
+    #[error("broker {0} runs, and has its disk; use `klamm cluster remove` instead")]
+    DiskNotLost(BrokerId),
+    /// The leader of the metadata's group refused, with this text.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl ReplicaError {
+    pub(crate) fn raft(error: impl Error + Send + Sync + 'static) -> Self {
+        Self::Raft(Box::new(error))
+    }
+}
+
+impl From<Failure> for ReplicaError {
+    fn from(failure: Failure) -> Self {
+        Self::Store(failure)
+    }
+}
+
+#[test]
+fn wrapped_errors_keep_their_texts() {
+    let failure = Failure { text: "the replicas are closed".to_owned(), refused: true };
+    let errors: [ReplicaError; 5] = [
+        failure.into(),
+        PeerError::NotSent("h:1".to_owned()).into(),
+        ReplicaError::raft(io::Error::other("the disk is full")),
+        MembershipError::LastBroker(3).into(),
+        SnapshotError::InProgress.into(),
+    ];
+    let texts = [
+        "the replicas are closed",
+        "not sent to h:1",
+        "the disk is full",
+        "broker 3 is the last that stays",
+        "another snapshot is being taken in",
+    ];
+    assert_eq!(errors.map(|error| error.to_string()), texts);
+}
