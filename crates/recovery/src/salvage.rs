@@ -60,6 +60,15 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
     if folders[0].has(&Kind::Salvage.marker()) {
         return Repair::resume(env, Kind::Salvage, folders).await.map(Some);
     }
+    // With the folders in another order, intact metadata would be taken for lost.
+    let with_metadata = folders.iter().position(|folder| folder.shards().contains(&ShardId::CLUSTER));
+    if let Some(number) = with_metadata.filter(|number| *number > 0 && layout.logs.len() > 1) {
+        return Err(RecoveryError::Stores(format!(
+            "{} has the metadata, and {} has none; name the former first in --store, or with --meta",
+            folders[number].path.display(),
+            layout.meta.display()
+        )));
+    }
     if folders.iter().all(|folder| folder.shards().is_empty()) {
         return Err(RecoveryError::NoData(layout.meta.clone()));
     }

@@ -51,6 +51,23 @@ impl Site {
         assert!(why.contains(expected), "{why}");
     }
 
+    /// The report of a salvage that is planned; None if nothing is damaged.
+    async fn salvage(&self, settings: &str) -> Result<Option<String>, String> {
+        let (config, env) = (self.config(settings), Env::os());
+        let salvage = async {
+            loop {
+                match Box::pin(klamm::recovery::salvage(&config, &env)).await {
+                    Err(error) if error.to_string().contains("in use") => {
+                        sleep(Duration::from_millis(10)).await
+                    }
+                    Err(error) => return Err(error.to_string()),
+                    Ok(planned) => return Ok(planned.map(|repair| repair.report().to_string())),
+                }
+            }
+        };
+        timeout(LIMIT, salvage).await.expect("the directories are released")
+    }
+
     /// The numbers of the shards in a data directory.
     fn shards(&self, directory: &str) -> Vec<u32> {
         let entries = fs::read_dir(self.0.file(directory)).unwrap();
@@ -188,14 +205,17 @@ async fn salvage_finds_shards_in_all_directories() {
     Box::pin(write(&broker.client())).await;
     Box::pin(check_written(&broker.client())).await;
     Box::pin(broker.stop()).await;
-    let (config, env) = (site.config(TWO), Env::os());
-    let salvage = async {
-        loop {
-            match Box::pin(klamm::recovery::salvage(&config, &env)).await {
-                Err(error) if error.to_string().contains("in use") => sleep(Duration::from_millis(10)).await,
-                planned => return planned.unwrap().map(|repair| repair.report().to_string()),
-            }
-        }
-    };
-    assert_eq!(timeout(LIMIT, salvage).await.expect("the directories are released"), None);
+    assert_eq!(Box::pin(site.salvage(TWO)).await, Ok(None));
+}
+
+#[tokio::test]
+async fn directories_in_another_order_are_not_taken_for_damage() {
+    let site = Site(TempDir::new());
+    Box::pin(site.start(TWO).await.unwrap().stop()).await;
+    let (swapped, expected) = ("store=file:@/b,file:@/a", "/a has the metadata");
+    site.check_refused(swapped, expected).await;
+    site.check_refused("store=file:@/new,file:@/a,file:@/b", expected).await;
+    let why = Box::pin(site.salvage(swapped)).await.unwrap_err();
+    assert!(why.contains(expected), "{why}");
+    Box::pin(site.start(&format!("{swapped} store.meta=file:@/a")).await.unwrap().stop()).await;
 }

@@ -87,6 +87,12 @@ enum LayoutError {
         second.display()
     )]
     Duplicate { first: PathBuf, second: PathBuf },
+    #[error(
+        "{} has the metadata, and {} has none; name the former first in --store, or with --meta",
+        found.display(),
+        expected.display()
+    )]
+    Misordered { found: PathBuf, expected: PathBuf },
     #[error("`{command}` was interrupted in {}; run it again", folder.display())]
     Unfinished { folder: PathBuf, command: &'static str },
 }
@@ -99,6 +105,7 @@ impl From<LayoutError> for StoreError {
 
 /// Checks what can be known without the metadata. Call it before anything is created.
 pub(super) async fn check_folders(disk: &dyn Disk, plan: &Plan) -> Result<(), StoreError> {
+    check_order(disk, plan).await?;
     let replicated = plan.cluster.as_ref().map(|cluster| cluster.folder.as_path());
     let places = plan.logs.iter().chain([&plan.meta, &plan.index]);
     let folders: BTreeSet<&Path> = places.filter_map(folder_of).chain(replicated).collect();
@@ -128,6 +135,27 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &Plan) -> Result<(), St
         }
     }
     Ok(())
+}
+
+/// Refuses several folders of which another than the expected one has the metadata. It would otherwise be reported as lost.
+async fn check_order(disk: &dyn Disk, plan: &Plan) -> Result<(), LayoutError> {
+    let Some(meta) = folder_of(&plan.meta) else { return Ok(()) };
+    let folders = plan.log_folders();
+    if folders.len() < 2 || has_metadata(disk, meta).await {
+        return Ok(());
+    }
+    for found in folders {
+        if has_metadata(disk, &found).await {
+            return Err(LayoutError::Misordered { found, expected: meta.to_owned() });
+        }
+    }
+    Ok(())
+}
+
+/// Whether a folder has shard 0. Opening the folder reports why it can't be listed.
+async fn has_metadata(disk: &dyn Disk, folder: &Path) -> bool {
+    let names = disk.list(folder).await.unwrap_or_default();
+    names.iter().any(|name| shard_of(name) == Some(ShardId::CLUSTER))
 }
 
 /// Marks a new folder of the metadata. Call it before the folder is opened.
