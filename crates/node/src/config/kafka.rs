@@ -117,8 +117,19 @@ fn translate_settings(all: &[Setting]) -> Vec<(Translated, Source)> {
         };
         let of = |fate| (Translated { key: key.clone(), value: value.clone(), fate }, source.clone());
         translated.extend(fates.into_iter().map(of));
+        if key == "log.dirs" && !is_overridden {
+            translated.extend(further_log_dirs(value).map(|one| (one, source.clone())));
+        }
     }
     translated
+}
+
+/// The entries of `log.dirs` after the first. They are not applied, because a cluster and format level 1 refuse several directories.
+fn further_log_dirs(value: &str) -> Option<Translated> {
+    let further: Vec<_> = value.split(',').skip(1).map(str::trim).filter(|dir| !dir.is_empty()).collect();
+    let why = "only the first directory applies; a single broker takes several in store: docs/sizing.md";
+    let fate = Fate::Ignored(why);
+    (!further.is_empty()).then(|| Translated { key: "log.dirs".to_owned(), value: further.join(","), fate })
 }
 
 fn fate(name: &str, value: &str) -> Fate {

@@ -39,6 +39,7 @@ fn the_result_is_a_configuration() {
             "\"listen\" = \"PLAINTEXT://0.0.0.0:9092\" # listeners",
             "\"advertised.address\" = \"PLAINTEXT://kafka.example.com:9092\" # advertised.listeners",
             "\"data\" = \"/tmp/kraft-combined-logs\" # log.dirs",
+            "# log.dirs=/second has no effect: only the first directory applies; a single broker takes several in store: docs/sizing.md",
             "\"num.partitions\" = 3",
             "# compression.type=best does not fit: expected one of producer, uncompressed, gzip, snappy, lz4, zstd",
             "# offsets.topic.replication.factor=1 has no effect: offsets are kept with the metadata of groups",
