@@ -31,10 +31,15 @@ pub(crate) async fn handle<'a>(
         if !is_asked(topic.name.as_str(), partition_index) {
             continue;
         }
+        let adding = image.owner(one.to).map(|(owner, _)| owner);
+        let mut replicas = incoming.broker.led(id, &place).replicas;
+        // As in Kafka, the replicas include those that are being added. Metadata need not name them.
+        let unnamed = adding.filter(|adding| !replicas.contains(adding));
+        replicas.extend(unnamed);
         let partition = OngoingPartitionReassignment {
             partition_index,
-            replicas: incoming.broker.led(id, &place).replicas,
-            adding_replicas: image.owner(one.to).map(|(owner, _)| owner).into_iter().collect(),
+            replicas,
+            adding_replicas: adding.into_iter().collect(),
             removing_replicas: Vec::new(),
         };
         let name: Str<'_> = topic.name.to_string().into();
