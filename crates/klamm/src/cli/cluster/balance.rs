@@ -18,6 +18,10 @@ use crate::cli::{
 /// How often the progress is asked for.
 const INTERVAL: Duration = Duration::from_millis(500);
 
+/// The controller can't tell this command from an operator's own reassignment.
+const PINNED: &str = "from format level 2 on, durable shards that get partitions are pinned, and do not move for load or to new brokers; \
+    a pin ends when its broker restarts or is drained (docs/clusters.md)";
+
 /// Who leads each partition.
 type Leaders = BTreeMap<TopicPartition, i32>;
 
@@ -108,6 +112,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop>
         (of.clone(), std::iter::once(*leader).chain(others).collect())
     });
     client.reassign(&lists.collect()).await?;
+    say(PINNED);
     if args.no_wait {
         return print(&format!("{} of {total} move: {counts}\n", moves.len()));
     }
