@@ -12,7 +12,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, use_format_level};
 use prost::Message;
 
-/// To the controller: this broker is there. It answers when there is news, or after [`NEWS_MAX`](crate::controller::NEWS_MAX).
+/// To the controller: this broker is there. It answers when there is news, or within [`PERIOD`](crate::timing::PERIOD).
 pub(crate) const HEARTBEAT: u16 = 1;
 /// To the controller: take this broker in.
 pub(crate) const REGISTER: u16 = 2;

@@ -12,7 +12,10 @@ use klamm_env::{LogLimit, watch};
 use klamm_model::{BrokerId, Epoch, Replica, ShardId};
 use klamm_shard::{Ack, Shard};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 
 use crate::{
     calls::{
@@ -21,16 +24,11 @@ use crate::{
     },
     common::Common,
     fenced::{ABSENT, Fenced},
+    timing::{PERIOD, SUSPECT, TICK, Urgency, until_check, until_phase},
 };
 
-/// The interval of heartbeats without news, their round trip included. A healthy broker seems silent for up to two of them.
-const NEWS_MAX: Duration = Duration::from_millis(480);
-/// A broker that is silent for this time is fenced.
+/// A broker that is silent for this time is fenced; after [`SUSPECT`] already, if nobody listens any more where it did.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// One that is silent for this time is fenced, too, if nobody listens any more where it did.
-const SUSPECT: Duration = Duration::from_secs(1);
-/// Between two looks at the cluster.
-const TICK: Duration = Duration::from_millis(100);
 /// How long brokers may take to get ready for shards that others still serve.
 const PREPARE_MAX: Duration = Duration::from_secs(2);
 /// How long a broker may take to stop serving shards that others are to have.
@@ -52,15 +50,12 @@ const STORES_MAX: Duration = Duration::from_secs(4);
 /// Wall clocks that differ by more are logged: retention and timeouts go by the clock of whichever broker has a shard.
 const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
+// The controller ticks before any of these limits is reached.
+const _: () = assert!(SUSPECT.as_millis() <= BEAT.as_millis() && SUSPECT.as_millis() <= CUT_OFF.as_millis());
+const _: () = assert!(SUSPECT.as_millis() + 2 * PERIOD.as_millis() <= STORE_SILENCE_MAX.as_millis());
+
 fn is_alone(common: &Common) -> bool {
     common.parts.image.load().brokers().all(|broker| broker.registration.id == common.id)
-}
-
-/// Until the next look at the cluster. A broker without others has nobody to watch, and waits for news that it has not seen.
-async fn pause(common: &Common, changes: &mut watch::Receiver<()>) {
-    if !is_alone(common) || changes.changed().await.is_err() {
-        sleep(TICK).await;
-    }
 }
 
 /// What the controller knows that is not in the cluster's state.
@@ -72,6 +67,8 @@ pub(crate) struct Controller {
     waited: Mutex<BTreeMap<BrokerId, Duration>>,
     /// How long each broker's last heartbeat was held for news.
     held: Mutex<BTreeMap<BrokerId, Duration>>,
+    /// Notified when a heartbeat has been recorded.
+    heartbeats: Notify,
     fenced: Mutex<Fenced>,
     balancer: Mutex<Balancer>,
     skew_lines: LogLimit,
@@ -79,8 +76,17 @@ pub(crate) struct Controller {
 
 impl Controller {
     pub(crate) fn new(cluster: Shard<Cluster>) -> Self {
-        let (heard, waited, held, fenced, balancer) = Default::default();
-        Self { cluster, heard, waited, held, fenced, balancer, skew_lines: LogLimit::each_minute() }
+        let (heard, waited, held, heartbeats, fenced, balancer) = Default::default();
+        Self {
+            cluster,
+            heard,
+            waited,
+            held,
+            heartbeats,
+            fenced,
+            balancer,
+            skew_lines: LogLimit::each_minute(),
+        }
     }
 
     /// Whether another broker has been heard.
@@ -95,7 +101,7 @@ impl Controller {
             loop {
                 // What fails now is done at the next look.
                 match self.look(common).await {
-                    Ok(()) => pause(common, &mut changes).await,
+                    Ok(()) => self.pause(common, &mut changes).await,
                     Err(_) => sleep(TICK).await,
                 }
             }
@@ -108,11 +114,51 @@ impl Controller {
         }
     }
 
+    /// Until the next check of the cluster. A broker without others has nobody to watch, and waits for news that it has not seen.
+    async fn pause(&self, common: &Common, changes: &mut watch::Receiver<()>) {
+        if is_alone(common) {
+            if changes.changed().await.is_err() {
+                sleep(TICK).await;
+            }
+            return;
+        }
+        let last = common.env.clock.monotonic();
+        let mut has_changed = false;
+        loop {
+            // Created first, so that no heartbeat is missed: each one may move the deadline.
+            let heartbeat = self.heartbeats.notified();
+            let now = common.env.clock.monotonic();
+            let wait = until_check(last, now, self.urgency(common, now, has_changed));
+            if wait.is_zero() {
+                return;
+            }
+            tokio::select! { biased;
+                _ = changes.changed(), if !has_changed => has_changed = true,
+                () = sleep(wait) => return,
+                () = heartbeat => {}
+            }
+        }
+    }
+
+    /// `has_changed`: the cluster's state has, since the last check.
+    fn urgency(&self, common: &Common, now: Duration, has_changed: bool) -> Urgency {
+        let image = common.parts.image.load();
+        let is_in_transition = image.brokers().any(|broker| {
+            broker.standing != Standing::Live && !self.fenced.lock().is_absent(broker.registration.id, now)
+        });
+        let reported = self.waited.lock().values().copied().max().unwrap_or_default();
+        Urgency {
+            silence: self.silence(common, now),
+            store_wait: reported.max(self.own_store_wait(common)),
+            is_unsettled: has_changed || is_in_transition || common.parts.is_cut_off(),
+        }
+    }
+
     /// Fences brokers whose stores answer others, but not them. If this broker is one, gives the one that should be the controller.
     async fn watch_stores(&self, common: &Common) -> BrokerId {
         let mut changes = common.parts.image.changes();
         loop {
-            pause(common, &mut changes).await;
+            self.pause(common, &mut changes).await;
             let waiting = self.waiting(common);
             if waiting.is_empty() {
                 continue;
@@ -147,10 +193,15 @@ impl Controller {
         }
     }
 
+    /// For how long this broker has waited for its stores.
+    fn own_store_wait(&self, common: &Common) -> Duration {
+        let own = self.cluster.waits_since().map(|since| common.env.clock.monotonic().saturating_sub(since));
+        own.unwrap_or_default().max(common.waited())
+    }
+
     /// The live brokers that wait for their stores.
     fn waiting(&self, common: &Common) -> Vec<Registration> {
-        let own = self.cluster.waits_since().map(|since| common.env.clock.monotonic().saturating_sub(since));
-        let own = own.unwrap_or_default().max(common.waited());
+        let own = self.own_store_wait(common);
         let image = common.parts.image.load();
         let told = self.waited.lock();
         let waits = |known: &Registration| {
@@ -199,7 +250,7 @@ impl Controller {
             }
             let now = clock.monotonic();
             common.parts.set_cut_off(silence > CUT_OFF && now > written + CUT_OFF);
-            pause(common, &mut changes).await;
+            self.pause(common, &mut changes).await;
         }
     }
 
@@ -365,6 +416,7 @@ impl Controller {
         let now = common.env.clock.monotonic();
         self.heard.lock().insert(from, now.saturating_sub(heartbeat.silence));
         self.waited.lock().insert(from, heartbeat.waited);
+        self.heartbeats.notify_waiters();
         if let Some(fields) = &heartbeat.fields {
             self.report(common, from, &fields.loads);
         }
@@ -383,7 +435,9 @@ impl Controller {
             async { while self.cluster.durable() <= heartbeat.next && changes.changed().await.is_ok() {} };
         let held = self.held.lock().get(&from).copied().unwrap_or_default();
         let round_trip = heartbeat.silence.saturating_sub(held);
-        let _ = timeout(NEWS_MAX.saturating_sub(round_trip), news).await;
+        // All responses share the phase of the controller's checks.
+        let hold = PERIOD.saturating_sub(round_trip).min(until_phase(common.env.clock.monotonic()));
+        let _ = timeout(hold, news).await;
         self.held.lock().insert(from, common.env.clock.monotonic().saturating_sub(now));
         Heard::State(self.cluster.durable())
     }

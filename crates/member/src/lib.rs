@@ -6,7 +6,7 @@
 //!
 //! Code map: [`join`] finds the controller or becomes it. `host` starts and stops shards as the cluster's state says. `controller`
 //! and `follower` are the two roles, and `member` changes between them. `common` is the state that both use. `calls` has what
-//! the brokers say to each other.
+//! the brokers say to each other, and `timing` says when the controller wakes.
 
 mod calls;
 mod common;
@@ -17,6 +17,7 @@ mod host;
 mod joining;
 mod member;
 mod settings;
+mod timing;
 
 pub use joining::{JoinError, Joined, join};
 pub use member::{Member, StartError};
