@@ -37,6 +37,8 @@ pub(crate) struct Common {
     pub(crate) peers: Arc<Peers>,
     /// This broker is to be the next controller, at once.
     pub(crate) succeed: Notify,
+    /// Notified when the controller has responded to a heartbeat without news. Periodic work shares that wake-up.
+    pub(crate) idle_heartbeat: Notify,
     /// This broker gave its shards to others, and is about to end.
     pub(crate) has_left: AtomicBool,
     /// When this broker last knew that it is not fenced (monotonic).

@@ -68,6 +68,8 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
                 common.parts.set_lost(None);
                 if slot > follower.next() {
                     advance(common, &mut follower, Some(slot), heard).await?;
+                } else {
+                    common.idle_heartbeat.notify_waiters();
                 }
                 seen = follower.next();
                 let is_recent = common.env.clock.monotonic() < heard + CUT_OFF;

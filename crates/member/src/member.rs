@@ -35,9 +35,10 @@ use crate::{
     follower,
     host::{Host, HostError},
     joining::Role,
+    timing::until_phase,
 };
 
-/// Between two looks at the shards while some are loading, and while none is.
+/// Between two looks at the shards while some are loading, and at most while none is.
 const LOADING_LOOK: Duration = Duration::from_millis(5);
 const LOOK: Duration = Duration::from_millis(500);
 /// How long a controller that starts loads its own shards before it looks after the other brokers.
@@ -63,6 +64,15 @@ struct State {
 impl State {
     fn controller(&self) -> Option<Arc<Controller>> {
         self.leading.lock().clone()
+    }
+
+    /// Waits for at most [`LOOK`], until heartbeats wake this broker anyway.
+    async fn next_period(&self) {
+        if self.controller().is_some() {
+            sleep(until_phase(self.common.env.clock.monotonic())).await;
+        } else {
+            let _ = timeout(LOOK, self.common.idle_heartbeat.notified()).await;
+        }
     }
 
     /// Takes up the controller's part.
@@ -199,6 +209,7 @@ impl Member {
             host,
             peers,
             succeed: Notify::new(),
+            idle_heartbeat: Notify::new(),
             has_left: AtomicBool::new(false),
             confirmed: Mutex::new(env.clock.monotonic()),
         };
@@ -348,7 +359,7 @@ async fn load_shards(state: &State, cluster: &Shard<Cluster>) -> Result<(), Star
 async fn tell_replicas(state: Arc<State>) {
     loop {
         state.tell_replicas().await;
-        sleep(LOOK).await;
+        state.next_period().await;
     }
 }
 
@@ -357,9 +368,8 @@ async fn look_after_shards(state: Arc<State>) {
     let common = &state.common;
     let mut changes = common.parts.image.changes();
     loop {
-        let pause = match state.look_after_shards().await {
-            Ok(true) => LOADING_LOOK,
-            Ok(false) => LOOK,
+        let is_loading = match state.look_after_shards().await {
+            Ok(is_loading) => is_loading,
             Err((shard, why)) => {
                 let why = format!("shard {shard} can't be served: {why}");
                 if !common.stores.are_shared() {
@@ -367,10 +377,14 @@ async fn look_after_shards(state: Arc<State>) {
                     return;
                 }
                 tracing::error!("{why}");
-                LOOK
+                false
             }
         };
-        let _ = timeout(pause, changes.changed()).await;
+        tokio::select! { biased;
+            _ = changes.changed() => {}
+            () = sleep(LOADING_LOOK), if is_loading => {}
+            () = state.next_period(), if !is_loading => {}
+        }
     }
 }
 
