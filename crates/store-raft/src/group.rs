@@ -128,7 +128,7 @@ impl Group {
         };
         let machine = Machine::new(log.clone(), node.storage.clone());
         let network = Network { group: id, node: Arc::downgrade(node), index: Arc::clone(&log.index) };
-        let raft = Raft::new(node.disk, Arc::new(config), network, log, machine.clone()).await;
+        let raft = Box::pin(Raft::new(node.disk, Arc::new(config), network, log, machine.clone())).await;
         let raft = raft.map_err(|error| failed(error.to_string()))?;
         let node = Arc::new(NodeRef(Arc::downgrade(node)));
         Ok(Arc::new(Self {

@@ -38,7 +38,8 @@ impl PeerHandler for RpcHandler {
     }
 
     async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, String> {
-        self.dispatch(kind, body).await.map_err(|error| error.to_string())
+        // Boxed: in a release build, the nested futures exceed the compiler's depth limit.
+        Box::pin(self.dispatch(kind, body)).await.map_err(|error| error.to_string())
     }
 }
 
