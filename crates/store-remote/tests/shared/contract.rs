@@ -29,6 +29,8 @@ struct Journal(ShardId);
 impl Harness for Journal {
     type Driver = Arc<dyn Driver>;
     const SEEDS: u64 = 4;
+    // All seeds are one scenario, and emulators of object stores are slow on busy cores.
+    const SECONDS_MAX: u64 = 300;
     const MOMENTS_EVERY: usize = 23;
 
     async fn fresh() -> Self {
