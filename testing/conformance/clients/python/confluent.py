@@ -28,6 +28,9 @@ class Client(groups.Groups):
         if token := driver.LOGIN.get("token"):
             self.broker |= {"oauth_cb": lambda _: (token, time.time() + 600)}
         self.transactional = driver.Transactional()
+        # With acks=0, flush() returns when the records are in the socket's buffer. Closing that socket while a
+        # response is unread resets it, and the kernel drops what it has not sent. So these producers stay open.
+        self.unacknowledged = []
 
     def producer(self, **config):
         return Producer({**self.broker, "linger.ms": 20, **config})
@@ -41,6 +44,8 @@ class Client(groups.Groups):
         producer = self.producer(
             **{"compression.codec": compression, "acks": acks, "enable.idempotence": idempotence}
         )
+        if acks == "0":
+            self.unacknowledged.append(producer)
         offsets, errors = [], []
 
         def delivered(error, message):
