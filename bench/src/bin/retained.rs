@@ -2,7 +2,7 @@
 //!
 //! It fills a real shard with as many segments as the given terabytes would take, but with one tiny batch of each partition in
 //! each. So the extents and checkpoints are those of the full size, and the records are not. A child process measures, because
-//! filling leaves memory behind.
+//! filling leaves memory behind. A start also replays the active journal file; that is measured apart, with real records.
 #![allow(clippy::disallowed_methods, reason = "a tool beside the broker: it measures time and reads /proc")]
 
 use std::{
@@ -19,7 +19,8 @@ use klamm_bench::{batch, cpu::Cpu};
 use klamm_env::{Env, OsDisk};
 use klamm_model::{Epoch, PartitionId, ShardId, TopicId};
 use klamm_partition::{Command, Produce, Reply};
-use klamm_shard::{Ack, Keep, Partitions, Shard, ShardConfig};
+use klamm_records::ValidBatch;
+use klamm_shard::{Ack, Keep, Partitions, Shard, ShardConfig, grown_file_bytes};
 use klamm_store::{Pace, ShardStore};
 use klamm_store_blobs::BlockCache;
 use klamm_store_file::{Fatal, FileStore, Options};
@@ -33,6 +34,8 @@ const TOPIC: TopicId = TopicId([7; 16]);
 const MEASURED_SEGMENTS: u64 = 64;
 /// A partition's share of a journal file: more than its batch takes, and so little that no segment is joined with others.
 const FILE_BYTES_A_PARTITION: u64 = 1024;
+/// The default of Java's `batch.size`.
+const BATCH_BYTES: usize = 16 << 10;
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Store {
@@ -44,7 +47,7 @@ enum Store {
 
 #[derive(Parser)]
 #[command(
-    about = "Measures the metadata of retained records. It needs about 400 bytes in TMPDIR for each extent"
+    about = "Measures the metadata of retained records. It needs about 400 bytes in TMPDIR for each extent, and one full segment"
 )]
 struct Cli {
     /// The sizes to compare.
@@ -52,7 +55,7 @@ struct Cli {
     terabytes: Vec<f64>,
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(i32).range(100..=10_000))]
     partitions: i32,
-    /// The size that a segment stands for (`klamm.journal.file.bytes`).
+    /// The configured size of a segment (`klamm.journal.file.bytes`). On a disk, segments grow from it as a broker's do.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=16_384))]
     segment_mib: u64,
     #[arg(long, value_enum, default_value = "disk")]
@@ -60,6 +63,9 @@ struct Cli {
     /// Measures the filled shard in this folder.
     #[arg(long, hide = true)]
     measure: Option<PathBuf>,
+    /// The size that the next segments of that shard stand for.
+    #[arg(long, hide = true, default_value_t = 0)]
+    next_segment_bytes: u64,
 }
 
 /// A shard that serves.
@@ -77,24 +83,56 @@ async fn main() -> Outcome<()> {
         return measure(&cli, folder).await;
     }
     for terabytes in &cli.terabytes {
-        let (folder, segments) = (TempDir::new(), (terabytes * 1000.0 / cli.segment_gb()).ceil() as u64);
-        println!("{terabytes} TB: {segments} segments, {} extents", segments * cli.partitions as u64);
-        let running = Running::start(&cli, folder.path()).await?;
-        let partitions = (0..cli.partitions).map(|index| (index, 0, i64::MAX)).collect();
-        running.shard.ask(Command::Create { topic: TOPIC, partitions, forgotten_below: 0 }).await?;
+        let (folder, (segments, next_bytes)) = (TempDir::new(), cli.segments(*terabytes));
+        let (extents, next_mib) = (segments * cli.partitions as u64, next_bytes >> 20);
+        println!("{terabytes} TB: {segments} segments of up to {next_mib} MiB, {extents} extents");
+        let running = Running::start(&cli, folder.path(), cli.scaled_file_bytes()).await?;
+        running.create().await?;
         running.write(segments).await?;
         running.stop().await;
         let mut child = std::process::Command::new(std::env::current_exe()?);
-        if !child.args(std::env::args_os().skip(1)).arg("--measure").arg(folder.path()).status()?.success() {
+        child.args(std::env::args_os().skip(1)).arg("--measure").arg(folder.path());
+        if !child.arg("--next-segment-bytes").arg(next_bytes.to_string()).status()?.success() {
             return Err("the measuring process failed".into());
         }
+        measure_replay(&cli, next_bytes).await?;
     }
     Ok(())
 }
 
+/// What a start takes in addition if the active file is nearly full.
+async fn measure_replay(cli: &Cli, file_bytes: u64) -> Outcome<()> {
+    let (folder, full) = (TempDir::new(), batch::valid(batch::build(BATCH_BYTES, None)));
+    let running = Running::start(cli, folder.path(), file_bytes).await?;
+    running.create().await?;
+    // The rest of the file is for the headers of entries and records.
+    let batches: Vec<u64> = (0..file_bytes / 100 * 97 / BATCH_BYTES as u64).collect();
+    for numbers in batches.chunks(256) {
+        let commands = numbers.iter().map(|number| produce((number % cli.partitions as u64) as i32, &full));
+        running.submit(commands.collect()).await?;
+    }
+    running.stop().await;
+    let began = Instant::now();
+    let running = Running::start(cli, folder.path(), file_bytes).await?;
+    println!("  replaying a full journal file adds to the start: {:.2} s", began.elapsed().as_secs_f64());
+    running.stop().await;
+    Ok(())
+}
+
+fn produce(index: i32, batch: &ValidBatch) -> Command {
+    Command::Produce(Produce {
+        partition: PartitionId { topic: TOPIC, index },
+        batch: batch.clone(),
+        append_time: false,
+        producer_expiration_ms: i64::MAX,
+        foreign_producer: false,
+        transaction: None,
+    })
+}
+
 async fn measure(cli: &Cli, folder: &Path) -> Outcome<()> {
     let began = Instant::now();
-    let running = Running::start(cli, folder).await?;
+    let running = Running::start(cli, folder, cli.scaled_file_bytes()).await?;
     let (seconds, resident, peak) =
         (began.elapsed().as_secs_f64(), memory_mb("VmRSS:")?, memory_mb("VmHWM:")?);
     println!("  start: {seconds:.2} s; resident {resident:.0} MB, at the peak {peak:.0} MB");
@@ -105,7 +143,7 @@ async fn measure(cli: &Cli, folder: &Path) -> Outcome<()> {
 
     let before = Cpu::own().all_s();
     running.write(MEASURED_SEGMENTS).await?;
-    let cpu_s = (Cpu::own().all_s() - before) / (MEASURED_SEGMENTS as f64 * cli.segment_gb());
+    let cpu_s = (Cpu::own().all_s() - before) / ((MEASURED_SEGMENTS * cli.next_segment_bytes) as f64 / 1e9);
     println!("  sealing and checkpoints: {cpu_s:.3} CPU s for each GB that the segments stand for");
 
     // The first pass reads the index at the start of each log.
@@ -126,8 +164,24 @@ fn memory_mb(field: &str) -> Outcome<f64> {
 }
 
 impl Cli {
-    fn segment_gb(&self) -> f64 {
-        (self.segment_mib << 20) as f64 / 1e9
+    /// How many segments a shard has once it has taken in so many terabytes, and the size of its next one in bytes.
+    fn segments(&self, terabytes: f64) -> (u64, u64) {
+        let file_bytes = self.segment_mib << 20;
+        let next_bytes = |kept_bytes: u64| match self.store {
+            Store::Disk => grown_file_bytes(file_bytes, kept_bytes),
+            Store::Object => file_bytes,
+        };
+        let (mut segments, mut kept_bytes) = (0_u64, 0_u64);
+        while kept_bytes < (terabytes * 1e12) as u64 {
+            kept_bytes += next_bytes(kept_bytes);
+            segments += 1;
+        }
+        (segments, next_bytes(kept_bytes))
+    }
+
+    /// The size of a journal file in the shard of tiny batches.
+    fn scaled_file_bytes(&self) -> u64 {
+        self.partitions as u64 * FILE_BYTES_A_PARTITION
     }
 }
 
@@ -154,8 +208,7 @@ async fn open(store: Store, folder: &Path, file_bytes: u64) -> Outcome<(ShardSto
 }
 
 impl Running {
-    async fn start(cli: &Cli, folder: &Path) -> Outcome<Self> {
-        let file_bytes = cli.partitions as u64 * FILE_BYTES_A_PARTITION;
+    async fn start(cli: &Cli, folder: &Path, file_bytes: u64) -> Outcome<Self> {
         let (store, files) = open(cli.store, folder, file_bytes).await?;
         let (view, publisher) = Partitions::new(Arc::clone(&store.segments), 0);
         let config = ShardConfig {
@@ -171,26 +224,29 @@ impl Running {
         Ok(Self { shard, view, files, partitions: cli.partitions })
     }
 
+    async fn create(&self) -> Outcome<()> {
+        let partitions = (0..self.partitions).map(|index| (index, 0, i64::MAX)).collect();
+        self.shard.ask(Command::Create { topic: TOPIC, partitions, forgotten_below: 0 }).await?;
+        Ok(())
+    }
+
+    /// Appends batches.
+    async fn submit(&self, commands: Vec<Command>) -> Outcome<()> {
+        let replies = self.shard.submit(commands, Ack::Durable).await?;
+        match replies.iter().find(|reply| !matches!(reply, Reply::Produced(Ok(_)))) {
+            Some(reply) => Err(format!("a batch was refused: {reply:?}").into()),
+            None => Ok(()),
+        }
+    }
+
     /// Writes so many segments, each with its checkpoint. Batches differ in size, as real ones do.
     async fn write(&self, segments: u64) -> Outcome<()> {
         for segment in 0..segments as usize {
             let batches: Vec<_> =
                 (1..=7).map(|records| batch::valid(batch::of_records(records, 16))).collect();
-            let produce = |index: i32| {
-                Command::Produce(Produce {
-                    partition: PartitionId { topic: TOPIC, index },
-                    batch: batches[(segment * 3 + index as usize) % batches.len()].clone(),
-                    append_time: false,
-                    producer_expiration_ms: i64::MAX,
-                    foreign_producer: false,
-                    transaction: None,
-                })
-            };
-            let replies =
-                self.shard.submit((0..self.partitions).map(produce).collect(), Ack::Durable).await?;
-            if let Some(reply) = replies.iter().find(|reply| !matches!(reply, Reply::Produced(Ok(_)))) {
-                return Err(format!("a batch was refused: {reply:?}").into());
-            }
+            let command =
+                |index: i32| produce(index, &batches[(segment * 3 + index as usize) % batches.len()]);
+            self.submit((0..self.partitions).map(command).collect()).await?;
             if !self.shard.checkpoint().await {
                 return Err("no checkpoint was made in time; is TMPDIR full?".into());
             }

@@ -35,7 +35,8 @@ pub use inspection::{Inspected, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication, ShardStore};
 pub use partitions::{
     Compacted, CompactionPlan, Dirt, EraseError, Fetched, PartitionRead, PartitionView, Partitions,
-    PartitionsView, ReadError, Room, SegmentFigures, TimestampQuery, Waiter, Watermarks, read_partitions,
+    PartitionsView, ReadError, Room, SegmentFigures, TimestampQuery, Waiter, Watermarks, grown_file_bytes,
+    read_partitions,
 };
 pub use read_replica::ReadReplica;
 pub use runtime::ShardConfig;

@@ -55,7 +55,7 @@ pub struct ShardConfig {
     pub shard: ShardId,
     /// The broker that owns it.
     pub broker: BrokerId,
-    /// The size at which a journal file is complete, in bytes.
+    /// The size at which a journal file is complete, in bytes. Local files grow with the shard ([`crate::grown_file_bytes`]).
     pub file_bytes: u64,
     /// The shard's epochs are above this one.
     pub epoch_above: Epoch,

@@ -52,6 +52,10 @@ pub trait View<M: Machine>: Send + 'static {
     fn mark_orphans(&self, slots: &Range<Slot>, batches: &mut Vec<(PartitionId, BatchAt)>) {
         let _ = (slots, batches);
     }
+    /// The size to which the active file of a local store may grow; at least `file_bytes`, the configured size.
+    fn grown_file_bytes(&self, file_bytes: u64) -> u64 {
+        file_bytes
+    }
     /// The batches of these slots are in a segment now.
     fn sealed(&mut self, segment: &SegmentInfo);
     /// Segments below a slot that nobody needs, forgotten by this call.

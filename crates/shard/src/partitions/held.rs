@@ -251,6 +251,11 @@ impl Segments {
         self.held.get(&id).filter(|held| !held.barred).map(|held| held.slots.end)
     }
 
+    /// See [`SegmentFigures::live_bytes`].
+    pub(super) fn live_bytes(&self) -> u64 {
+        self.totals.live_bytes
+    }
+
     /// What changed since the last call.
     pub(super) fn new_figures(&mut self) -> Option<SegmentFigures> {
         if std::mem::replace(&mut self.told, true) {

@@ -15,6 +15,7 @@ use klamm_store::{
 
 use super::{
     PartitionView, Partitions,
+    file_size::{self, Unsealed},
     held::{Load, Segments},
     read::is_whole,
     state::State,
@@ -29,6 +30,7 @@ pub struct PartitionsView {
     resident_bytes: usize,
     tail_bytes: usize,
     segments: Segments,
+    unsealed: Unsealed,
     /// Partitions that have batches which segments have under another id, by that id.
     borrowers: HashMap<PartitionId, Vec<PartitionId>>,
 }
@@ -41,6 +43,7 @@ impl PartitionsView {
             resident_bytes: 0,
             tail_bytes,
             segments: Segments::default(),
+            unsealed: Unsealed::default(),
             borrowers: HashMap::new(),
         }
     }
@@ -55,7 +58,10 @@ impl PartitionsView {
             place: Place::Journal { key, at },
             bytes: u32::try_from(batch.bytes()).expect("a batch fits in a frame"),
         };
-        view.state.lock().push(place, batch, served.clone());
+        let mut state = view.state.lock();
+        state.push(place, batch, served.clone());
+        self.unsealed.add(1, state.open.len());
+        drop(state);
         view.waiters.wake();
         self.resident_bytes += batch.bytes();
         self.resident.push_back((view, batch.bytes()));
@@ -213,6 +219,7 @@ impl View<Machine> for PartitionsView {
     fn restore(&mut self, machine: &Machine, segments: &[CompressedSegment]) {
         self.resident.clear();
         self.resident_bytes = 0;
+        self.unsealed = Unsealed::default();
         self.segments.clear();
         self.shared.break_off();
         *self.shared.erasure.lock() = Default::default();
@@ -306,10 +313,22 @@ impl View<Machine> for PartitionsView {
         self.shared.erasure.lock().mark_orphans(slots.end, batches);
     }
 
+    fn grown_file_bytes(&self, file_bytes: u64) -> u64 {
+        if !self.unsealed.allows_growth() {
+            return file_bytes;
+        }
+        file_size::grown_file_bytes(file_bytes, self.segments.live_bytes())
+    }
+
     fn sealed(&mut self, segment: &SegmentInfo) {
         self.shared.erasure.lock().sealed(segment.slots.end);
         let (id, end) = (segment.id, segment.slots.end);
         self.hold(segment, |state, extent| state.seal(id, end, extent));
+        self.unsealed = Unsealed::default();
+        for view in self.shared.views.read().values() {
+            let batches = view.state.lock().open.len();
+            self.unsealed.add(batches, batches);
+        }
     }
 
     fn take_dead(&mut self, below: Slot) -> Vec<SegmentId> {

@@ -42,9 +42,17 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     /// Begins a new file when the active one is complete, and no other waits to be sealed.
     pub(super) async fn roll_if_due(&mut self) -> Result<(), AppendError> {
         let entries = self.next.slot.0 - self.file_start.0;
-        let is_full = self.context.store.segments.active_bytes() >= self.context.config.file_bytes
-            || entries >= self.context.store.pace.file_entries_max;
+        let is_full = self.has_file_size() || entries >= self.context.store.pace.file_entries_max;
         if is_full { self.roll().await } else { Ok(()) }
+    }
+
+    /// Whether the active file has the size at which it is sealed.
+    fn has_file_size(&self) -> bool {
+        let (store, file_bytes) = (&self.context.store, self.context.config.file_bytes);
+        let bytes = store.segments.active_bytes();
+        // A remote segment is built in memory, so it does not grow. On a full disk, only sealed files can be freed.
+        let may_grow = || !store.is_shared && store.segments.room() == u64::MAX;
+        bytes >= file_bytes && (bytes >= self.view.grown_file_bytes(file_bytes) || !may_grow())
     }
 
     /// How long the active file may still grow before it is sealed for its age.

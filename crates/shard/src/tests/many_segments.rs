@@ -1,6 +1,6 @@
 //! A partition in more segments than a page of extents holds: results are exact, and only the indexes that are needed are read.
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_partition::Command;
@@ -12,7 +12,7 @@ use klamm_store::{
 use klamm_store_blobs::BlockCache;
 use parking_lot::Mutex;
 
-use super::{SHARD, batch, eventually, partition, serve};
+use super::{SHARD, Served, batch, eventually, memory, partition, serve};
 use crate::TimestampQuery;
 
 const SEGMENTS: i64 = 150;
@@ -109,4 +109,47 @@ async fn look_ups_read_only_the_indexes_that_they_need() {
     eventually(async || served.partitions.figures().merged_bytes > 0).await;
     assert_eq!(served.values(0, 30).await, (30..SEGMENTS).map(value).collect::<Vec<_>>());
     assert_eq!(served.view(0).bytes(), (SEGMENTS as u64 - 30) * batch_bytes);
+}
+
+/// Writes 120 batches of 1 kB to four partitions in turn, with time for sealing. Returns how many segments and extents that adds.
+async fn write_round_robin(served: &Served, store: &ShardStore) -> (usize, usize) {
+    let count = async || {
+        assert!(served.shard.checkpoint().await);
+        let segments = store.segments.list().await.unwrap();
+        (segments.len(), segments.iter().map(|info| info.extents.len()).sum::<usize>())
+    };
+    let before = count().await;
+    for number in 0..120 {
+        served.write(number % 4, &format!("{number:0>1000}")).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let after = count().await;
+    (after.0 - before.0, after.1 - before.1)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_local_shard_keeps_fewer_extents_for_the_same_records() {
+    for (store, grows) in [(memory(), true), (open(&Arc::default(), &Arc::default()), false)] {
+        let served = serve(&store, 1000, 0).await;
+        served.create(5).await;
+        // 256 times the largest size to which these files grow.
+        for _ in 0..8 {
+            served.write(4, &"x".repeat(512 << 10)).await;
+        }
+        let (segments, extents) = write_round_robin(&served, &store).await;
+        if grows {
+            assert!((7..=14).contains(&segments) && extents <= 56, "{segments}, {extents}");
+        } else {
+            assert_eq!(extents, 120);
+        }
+
+        served.shard.ask(Command::MoveLogStart { partition: partition(4), to: Some(8) }).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(write_round_robin(&served, &store).await.1, 120, "a small shard has small files again");
+        served.shard.stop().await;
+
+        let served = serve(&store, 1000, 0).await;
+        let expected = (0..240).step_by(4).map(|number| format!("{:0>1000}", number % 120));
+        assert_eq!(served.values(0, 0).await, expected.collect::<Vec<_>>());
+    }
 }
