@@ -4,6 +4,7 @@ mod compacting;
 mod competing;
 mod durability;
 mod entries;
+mod erasing;
 mod fetching;
 mod following;
 mod forking;

@@ -112,9 +112,14 @@ impl Segments for FileStore {
     }
 
     async fn list_compressed(&self) -> Result<Vec<CompressedSegment>, SegmentError> {
+        self.list_except(&[]).await
+    }
+
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
         // As in `list`.
         let _turn = self.merge_turn.lock().await;
-        let segments = self.shared.catalog.lock().segments();
+        let mut segments = self.shared.catalog.lock().segments();
+        segments.retain(|(id, _)| skipped.binary_search(id).is_err());
         let reads: Vec<_> =
             segments.into_iter().map(|(id, trailer)| self.compressed_info(id, trailer)).collect();
         let infos: Vec<Option<CompressedSegment>> =

@@ -296,6 +296,12 @@ pub trait Segments: Send + Sync + 'static {
         let segments = self.list().await?;
         Ok(segments.iter().map(CompressedSegment::new).collect())
     }
+    /// [`Segments::list_compressed`] without these segments (sorted), whose directories need not be read.
+    async fn list_except(&self, skipped: &[SegmentId]) -> Result<Vec<CompressedSegment>, SegmentError> {
+        let mut segments = self.list_compressed().await?;
+        segments.retain(|info| skipped.binary_search(&info.id).is_err());
+        Ok(segments)
+    }
     /// The batches of an extent, sorted by offset, each at a `Place::Segment`.
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError>;
     /// The bytes of batches, in the given order. Neighbours are read together where that pays.

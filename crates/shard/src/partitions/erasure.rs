@@ -1,9 +1,12 @@
 //! Removes the bytes of deleted batches from the store, however little space that frees.
 //!
 //! Invariant: a segment with deleted batches has an index entry that no partition needs. So nothing has to be remembered across a
-//! restart, and a segment without deleted batches is never rewritten here.
+//! restart, and a segment without deleted batches is never rewritten here. An intact segment has no such entry, so a pass skips it.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use klamm_model::{Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{Layer, Partitions as Machine};
@@ -62,6 +65,9 @@ impl LiveOffsets {
 pub(super) struct Erasure {
     /// Unsealed batches that their partition gave up, with their stored ids. A fork may still have them.
     pub(super) orphans: Vec<(PartitionId, BatchAt)>,
+    /// Segments in which each extent is wholly needed by some partition. A segment leaves this set as soon as any partition gives up
+    /// an offset in it, under that partition's lock.
+    pub(super) intact: BTreeSet<SegmentId>,
     /// Whether no segment was replaced since the last pass. A remote store keeps replaced segments until a checkpoint.
     pub(super) is_checkpointed: bool,
     /// Segments to rewrite, and the caller that waits for it.
@@ -108,7 +114,8 @@ impl Partitions {
         if self.journal_has_deleted() && !shard.checkpoint().await {
             return Err(EraseError::Checkpoint);
         }
-        let (segments, mut damage) = (self.segments.list_compressed().await?, None);
+        let intact: Vec<SegmentId> = self.erasure.lock().intact.iter().copied().collect();
+        let (segments, mut damage) = (self.segments.list_except(&intact).await?, None);
         let (live, mut queue) = (self.live_offsets(), Vec::new());
         for segment in &segments {
             match self.has_deleted(segment, &live).await {
@@ -121,7 +128,8 @@ impl Partitions {
         let count = queue.len();
         if count > 0 {
             // The journal may still need the newest segment.
-            if queue.last() == segments.last().map(|segment| &segment.id) && !shard.checkpoint().await {
+            let newest = segments.last().map(|segment| &segment.id).max(intact.last());
+            if queue.last() == newest && !shard.checkpoint().await {
                 return Err(EraseError::Checkpoint);
             }
             let (done, rewritten) = oneshot::channel();

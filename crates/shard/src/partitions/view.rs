@@ -35,6 +35,14 @@ pub struct PartitionsView {
     borrowers: HashMap<PartitionId, Vec<PartitionId>>,
 }
 
+/// What partitions have in a segment.
+struct Parts {
+    /// In the order of their offsets.
+    extents: Vec<(Arc<PartitionView>, Extent)>,
+    /// Whether each of the segment's extents is wholly needed by some partition.
+    is_intact: bool,
+}
+
 impl PartitionsView {
     pub(super) fn new(shared: Arc<Partitions>, tail_bytes: usize) -> Self {
         Self {
@@ -91,13 +99,19 @@ impl PartitionsView {
         state.dropped = true;
         self.shared.erasure.lock().orphans.extend(state.unsealed(Slot(u64::MAX)));
         for (id, extent) in state.extents.iter() {
-            self.segments.recount(id, Load::of(&extent, state.log_start), Load::default());
+            self.release(id, Load::of(&extent, state.log_start), Load::default());
         }
         for layer in state.layers.iter().filter(|layer| layer.stored != view.id) {
             self.return_layer(layer.stored, view.id);
         }
         drop(state);
         view.waiters.wake();
+    }
+
+    /// A partition has given up offsets of an extent. Loads are estimates, so `was` and `is` may be equal.
+    fn release(&mut self, id: SegmentId, was: Load, is: Load) {
+        self.segments.recount(id, was, is);
+        self.shared.erasure.lock().intact.remove(&id);
     }
 
     /// A partition needs nothing any more that segments have under this id.
@@ -129,7 +143,7 @@ impl PartitionsView {
             self.shared.erasure.lock().orphans.extend(orphans);
         }
         for (id, was, is) in state.move_log_start(to) {
-            self.segments.recount(id, was, is);
+            self.release(id, was, is);
         }
         drop(state);
         view.waiters.wake();
@@ -163,24 +177,28 @@ impl PartitionsView {
         view.state.lock().epochs.clone_from(&partition.epochs);
     }
 
-    /// What partitions have in a segment, in the order of their offsets.
-    fn parts(&self, info: &SegmentInfo) -> Vec<(Arc<PartitionView>, Extent)> {
-        let mut parts = Vec::with_capacity(info.extents.len());
-        let mut is_sorted = true;
+    fn parts(&self, info: &SegmentInfo) -> Parts {
+        let mut extents = Vec::with_capacity(info.extents.len());
+        let (mut is_sorted, mut is_intact) = (true, true);
         for extent in &info.extents {
             let borrowers = self.borrowers.get(&extent.partition);
             is_sorted &= borrowers.is_none();
+            let mut is_needed = false;
             for id in [extent.partition].iter().chain(borrowers.into_iter().flatten()) {
                 if let Some(view) = self.shared.get(*id) {
-                    let part = view.state.lock().part(*extent);
-                    parts.extend(part.map(|part| (view, part)));
+                    let state = view.state.lock();
+                    let part = state.part(*extent);
+                    is_needed |= part == Some(*extent) && state.log_start <= extent.base_offset;
+                    drop(state);
+                    extents.extend(part.map(|part| (view, part)));
                 }
             }
+            is_intact &= is_needed;
         }
         if !is_sorted {
-            parts.sort_by_key(|(view, part)| (view.id, part.base_offset));
+            extents.sort_by_key(|(view, part)| (view.id, part.base_offset));
         }
-        parts
+        Parts { extents, is_intact }
     }
 
     /// For a read replica: all batches below `end` are in these segments now, whatever the owner has sealed, merged or deleted.
@@ -189,7 +207,7 @@ impl PartitionsView {
         let mut extents = HashMap::<PartitionId, ExtentList>::new();
         for info in segments.iter().map(CompressedSegment::decompress) {
             let mut loads = Vec::new();
-            for (view, part) in self.parts(&info) {
+            for (view, part) in self.parts(&info).extents {
                 let log_start = view.state.lock().log_start;
                 if part.last_offset >= log_start {
                     extents.entry(view.id).or_default().push(info.id, part);
@@ -210,8 +228,11 @@ impl PartitionsView {
 
     /// Holds a segment; `take` says how much of an extent its partition needs.
     fn hold(&mut self, info: &SegmentInfo, take: impl Fn(&mut State, Extent) -> Load) {
-        let parts = self.parts(info);
-        self.segments.hold(info, parts.iter().map(|(view, part)| take(&mut view.state.lock(), *part)));
+        let Parts { extents, is_intact } = self.parts(info);
+        self.segments.hold(info, extents.iter().map(|(view, part)| take(&mut view.state.lock(), *part)));
+        if is_intact {
+            self.shared.erasure.lock().intact.insert(info.id);
+        }
     }
 }
 
@@ -333,6 +354,9 @@ impl View<Machine> for PartitionsView {
 
     fn take_dead(&mut self, below: Slot) -> Vec<SegmentId> {
         let dead = self.segments.take_dead(below);
+        for id in &dead {
+            self.shared.erasure.lock().intact.remove(id);
+        }
         if let Some(figures) = self.segments.new_figures() {
             *self.shared.figures.lock() = figures;
         }
@@ -367,8 +391,10 @@ impl View<Machine> for PartitionsView {
 
     fn merged(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
         let (mut loads, mut replaced) = (Vec::new(), 0);
+        let parts = segment.map(|info| self.parts(info));
+        let mut is_intact = parts.as_ref().is_some_and(|parts| parts.is_intact);
         // Partitions that are gone meanwhile have no part of it; their extents are not counted any more.
-        for (view, part) in segment.iter().flat_map(|info| self.parts(info)) {
+        for (view, part) in parts.into_iter().flat_map(|parts| parts.extents) {
             let id = segment.expect("it has parts").id;
             let mut state = view.state.lock();
             // A batch that reaches over the log's start is kept whole. The extent counts from the start on, so that the part
@@ -378,6 +404,8 @@ impl View<Machine> for PartitionsView {
             let extent = Extent { base_offset: part.base_offset.max(start.unwrap_or(Offset::MIN)), ..part };
             let count = state.merge(&merge.inputs, id, extent);
             replaced += count as u64;
+            // A partition that does not take the extent would never release it.
+            is_intact &= count > 0;
             loads.extend((count > 0).then(|| Load::of(&extent, state.log_start)));
         }
         for view in self.borrowers.values().flatten().filter_map(|id| self.shared.get(*id)) {
@@ -385,7 +413,14 @@ impl View<Machine> for PartitionsView {
                 self.segments.recount(id, was, Load::default());
             }
         }
-        self.shared.erasure.lock().is_checkpointed = false;
+        {
+            let mut erasure = self.shared.erasure.lock();
+            erasure.is_checkpointed = false;
+            for id in &merge.inputs {
+                erasure.intact.remove(id);
+            }
+            erasure.intact.extend(segment.filter(|_| is_intact).map(|info| info.id));
+        }
         self.segments.replaced(&merge.inputs, segment.map(|info| (info, loads)), replaced);
     }
 
