@@ -22,7 +22,7 @@ use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, SnapshotError, Snapshots};
 
 use self::manifest::Target;
-pub(crate) use self::manifest::{ChunkHashes, Manifest};
+pub(crate) use self::manifest::{ChunkHashes, LoadedChunks, Manifest};
 
 /// The largest chunk, but for a single larger pair.
 const CHUNK_BYTES_MAX: usize = 1 << 20;

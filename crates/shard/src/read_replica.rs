@@ -14,7 +14,7 @@ use klamm_store::{CompressedSegment, Entry, EntryHash, EntryKind, ShardStore, Ta
 
 use crate::{
     FollowError, Partitions, PartitionsView, Shard, ShardState, View as _,
-    checkpoint::{Checkpoint, LoadError},
+    checkpoint::{Checkpoint, LoadError, LoadedChunks},
     recovery::{RecoverError, replay},
 };
 
@@ -33,6 +33,8 @@ pub struct ReadReplica {
     hash: Option<EntryHash>,
     /// Batches below this slot are read from segments.
     sealed: Slot,
+    /// Of the manifest that the store has.
+    chunks: LoadedChunks,
 }
 
 impl ReadReplica {
@@ -53,6 +55,7 @@ impl ReadReplica {
             next: Slot(0),
             hash: None,
             sealed: Slot(0),
+            chunks: LoadedChunks::default(),
         };
         if let Some(head) = head {
             let checkpoint = Checkpoint::decode(head.checkpoint).map_err(LoadError::from);
@@ -103,7 +106,7 @@ impl ReadReplica {
 
     async fn restore(&mut self, checkpoint: &Checkpoint) -> Result<(), RecoverError> {
         self.machine = checkpoint.load(&*self.store.snapshots).await?;
-        let segments = open_segments(&self.store, checkpoint).await?;
+        let segments = self.open_segments(checkpoint).await?;
         self.view.restore(&self.machine, &segments);
         (self.next, self.sealed) = (checkpoint.slot, checkpoint.slot);
         Ok(())
@@ -113,13 +116,29 @@ impl ReadReplica {
         let (hash, state) = (entry.header.hash(), ShardState::Serving(entry.header.epoch));
         let checkpoint = replay(entry, &mut self.machine, &mut self.view, &BTreeMap::new())?;
         if let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.slot > self.sealed) {
-            let segments = open_segments(&self.store, &checkpoint).await?;
+            let is_updated =
+                self.sealed > Slot(0) && checkpoint.update_segments(&self.store, &mut self.chunks).await??;
+            let segments = if is_updated {
+                self.store.segments.list_compressed().await?
+            } else {
+                self.open_segments(&checkpoint).await?
+            };
             self.view.replace_segments(checkpoint.slot, &segments);
             self.sealed = checkpoint.slot;
         }
         (self.next, self.hash) = (self.next.next(), Some(hash));
         self.state.send_replace(state);
         Ok(())
+    }
+
+    /// Has the store read from the segments that a checkpoint names, and lists them.
+    async fn open_segments(
+        &mut self,
+        checkpoint: &Checkpoint,
+    ) -> Result<Vec<CompressedSegment>, RecoverError> {
+        // No owner has epoch 0, so the store reports a deleted segment as gone, and not as lost.
+        self.chunks = checkpoint.begin_segments(&self.store, Epoch(0)).await??;
+        Ok(self.store.segments.list_compressed().await?)
     }
 }
 
@@ -128,14 +147,4 @@ impl Drop for ReadReplica {
         self.state.send_replace(ShardState::Stopped);
         self.view.restore(&Machine::default(), &[]);
     }
-}
-
-/// Has the store read from the segments that a checkpoint names, and lists them.
-async fn open_segments(
-    store: &ShardStore,
-    checkpoint: &Checkpoint,
-) -> Result<Vec<CompressedSegment>, RecoverError> {
-    // No owner has epoch 0, so the store reports a deleted segment as gone, and not as lost.
-    checkpoint.begin_segments(store, Epoch(0)).await??;
-    Ok(store.segments.list_compressed().await?)
 }

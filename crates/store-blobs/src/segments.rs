@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    ops::Range,
+    ops::{Range, RangeInclusive},
     sync::{Arc, atomic::Ordering},
 };
 
@@ -44,6 +44,10 @@ impl RemoteShard {
 
     fn begin_with(&self, epoch: Epoch, head: Slot, table: Table) {
         *self.table.lock() = table;
+        self.begin_at(epoch, head);
+    }
+
+    fn begin_at(&self, epoch: Epoch, head: Slot) {
         self.tiers.iter().for_each(|tiers| tiers.forget());
         self.entries.forget_below(head);
         self.epoch.store(epoch.0, Ordering::Relaxed);
@@ -239,6 +243,19 @@ impl Segments for RemoteShard {
         }
         self.begin_with(epoch, head, table);
         Ok(())
+    }
+
+    fn update_manifest(
+        &self,
+        head: Slot,
+        removed: &[RangeInclusive<Bytes>],
+        added: Vec<(Bytes, Bytes)>,
+    ) -> Result<bool, SegmentError> {
+        let mut table = Table::default();
+        table.restore(added)?;
+        self.table.lock().update(removed, table);
+        self.begin_at(self.epoch(), head);
+        Ok(true)
     }
 
     fn manifest(&self, end: Slot) -> Vec<(Bytes, Bytes)> {

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    ops::Range,
+    ops::{Range, RangeInclusive},
     sync::Arc,
 };
 
@@ -146,6 +146,19 @@ impl Table {
         Ok(())
     }
 
+    /// For a reader: forgets the segments whose keys are in these sorted, disjoint ranges, and takes in those of a restored table.
+    pub(crate) fn update(&mut self, removed: &[RangeInclusive<Bytes>], added: Self) {
+        let is_removed = |key: &[u8]| {
+            let at = removed.partition_point(|keys| keys.end()[..] < *key);
+            removed.get(at).is_some_and(|keys| keys.start()[..] <= *key)
+        };
+        for (id, _) in self.segments.extract_if(.., |_, stored| is_removed(&stored.key)) {
+            self.head.remove(&id);
+        }
+        self.head.extend(added.head);
+        self.segments.extend(added.segments);
+    }
+
     /// The segments that a checkpoint up to `end` has to remember.
     pub(crate) fn checkpoint(&mut self, end: Slot) -> Vec<Arc<Stored>> {
         let below: Vec<_> = self.current().filter(|stored| stored.info.slots.end <= end).cloned().collect();
@@ -225,6 +238,22 @@ mod tests {
         for other in ["", "5-6-7-8", "0000000000000005-000000000000002a-00000003-00000009-1", "x"] {
             assert_eq!(Written::parse(other), None);
         }
+    }
+
+    #[test]
+    fn a_reader_replaces_ranges_of_keys() {
+        let table_of = |segments: &[(u64, u64, u32)]| {
+            let mut table = Table::default();
+            for (first, end, generation) in segments.iter().copied() {
+                table.insert(stored(first, end, generation), &[]);
+            }
+            table
+        };
+        let key = |first: u64| Bytes::copy_from_slice(&stored(first, first + 1, 0).key);
+        let mut table = table_of(&[(0, 1, 0), (1, 2, 0), (2, 3, 0), (3, 4, 0), (4, 5, 0), (5, 6, 0)]);
+        table.update(&[key(1)..=key(2), key(4)..=key(4)], table_of(&[(1, 3, 1), (6, 7, 0)]));
+        let expected = [(0, 0), (1, 1), (3, 0), (5, 0), (6, 0)];
+        assert_eq!(ids(table.current().map(|stored| stored.info.id)), expected);
     }
 
     #[test]

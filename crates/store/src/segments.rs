@@ -7,7 +7,11 @@
 //! A complete and durable file is sealed: it gets its index and is a segment from then on. Only
 //! [`Segments::merge`] rewrites segments. It leaves out what nobody needs any more.
 
-use std::{fmt, ops::Range, sync::Arc};
+use std::{
+    fmt,
+    ops::{Range, RangeInclusive},
+    sync::Arc,
+};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -222,6 +226,18 @@ pub trait Segments: Send + Sync + 'static {
             all.extend(pairs);
         }
         self.begin(epoch, head, all).await
+    }
+    /// [`Segments::begin`] for a reader that has begun with an earlier checkpoint. The later one's manifest is that one without the
+    /// pairs whose keys are in `removed` (sorted and disjoint), and with `added`. False if the store needs the whole manifest;
+    /// nothing changes then, nor after an error.
+    fn update_manifest(
+        &self,
+        head: Slot,
+        removed: &[RangeInclusive<Bytes>],
+        added: Vec<(Bytes, Bytes)>,
+    ) -> Result<bool, SegmentError> {
+        let _ = (head, removed, added);
+        Ok(false)
     }
     /// What a checkpoint up to `end` has to remember of the segments, as sorted pairs. Nothing where the store finds its
     /// segments by itself.

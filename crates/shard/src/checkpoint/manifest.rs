@@ -1,8 +1,10 @@
 //! Saves and loads the manifest, which is a checkpoint's list of segments, chunk by chunk (`docs/adr/0033`). A chunk whose entries
-//! are those of a chunk of the owner's last checkpoint is neither encoded nor hashed again.
+//! are those of a chunk of the owner's last checkpoint is neither encoded nor hashed again. A read replica loads only the chunks that it
+//! does not have.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
     sync::Arc,
 };
 
@@ -18,9 +20,25 @@ use super::{
     pairs, put_pair,
 };
 
+/// The new chunks of an update are in memory together. If there are more than these, the whole manifest is streamed.
+const UPDATE_CHUNKS_MAX: usize = 128;
+
 /// The hashes of the manifest's chunks that an owner saved last, by [`Part::fingerprint`]. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct ChunkHashes(Arc<Mutex<BTreeMap<u128, u128>>>);
+
+/// The chunks of the manifest that a store has begun with: the first and the last key of each, by its hash.
+#[derive(Default)]
+pub(crate) struct LoadedChunks(BTreeMap<u128, RangeInclusive<Bytes>>);
+
+impl LoadedChunks {
+    fn insert(&mut self, chunk: Chunk, pairs: &[Pair]) {
+        if let Some((first, last)) = pairs.first().zip(pairs.last()) {
+            // Copies, because a slice would keep the whole chunk in memory.
+            self.0.insert(chunk.hash, Bytes::copy_from_slice(&first.0)..=Bytes::copy_from_slice(&last.0));
+        }
+    }
+}
 
 /// A manifest to save.
 #[derive(Default)]
@@ -128,32 +146,78 @@ impl Checkpoint {
         &self,
         store: &ShardStore,
         epoch: Epoch,
-    ) -> Result<Result<(), SegmentError>, LoadError> {
-        let failure: Mutex<Option<LoadError>> = Mutex::new(None);
+    ) -> Result<Result<LoadedChunks, SegmentError>, LoadError> {
+        let progress = Mutex::new(Progress::default());
         let loads: Vec<_> =
-            self.segments.iter().map(|chunk| self.load_part(*chunk, store, &failure)).collect();
+            self.segments.iter().map(|chunk| self.stream_part(*chunk, store, &progress)).collect();
         let manifest = stream::iter(loads).buffered(CALLS_MAX).boxed();
         let begun = store.segments.begin_streamed(epoch, self.slot, manifest).await;
-        let failed = failure.lock().take();
-        failed.map_or(Ok(begun), Err)
+        let Progress { loaded, failure } = std::mem::take(&mut *progress.lock());
+        failure.map_or(Ok(begun.map(|()| loaded)), Err)
     }
 
-    /// The pairs of a chunk. The store's stream can't carry a [`LoadError`], so the first one goes to `failure`.
-    async fn load_part(
+    /// Brings a reader's store from the manifest of `loaded` to this checkpoint's, and loads only the chunks that differ. False if
+    /// it needs [`Checkpoint::begin_segments`]. Otherwise `loaded` is this checkpoint's now. The errors are the same.
+    pub(crate) async fn update_segments(
+        &self,
+        store: &ShardStore,
+        loaded: &mut LoadedChunks,
+    ) -> Result<Result<bool, SegmentError>, LoadError> {
+        let new: Vec<Chunk> =
+            self.segments.iter().copied().filter(|chunk| !loaded.0.contains_key(&chunk.hash)).collect();
+        if new.len() > UPDATE_CHUNKS_MAX {
+            return Ok(Ok(false));
+        }
+        let loads: Vec<_> = new.iter().map(|chunk| self.load_part(*chunk, store)).collect();
+        let parts: Vec<Vec<Pair>> = stream::iter(loads).buffered(CALLS_MAX).try_collect().await?;
+
+        let named: BTreeSet<u128> = self.segments.iter().map(|chunk| chunk.hash).collect();
+        let gone = loaded.0.iter().filter(|(hash, _)| !named.contains(*hash));
+        let mut removed: Vec<RangeInclusive<Bytes>> = gone.map(|(_, keys)| keys.clone()).collect();
+        removed.sort_by_key(|keys| keys.start().clone());
+        let updated = store.segments.update_manifest(self.slot, &removed, parts.concat());
+        if updated == Ok(true) {
+            loaded.0.retain(|hash, _| named.contains(hash));
+            for (chunk, pairs) in new.iter().zip(&parts) {
+                loaded.insert(*chunk, pairs);
+            }
+        }
+        Ok(updated)
+    }
+
+    /// The pairs of a chunk.
+    async fn load_part(&self, chunk: Chunk, store: &ShardStore) -> Result<Vec<Pair>, LoadError> {
+        let bytes = self.chunk(chunk, &*store.snapshots).await?;
+        Ok(pairs(bytes).collect::<Result<Vec<Pair>, Corrupt>>()?)
+    }
+
+    /// [`Checkpoint::load_part`] for the store's stream.
+    async fn stream_part(
         &self,
         chunk: Chunk,
         store: &ShardStore,
-        failure: &Mutex<Option<LoadError>>,
+        progress: &Mutex<Progress>,
     ) -> Result<Vec<Pair>, SegmentError> {
-        let bytes = self.chunk(chunk, &*store.snapshots).await;
-        let loaded = bytes
-            .and_then(|bytes| pairs(bytes).collect::<Result<Vec<Pair>, Corrupt>>().map_err(LoadError::from));
-        loaded.map_err(|error| {
-            let reported = SegmentError::Io(error.to_string());
-            failure.lock().get_or_insert(error);
-            reported
-        })
+        match self.load_part(chunk, store).await {
+            Ok(pairs) => {
+                progress.lock().loaded.insert(chunk, &pairs);
+                Ok(pairs)
+            }
+            Err(error) => {
+                let reported = SegmentError::Io(error.to_string());
+                progress.lock().failure.get_or_insert(error);
+                Err(reported)
+            }
+        }
     }
+}
+
+/// What came of the chunks that a store's stream has asked for.
+#[derive(Default)]
+struct Progress {
+    loaded: LoadedChunks,
+    /// The first error, which the stream can't carry.
+    failure: Option<LoadError>,
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use klamm_model::{Offset, Slot};
-use klamm_store::{Extent, SegmentId, SegmentInfo};
+use klamm_store::{CompressedSegment, Extent, SegmentId, SegmentInfo};
 
 use super::policy::{self, Candidate};
 
@@ -161,6 +161,28 @@ impl Segments {
         live.for_each(|load| sum.add(load));
         self.insert(info.id, Held { slots: info.slots.clone(), bytes: info.bytes, live: sum, barred: false });
         self.changed();
+    }
+
+    /// Forgets all segments but these, which are sorted. Returns the forgotten ones of which something was live.
+    pub(super) fn retain(&mut self, segments: &[CompressedSegment]) -> Vec<SegmentId> {
+        let is_listed = |id: SegmentId, held: &Held| {
+            let found = segments.binary_search_by_key(&id, |info| info.id);
+            found.is_ok_and(|at| segments[at].slots == held.slots && segments[at].bytes == held.bytes)
+        };
+        let gone = self.held.iter().filter(|(id, held)| !is_listed(**id, held));
+        let mut gone: Vec<SegmentId> = gone.map(|(id, _)| *id).collect();
+        gone.retain(|id| self.remove(*id).is_some_and(|held| held.live.extents > 0));
+        self.changed();
+        gone
+    }
+
+    pub(super) fn contains(&self, id: SegmentId) -> bool {
+        self.held.contains_key(&id)
+    }
+
+    /// The segment with the highest slots.
+    pub(super) fn newest(&self) -> Option<SegmentId> {
+        self.held.last_key_value().map(|(id, _)| *id)
     }
 
     /// So much of a segment was live, and so much is now.

@@ -203,6 +203,21 @@ impl State {
         Load::of(&extent, self.log_start)
     }
 
+    /// Forgets the extents in a segment.
+    pub(super) fn remove_segment(&mut self, id: SegmentId) {
+        if self.extents.iter_from_slot(id.first).next().is_some_and(|(other, _)| other == id) {
+            self.extents.edit(id.first..=id.first, |extents| extents.retain(|(other, _)| *other != id));
+        }
+    }
+
+    /// Takes in an extent of a segment that may lie before others. The extents of one segment come in the order of their offsets.
+    pub(super) fn insert_extent(&mut self, id: SegmentId, extent: Extent) {
+        self.extents.edit(id.first..=id.first, |extents| {
+            let at = extents.partition_point(|(other, _)| other.first <= id.first);
+            extents.insert(at, (id, extent));
+        });
+    }
+
     /// The offsets that are needed in these segments, which are neighbours, with the ids under which they have them.
     pub(super) fn needs(&self, segments: &[SegmentId]) -> Vec<(PartitionId, Range<Offset>)> {
         let (first, last) = slots_of(segments).into_inner();

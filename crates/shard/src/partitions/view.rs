@@ -201,16 +201,21 @@ impl PartitionsView {
         Parts { extents, is_intact }
     }
 
-    /// For a read replica: all batches below `end` are in these segments now, whatever the owner has sealed, merged or deleted.
+    /// For a read replica: all batches below `end` are in these segments now, whatever the owner has sealed, merged or deleted. Only
+    /// the extents of segments that came or went are visited.
     pub(crate) fn replace_segments(&mut self, end: Slot, segments: &[CompressedSegment]) {
-        self.segments.clear();
-        let mut extents = HashMap::<PartitionId, ExtentList>::new();
-        for info in segments.iter().map(CompressedSegment::decompress) {
-            let mut loads = Vec::new();
+        let removed = self.segments.retain(segments);
+        let newest = self.segments.newest();
+        let mut added = HashMap::<PartitionId, ExtentList>::new();
+        for segment in segments {
+            if self.segments.contains(segment.id) {
+                continue;
+            }
+            let (info, mut loads) = (segment.decompress(), Vec::new());
             for (view, part) in self.parts(&info).extents {
                 let log_start = view.state.lock().log_start;
                 if part.last_offset >= log_start {
-                    extents.entry(view.id).or_default().push(info.id, part);
+                    added.entry(view.id).or_default().push(info.id, part);
                 }
                 loads.push(Load::of(&part, log_start));
             }
@@ -218,12 +223,25 @@ impl PartitionsView {
         }
         let is_sealed = |batch: &BatchAt| matches!(batch.place, Place::Journal { key, .. } if key.slot < end);
         for view in self.shared.views.read().values() {
-            // Both under one lock, so that readers see no gap.
+            let extents = added.remove(&view.id).unwrap_or_default();
+            // All under one lock, so that readers see no gap.
             let mut state = view.state.lock();
-            state.extents = extents.remove(&view.id).unwrap_or_default();
+            for id in &removed {
+                state.remove_segment(*id);
+            }
+            for (id, extent) in extents.iter() {
+                if newest.is_none_or(|newest| newest < id) {
+                    state.extents.push(id, extent);
+                } else {
+                    state.insert_extent(id, extent);
+                }
+            }
             state.open.retain(|batch| !is_sealed(batch));
         }
-        self.shared.erasure.lock().sealed(end);
+        let mut erasure = self.shared.erasure.lock();
+        erasure.sealed(end);
+        // A replica erases nothing.
+        erasure.intact.clear();
     }
 
     /// Holds a segment; `take` says how much of an extent its partition needs.

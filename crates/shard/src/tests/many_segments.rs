@@ -11,25 +11,38 @@ use klamm_store::{
 };
 use klamm_store_blobs::BlockCache;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
-use super::{SHARD, Served, batch, eventually, memory, partition, serve};
-use crate::TimestampQuery;
+use super::{
+    SHARD, Served, batch, eventually,
+    journal::Gated,
+    memory, partition, produce,
+    read_replica::{checkpoint, reader},
+    serve,
+};
+use crate::{Ack, ReadReplica, TimestampQuery};
 
 const SEGMENTS: i64 = 150;
 /// Segments of one batch are too large to be joined.
 const FILE_BYTES: u64 = 1500;
 
-/// Notes which indexes are read.
+/// Notes which indexes and snapshot chunks are read.
 #[derive(Default)]
 struct Observed {
     inner: MemoryBlobs,
     indexes: Mutex<BTreeSet<String>>,
+    chunks: Mutex<BTreeSet<String>>,
 }
 
 impl Observed {
     /// How many indexes were read since the last call.
     fn take_index_loads(&self) -> usize {
         std::mem::take(&mut *self.indexes.lock()).len()
+    }
+
+    /// How many chunks were read since the last call.
+    fn take_chunk_loads(&self) -> usize {
+        std::mem::take(&mut *self.chunks.lock()).len()
     }
 }
 
@@ -44,6 +57,9 @@ impl Blobs for Observed {
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
         if name.contains("/indexes/") {
             self.indexes.lock().insert(name.to_owned());
+        }
+        if name.contains("/snapshots/") {
+            self.chunks.lock().insert(name.to_owned());
         }
         self.inner.get_range(name, range).await
     }
@@ -152,4 +168,45 @@ async fn a_large_local_shard_keeps_fewer_extents_for_the_same_records() {
         let expected = (0..240).step_by(4).map(|number| format!("{:0>1000}", number % 120));
         assert_eq!(served.values(0, 0).await, expected.collect::<Vec<_>>());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_replica_loads_only_the_chunks_that_changed() {
+    // A chunk of the manifest holds 14 segments of so many partitions.
+    const PARTITIONS: i32 = 1000;
+    const ROUNDS: usize = 30;
+    let (entries, blobs) = (Arc::<MemoryStore>::default(), Arc::<Observed>::default());
+    let store = open(&entries, &blobs);
+    let journal = Arc::new(Gated { trims: Semaphore::new(ROUNDS), ..Gated::over(&store.journal) });
+    let owner =
+        serve(&ShardStore { journal: Arc::clone(&journal) as _, ..store.clone() }, 512 << 10, 0).await;
+    owner.create(PARTITIONS).await;
+    let write = async |round: usize| {
+        let one = batch(&round.to_string(), 0, None);
+        let commands = (0..PARTITIONS).map(|index| produce(index, one.clone())).collect();
+        owner.shard.submit(commands, Ack::Durable).await.unwrap();
+    };
+    for round in 0..ROUNDS {
+        write(round).await;
+        assert!(owner.shard.checkpoint().await);
+    }
+    let replica_store = open(&entries, &blobs);
+    let mut replica = ReadReplica::load(replica_store.clone(), 0).await.unwrap();
+    assert!(blobs.take_chunk_loads() > 3, "those of the state, and three or more of the manifest");
+
+    write(ROUNDS).await;
+    checkpoint(&owner, &journal, &mut replica).await;
+    assert_eq!(blobs.take_chunk_loads(), 1);
+
+    // The oldest segments go, which moves the ends of chunks.
+    let commands =
+        (0..PARTITIONS).map(|index| Command::MoveLogStart { partition: partition(index), to: Some(2) });
+    owner.shard.submit(commands.collect(), Ack::Durable).await.unwrap();
+    eventually(async || store.segments.list_compressed().await.unwrap().len() == ROUNDS - 1).await;
+    write(ROUNDS + 1).await;
+    checkpoint(&owner, &journal, &mut replica).await;
+    assert!(replica_store.segments.list().await.unwrap() == store.segments.list().await.unwrap());
+    let (follower, expected) = (reader(&replica), (2..ROUNDS + 2).map(|round| round.to_string()));
+    assert_eq!(follower.values(PARTITIONS - 1, 2).await, expected.collect::<Vec<_>>());
+    assert_eq!(follower.view(0).bytes(), owner.view(0).bytes());
 }

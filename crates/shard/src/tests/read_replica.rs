@@ -25,13 +25,13 @@ impl Remote {
     }
 }
 
-fn reader(replica: &ReadReplica) -> Served {
+pub(super) fn reader(replica: &ReadReplica) -> Served {
     let ShardState::Serving(epoch) = replica.handle().state() else { panic!("it does not serve") };
     Served { shard: replica.handle(), partitions: replica.partitions(), epoch }
 }
 
 /// Makes a checkpoint, which the replica replays: the owner's trim waits for it.
-async fn checkpoint(owner: &Served, journal: &journal::Gated, replica: &mut ReadReplica) {
+pub(super) async fn checkpoint(owner: &Served, journal: &journal::Gated, replica: &mut ReadReplica) {
     let asked = || journal.trims_asked.load(std::sync::atomic::Ordering::Relaxed);
     let before = asked();
     let follow = async {
