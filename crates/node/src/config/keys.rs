@@ -283,7 +283,7 @@ keys! {
     klamm_tail_bytes: usize, "klamm.tail.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 1 << 40 };
     /// The size of the read cache for remote stores.
     klamm_cache_bytes: u64, "klamm.cache.bytes" = "64MiB", Kind::Bytes { min: 16 * MIB, max: 1 << 40 };
-    /// The size of a journal file.
+    /// The size of a journal file. On a local disk, a shard that keeps more than 256 of them writes larger ones: at most 16 times as large, and 1 GiB.
     klamm_journal_file_bytes: u64, "klamm.journal.file.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 16 << 30 };
     /// What is logged: a level, or levels by module, such as info,klamm_net=debug.
     klamm_log: String, "klamm.log" = "info", Kind::LogFilter;
