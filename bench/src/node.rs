@@ -27,6 +27,7 @@ pub fn shard_config(shard: ShardId) -> ShardConfig {
         epoch_above: Epoch(0),
         only_at: None,
         ends_when_replaced: false,
+        recent_writes: klamm_shard::RecentWrites::default(),
     }
 }
 

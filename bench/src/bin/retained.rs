@@ -218,6 +218,7 @@ impl Running {
             epoch_above: Epoch(0),
             only_at: None,
             ends_when_replaced: false,
+            recent_writes: klamm_shard::RecentWrites::default(),
         };
         let shard = Shard::<klamm_partition::Partitions>::start(Env::os(), store, config, publisher);
         shard.ready().await?;

@@ -51,6 +51,7 @@ impl Stores {
             epoch_above,
             only_at: None,
             ends_when_replaced: false,
+            recent_writes: klamm_shard::RecentWrites::default(),
         };
         let env = Env::os();
         let (image, view) = Image::<Cluster>::new();

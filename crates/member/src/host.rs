@@ -7,7 +7,7 @@ use klamm_broker::{GroupShard, PartitionShard, Parts};
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Env;
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, StorageClass, planted};
-use klamm_shard::{Image, Partitions, Shard, ShardConfig, ShardState};
+use klamm_shard::{Image, Partitions, RecentWrites, Shard, ShardConfig, ShardState};
 use klamm_store::ShardStore;
 use tokio::sync::Mutex;
 
@@ -48,6 +48,8 @@ pub(crate) struct Host {
     waits_since: parking_lot::Mutex<Option<Duration>>,
     /// Stores of shards that are about to come, with their journals in memory, and since when.
     ready: parking_lot::Mutex<BTreeMap<ShardId, (Duration, ShardStore)>>,
+    /// Shared by the shards with partitions.
+    recent_writes: RecentWrites,
 }
 
 #[derive(Default)]
@@ -116,8 +118,8 @@ impl Host {
         settings: Settings,
         parts: Parts,
     ) -> Self {
-        let (state, waits_since, ready) = Default::default();
-        Self { id, env, stores, settings, parts, state, waits_since, ready }
+        let (state, waits_since, ready, recent_writes) = Default::default();
+        Self { id, env, stores, settings, parts, state, waits_since, ready, recent_writes }
     }
 
     /// Since when a shard of this broker waits for its store.
@@ -133,6 +135,7 @@ impl Host {
             epoch_above,
             only_at: None,
             ends_when_replaced: true,
+            recent_writes: RecentWrites::default(),
         }
     }
 
@@ -291,7 +294,9 @@ impl Host {
             _ => Epoch(0),
         };
         let replication = store.replication.clone();
-        let shard = Shard::start(self.env.clone(), store, self.shard_config(id, above), filler);
+        let config =
+            ShardConfig { recent_writes: self.recent_writes.clone(), ..self.shard_config(id, above) };
+        let shard = Shard::start(self.env.clone(), store, config, filler);
         What::Partitions(PartitionShard { shard, view, replication })
     }
 

@@ -303,6 +303,7 @@ async fn begin(
         epoch_above: Epoch(0),
         only_at: last.seen,
         ends_when_replaced: true,
+        recent_writes: klamm_shard::RecentWrites::default(),
     };
     let cluster = Shard::start(env.clone(), store, config, image.view());
     cluster.ready().await.map_err(|why| match cluster.state() {

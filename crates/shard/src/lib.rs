@@ -39,5 +39,5 @@ pub use partitions::{
     read_partitions,
 };
 pub use read_replica::ReadReplica;
-pub use runtime::ShardConfig;
+pub use runtime::{RecentWrites, ShardConfig};
 pub use view::{Placed, Published, Served, View};

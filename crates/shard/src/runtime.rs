@@ -18,6 +18,7 @@ use klamm_store::{
 };
 use tokio::sync::{mpsc, oneshot};
 
+pub use self::gathering::RecentWrites;
 use self::{
     background::{Done, sweep},
     gathering::Gathering,
@@ -63,6 +64,8 @@ pub struct ShardConfig {
     pub only_at: Option<Slot>,
     /// Whether the shard ends when another broker takes it over. Otherwise it takes the shard back.
     pub ends_when_replaced: bool,
+    /// Shards that share this judge their load together.
+    pub recent_writes: RecentWrites,
 }
 
 impl<M: Machine> Shard<M> {
@@ -270,7 +273,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             file_start,
             // What was replayed counts as new: it is sealed a while after the start.
             file_began: Some(context.env.clock.monotonic()),
-            gathering: Gathering::new(context.store.pace),
+            gathering: Gathering::new(context.store.pace, context.config.recent_writes.clone()),
             trimmed,
             checkpoint: None,
             chunk_hashes: ChunkHashes::default(),

@@ -53,6 +53,7 @@ fn config(file_bytes: u64) -> ShardConfig {
         epoch_above: Epoch(0),
         only_at: None,
         ends_when_replaced: false,
+        recent_writes: crate::RecentWrites::default(),
     }
 }
 

@@ -23,6 +23,7 @@ async fn a_coordinator_loads_what_its_shard_has_decided() {
         epoch_above: Epoch(0),
         only_at: None,
         ends_when_replaced: false,
+        recent_writes: klamm_shard::RecentWrites::default(),
     };
     let shard = Shard::start(Env::os(), stores.of(id), config, view);
     shard.ready().await.unwrap();

@@ -1,12 +1,40 @@
 //! Decides how long requests from the queue are gathered before they are decided and written as one entry. Pure: the
 //! caller passes the time.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use klamm_store::Pace;
+use parking_lot::Mutex;
 
 /// Writers that send less than this in an interval are few: they do not wait for others.
 const QUIET_BYTES: usize = 1 << 20;
+
+/// What was written lately to journals that gather. A broker's shards with partitions share one, so that a load which is
+/// spread over several shards makes them gather as early as it would make a single one.
+#[derive(Debug, Clone, Default)]
+pub struct RecentWrites(Arc<Mutex<Window>>);
+
+/// The bytes written since a time, for at most an interval.
+#[derive(Debug, Default)]
+struct Window {
+    since: Duration,
+    bytes: usize,
+}
+
+impl RecentWrites {
+    fn are_few(&self, now: Duration, interval: Duration) -> bool {
+        let window = self.0.lock();
+        window.bytes < QUIET_BYTES || now.saturating_sub(window.since) >= 2 * interval
+    }
+
+    fn add(&self, bytes: usize, now: Duration, interval: Duration) {
+        let mut window = self.0.lock();
+        if now.saturating_sub(window.since) >= interval {
+            *window = Window { since: now, bytes: 0 };
+        }
+        window.bytes += bytes;
+    }
+}
 
 /// What is gathered for the next entry.
 pub(super) struct Gathering {
@@ -14,15 +42,12 @@ pub(super) struct Gathering {
     bytes: usize,
     /// When the last entry was written.
     written: Duration,
-    /// The bytes written since `counted_since`, for at most an interval.
-    recent_bytes: usize,
-    counted_since: Duration,
+    recent: RecentWrites,
 }
 
 impl Gathering {
-    pub(super) fn new(pace: Pace) -> Self {
-        let zero = Duration::ZERO;
-        Self { pace, bytes: 0, written: zero, recent_bytes: 0, counted_since: zero }
+    pub(super) fn new(pace: Pace, recent: RecentWrites) -> Self {
+        Self { pace, bytes: 0, written: Duration::ZERO, recent }
     }
 
     /// Whether no more may be taken from the queue before the next entry is written.
@@ -37,18 +62,18 @@ impl Gathering {
     /// How long the gathered requests still wait for others.
     pub(super) fn wait(&self, now: Duration, is_idle: bool) -> Duration {
         let interval = self.pace.interval;
-        let since = now.saturating_sub(self.written);
-        let quiet = is_idle
-            && (self.recent_bytes < QUIET_BYTES || now.saturating_sub(self.counted_since) >= 2 * interval);
-        if quiet || self.is_full() { Duration::ZERO } else { interval.saturating_sub(since) }
+        if interval.is_zero() || self.is_full() || is_idle && self.recent.are_few(now, interval) {
+            return Duration::ZERO;
+        }
+        interval.saturating_sub(now.saturating_sub(self.written))
     }
 
     /// What was gathered is written.
     pub(super) fn written(&mut self, now: Duration) {
-        if now.saturating_sub(self.counted_since) >= self.pace.interval {
-            (self.counted_since, self.recent_bytes) = (now, 0);
+        let bytes = std::mem::take(&mut self.bytes);
+        if !self.pace.interval.is_zero() {
+            self.recent.add(bytes, now, self.pace.interval);
         }
-        self.recent_bytes += std::mem::take(&mut self.bytes);
         self.written = now;
     }
 }
@@ -63,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_local_journal_waits_for_nobody() {
-        let mut gathering = Gathering::new(Pace::LOCAL);
+        let mut gathering = Gathering::new(Pace::LOCAL, RecentWrites::default());
         for bytes in [1, 10 << 20] {
             gathering.add(bytes);
             assert_eq!(gathering.wait(ms(5), false), ms(0));
@@ -73,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_lone_writer_does_not_wait() {
-        let mut gathering = Gathering::new(Pace::OBJECT);
+        let mut gathering = Gathering::new(Pace::OBJECT, RecentWrites::default());
         for now in (1000..5000).step_by(60) {
             gathering.add(16 << 10);
             assert_eq!(gathering.wait(ms(now), true), ms(0));
@@ -88,8 +113,24 @@ mod tests {
     }
 
     #[test]
+    fn shards_gather_when_their_broker_is_under_load() {
+        let recent = RecentWrites::default();
+        let mut shards = [(); 3].map(|()| Gathering::new(Pace::OBJECT, recent.clone()));
+        let mut local = Gathering::new(Pace::LOCAL, recent);
+        local.add(10 << 20);
+        local.written(ms(1000));
+        let waits = [0, 1, 2].map(|shard| {
+            shards[shard].add(400 << 10);
+            shards[shard].written(ms(1000));
+            shards[0].wait(ms(1060), true)
+        });
+        assert_eq!(waits, [ms(0), ms(0), ms(190)]);
+        assert_eq!(local.wait(ms(1060), true), ms(0));
+    }
+
+    #[test]
     fn under_load_requests_gather() {
-        let mut gathering = Gathering::new(Pace::OBJECT);
+        let mut gathering = Gathering::new(Pace::OBJECT, RecentWrites::default());
         gathering.add(3 << 20);
         gathering.written(ms(1000));
         gathering.add(1 << 20);

@@ -143,6 +143,7 @@ impl Broker {
                 epoch_above: Epoch(0),
                 only_at: None,
                 ends_when_replaced: false,
+                recent_writes: klamm_shard::RecentWrites::default(),
             };
             let shard = Shard::start(env.clone(), shard_store, config, view);
             served.push(Served { shard, partitions });

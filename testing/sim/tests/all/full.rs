@@ -66,6 +66,7 @@ async fn serve() -> Served {
         epoch_above: Epoch(0),
         only_at: None,
         ends_when_replaced: false,
+        recent_writes: klamm_shard::RecentWrites::default(),
     };
     let shard: PartitionShard = Shard::start(env, store.clone(), config, view);
     let epoch = shard.ready().await.unwrap();
