@@ -156,6 +156,13 @@ impl Client {
         Read::read_all(&path)
     }
 
+    /// [`Client::consume`] from the start, as a consumer in `rack`. Only [`Tool::Confluent`] knows racks.
+    pub fn consume_in_rack(&mut self, topic: &str, rack: &str, count: usize) -> Vec<Read> {
+        let path = self.dir.file("consumed");
+        self.tell(json!({"do": "consume", "topic": topic, "rack": rack, "count": count, "records": path}));
+        Read::read_all(&path)
+    }
+
     /// The offset at `at`: `"earliest"`, `"latest"` or a timestamp in ms.
     pub fn offset_at(&mut self, topic: &str, at: impl Into<Value>) -> i64 {
         let answer = self.tell(json!({"do": "offsets", "topic": topic, "at": at.into()}));

@@ -86,9 +86,11 @@ class Client(groups.Groups):
         if end != "leave":
             {"commit": producer.commit_transaction, "abort": producer.abort_transaction}[end](driver.WAIT_S)
 
-    def consume(self, topic, count, records, partition=0, start="earliest", committed=False):
+    def consume(self, topic, count, records, partition=0, start="earliest", committed=False, rack=""):
         isolation = "read_committed" if committed else "read_uncommitted"
-        consumer = self.consumer(**{"fetch.message.max.bytes": 256 * 1024, "isolation.level": isolation})
+        consumer = self.consumer(
+            **{"fetch.message.max.bytes": 256 * 1024, "isolation.level": isolation, "client.rack": rack}
+        )
         try:
             consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING if start == "earliest" else start)])
             got = []
@@ -99,6 +101,7 @@ class Client(groups.Groups):
                         raise KafkaException(message.error())
                     headers = message.headers() or []
                     got.append((message.offset(), message.timestamp()[1], message.key(), message.value(), headers))
+                    deadline = time.monotonic() + driver.WAIT_S
             driver.write_records(records, got)
             return {"count": len(got)}
         finally:

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use klamm_conformance::{Client, Raw, Record, Server, Tool, batch, not_run, records, to_fetch};
+use klamm_conformance::{Client, Raw, Read, Record, Server, Tool, batch, not_run, records, to_fetch};
 use klamm_protocol::create_acls::AclCreation;
 use klamm_protocol::create_topics::{CreatableTopic, CreatableTopicConfig};
 use klamm_protocol::fetch::PartitionData;
@@ -261,8 +261,12 @@ fn consumers_outlive(victim: Victim, mut cluster: Cluster) {
         |from: u64| (from..TOTAL).map(|number| format!("{number}\n")).collect::<String>().into_bytes();
     thread::scope(|scope| {
         let librdkafka = scope.spawn(|| {
-            let options = ["-C", "-q", "-E", "-o", "beginning", "-c", &total, "-X", &rack];
-            Tool::Kcat.run(&[&kcat[..], &options[..]].concat(), vec![])
+            // Not kcat: librdkafka 2.0 stays with a dead preferred replica until its lease of five minutes ends.
+            let mut consumer = Client::start(Tool::Confluent, &survivor);
+            let read =
+                consumer.consume_in_rack(TOPIC, RACKS[follower], usize::try_from(TOTAL).expect("it fits"));
+            let line = |read: Read| [read.record.value.expect("a value"), b"\n".to_vec()].concat();
+            read.into_iter().flat_map(line).collect::<Vec<_>>()
         });
         let java = scope.spawn(|| {
             let source = ["--bootstrap-server", &survivor, "--topic", TOPIC, "--partition", "0"];
@@ -286,7 +290,7 @@ fn consumers_outlive(victim: Victim, mut cluster: Cluster) {
         cluster.brokers[victim].kill9();
         let options = ["-P", "-E", "-X", "enable.idempotence=true"];
         Tool::Kcat.run(&[&kcat[..], &options[..]].concat(), lines(written));
-        assert!(librdkafka.join().expect("kcat ends") == lines(0), "librdkafka read other records");
+        assert!(librdkafka.join().expect("librdkafka ends") == lines(0), "librdkafka read other records");
         assert!(java.join().expect("Java ends") == lines(0), "Java read other records");
     });
 }
