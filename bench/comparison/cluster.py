@@ -1,5 +1,6 @@
 """A running cluster of one subject, and what its brokers use together."""
 
+import math
 import shutil
 import sys
 import time
@@ -25,6 +26,8 @@ class Cluster:
     data: Path
     launched_at: float
     start_s: float = 0
+    # When the last topic was deleted, by the monotonic clock.
+    deleted_at: float = -math.inf
 
     def check(self) -> None:
         for server in (*self.helpers, *self.brokers):

@@ -9,6 +9,8 @@ SAMPLE_S = 0.25
 # A sample is quiet below this share of a core for each broker.
 QUIET_CORES = 0.1
 SETTLE_S_MAX = 10
+# Brokers are quiet for a while before they remove a deleted topic's files: Kafka for 1 s, Klamm's replicas for up to 2 s.
+AFTER_DELETE_S = 2.0
 
 
 @dataclass(frozen=True)
@@ -36,10 +38,11 @@ def settle(cluster: Cluster, quiet_s: float) -> Settled:
 
 
 class Meter:
-    """Starts once the brokers are quiet. `warnings` gets a line if they never are."""
+    """Starts once the brokers are quiet after the last deletion of a topic. `warnings` gets a line if they never are."""
 
     def __init__(self, cluster: Cluster, warnings: list[str]) -> None:
         self.cluster, self.warnings = cluster, warnings
+        time.sleep(max(0, cluster.deleted_at + AFTER_DELETE_S - time.monotonic()))
         self.idle_cores = self.settle(0.5).idle_cores
         self.started_at, self.start_cpu_s = time.monotonic(), cluster.cpu_s()
 

@@ -17,8 +17,8 @@ from .topic import Loads, Topic, new_topic
 QUIET_AFTER_PRODUCE_S = 2.25
 QUIET_AFTER_READ_S = 0.5
 # One pass over a small topic takes too little CPU time to measure.
-READ_PASSES_MAX = 3
-READ_BYTES_MIN = 500e6
+READ_PASSES_MAX = 5
+READ_BYTES_MIN = 1500e6
 
 
 def no_profile(_phase: str) -> AbstractContextManager[None]:
@@ -51,7 +51,7 @@ class Context:
 def measure_produce(context: Context, topic: Topic) -> None:
     cluster, workload, figures = context.cluster, context.workload, context.result.figures
     meter = context.meter()
-    written, stored, sent = cluster.written_bytes(), cluster.stored_bytes(), usage.loopback_bytes()
+    written, stored, sent = cluster.written_bytes(), usage.Inventory.take(cluster.data), usage.loopback_bytes()
     with context.profile("produce"):
         produced = topic.produce()
         figures[Metric.MEMORY] = cluster.resident_bytes() / 1e6
@@ -61,7 +61,7 @@ def measure_produce(context: Context, topic: Topic) -> None:
     figures[Metric.PRODUCE_RATE] = produced["timed_bytes"] / 1e6 / produced["seconds"]
     figures[Metric.PRODUCER_LOAD] = 100 * produced["cpu_s"] / produced["seconds"]
     figures[Metric.DISK_WRITTEN] = (cluster.written_bytes() - written) / workload.brokers / size
-    figures[Metric.DISK_STORED] = (cluster.stored_bytes() - stored) / workload.brokers / size
+    figures[Metric.DISK_STORED] = stored.added_bytes() / workload.brokers / size
     if Metric.PEER_BYTES in context.wanted:
         # The client's bytes cross the loopback device once, and those through the proxy twice.
         figures[Metric.PEER_BYTES] = ((usage.loopback_bytes() - sent) / size - 1) / (1 if workload.delay_ms is None else 2)

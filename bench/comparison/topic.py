@@ -97,3 +97,4 @@ def new_topic(cluster: Cluster, loads: Loads, workload: Workload) -> Iterator[To
             loads.admin.call({"operation": "delete", **topic.job})
         raise
     loads.admin.call({"operation": "delete", **topic.job})
+    cluster.deleted_at = time.monotonic()

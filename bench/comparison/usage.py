@@ -1,9 +1,11 @@
 """What processes use of the machine, as Linux accounts for it."""
 
+import errno
 import os
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 CPUCLOCK_SCHED = 2
@@ -41,6 +43,47 @@ def stored_bytes(folder: Path) -> int:
             status = path.stat()
             blocks[status.st_ino] = status.st_blocks
     return sum(blocks.values()) * 512
+
+
+def data_bytes(path: Path) -> int:
+    """The blocks of a file that hold data. Holes, and space that is reserved but was never written, do not count."""
+    with path.open("rb", buffering=0) as file:
+        block, total, end = os.fstatvfs(file.fileno()).f_frsize, 0, 0
+        try:
+            while True:
+                start = os.lseek(file.fileno(), end, os.SEEK_DATA)
+                end = os.lseek(file.fileno(), start, os.SEEK_HOLE)
+                total += -(-(end - start) // block) * block
+        except OSError as error:
+            if error.errno != errno.ENXIO:  # no more data
+                raise
+    return total
+
+
+@dataclass(frozen=True)
+class Inventory:
+    """The data in each file of a folder at one time."""
+
+    folder: Path
+    taken_ns: int
+    sizes: dict[Path, int]
+
+    @classmethod
+    def take(cls, folder: Path) -> "Inventory":
+        taken_ns, sizes = time.time_ns(), {}
+        for path in files(folder):
+            with suppress(FileNotFoundError):
+                sizes[path] = data_bytes(path)
+        return cls(folder, taken_ns, sizes)
+
+    def added_bytes(self) -> int:
+        """What files have gained since. Files that were deleted, or only renamed, do not count: they belong to earlier topics."""
+        added = 0
+        for path in files(self.folder):
+            with suppress(FileNotFoundError):
+                if path in self.sizes or path.stat().st_mtime_ns >= self.taken_ns:
+                    added += max(0, data_bytes(path) - self.sizes.get(path, 0))
+        return added
 
 
 def evict(folder: Path, sync: bool) -> None:
