@@ -3,15 +3,18 @@
 
 use std::{
     io,
+    pin::pin,
     sync::{Arc, atomic::Ordering},
 };
 
 use klamm_env::Blocks;
 use klamm_model::{Bug, Slot, planted};
 use klamm_store::Written;
+use tokio::time::sleep;
 
 use crate::{
     error::is_full,
+    load::{Load, WINDOW},
     shared::Shared,
     staged::{self, Staged},
 };
@@ -19,12 +22,27 @@ use crate::{
 /// Runs until an error or until it is aborted.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut end = None;
+    let mut load = Load::default();
+    let mut window = pin!(sleep(WINDOW));
     loop {
-        shared.dirty.notified().await;
+        // A window does not end while entries wait, so a saturated disk counts as loaded however slow it is.
+        tokio::select! {
+            biased;
+            () = window.as_mut(), if load.is_measuring() => {
+                load.end_window();
+                window.set(sleep(WINDOW));
+                continue;
+            }
+            () = shared.dirty.notified() => {}
+        }
         loop {
             let next = shared.writer.lock().staged.pop_front();
             let Some(mut staged) = next else { break };
-            match flush(&shared, &mut end, &mut staged).await {
+            if !load.is_measuring() {
+                window.set(sleep(WINDOW));
+            }
+            load.record(staged.bytes);
+            match flush(&shared, &mut end, &mut staged, &load).await {
                 Ok(()) => release(&shared, staged.ticket),
                 Err(error) if is_full(&error) && shared.take_back(&staged, &error) => {}
                 Err(error) => {
@@ -38,13 +56,19 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 }
 
 /// Writes and syncs. `end`: the end of the file that was written last.
-async fn flush(shared: &Shared, end: &mut Option<(Slot, Blocks)>, staged: &mut Staged) -> io::Result<()> {
+async fn flush(
+    shared: &Shared,
+    end: &mut Option<(Slot, Blocks)>,
+    staged: &mut Staged,
+    load: &Load,
+) -> io::Result<()> {
     let mut blocks = match end.take() {
         Some((first, blocks)) if first == staged.first => blocks,
         _ => staged::blocks(shared.gate.clone(), &shared.handle_of(staged.first)?, staged.position).await?,
     };
     assert_eq!(blocks.end(), staged.position, "entries lie back to back");
-    blocks.reserved(staged.allocated);
+    // Zeros are written ahead only into the space that is reported here.
+    blocks.reserved(if load.is_heavy() { staged.end() } else { staged.allocated });
     let pieces = std::mem::take(&mut staged.pieces);
     // Those who only wait for the write are told before the sync; where there are none, both are one call.
     let at_once = !planted(Bug::SkipSync) && !staged.written.iter().any(Written::is_wanted);

@@ -5,6 +5,7 @@
 //! Code map: [`DataFolder`] is a broker's folder with its lock and its format; [`FileStore`] is a shard's folder.
 //! `format/` has the formats on disk, one file each. `open` and `scan` find what a folder holds. `placing` takes puts
 //! and stages them in the `writer`. `flush` writes what is `staged` and makes it durable, many entries with one `fdatasync`.
+//! `load` tells it when to write no zeros ahead.
 //! `preallocation` keeps as much space ahead of the writer as `ahead` says. `catalog` and `keys` are the index in
 //! memory, which can be rebuilt. `driver`, `segments` and `snapshots` implement the three traits of `klamm-store`.
 //! `merge` writes what is needed of several segments into one. `read` fetches bytes, in the ranges that `coalesce` plans. [`offline`] reads and
@@ -26,6 +27,7 @@ mod flush;
 mod folder;
 mod format;
 mod keys;
+mod load;
 mod look;
 mod merge;
 pub mod offline;

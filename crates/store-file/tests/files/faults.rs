@@ -19,7 +19,7 @@ use bytes::Bytes;
 use klamm_env::{Disk, File, FolderLock, OpenMode, OsDisk};
 use klamm_model::Slot;
 use klamm_store::{Driver, Name, PutError, Segments, Written};
-use klamm_store_file::{FileStore, Opened};
+use klamm_store_file::{FileStore, Opened, Options};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -47,6 +47,7 @@ pub(crate) struct Faults {
     /// Syncs wait for permits.
     held: Mutex<Option<Arc<Semaphore>>>,
     syncs: AtomicU64,
+    written_bytes: AtomicU64,
     /// Files without a name that were made ready, the first one too.
     spares: AtomicU64,
 }
@@ -116,6 +117,8 @@ impl File for FaultyFile {
             self.0.write_at(position, &mut [IoSlice::new(&some)])?;
             return Err(io::ErrorKind::StorageFull.into());
         }
+        let bytes: usize = slices.iter().map(|slice| slice.len()).sum();
+        self.1.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.0.write_at(position, slices)
     }
     async fn read_at(&self, position: u64, bytes: usize) -> io::Result<Bytes> {
@@ -207,6 +210,29 @@ pub(crate) async fn spare(faults: &Faults) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     panic!("the next file is not made");
+}
+
+#[tokio::test(start_paused = true)]
+async fn zeros_are_written_ahead_under_light_load_only() {
+    let (temp, faults) = (Temp::fast(), Arc::new(Faults::default()));
+    let disk = Arc::new(FaultyDisk(OsDisk::default(), Arc::clone(&faults)));
+    let opened = FileStore::open(disk, temp.path(), SHARD, Options::default(), no_fatal()).await.unwrap();
+    let payload = vec![7; 16 << 10];
+    let mut percents = Vec::new();
+    // The second and the fourth run show the steady state.
+    for (run, pause_ms) in (0..).zip([1, 1, 100, 100]) {
+        for slot in run * 100..(run + 1) * 100 {
+            put(&opened.files, &entry(1, slot, &payload)).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        }
+        percents.push(faults.written_bytes.swap(0, Ordering::Relaxed) / payload.len() as u64);
+    }
+    assert!(percents[1] < 130, "only the last block is written again: {percents:?}");
+    assert!(percents[3] > 180, "zeros come first: {percents:?}");
+    opened.files.close().await;
+    let opened = temp.try_open(Options::default()).await.unwrap();
+    assert_eq!((keys(&opened.files).await.len(), opened.report.gaps.len()), (400, 0));
+    opened.files.close().await;
 }
 
 #[tokio::test]
