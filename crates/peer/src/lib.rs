@@ -14,6 +14,7 @@ mod limits;
 mod line;
 mod member;
 mod peers;
+pub mod phase;
 mod room;
 mod secret;
 mod server;

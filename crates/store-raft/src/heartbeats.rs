@@ -8,12 +8,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use klamm_peer::phase;
 use openraft::{Instant as _, async_runtime::WatchReceiver as _};
 use tokio::time::sleep;
 
 use crate::{group::Group, node::Node, timing::ELECTION_MS};
 
-const PERIOD_MS: u64 = 400;
+const PERIOD_MS: u64 = phase::PERIOD.as_millis() as u64;
 /// After a longer time without contact, a replica ticks.
 const SILENCE_MAX_MS: u64 = 600;
 /// The longest round trip between brokers.
@@ -28,7 +29,7 @@ impl Node {
     /// Runs the shared timer for as long as the node lives.
     pub(crate) async fn send_heartbeats(self: Arc<Self>) {
         loop {
-            sleep(Duration::from_millis(PERIOD_MS)).await;
+            sleep(phase::until_next(&*self.env.clock)).await;
             for group in self.started() {
                 group.raft.runtime_config().tick(!group.is_in_contact());
                 // Also out of contact: the lease is about to expire then, and the first tick comes later.

@@ -10,6 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use klamm_peer::phase;
 use tokio::time::sleep;
 
 use crate::{
@@ -29,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const REFUSED_PAUSE: Duration = Duration::from_secs(2);
 /// How long a broker keeps its promise to join one cluster and no other. Whoever founds it takes at most half of that.
 const PROMISED: Duration = Duration::from_secs(10);
-/// Between two greetings of a member.
+/// The longest time between two greetings of a member.
 const GREET: Duration = Duration::from_secs(5);
 /// What it sees then is saved each so many times.
 const SAVED_EACH: u32 = 6;
@@ -261,7 +262,7 @@ impl Node {
             }
             (self.settings.ended)(why);
         }
-        GREET
+        phase::until_last_within(&*self.env.clock, GREET).unwrap_or(GREET)
     }
 
     /// Lets a disk go: others get its replicas. One that has left stays away.

@@ -7,6 +7,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use klamm_peer::phase;
 use openraft::{ChangeMembers, async_runtime::WatchReceiver as _};
 use tokio::time::{sleep, timeout};
 
@@ -19,14 +20,12 @@ use crate::{
     router::RemoteGroup,
 };
 
-/// Between two passes.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A change that takes longer is tried again in the next pass.
 const CHANGE_MAX: Duration = Duration::from_secs(5);
 /// A replica has caught up if it lacks fewer entries.
 const LAG_MAX: u64 = 100;
-/// So many checks in a row must find a replica removed from its group before it is deleted.
-const REMOVED_CHECKS_MAX: u32 = 6;
+/// So many checks in a row must find a replica removed from its group before it is deleted: about three seconds.
+const REMOVED_CHECKS_MAX: u32 = 8;
 
 impl Node {
     /// Reconciles the membership of this broker's groups for as long as the node lives.
@@ -44,7 +43,7 @@ impl Node {
             self.update_own_info(&cluster).await;
             let groups = self.started();
             join_all(groups.iter().map(|group| self.reconcile_group(group, &cluster))).await;
-            sleep(CHECK_INTERVAL).await;
+            sleep(phase::until_next(&*self.env.clock)).await;
         }
     }
 
