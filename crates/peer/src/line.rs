@@ -21,11 +21,12 @@ use crate::{
     Limits, Member, PeerAddress,
     frame::{Answer, Outcome, Request, request_head},
     handshake::{VERSIONS, introduce},
+    phase,
     room::{Place, Room},
     stream::{FrameReader, FrameWriter},
 };
 
-/// The shortest time between two checks for calls that should have been answered.
+/// The shortest time between two checks for calls that should have been answered, unless the second is in the shared phase.
 const CHECK_MIN: Duration = Duration::from_millis(250);
 /// The pause after a connection that gave no answer, doubled with each that follows.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -222,7 +223,7 @@ async fn receive(
             if now >= silent_from {
                 return format!("it was silent for {silence_max:?} with a response pending");
             }
-            check.set(sleep((silent_from - now).max(CHECK_MIN)));
+            check.set(sleep(until_check(clock, silent_from - now)));
             continue;
         };
         let answer = frame.and_then(|frame| Answer::decode(frame).map_err(|error| error.to_string()));
@@ -238,6 +239,12 @@ async fn receive(
         // Nobody may wait any more.
         let _ = call.answer.send(answer.outcome);
     }
+}
+
+/// The time until the next check of a connection that counts as silent after `left`. An early check in the shared phase costs no
+/// wake-up. It leaves [`CHECK_MIN`], so that the check after it is on time.
+fn until_check(clock: &dyn Clock, left: Duration) -> Duration {
+    phase::until_last_within(clock, left.saturating_sub(CHECK_MIN)).unwrap_or(left.max(CHECK_MIN))
 }
 
 /// The earliest time at which a call should have been answered (a server answers late ones too), while nothing came for
