@@ -10,6 +10,7 @@ use klamm_cluster::{
 };
 use klamm_env::{LogLimit, watch};
 use klamm_model::{BrokerId, Epoch, Replica, ShardId};
+use klamm_peer::phase;
 use klamm_shard::{Ack, Shard};
 use parking_lot::Mutex;
 use tokio::{
@@ -24,7 +25,7 @@ use crate::{
     },
     common::Common,
     fenced::{ABSENT, Fenced},
-    timing::{PERIOD, SUSPECT, TICK, Urgency, until_check, until_phase},
+    timing::{PERIOD, SUSPECT, TICK, Urgency, until_check},
 };
 
 /// A broker that is silent for this time is fenced; after [`SUSPECT`] already, if nobody listens any more where it did.
@@ -123,12 +124,13 @@ impl Controller {
             return;
         }
         let last = common.env.clock.monotonic();
+        let next_phase = last + phase::until_next(&*common.env.clock);
         let mut has_changed = false;
         loop {
             // Created first, so that no heartbeat is missed: each one may move the deadline.
             let heartbeat = self.heartbeats.notified();
             let now = common.env.clock.monotonic();
-            let wait = until_check(last, now, self.urgency(common, now, has_changed));
+            let wait = until_check(last, next_phase, now, self.urgency(common, now, has_changed));
             if wait.is_zero() {
                 return;
             }
@@ -436,7 +438,7 @@ impl Controller {
         let held = self.held.lock().get(&from).copied().unwrap_or_default();
         let round_trip = heartbeat.silence.saturating_sub(held);
         // All responses share the phase of the controller's checks.
-        let hold = PERIOD.saturating_sub(round_trip).min(until_phase(common.env.clock.monotonic()));
+        let hold = PERIOD.saturating_sub(round_trip).min(phase::until_next(&*common.env.clock));
         let _ = timeout(hold, news).await;
         self.held.lock().insert(from, common.env.clock.monotonic().saturating_sub(now));
         Heard::State(self.cluster.durable())

@@ -16,7 +16,7 @@ use crate::{
     joining::{backoff, lead},
 };
 
-/// How long a heartbeat may take: it is answered after half a second at the latest.
+/// How long a heartbeat may take: it is answered within half a second.
 const HEARTBEAT_MAX: Duration = Duration::from_millis(1500);
 /// After this time without an answer, what this broker serves may be another's.
 const CUT_OFF: Duration = Duration::from_secs(2);

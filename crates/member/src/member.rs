@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use klamm_broker::{Broker, KINDS_FROM, Others};
 use klamm_cluster::{Cluster, Command, Standing};
 use klamm_model::{BrokerId, ShardId, StorageClass};
-use klamm_peer::{PeerError, PeerHandler, PeerServer, Peers};
+use klamm_peer::{PeerError, PeerHandler, PeerServer, Peers, phase};
 use klamm_shard::{Follower, Shard, ShardState};
 use klamm_store::Replication;
 use parking_lot::Mutex;
@@ -35,7 +35,6 @@ use crate::{
     follower,
     host::{Host, HostError},
     joining::Role,
-    timing::until_phase,
 };
 
 /// Between two looks at the shards while some are loading, and at most while none is.
@@ -69,7 +68,7 @@ impl State {
     /// Waits for at most [`LOOK`], until heartbeats wake this broker anyway.
     async fn next_period(&self) {
         if self.controller().is_some() {
-            sleep(until_phase(self.common.env.clock.monotonic())).await;
+            sleep(phase::until_next(&*self.common.env.clock)).await;
         } else {
             let _ = timeout(LOOK, self.common.idle_heartbeat.notified()).await;
         }

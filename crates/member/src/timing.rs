@@ -1,14 +1,14 @@
 //! When the controller wakes (`docs/adr/0028`). Pure.
 //!
-//! Wake-ups are most of what an idle broker costs. So the controller's periodic work shares one phase: the multiples of [`PERIOD`] on
-//! its monotonic clock.
+//! Wake-ups are most of what an idle broker costs. So the controller's periodic work shares the phase of all brokers:
+//! see [`klamm_peer::phase`].
 //!
 //! Invariant: checks are at least [`TICK`] apart, and whatever is urgent is checked within one `TICK`.
 
 use std::time::Duration;
 
 /// The interval of heartbeats without news, their round trip included. A healthy broker seems silent for up to two of them.
-pub(crate) const PERIOD: Duration = Duration::from_millis(480);
+pub(crate) const PERIOD: Duration = klamm_peer::phase::PERIOD;
 /// The controller acts on no silence, and on no wait for a store, that is shorter.
 pub(crate) const SUSPECT: Duration = Duration::from_secs(1);
 /// Between two checks while something is urgent.
@@ -25,17 +25,13 @@ pub(crate) struct Urgency {
     pub(crate) is_unsettled: bool,
 }
 
-/// The time until the next multiple of [`PERIOD`]; never zero.
-pub(crate) fn until_phase(now: Duration) -> Duration {
-    PERIOD - Duration::from_nanos((now.as_nanos() % PERIOD.as_nanos()) as u64)
-}
-
-/// The time until the controller's next check, if the last one ended at `last`. Zero if it is due.
-pub(crate) fn until_check(last: Duration, now: Duration, urgency: Urgency) -> Duration {
+/// The time until the controller's next check, if the last one ended at `last`, and the first phase after that is at `phase`. Zero if
+/// it is due.
+pub(crate) fn until_check(last: Duration, phase: Duration, now: Duration, urgency: Urgency) -> Duration {
     let needed = if urgency.is_unsettled || urgency.store_wait > SUSPECT {
         now
     } else {
-        (last + until_phase(last)).min(now + SUSPECT.saturating_sub(urgency.silence))
+        phase.min(now + SUSPECT.saturating_sub(urgency.silence))
     };
     needed.max(last + TICK).saturating_sub(now)
 }
@@ -49,24 +45,17 @@ mod tests {
     }
 
     #[test]
-    fn phase_is_within_one_period() {
-        for (now, wait) in [(0, 480), (1, 479), (479, 1), (480, 480), (4803, 477)] {
-            assert_eq!(until_phase(ms(now)), ms(wait), "at {now} ms");
-        }
-    }
-
-    #[test]
     fn controller_ticks_only_while_urgent() {
-        // The case; last check, now, silence, store wait; unsettled; the expected wait.
+        // The case; last check, now, silence, store wait; unsettled; the expected wait. The phase is at 5200 ms.
         let cases = [
-            ("idle: the shared phase", [4800, 4802, 480, 0], false, 478),
-            ("the phase has come", [4800, 5281, 960, 0], false, 0),
-            ("the phase is too close", [5260, 5260, 400, 0], false, 100),
+            ("idle: the shared phase", [4800, 4802, 400, 0], false, 398),
+            ("the phase has come", [4800, 5201, 800, 0], false, 0),
+            ("the phase is too close", [5180, 5180, 400, 0], false, 100),
             ("suspect before the phase", [4800, 4800, 700, 0], false, 300),
             ("suspect within a tick", [4800, 4800, 960, 0], false, 100),
             ("suspect", [4800, 4830, 2000, 0], false, 70),
             ("a heartbeat reports a long silence", [4800, 5000, 1200, 0], false, 0),
-            ("an ordinary write", [4800, 4802, 480, 250], false, 478),
+            ("an ordinary write", [4800, 4802, 400, 250], false, 398),
             ("a store hangs", [4800, 4802, 480, 1001], false, 98),
             ("a change just after a check", [4800, 4810, 480, 0], true, 90),
             ("a change later", [4800, 5000, 680, 0], true, 0),
@@ -74,7 +63,7 @@ mod tests {
         for (case, times, is_unsettled, wait) in cases {
             let [last, now, silence, store_wait] = times.map(ms);
             let urgency = Urgency { silence, store_wait, is_unsettled };
-            assert_eq!(until_check(last, now, urgency), ms(wait), "{case}");
+            assert_eq!(until_check(last, ms(5200), now, urgency), ms(wait), "{case}");
         }
     }
 }
