@@ -4,18 +4,42 @@ mod carrier;
 mod founding;
 mod storage;
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{fmt::Display, path::Path, sync::Arc, time::Duration};
 
 use klamm_env::{Disk, Env, Listener, OsDisk};
 use klamm_model::{Epoch, FormatLevel, ShardId};
 use klamm_store::{Backend, Claim, Journal, Nonce, acquire};
 use klamm_store_file::{FileStore, Opened, Options};
 use klamm_store_raft::{LOG_SHARD, Settings, open};
-use klamm_testing::TempDir;
+use klamm_testing::{TempDir, servers::free_port};
 use parking_lot::Mutex;
 
 /// A file is small, so that the log is tidied.
 const FILE_BYTES: u64 = 1 << 20;
+
+const DEADLINE: Duration = Duration::from_secs(120);
+
+/// The port stays free while its broker is stopped. One that the system chose could go to another test.
+async fn listen() -> Box<dyn Listener> {
+    let address = format!("127.0.0.1:{}", free_port());
+    Env::os().net.listen(&address).await.expect("a port is free")
+}
+
+/// Repeats an idempotent call, as a broker does: a stall and an election may outlast the call's own deadline.
+async fn retried<T, E: Display, F: Future<Output = Result<T, E>>>(call: impl Fn() -> F) -> T {
+    let mut last = String::new();
+    let succeeded = async {
+        loop {
+            match call().await {
+                Ok(result) => return result,
+                Err(error) => last = error.to_string(),
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let result = tokio::time::timeout(DEADLINE, succeeded).await;
+    result.unwrap_or_else(|_| panic!("the call does not succeed: {last}"))
+}
 
 async fn log(folder: &Path) -> Opened {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk::default());
@@ -45,7 +69,7 @@ impl Three {
         let folders = [(); 3].map(|()| TempDir::fast());
         let (mut addresses, mut listeners) = (Vec::new(), Vec::new());
         for _ in 0..3 {
-            let listener = Env::os().net.listen("127.0.0.1:0").await.expect("a port is free");
+            let listener = listen().await;
             addresses.push(listener.local_address().expect("it has an address").to_string());
             listeners.push(listener);
         }
@@ -100,7 +124,7 @@ impl Three {
         }
         let mut listeners = Vec::new();
         for address in &mut self.addresses {
-            let listener = Env::os().net.listen("127.0.0.1:0").await.expect("a port is free");
+            let listener = listen().await;
             *address = listener.local_address().expect("it has an address").to_string();
             listeners.push(listener);
         }
@@ -153,7 +177,9 @@ async fn a_replica_whose_raft_has_failed_ends_its_broker() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_group_replaces_a_dead_leader() {
     let mut three = Three::new().await;
-    three.backend(0).blobs().put("shard-0000/a", vec!["before".into()]).await.expect("it is written");
+    let blobs = three.backend(0).blobs();
+    retried(|| blobs.put("shard-0000/a", vec!["before".into()])).await;
+    drop(blobs);
     // Idle for long enough that the followers do not tick.
     tokio::time::sleep(Duration::from_secs(1)).await;
     let leads = |number: &usize| {
@@ -168,12 +194,12 @@ async fn an_idle_group_replaces_a_dead_leader() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let leader = tokio::time::timeout(Duration::from_secs(30), find).await.expect("there is a leader");
+    let leader = tokio::time::timeout(DEADLINE, find).await.expect("there is a leader");
     // It is not closed, so it transfers nothing.
     let Broker { backend, files, .. } = three.brokers[leader].take().expect("it runs");
     drop(backend);
     files.close().await;
     let blobs = three.backend((leader + 1) % 3).blobs();
-    blobs.put("shard-0000/b", vec!["after".into()]).await.expect("another replica leads");
-    assert_eq!(blobs.get("shard-0000/a").await.expect("it is read").as_deref(), Some(&b"before"[..]));
+    retried(|| blobs.put("shard-0000/b", vec!["after".into()])).await;
+    assert_eq!(retried(|| blobs.get("shard-0000/a")).await.as_deref(), Some(&b"before"[..]));
 }

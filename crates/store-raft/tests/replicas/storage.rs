@@ -5,12 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use klamm_env::{Env, OpenMode};
 use klamm_model::{Epoch, ShardId, Slot};
-use klamm_store::{Key, Name, Written, flatten};
+use klamm_store::{Driver, Key, Name, Written, flatten};
 use tokio::time::{sleep, timeout};
 
-use super::Three;
+use super::{DEADLINE, Three, retried};
 
-const DEADLINE: Duration = Duration::from_secs(120);
 const BLOB_BYTES: usize = 256 << 10;
 
 impl Three {
@@ -41,11 +40,23 @@ impl Three {
     /// Puts a blob, and waits until it is on the disks of all brokers that run. So their logs grow alike.
     async fn put_everywhere(&self, number: u8) {
         let (name, value) = (format!("shard-0001/{number}"), Bytes::from(vec![number; BLOB_BYTES]));
-        self.backend(0).blobs().put(&name, vec![value.clone()]).await.expect("it is written");
+        let blobs = self.backend(0).blobs();
+        retried(|| blobs.put(&name, vec![value.clone()])).await;
         for broker in self.brokers.iter().flatten() {
-            assert!(broker.backend.blobs().get(&name).await.expect("it is read") == Some(value.clone()));
+            let blobs = broker.backend.blobs();
+            assert!(retried(|| blobs.get(&name)).await == Some(value.clone()));
         }
     }
+}
+
+/// Puts a journal entry, and returns the buffer by which the driver knows it. The first put moves the group's leadership to this broker.
+/// A put that meets a change of leader is proposed again, and may find its own entry; then it is read back.
+async fn put_entry(driver: &dyn Driver, name: Name, entry: Bytes) -> Result<Bytes, String> {
+    let Err(error) = driver.put(name, vec![entry.clone()], Written::ignore()).await else { return Ok(entry) };
+    let found = driver.get(name).await.map_err(|why| why.to_string())?;
+    let found = flatten(found.ok_or_else(|| error.to_string())?);
+    assert!(found == entry, "{name:?} has other bytes");
+    Ok(found)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,7 +73,8 @@ async fn a_follower_that_was_briefly_away_catches_up_from_the_log() {
     three.wait_for_trim(1).await;
     three.restart(2).await;
     three.put_everywhere(24).await;
-    let missed = three.backend(2).blobs().get("shard-0001/14").await.expect("it is read");
+    let blobs = three.backend(2).blobs();
+    let missed = retried(|| blobs.get("shard-0001/14")).await;
     assert!(missed == Some(Bytes::from(vec![14; BLOB_BYTES])));
     assert!(three.value_file_bytes(2).await < BLOB_BYTES as u64, "no value was copied for a snapshot");
 }
@@ -79,9 +91,8 @@ async fn a_sealed_segment_is_not_written_again_and_survives_a_restart() {
         let name = Name::Entry(Key { epoch: Epoch(1), slot: Slot(slot) });
         let entry: Bytes =
             (0..BATCHES_AN_ENTRY * BATCH_BYTES).map(|at| (at % 251) as u8 ^ slot as u8).collect();
-        driver.put(name, vec![entry.clone()], Written::ignore()).await.expect("it is written");
+        entries.push(retried(|| put_entry(&*driver, name, entry.clone())).await);
         names.push(name);
-        entries.push(entry);
     }
     // Each entry has one batch of each partition.
     let mut batches = Vec::new();
@@ -89,9 +100,10 @@ async fn a_sealed_segment_is_not_written_again_and_survives_a_restart() {
         batches.extend(entries.iter().map(|entry| entry.slice(at..at + BATCH_BYTES)));
     }
     let expected = flatten(batches.clone());
-    three.backend(0).blobs().put(SEGMENT, batches).await.expect("it is composed");
-    driver.delete(&names).await.expect("they are deleted");
-    drop(driver);
+    let blobs = three.backend(0).blobs();
+    retried(|| blobs.put(SEGMENT, batches.clone())).await;
+    retried(|| driver.delete(&names)).await;
+    drop((blobs, driver));
     for number in 0..24 {
         three.put_everywhere(number).await;
     }
@@ -106,7 +118,7 @@ async fn a_sealed_segment_is_not_written_again_and_survives_a_restart() {
 
     three.restart(0).await;
     let blobs = three.backend(0).blobs();
-    assert!(blobs.get(SEGMENT).await.expect("it is read") == Some(expected.clone()));
+    assert!(retried(|| blobs.get(SEGMENT)).await == Some(expected.clone()));
     let read = blobs.read_local(SEGMENT, &[5..30_000, 700_000..700_001]).await.expect("this disk has it");
     let read: Vec<Bytes> = read.into_iter().map(flatten).collect();
     assert!(read == [expected.slice(5..30_000), expected.slice(700_000..700_001)]);
