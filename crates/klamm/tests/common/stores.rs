@@ -1,6 +1,10 @@
 //! Brokers over real servers, and the scenarios that every combination of stores must pass.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
 use klamm_testing::{
     Process, Signal, TempDir, command, not_run,
@@ -10,6 +14,20 @@ use klamm_testing::{
 use super::{binary, search_path};
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+/// A cluster settles within this time, also if a stall makes it fence a broker meanwhile.
+pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(180);
+
+/// Polls until `look` succeeds. Its error says what it found instead.
+pub(crate) fn eventually<T>(mut look: impl FnMut() -> Result<T, String>) -> T {
+    let began = Instant::now();
+    loop {
+        match look() {
+            Ok(found) => return found,
+            Err(why) => assert!(began.elapsed() < SETTLE_LIMIT, "timed out: {why}"),
+        }
+        sleep(Duration::from_millis(100));
+    }
+}
 
 /// The servers, each started once for all rows.
 #[derive(Default)]
@@ -154,6 +172,21 @@ pub(crate) fn all_of(broker: &Broker, topic: &str) -> Vec<u32> {
     numbers
 }
 
+/// The leaders of the partitions of `numbers`, if all have one and they are as wanted.
+pub(crate) fn check_leaders(broker: &Broker, is_wanted: impl Fn(&[i64]) -> bool) -> Result<Vec<i64>, String> {
+    let text = broker.run("klamm topic describe numbers -o json || true");
+    let topics: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+    let leaders: Option<Vec<i64>> = topics[0]["partitions"]
+        .as_array()
+        .and_then(|partitions| partitions.iter().map(|one| one["leader"].as_i64()).collect());
+    leaders.filter(|leaders| is_wanted(leaders)).ok_or_else(|| format!("other leaders than wanted: {text}"))
+}
+
+/// Waits until [`check_leaders`] succeeds.
+pub(crate) fn await_leaders(broker: &Broker, is_wanted: impl Fn(&[i64]) -> bool) -> Vec<i64> {
+    eventually(|| check_leaders(broker, &is_wanted))
+}
+
 pub(crate) fn take_over(stores: &[String; 3]) {
     let mut brokers: Vec<_> = (0..3).map(|_| Broker::start(stores).unwrap()).collect();
     brokers[1].run("klamm topic create numbers -p 6");
@@ -180,8 +213,8 @@ pub(crate) fn take_over(stores: &[String; 3]) {
         write(&brokers[0]);
         brokers.push(Broker::start(stores).unwrap());
         write(&brokers[2]);
-        let told = brokers[round % 3].run("klamm topic describe numbers -o json");
-        assert_eq!(told.matches("\"leader\":null").count(), 0, "{told}");
+        // Shards may still be on their way to the new broker.
+        await_leaders(&brokers[round % 3], |leaders| leaders.len() == 6);
     }
     // In good order, and down to one.
     for _ in 0..2 {

@@ -15,7 +15,7 @@ use klamm::{
 use klamm_testing::{Process, Signal, TempDir, command, not_run, servers::free_port};
 
 use super::{Broker, KLAMM, LIMIT, Servers};
-use crate::common::stores::{all, take_over};
+use crate::common::stores::{SETTLE_LIMIT, all, await_leaders, check_leaders, eventually, take_over};
 
 #[test]
 fn brokers_take_over_from_each_other() {
@@ -40,7 +40,15 @@ fn each_broker_administers_all_by_http() {
     let ask =
         |broker: &Broker, call: &str| broker.run(&format!("curl -sS {}", call.replace("/api", "$HTTP/api")));
     let made = ask(&brokers[2], r#"--json '{"name":"spread","partitions":6}' /api/v1/topics"#);
-    assert_eq!(made.matches(r#""end":0"#).count(), 6, "{made}");
+    assert_eq!(made.matches(r#""partition":"#).count(), 6, "{made}");
+    // A partition has no offsets while its shard moves to a new broker.
+    let await_six = |broker: &Broker, call: &str, wanted: &str| {
+        eventually(|| {
+            let response = ask(broker, call);
+            if response.matches(wanted).count() == 6 { Ok(()) } else { Err(response) }
+        });
+    };
+    await_six(&brokers[2], "/api/v1/topics/spread", r#""end":0"#);
     for partition in 0..6 {
         let record = format!(r#"--json '{{"records":[{{"value":"{partition}","partition":{partition}}}]}}'"#);
         ask(&brokers[partition % 3], &format!("{record} /api/v1/topics/spread/records"));
@@ -52,8 +60,7 @@ fn each_broker_administers_all_by_http() {
     let reset = r#"--json '{"topic":"spread","to":"earliest","execute":true}' /api/v1/groups/readers/reset"#;
     ask(&brokers[0], reset);
     for broker in &brokers {
-        let group = ask(broker, "/api/v1/groups/readers");
-        assert_eq!(group.matches(r#""lag":1"#).count(), 6, "{group}");
+        await_six(broker, "/api/v1/groups/readers", r#""lag":1"#);
     }
 }
 
@@ -154,23 +161,6 @@ fn topics_move_between_brokers() {
     }
 }
 
-/// The leaders of the partitions of `numbers`, once they are as wanted.
-fn await_leaders(broker: &Broker, is_wanted: impl Fn(&[i64]) -> bool) -> Vec<i64> {
-    let began = Instant::now();
-    loop {
-        let text = broker.run("klamm topic describe numbers -o json || true");
-        let topics: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-        let leaders: Option<Vec<i64>> = topics[0]["partitions"]
-            .as_array()
-            .and_then(|partitions| partitions.iter().map(|one| one["leader"].as_i64()).collect());
-        if let Some(leaders) = leaders.filter(|leaders| is_wanted(leaders)) {
-            return leaders;
-        }
-        assert!(began.elapsed() < LIMIT, "other leaders than wanted: {text}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-
 /// Whether each of the brokers 1 to 3 leads a third of the partitions.
 fn is_even(leaders: &[i64]) -> bool {
     (1..=3).all(|id| 3 * leaders.iter().filter(|leader| **leader == id).count() == leaders.len())
@@ -199,7 +189,11 @@ fn new_brokers_lead_their_share_without_a_copy() {
     for partition in 0..12 {
         first.run(&format!("{records} | klamm produce numbers -q -p {partition}"));
     }
-    assert!(put_bytes(&first) > 12 * PARTITION_BYTES);
+    // Records are put into the journal, and then into a segment. A new owner would seal what is not sealed yet.
+    eventually(|| match put_bytes(&first) {
+        bytes if bytes > 22 * PARTITION_BYTES => Ok(()),
+        bytes => Err(format!("only {bytes} bytes were put")),
+    });
 
     let joined = [(); 2].map(|()| Broker::start(&stores).unwrap());
     await_leaders(&first, is_even);
@@ -208,19 +202,30 @@ fn new_brokers_lead_their_share_without_a_copy() {
     // They lead eight partitions. They may have sealed the ends of their journals, as the first broker would have.
     let written: u64 = joined.iter().map(put_bytes).sum();
     assert!(written < 4 * PARTITION_BYTES, "the new brokers wrote {written} bytes");
-    assert_eq!(first.run("klamm cluster balance --dry-run"), "the partitions are spread evenly already\n");
+    eventually(|| {
+        let plan = first.run("klamm cluster balance --dry-run 2>&1 || true");
+        if plan == "the partitions are spread evenly already\n" { Ok(()) } else { Err(plan) }
+    });
 
     // An operator gives all partitions of broker 1 to broker 2: their shard goes there.
     let leaders = await_leaders(&first, is_even);
     let of_first = (0..).zip(&leaders).filter(|(_, leader)| **leader == 1);
     let asked: BTreeMap<_, _> =
         of_first.map(|(index, _)| (TopicPartition::new("numbers", index), vec![2])).collect();
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let client =
-            Client::new(Env::os(), Options { bootstrap: vec![first.address.clone()], ..Options::default() });
-        client.reassign(&asked).await.unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    // If a stall fences broker 2, it can't take the shard, or its pin ends.
+    eventually(|| {
+        check_leaders(&first, |now| now.contains(&2))?;
+        let reassigned = runtime.block_on(async {
+            let client = Client::new(
+                Env::os(),
+                Options { bootstrap: vec![first.address.clone()], ..Options::default() },
+            );
+            client.reassign(&asked).await
+        });
+        reassigned.map_err(|error| error.to_string())?;
+        check_leaders(&first, |now| now.iter().zip(&leaders).all(|(now, before)| *before != 1 || *now == 2))
     });
-    await_leaders(&first, |now| now.iter().zip(&leaders).all(|(now, before)| *before != 1 || *now == 2));
     let copied = joined.iter().map(put_bytes).sum::<u64>() - written;
     assert!(copied < 4 * PARTITION_BYTES, "the reassignment wrote {copied} bytes");
 }
@@ -235,14 +240,22 @@ fn two_busy_shards_of_one_broker_part() {
     let brokers = [(); 2].map(|()| {
         let mut serve = command(KLAMM);
         serve.args(["serve", "--listen", "127.0.0.1:0", "--store", &url, "-c", "klamm.log=warn"]);
-        serve.args(["-c", "klamm.balance.interval.ms=1000", "-c", "klamm.balance.min.bytes=1024"]);
+        // A window without a heartbeat in it does not count, nor do those before it.
+        serve.args(["-c", "klamm.balance.interval.ms=2000", "-c", "klamm.balance.min.bytes=1024"]);
         let mut process = Process::spawn(&mut serve).unwrap();
         Broker { address: process.ready(LIMIT).unwrap(), process, http: String::new() }
     });
     let first = &brokers[0];
-    first.run("klamm topic create numbers -p 3");
-    let leaders = await_leaders(first, |leaders| leaders.contains(&2));
-    let busy: Vec<usize> = (0..3).filter(|index| leaders[*index] == 1).collect();
+    eventually(|| {
+        match first.run("klamm topic create numbers -p 3 --if-not-exists 2>&1 && echo ok || true") {
+            output if output.ends_with("ok\n") => Ok(()),
+            output => Err(output),
+        }
+    });
+    // Either broker may be the one with two shards.
+    let leaders = await_leaders(first, |leaders| leaders.contains(&1) && leaders.contains(&2));
+    let fuller = if leaders[0] == leaders[1] { leaders[0] } else { leaders[2] };
+    let busy: Vec<usize> = (0..3).filter(|index| leaders[*index] == fuller).collect();
     assert_eq!(busy.len(), 2, "{leaders:?}");
 
     let produce = |index: &usize| {
@@ -254,7 +267,7 @@ fn two_busy_shards_of_one_broker_part() {
     let (has_parted, began, mut written) = (AtomicBool::new(false), Instant::now(), 0u32);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            while !has_parted.load(Ordering::Relaxed) && began.elapsed() < LIMIT {
+            while !has_parted.load(Ordering::Relaxed) && began.elapsed() < SETTLE_LIMIT {
                 for producer in &mut producers {
                     written += 1;
                     let line = format!("{written:01000}\n");

@@ -14,6 +14,7 @@ use bytes::Buf as _;
 use klamm_testing::{Process, TempDir, command};
 
 use super::{Broker, KLAMM, LIMIT};
+use crate::common::stores::eventually;
 
 /// Brokers that know one address of another.
 struct Cluster {
@@ -308,26 +309,24 @@ fn a_leader_has_a_replica_if_it_can_and_is_not_counted_otherwise() {
     let brokers: Vec<_> = waiting.into_iter().map(ready).collect();
     let first = &brokers[0];
     first.ids(4);
-    first.run("klamm topic create all -p 1 -c min.insync.replicas=3");
-    let mut holders = Vec::new();
-    let is_led_by_a_replica = |holders: &mut Vec<i64>| {
-        let Some((leader, replicas)) = fully_replicated(first) else { return false };
-        *holders = replicas;
-        holders.contains(&leader)
+    // A stall may fence a broker. It can't be drained then, and is not drained when it returns. So the command runs before each look.
+    let await_leader = |command: &str, is_replica: bool| {
+        eventually(|| {
+            let output = first.run(&format!("{{ {command}; }} 2>&1 || true"));
+            match fully_replicated(first) {
+                Some((leader, replicas)) if replicas.contains(&leader) == is_replica => Ok(replicas),
+                found => Err(format!("leader and replicas are {found:?} after `{command}`: {output}")),
+            }
+        })
     };
-    wait_until("a replica leads", || is_led_by_a_replica(&mut holders));
+    let holders = await_leader("klamm topic create all -p 1 -c min.insync.replicas=3 --if-not-exists", true);
     first.run("echo one | klamm produce all -q");
 
-    for id in &holders {
-        first.run(&format!("klamm cluster drain {id}"));
-    }
-    wait_until("the fourth broker leads, and is no replica", || {
-        fully_replicated(first).is_some_and(|(leader, replicas)| !replicas.contains(&leader))
-    });
+    let drains: Vec<String> = holders.iter().map(|id| format!("klamm cluster drain {id}")).collect();
+    await_leader(&drains.join("; "), false);
     first.run("echo two | klamm produce all -q");
 
-    first.run(&format!("klamm cluster drain {} --undo", holders[0]));
-    wait_until("a replica leads again", || is_led_by_a_replica(&mut holders));
+    await_leader(&format!("klamm cluster drain {} --undo", holders[0]), true);
     assert_eq!(first.run("klamm consume all --from-beginning -e 2> /dev/null"), "one\ntwo\n");
 }
 
