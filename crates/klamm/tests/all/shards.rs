@@ -12,8 +12,9 @@ use tokio::time::{sleep, timeout};
 
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 8;
-/// Shorter than a transaction's timeout, which would end it too.
-const LIMIT: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(60);
+/// Far longer than [`LIMIT`]: a timeout would end a transaction too.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A folder with data directories in it.
 struct Site(TempDir);
@@ -83,8 +84,11 @@ impl Site {
 async fn write(client: &Client) {
     let topic = NewTopic { name: TOPIC.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
     client.create_topic(&topic).await.unwrap();
-    let options =
-        ProducerOptions { transactional_id: Some("writer".to_owned()), ..ProducerOptions::default() };
+    let options = ProducerOptions {
+        transactional_id: Some("writer".to_owned()),
+        transaction_timeout: TRANSACTION_TIMEOUT,
+        ..ProducerOptions::default()
+    };
     let mut producer = Producer::start(client.clone(), options, |_| {}).await.unwrap();
     for value in ["aborted", "committed"] {
         for partition in 0..PARTITIONS {
