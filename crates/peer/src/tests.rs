@@ -92,6 +92,11 @@ fn member(id: BrokerId) -> Member {
     Member { id, secret: Secret::new([7; 32]), limits: Limits::default() }
 }
 
+/// A member whose connections outlast a stall of the machine.
+fn tolerant(id: BrokerId) -> Member {
+    Member { limits: Limits { connect_max: LONG, silence_max: LONG, ..Limits::default() }, ..member(id) }
+}
+
 /// A broker's server on a port of its own, or on one that it had.
 async fn serve(me: Member, address: &str, handler: &Handler) -> (PeerServer, PeerAddress) {
     let env = Env::os();

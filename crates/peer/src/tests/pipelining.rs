@@ -34,15 +34,15 @@ impl PeerHandler for Recorder {
 async fn calls_are_submitted_in_the_order_of_sending() {
     let (env, recorder) = (Env::os(), Recorder::default());
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let server = PeerServer::start(&env, listener, member(2), recorder.clone()).unwrap();
+    let server = PeerServer::start(&env, listener, tolerant(2), recorder.clone()).unwrap();
     let two = PeerAddress { id: 2, address: server.local_address().to_string() };
-    let peers = Peers::new(env, member(1));
+    let peers = Peers::new(env, tolerant(1));
     let (mut bodies, mut calls) = (Vec::new(), Vec::new());
     for number in 0..300_u32 {
         let filler = Bytes::from(vec![number as u8; [0, 5000, 100_000][number as usize % 3]]);
         let body = vec![Bytes::copy_from_slice(&number.to_be_bytes()), filler, Bytes::from_static(b"end")];
         bodies.push(Bytes::from(body.concat()));
-        calls.push(peers.send(&two, ECHO, body, LONG).await.unwrap());
+        calls.push(peers.send(&two, ECHO, body, 3 * LONG).await.unwrap());
     }
     for (call, body) in calls.iter_mut().zip(&bodies) {
         assert_eq!(call.response().await, Ok(body.slice(..4)));
@@ -56,10 +56,10 @@ async fn a_server_of_version_1_is_not_ordered() {
     let env = Env::os();
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let two = PeerAddress { id: 2, address: listener.local_address().unwrap().to_string() };
-    let peers = Peers::new(env.clone(), member(1));
+    let peers = Peers::new(env.clone(), tolerant(1));
     let mut call = peers.send(&two, ECHO, Vec::new(), LONG).await.unwrap();
     let mut connection = listener.accept().await.unwrap();
-    admit(&mut *connection, &member(2), &*env.entropy, 1..=1).await.unwrap();
+    admit(&mut *connection, &tolerant(2), &*env.entropy, 1..=1).await.unwrap();
     connection.read_exact(&mut [0; 18]).await.unwrap();
     connection.write_all(b"\0\0\0\x09\0\0\0\0\0\0\0\x01\0").await.unwrap();
     assert_eq!(call.response().await, Ok(Bytes::new()));

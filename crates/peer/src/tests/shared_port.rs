@@ -6,22 +6,22 @@ use crate::NOBODY;
 #[tokio::test]
 async fn each_call_reaches_the_server_that_it_names() {
     let (env, first, second) = (Env::os(), Handler::default(), Handler::default());
-    let other = |id| Member { secret: Secret::new([8; 32]), ..member(id) };
+    let other = |id| Member { secret: Secret::new([8; 32]), ..tolerant(id) };
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let (server, port) = PeerServer::start_shared(&env, listener, other(NOBODY), first.clone()).unwrap();
     let address = server.local_address().to_string();
     let net = port.bound_at(address.clone(), Arc::clone(&env.net));
     let listener = net.listen(&address).await.unwrap();
-    let guest = PeerServer::start(&env, listener, member(2), second.clone()).unwrap();
+    let guest = PeerServer::start(&env, listener, tolerant(2), second.clone()).unwrap();
     assert_eq!(guest.local_address(), server.local_address());
 
     for (me, id, is_answered) in [
         (other(NOBODY), NOBODY, true),
-        (member(1), 2, true),
-        (member(NOBODY), 2, true),
+        (tolerant(1), 2, true),
+        (tolerant(NOBODY), 2, true),
         (other(1), 2, false),
-        (member(1), NOBODY, false),
-        (member(1), 3, false),
+        (tolerant(1), NOBODY, false),
+        (tolerant(1), 3, false),
     ] {
         let (peers, to) = (Peers::new(env.clone(), me), PeerAddress { id, address: address.clone() });
         let result = peers.call(&to, ECHO, Bytes::new(), LONG).await;
