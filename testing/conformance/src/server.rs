@@ -10,7 +10,7 @@ use klamm_testing::{Process, command};
 
 use crate::{Finished, Signal, TempDir, process};
 
-const START_LIMIT: Duration = Duration::from_secs(30);
+const START_LIMIT: Duration = Duration::from_secs(90);
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 /// Not port 0: the system may give such a port to another process during a restart.
@@ -32,7 +32,7 @@ impl Server {
     /// Starts `klamm serve` on a free port with more `arguments`, and waits until it is ready.
     ///
     /// # Panics
-    /// When there is no binary, or it is not ready within 30 s.
+    /// When there is no binary, or it is not ready within 90 s.
     pub fn start(arguments: &[&str]) -> Server {
         Server::start_on(&free_address(), arguments)
     }

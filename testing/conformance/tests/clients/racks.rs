@@ -1,5 +1,6 @@
 //! Fetching from followers (KIP-392): three brokers in three racks, on their own disks and over a shared store.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::thread;
@@ -82,14 +83,35 @@ impl Cluster {
         let start = |broker: usize| {
             let (node, rack) = (format!("node.id={}", id(broker)), format!("broker.rack={}", RACKS[broker]));
             let own = ["-c", &node, "-c", &rack, "--http", &http[broker]];
-            let common = ["-c", SELECTOR, "-c", "klamm.journal.file.bytes=1MiB"];
+            let common = [
+                "-c",
+                SELECTOR,
+                "-c",
+                "klamm.journal.file.bytes=1MiB",
+                "-c",
+                "auto.leader.rebalance.enable=false",
+            ];
             Server::start(&[arguments, &own[..], &common[..]].concat())
         };
         let brokers = thread::scope(|scope| {
             let starting = [0, 1, 2].map(|broker| scope.spawn(move || start(broker)));
             starting.map(|broker| broker.join().expect("it starts"))
         });
-        Self { brokers: brokers.into(), http, _store: store }
+        let cluster = Self { brokers: brokers.into(), http, _store: store };
+        cluster.await_spread();
+        cluster
+    }
+
+    /// Waits until each broker leads one of a new topic's three partitions. After that, no shard moves unasked.
+    fn await_spread(&self) {
+        let mut probes = 0;
+        wait_for("a shard on each broker", || {
+            probes += 1;
+            let name = format!("probe-{probes}");
+            self.create_with(&name, 3, &[]);
+            let leaders: BTreeSet<_> = (0..3).map(|partition| self.leader_of(&name, partition)).collect();
+            (leaders.len() == 3).then_some(())
+        });
     }
 
     fn connect(&self, broker: usize) -> Raw {
@@ -98,6 +120,11 @@ impl Cluster {
 
     /// Creates a topic of one partition, and returns its leader.
     fn create(&self, name: &str, configs: &[(&'static str, &'static str)]) -> usize {
+        self.create_with(name, 1, configs);
+        self.leader(name)
+    }
+
+    fn create_with(&self, name: &str, num_partitions: i32, configs: &[(&'static str, &'static str)]) {
         let mut raw = self.connect(0);
         let config = |&(key, value): &(&'static str, &'static str)| CreatableTopicConfig {
             name: key.into(),
@@ -105,7 +132,7 @@ impl Cluster {
         };
         let topic = CreatableTopic {
             name: name.into(),
-            num_partitions: 1,
+            num_partitions,
             replication_factor: 1,
             configs: configs.iter().map(config).collect(),
             ..Default::default()
@@ -115,12 +142,15 @@ impl Cluster {
             let error = raw.ask(7, &request).topics[0].error_code;
             [ErrorCode::NONE, ErrorCode::TOPIC_ALREADY_EXISTS].contains(&error).then_some(())
         });
-        self.leader(name)
     }
 
     fn leader(&self, topic: &str) -> usize {
+        self.leader_of(topic, 0)
+    }
+
+    fn leader_of(&self, topic: &str, partition: i32) -> usize {
         wait_for("a leader", || {
-            (0..3).find(|broker| self.connect(*broker).fetch(topic, 0, 0).error_code.is_ok())
+            (0..3).find(|broker| self.connect(*broker).fetch(topic, partition, 0).error_code.is_ok())
         })
     }
 
@@ -235,7 +265,10 @@ fn a_follower_serves_what_the_leader_serves(cluster: &Cluster) {
 
     let delete =
         DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 10_000, ..Default::default() };
-    at_leader.ask(5, &delete);
+    wait_for("a response to the deletion", || {
+        let error = at_leader.ask(5, &delete).responses[0].error_code;
+        [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION].contains(&error).then_some(())
+    });
     wait_for("the deletion", || {
         let error = fetch(&mut at_follower, &in_rack(TOPIC, follower, 6)).error_code;
         assert_ne!(error, ErrorCode::OFFSET_OUT_OF_RANGE);
