@@ -152,7 +152,7 @@ keys! {
     store: String, "store" = "", Kind::Stores;
     /// The store for metadata and consumer groups. Empty: the first of store.
     store_meta: String, "store.meta" = "", Kind::Stores;
-    /// The stores for records, the default first: one for each storage class, or several directories. Empty: those of store.
+    /// The stores for records, the default first: one for each class, or several directories. Empty: as store.
     store_log: String, "store.log" = "", Kind::Stores;
     /// The store for snapshots and indexes. Empty: the first of store.
     store_index: String, "store.index" = "", Kind::Stores;
