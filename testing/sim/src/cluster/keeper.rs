@@ -168,7 +168,8 @@ async fn read(client: &mut Client, at: &mut Read, until_end: bool) -> Result<boo
             for record in RecordIter::new(&batch.payload(), batch.header().record_count) {
                 let record = record.map_err(|error| Lost::Answer(error.to_string()))?;
                 let key = record.key.map_or(0, |key| key[0]);
-                if record.offset(batch.header()) < from {
+                // A marker stands in for a batch that compaction has emptied.
+                if record.offset(batch.header()) < from || batch.header().attributes.is_control() {
                     continue;
                 }
                 match record.value.and_then(|value| value.first_chunk::<4>()) {
