@@ -33,6 +33,9 @@ const SCANNED_BYTES_MAX: usize = 32 << 20;
 /// The same of one partition, however many there are.
 const SCANNED_BYTES_MIN: usize = 64 << 10;
 
+/// So many partitions are planned and read together. A plan takes several times the memory of its outcomes.
+const PLANNED_MAX: usize = 4096;
+
 /// The bounds of a fetch.
 pub(crate) struct Bounds {
     pub(crate) wait: Duration,
@@ -216,19 +219,22 @@ fn find(incoming: &Incoming, key: &PartitionKey, wanted: &Wanted) -> Result<Read
     Ok(Readable { id: located.shard_id, shard: located.shard, view })
 }
 
+fn spend(left: &mut Room, fetched: &Fetched) {
+    left.bytes = left.bytes.saturating_sub(fetched.bytes);
+    left.stored_bytes = left.stored_bytes.saturating_sub(fetched.stored_bytes);
+}
+
 /// Reads the records that a client selects, one partition after the other. `known` has the place of each, and the offset that the
-/// client asked for.
+/// client asked for. Each is scanned for at most `share` bytes.
 async fn read_selected(
     selection: &Selection,
     reads: &[PartitionRead<'_>],
     known: &[(usize, i64)],
-    bytes_max: usize,
+    mut left: Room,
+    share: usize,
     passed: &mut Passed,
 ) -> Vec<Result<Fetched, ReadError>> {
-    // Each partition has its share, so that one with little for the client does not hold up the others.
-    let share = (SCANNED_BYTES_MAX / reads.len().max(1)).max(SCANNED_BYTES_MIN);
     let mut results = Vec::with_capacity(reads.len());
-    let mut left = Room { stored_bytes: STORED_BYTES_MAX, ..Room::from(bytes_max) };
     for (read, &(place, known)) in reads.iter().zip(known) {
         let room = Room { bytes: left.bytes.min(read.bytes_max), end: read.end, ..left };
         let range = Range { from: read.offset, known, room, at_least_one: !passed.has_records };
@@ -238,8 +244,7 @@ async fn read_selected(
             if selected.fetched.end > read.offset {
                 passed.ends.push((place, selected.fetched.end));
             }
-            left.bytes = left.bytes.saturating_sub(selected.fetched.bytes);
-            left.stored_bytes = left.stored_bytes.saturating_sub(selected.fetched.stored_bytes);
+            spend(&mut left, &selected.fetched);
             selected.fetched
         }));
     }
@@ -255,63 +260,78 @@ async fn read(
     bounds: &Bounds,
     passed: &mut Passed,
 ) -> (Vec<Outcome>, Vec<Volume>) {
-    let (mut reads, mut asked, mut snapshots) = (Vec::new(), Vec::new(), Vec::new());
-    for (place, (found, wanted)) in found.iter().zip(wanted.values()).enumerate() {
-        let Ok(Readable { shard, view, .. }) = found else { continue };
-        // From before the read, and the high watermark from after it: no record of the answer lies outside of them.
-        let (before, transactions) = (view.watermarks(), bounds.committed.then(|| view.transactions()));
-        let end = if bounds.committed { before.last_stable_offset } else { i64::MAX };
-        let bytes_max = wanted.bytes_max.max(0).unsigned_abs() as usize;
-        reads.push(PartitionRead { partitions: &shard.view, view, offset: wanted.offset, end, bytes_max });
-        asked.push((place, known[place].offset));
-        snapshots.push((before, transactions));
-    }
-    let fetched: Vec<Result<Fetched, ReadError>> = match selection {
-        Some(selection) => read_selected(selection, &reads, &asked, bounds.bytes_max, passed).await,
-        None => {
-            let fetched = read_partitions(&reads, bounds.bytes_max, STORED_BYTES_MAX).await;
-            fetched.into_iter().map(|fetched| fetched.map(without_empty_batches)).collect()
-        }
-    };
-    let mut fetched = fetched.into_iter().zip(snapshots);
     let (mut results, mut volumes) = (Vec::with_capacity(found.len()), Vec::new());
-    for (place, (found, wanted)) in found.iter().zip(wanted.values()).enumerate() {
-        let view = match found {
-            Ok(readable) => &readable.view,
-            Err(error) => {
-                results.push(Outcome::error(place, *error));
-                continue;
+    let mut left = Room { stored_bytes: STORED_BYTES_MAX, ..Room::from(bounds.bytes_max) };
+    // Each partition has its share, so that one with little for the client does not hold up the others.
+    let share = (SCANNED_BYTES_MAX / found.iter().flatten().count().max(1)).max(SCANNED_BYTES_MIN);
+    for first in (0..found.len()).step_by(PLANNED_MAX) {
+        let places = first..found.len().min(first + PLANNED_MAX);
+        let (mut reads, mut asked, mut snapshots) = (Vec::new(), Vec::new(), Vec::new());
+        for place in places.clone() {
+            let Ok(Readable { shard, view, .. }) = &found[place] else { continue };
+            let wanted = &wanted[place];
+            // From before the read, and the high watermark from after it: no record of the answer lies outside of them.
+            let (before, transactions) = (view.watermarks(), bounds.committed.then(|| view.transactions()));
+            let end = if bounds.committed { before.last_stable_offset } else { i64::MAX };
+            let bytes_max = wanted.bytes_max.max(0).unsigned_abs() as usize;
+            reads.push(PartitionRead {
+                partitions: &shard.view,
+                view,
+                offset: wanted.offset,
+                end,
+                bytes_max,
+            });
+            asked.push((place, known[place].offset));
+            snapshots.push((before, transactions));
+        }
+        let fetched: Vec<Result<Fetched, ReadError>> = match selection {
+            Some(selection) => read_selected(selection, &reads, &asked, left, share, passed).await,
+            None => {
+                let fetched =
+                    read_partitions(&reads, left.bytes, left.stored_bytes, volumes.is_empty()).await;
+                fetched.into_iter().map(|fetched| fetched.map(without_empty_batches)).collect()
             }
         };
-        let (read, (before, transactions)) = fetched.next().expect("each readable partition was read");
-        match read {
-            Ok(fetched) => {
-                if fetched.bytes > 0 {
-                    let offsets = fetched.end - known[place].offset;
-                    volumes.push(Volume { topic: view.id.topic, bytes: fetched.bytes, offsets });
+        let mut fetched = fetched.into_iter().zip(snapshots);
+        for place in places {
+            let view = match &found[place] {
+                Ok(readable) => &readable.view,
+                Err(error) => {
+                    results.push(Outcome::error(place, *error));
+                    continue;
                 }
-                let (after, log_start) = (view.watermarks(), before.log_start);
-                let aborted = match transactions {
-                    Some(transactions) if fetched.bytes > 0 => {
-                        transactions.aborted(wanted.offset, fetched.end)
+            };
+            let (read, (before, transactions)) = fetched.next().expect("each readable partition was read");
+            match read {
+                Ok(fetched) => {
+                    spend(&mut left, &fetched);
+                    if fetched.bytes > 0 {
+                        let offsets = fetched.end - known[place].offset;
+                        volumes.push(Volume { topic: view.id.topic, bytes: fetched.bytes, offsets });
                     }
-                    _ => Vec::new(),
-                };
-                results.push(Outcome {
-                    place,
-                    error: ErrorCode::NONE,
-                    high_watermark: after.high_watermark,
-                    last_stable_offset: after.last_stable_offset,
-                    log_start,
-                    aborted: aborted.into(),
-                    pieces: fetched.pieces,
-                });
+                    let (after, log_start) = (view.watermarks(), before.log_start);
+                    let aborted = match transactions {
+                        Some(transactions) if fetched.bytes > 0 => {
+                            transactions.aborted(wanted[place].offset, fetched.end)
+                        }
+                        _ => Vec::new(),
+                    };
+                    results.push(Outcome {
+                        place,
+                        error: ErrorCode::NONE,
+                        high_watermark: after.high_watermark,
+                        last_stable_offset: after.last_stable_offset,
+                        log_start,
+                        aborted: aborted.into(),
+                        pieces: fetched.pieces,
+                    });
+                }
+                // It may go on in another shard already.
+                Err(ReadError::OutOfRange) if view.phase() != Phase::Serving => {
+                    results.push(Outcome::error(place, ErrorCode::NOT_LEADER_OR_FOLLOWER));
+                }
+                Err(error) => results.push(Outcome::error(place, errors::of_read(&error))),
             }
-            // It may go on in another shard already.
-            Err(ReadError::OutOfRange) if view.phase() != Phase::Serving => {
-                results.push(Outcome::error(place, ErrorCode::NOT_LEADER_OR_FOLLOWER));
-            }
-            Err(error) => results.push(Outcome::error(place, errors::of_read(&error))),
         }
     }
     (results, volumes)

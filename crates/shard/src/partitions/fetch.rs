@@ -14,13 +14,14 @@ use super::{
 const STORE_READS_AT_ONCE: usize = 16;
 
 /// Reads partitions, and returns their results in the same order. Together they have at most `bytes_max`, of which at most
-/// `stored_bytes_max` come from stores. Only the first batch of the first partition that has one may exceed any limit.
+/// `stored_bytes_max` come from stores. With `at_least_one`, the first batch of the first partition that has one may exceed any limit.
 pub async fn read_partitions(
     reads: &[PartitionRead<'_>],
     bytes_max: usize,
     stored_bytes_max: usize,
+    at_least_one: bool,
 ) -> Vec<Result<Fetched, ReadError>> {
-    let budget = Budget { bytes: bytes_max, stored_bytes: stored_bytes_max };
+    let budget = Budget { bytes: bytes_max, stored_bytes: stored_bytes_max, at_least_one };
     let Plan { mut results, store_reads, first } = Plan::new(reads, budget).await;
     let calls: Vec<_> = store_reads.iter().map(call_store).collect();
     let responses: Vec<Result<Vec<Value>, SegmentError>> =
@@ -83,7 +84,7 @@ async fn read_one_by_one(
         if is_served {
             continue;
         }
-        let at_least_one = is_empty || first == Some(number);
+        let at_least_one = left.at_least_one && (is_empty || first == Some(number));
         let result = read.partitions.read(read.view, read.offset, read.room(left), at_least_one).await;
         if let Ok(fetched) = &result {
             left.spend(fetched.bytes, fetched.stored_bytes);

@@ -40,6 +40,8 @@ pub struct PartitionRead<'a> {
 pub(super) struct Budget {
     pub(super) bytes: usize,
     pub(super) stored_bytes: usize,
+    /// Whether the first batch is exempt from the limits.
+    pub(super) at_least_one: bool,
 }
 
 /// The stored batches of one partition that may be in the response.
@@ -109,7 +111,7 @@ impl<'a> Plan<'a> {
         let (mut spare_bytes, mut index_entries) = (0_usize, 0_usize);
         for (number, read) in reads.iter().enumerate() {
             let (partitions, view, offset) = (read.partitions, read.view, read.offset);
-            let at_least_one = plan.first.is_none();
+            let at_least_one = budget.at_least_one && plan.first.is_none();
             let room = read.room(if is_full { Budget { stored_bytes: 0, ..left } } else { left });
             let result = match partitions.locate(view, offset, room, at_least_one).await {
                 Ok(Located::Done(result)) => result,

@@ -153,7 +153,7 @@ async fn fetch(
         let (partitions, end) = (&*served.partitions, i64::MAX);
         reads.push(PartitionRead { partitions, view, offset, end, bytes_max: partition_bytes_max });
     }
-    read_partitions(&reads, bytes_max, RESPONSE_BYTES).await
+    read_partitions(&reads, bytes_max, RESPONSE_BYTES, true).await
 }
 
 /// How many stored batches each partition got; None after an error.

@@ -137,7 +137,7 @@ async fn a_segment_that_the_owner_deleted_is_not_damage() {
         end: i64::MAX,
         bytes_max: 1000,
     });
-    let results = read_partitions(&reads, 1000, 1000).await;
+    let results = read_partitions(&reads, 1000, 1000, true).await;
     let gone = ReadError::Storage("the file went away while it was read".to_owned());
     assert_eq!(results[0].as_ref().unwrap_err(), &gone);
     assert_eq!(results[1].as_ref().unwrap().end, 1, "the other partition is served");

@@ -82,6 +82,28 @@ fn fetches_of_what_is_there() {
     assert!(grew <= THERE_FRAMES_MAX * frame, "{grew} bytes of memory for a frame of {frame}");
 }
 
+/// Partitions are read some thousands at a time. Only the first batch of the whole response may exceed its limits.
+#[test]
+fn wide_fetches_keep_their_limits() {
+    const PARTITIONS: i32 = 10_000;
+    let attacked = Attacked::start(&[]);
+    let (topic, mut raw) = (unique("wide"), attacked.connect());
+    raw.create(&topic, PARTITIONS, &[]);
+    let written = [5000, 5001, 9999];
+    for partition in written {
+        raw.append(&topic, partition, klamm_conformance::batch(&["x".repeat(1000)]));
+    }
+    for (partition_max_bytes, max_bytes, count) in [(1, 1 << 20, 1), (2000, 2500, 2), (2000, 1 << 20, 3)] {
+        let mut request = FetchRequest { max_bytes, ..fetch(&topic, PARTITIONS) };
+        for partition in &mut request.topics[0].partitions {
+            partition.partition_max_bytes = partition_max_bytes;
+        }
+        let response = raw.ask(4, &request).responses.remove(0);
+        let filled = response.partitions.iter().filter(|one| !klamm_conformance::records(one).is_empty());
+        assert_eq!(filled.map(|one| one.partition_index).collect::<Vec<_>>(), written[..count]);
+    }
+}
+
 #[test]
 fn produces() {
     for (version, count) in [(3, 30_000), (3, 500_000), (9, 30_000)] {
