@@ -5,8 +5,9 @@
 mod appending;
 mod background;
 mod gathering;
+mod group_commit;
 
-use std::{collections::VecDeque, future::poll_fn, sync::Arc, time::Duration};
+use std::{collections::VecDeque, future::poll_fn, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
 use klamm_env::{Env, LogLimit, watch};
@@ -22,6 +23,7 @@ pub use self::gathering::RecentWrites;
 use self::{
     background::{Done, sweep},
     gathering::Gathering,
+    group_commit::GroupCommit,
 };
 use crate::{
     Ack, Shard, ShardState, View,
@@ -37,6 +39,8 @@ use crate::{
 const DRAIN_MAX: usize = 256;
 /// How many requests are gathered for one entry.
 const GATHERED_MAX: usize = 8192;
+/// Requests that [`GroupCommit`] holds are looked at again after this time, if no other request comes.
+const HOLD_RECHECK: Duration = Duration::from_millis(2);
 /// A request's records share the memory that they came in if they are at least this part of it; else they are copied out.
 const PINNED_MAX: usize = 2;
 /// The largest record: with what stands before it, it is no larger than an entry may be.
@@ -242,6 +246,7 @@ struct Owner<'a, M: Machine, V> {
     /// When the active file got its first records.
     file_began: Option<Duration>,
     gathering: Gathering,
+    group_commit: GroupCommit,
     trimmed: Slot,
     /// The newest one of this owner.
     checkpoint: Option<Checkpoint>,
@@ -274,6 +279,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             // What was replayed counts as new: it is sealed a while after the start.
             file_began: Some(context.env.clock.monotonic()),
             gathering: Gathering::new(context.store.pace, context.config.recent_writes.clone()),
+            group_commit: GroupCommit::default(),
             trimmed,
             checkpoint: None,
             chunk_hashes: ChunkHashes::default(),
@@ -292,6 +298,8 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         mut stopping: watch::Receiver<bool>,
     ) -> Exit {
         let (mut stop, pace) = (false, self.context.store.pace);
+        // It is not set anew for each entry: that would wake the timers' thread each time.
+        let mut recheck = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             if !stop && let Err(error) = self.roll_if_requested().await {
                 return Exit::Failed(error);
@@ -304,13 +312,16 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             let has_room = self.in_flight.len() < pace.in_flight_max;
             let takes_more = !stop && has_room && !self.gathering.is_full() && drained.len() < GATHERED_MAX;
             let now = self.now();
-            let wait =
-                if stop { Duration::ZERO } else { self.gathering.wait(now, self.in_flight.is_empty()) };
+            let is_idle = self.in_flight.is_empty();
+            let wait = if stop { Duration::ZERO } else { self.gathering.wait(now, is_idle) };
+            let is_held = takes_more
+                && !self.context.store.is_shared
+                && self.group_commit.holds(now, drained.len(), self.gathering.bytes(), is_idle);
             let aged = self.file_ages_in(now);
             let patience = if stop { self.patience(now) } else { None };
             tokio::select! { biased;
                 Some(appended) = self.appends.next(), if !self.appends.is_empty() => match appended {
-                    Ok(()) => self.release(),
+                    Ok(()) => self.release(drained.len()),
                     Err(error) => return Exit::Failed(error),
                 },
                 () = poll_fn(|cx| poll_written(&mut self.in_flight, cx)), if !self.in_flight.is_empty() => {}
@@ -323,10 +334,13 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                 }
                 () = stop_asked(&mut stopping), if !stop => stop = true,
                 () = until(patience.unwrap_or_default()), if patience.is_some() => return Exit::Stopped,
-                () = until(wait), if has_room && !drained.is_empty() => {
+                () = until(wait), if has_room && !drained.is_empty() && !is_held => {
                     if let Err(error) = self.decide(drained).await {
                         return Exit::Failed(error);
                     }
+                }
+                () = recheck.as_mut(), if is_held && is_idle && !drained.is_empty() => {
+                    recheck.set(tokio::time::sleep(HOLD_RECHECK));
                 }
                 () = until(aged.unwrap_or_default()), if aged.is_some() && !stop => {
                     if let Err(error) = self.seal_aged().await {
@@ -354,7 +368,9 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
 
     /// Decides drained requests and appends their records.
     async fn decide(&mut self, drained: &mut Vec<Request<M>>) -> Result<(), AppendError> {
-        self.gathering.written(self.context.env.clock.monotonic());
+        let began = self.now();
+        self.gathering.written(began);
+        self.group_commit.written(began, self.in_flight.is_empty());
         self.roll_if_due().await?;
         let entry_bytes = self.context.store.pace.entry_bytes;
         let now = Now { epoch: self.epoch, wall_ms: self.context.env.clock.wall_ms() };

@@ -101,16 +101,19 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         self.next.slot = self.next.slot.next();
     }
 
-    /// The oldest entry in flight is durable.
-    pub(super) fn release(&mut self) {
+    /// The oldest entry in flight is durable. `held`: so many requests wait for the next one.
+    pub(super) fn release(&mut self, held: usize) {
         let entry = self.in_flight.pop_front().expect("one entry an append");
         assert_eq!(entry.key.slot, self.durable, "replies are released in slot order");
         self.durable = entry.key.slot.next();
         self.context.progress.set_durable(self.durable);
         let (appended, bytes) = entry.appended;
-        self.context.progress.count_append(self.now().saturating_sub(appended), bytes);
+        let now = self.now();
+        let took = now.saturating_sub(appended);
+        self.context.progress.count_append(took, bytes);
+        self.group_commit.released(now, took, entry.waiting.len() + held);
         let others = !self.in_flight.is_empty();
-        self.context.progress.set_waits_since(others.then(|| self.now()));
+        self.context.progress.set_waits_since(others.then_some(now));
         match entry.content {
             Content::Records(_) if planted(Bug::ServePastHighWatermark) => {}
             Content::Records(records) => {

@@ -55,6 +55,10 @@ impl Gathering {
         self.bytes >= self.pace.entry_bytes
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(super) fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
     }

@@ -1,0 +1,176 @@
+//! Lets a busy shard wait for the requests that its own responses bring (`docs/adr/0035-group-commit.md`). Pure: the caller passes
+//! the time.
+//!
+//! A client with a limit on requests in flight sends a new one for each response. If the first of them is written at once, the rest
+//! need another entry and another sync. So the shard waits until as many requests are back as it answered, for at most twice the time of
+//! its last append. Clients that send at a rate of their own make such waits expire, and the shard then stops waiting.
+
+use std::time::Duration;
+
+/// So many bytes outweigh the fixed cost of an entry, and are never held.
+const HELD_BYTES_MAX: usize = 256 << 10;
+/// A slow append lengthens the wait only up to this.
+const WAIT_MAX: Duration = Duration::from_millis(10);
+/// After so long without a request, the load is a new one.
+const QUIET: Duration = Duration::from_millis(100);
+/// So many entries follow each other closely before the first wait. The number doubles whenever the credit runs out.
+const WARM_UP_MIN: u32 = 64;
+const WARM_UP_MAX: u32 = 8192;
+/// A wait that ends in time earns a credit of one, and one that expires costs this.
+const EXPIRY_COST: u32 = 4;
+const CREDIT_FIRST: u32 = 2 * EXPIRY_COST;
+const CREDIT_MAX: u32 = 16 * EXPIRY_COST;
+
+/// Whether the requests for the next entry wait for others.
+#[derive(Debug)]
+pub(super) struct GroupCommit {
+    /// How many requests the next entry should have, and until when they are waited for.
+    expected: usize,
+    deadline: Duration,
+    /// Requests are held only while this is above zero.
+    credit: u32,
+    /// Counts up to `warm_up` while there is no credit.
+    streak: u32,
+    warm_up: u32,
+}
+
+impl Default for GroupCommit {
+    fn default() -> Self {
+        Self { expected: 0, deadline: Duration::ZERO, credit: 0, streak: 0, warm_up: WARM_UP_MIN }
+    }
+}
+
+impl GroupCommit {
+    /// Whether `requests` of so many `bytes` are held back. `is_idle`: no entry is in flight.
+    pub(super) fn holds(&self, now: Duration, requests: usize, bytes: usize, is_idle: bool) -> bool {
+        self.credit > 0
+            && bytes < HELD_BYTES_MAX
+            && (!is_idle || requests < self.expected && now < self.deadline)
+    }
+
+    /// An entry is durable after `took`. `requests` are those that it answered, and those that are held.
+    pub(super) fn released(&mut self, now: Duration, took: Duration, requests: usize) {
+        (self.expected, self.deadline) = (requests, now + (2 * took).min(WAIT_MAX));
+    }
+
+    /// The next entry is written.
+    pub(super) fn written(&mut self, now: Duration, is_idle: bool) {
+        let is_in_time = !is_idle || now < self.deadline;
+        if !is_in_time && now >= self.deadline + QUIET {
+            *self = Self::default();
+        } else if self.credit == 0 {
+            self.streak = if is_in_time { self.streak + 1 } else { self.streak.saturating_sub(EXPIRY_COST) };
+            if self.streak >= self.warm_up {
+                (self.streak, self.credit) = (0, CREDIT_FIRST);
+            }
+        } else if is_in_time {
+            self.credit = (self.credit + 1).min(CREDIT_MAX);
+            if self.credit == CREDIT_MAX {
+                self.warm_up = WARM_UP_MIN;
+            }
+        } else {
+            self.credit = self.credit.saturating_sub(EXPIRY_COST);
+            if self.credit == 0 {
+                self.warm_up = (self.warm_up * 2).min(WARM_UP_MAX);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    const SYNC_US: u64 = 500;
+
+    #[derive(Clone, Copy)]
+    enum Load {
+        /// So many requests in flight. A response brings the next after `turnaround_us`, and they leave 20 µs apart.
+        Closed { in_flight: u64, turnaround_us: u64 },
+        /// A request at each interval, whatever the responses.
+        Open { interval_us: u64 },
+    }
+
+    #[derive(Debug, Default)]
+    struct Outcome {
+        requests: usize,
+        entries: usize,
+        /// The requests that were held while the disk was idle.
+        delayed: usize,
+    }
+
+    /// Ten seconds of a disk that syncs one entry at a time, in steps of 10 µs.
+    fn run(load: Load, request_bytes: usize) -> Outcome {
+        let (mut commit, mut outcome) = (GroupCommit::default(), Outcome::default());
+        let mut arrivals: VecDeque<u64> = match load {
+            Load::Closed { in_flight, .. } => (0..in_flight).map(|number| number * 20).collect(),
+            Load::Open { interval_us } => (0..10_000_000 / interval_us).map(|n| n * interval_us).collect(),
+        };
+        let (mut gathered, mut delayed, mut syncing) = (0, 0, None::<(u64, usize)>);
+        for us in (0..10_000_000).step_by(10) {
+            let now = Duration::from_micros(us);
+            while arrivals.pop_front_if(|at| *at <= us).is_some() {
+                gathered += 1;
+            }
+            if let Some((_, answered)) = syncing.take_if(|(end, _)| *end <= us) {
+                commit.released(now, Duration::from_micros(SYNC_US), answered + gathered);
+                outcome.requests += answered;
+                if let Load::Closed { turnaround_us, .. } = load {
+                    arrivals.extend((0..answered as u64).map(|number| us + turnaround_us + number * 20));
+                }
+            }
+            if gathered == 0 || syncing.is_some() {
+                continue;
+            }
+            if commit.holds(now, gathered, gathered * request_bytes, true) {
+                delayed = gathered;
+            } else {
+                commit.written(now, true);
+                syncing = Some((us + SYNC_US, std::mem::take(&mut gathered)));
+                outcome.entries += 1;
+                outcome.delayed += std::mem::take(&mut delayed);
+            }
+        }
+        outcome
+    }
+
+    #[test]
+    fn a_window_of_requests_shares_one_sync() {
+        let load = Load::Closed { in_flight: 5, turnaround_us: 100 };
+        let (small, large) = (run(load, 16 << 10), run(load, 1 << 20));
+        assert!(small.requests > small.entries * 49 / 10, "{small:?}");
+        assert!(large.requests < large.entries * 3 && large.delayed == 0, "{large:?}");
+        assert!(small.requests > large.requests * 14 / 10, "{small:?} {large:?}");
+    }
+
+    #[test]
+    fn a_single_request_in_flight_is_never_held() {
+        assert_eq!(run(Load::Closed { in_flight: 1, turnaround_us: 50 }, 100).delayed, 0);
+    }
+
+    #[test]
+    fn clients_that_do_not_wait_for_responses_are_seldom_held() {
+        for interval_us in [20, 100, 300, 700, 5000] {
+            let outcome = run(Load::Open { interval_us }, 100);
+            assert!(outcome.delayed * 100 < outcome.requests, "each {interval_us} µs: {outcome:?}");
+        }
+    }
+
+    #[test]
+    fn distant_clients_are_seldom_held() {
+        let outcome = run(Load::Closed { in_flight: 20, turnaround_us: 2000 }, 100);
+        assert!(outcome.delayed * 100 < outcome.requests, "{outcome:?}");
+    }
+
+    #[test]
+    fn a_pause_ends_the_holding() {
+        let (mut commit, now) = (GroupCommit::default(), Duration::from_secs(1));
+        (0..WARM_UP_MIN).for_each(|_| commit.written(now, false));
+        commit.released(now, Duration::from_secs(5), 2);
+        assert!(commit.holds(now, 1, 100, true) && !commit.holds(now + WAIT_MAX, 1, 100, true));
+        commit.written(now + WAIT_MAX + QUIET, true);
+        assert!(!commit.holds(now + WAIT_MAX + QUIET, 1, 100, false));
+    }
+}
