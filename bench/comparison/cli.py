@@ -32,6 +32,7 @@ from .topic import Loads
 
 KINDS = ("klamm", "kafka", "kafka-flush", "klamm-s3", "nisshi")
 QUICK_SECONDS = 2
+KAFKA_VERSION = "4.4.0"
 
 
 def comma_list(text: str) -> list[str]:
@@ -56,7 +57,7 @@ def parse() -> argparse.Namespace:
     add("--only", type=comma_list, action="extend", metavar="NAME,…", help=f"of {', '.join(KINDS)} (default: klamm,kafka)")
     add("--binary", action="append", default=[], metavar="[LABEL=]PATH", help="a Klamm build, instead of building one; may be repeated")
     add("-c", "--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of the Klamm brokers; may be repeated")
-    add("--kafka-version", default="4.4.0", metavar="VERSION", help="of the broker and the Java client (default: %(default)s)")
+    add("--kafka-version", default=KAFKA_VERSION, metavar="VERSION", help="of the broker and the Java client (default: %(default)s)")
     add("--nisshi", type=Path, metavar="PATH", help="adds this nisshi and klamm-s3, both over MinIO, to the rows of one broker (untried)")
     add("--delay-ms", type=delays, default=[], metavar="MS,…", help="the round trip that a proxy adds between brokers; 0 is the control")
     add("--quick", action="store_true", help=f"three rounds, of a third of the bytes and {QUICK_SECONDS} s at most; not to be quoted")
@@ -123,7 +124,7 @@ def chosen_subjects(arguments: argparse.Namespace) -> list[Subject]:
     return found
 
 
-def start_loads(arguments: argparse.Namespace, rows: list[Row], stack: ExitStack) -> tuple[Loads, str]:
+def start_loads(arguments: argparse.Namespace, java: bool, stack: ExitStack) -> tuple[Loads, str]:
     """The loads, in a temporary folder, and their versions."""
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="klamm-compare-", dir=arguments.folder))).resolve()
 
@@ -134,7 +135,7 @@ def start_loads(arguments: argparse.Namespace, rows: list[Row], stack: ExitStack
     librdkafka: Command = [python, "-I", tools.PACKAGE / "librdkafka_load.py"]
     clients: dict[Client, Load] = {"librdkafka": load("librdkafka", librdkafka)}
     versions = "librdkafka " + run([python, "-c", "import confluent_kafka; print(confluent_kafka.libversion()[0])"])
-    if any(row.workload.client == "java" for row in rows):
+    if java:
         class_path = tools.kafka_class_path(arguments.kafka_version)
         clients["java"] = load("java", ["java", subjects.QUIET_JAVA, "-cp", class_path, tools.PACKAGE / "JavaLoad.java"])
         versions += f", Java client {arguments.kafka_version}"
@@ -151,7 +152,7 @@ def compare(arguments: argparse.Namespace, rows: list[Row]) -> int:
         path.touch()  # a wrong path fails now, and not after the run
     chosen = chosen_subjects(arguments)
     with ExitStack() as stack:
-        loads, versions = start_loads(arguments, rows, stack)
+        loads, versions = start_loads(arguments, any(row.workload.client == "java" for row in rows), stack)
         about = f"{usage.machine()}; {versions}. Medians of the last three rounds{', which were short (--quick)' * arguments.quick}."
         results = report.Results(about, {subject.label: subject.version for subject in chosen}, rows)
         try:

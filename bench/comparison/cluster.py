@@ -25,6 +25,8 @@ class Cluster:
     bootstrap: str
     data: Path
     launched_at: float
+    # The URL of the object store, if there is one.
+    endpoint: str
     start_s: float = 0
     # When the last topic was deleted, by the monotonic clock.
     deleted_at: float = -math.inf
@@ -82,4 +84,20 @@ def launch(subject: Subject, count: int, delay_ms: float | None, folder: Path) -
         commands = [subject.command(node, nodes, endpoint) for node in nodes]
         launched_at, environment = time.monotonic(), s3_environment(endpoint) if endpoint else {}
         brokers = [start(f"broker-{index}", command, environment) for index, command in enumerate(commands, 1)]
-        yield Cluster(subject, brokers, helpers, ",".join(f"127.0.0.1:{node.client_port}" for node in nodes), data, launched_at)
+        bootstrap = ",".join(f"127.0.0.1:{node.client_port}" for node in nodes)
+        yield Cluster(subject, brokers, helpers, bootstrap, data, launched_at, endpoint)
+
+
+@contextmanager
+def join(cluster: Cluster, client_port: int) -> Iterator[Server]:
+    """Starts one more broker over the cluster's object store, through which it finds the others. It chooses its peer port."""
+    number = len(cluster.brokers) + 1
+    node = Node(number, cluster.data / str(number), client_port, 0, 0, 0)
+    command = cluster.subject.command(node, [node], cluster.endpoint)
+    broker = Server(command, cluster.data.parent / f"broker-{number}.log", s3_environment(cluster.endpoint))
+    cluster.brokers.append(broker)
+    try:
+        yield broker
+    finally:
+        cluster.brokers.remove(broker)
+        broker.kill()

@@ -5,12 +5,14 @@ import sys
 import threading
 import time
 import zlib
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import TypeVar
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 Job = dict[str, str]
@@ -20,6 +22,7 @@ TIMEOUT_S = 60
 SILENCE_S = 30
 # Unpaced producing looks at the clock and at delivery reports once in so many records.
 POLL_RECORDS = 64
+WATCH_INTERVAL_S = 0.02
 
 
 def config(job: Job) -> dict[str, str]:
@@ -35,12 +38,15 @@ def produce(job: Job) -> Reply:
     topic, records, rate, spread = job["topic"], int(job["records"]), int(job["rate"]), int(job["round_robin"])
     errors: list[object] = []
     latencies_s: list[float] = []
+    acknowledged_at: dict[int, list[float]] = {}
 
-    def delivered(planned: float | None, error: object, _message: object) -> None:
+    def delivered(planned: float | None, error: object, message: Message) -> None:
         if error is not None:
             errors.append(error)
         elif planned is not None:
-            latencies_s.append(time.monotonic() - planned)
+            now = time.monotonic()
+            latencies_s.append(now - planned)
+            acknowledged_at.setdefault(message.partition(), []).append(now)
 
     # Unpaced, a call into Python for each acknowledged record would take CPU time from the brokers.
     reports = {"on_delivery": partial(delivered, None), "delivery.report.only.error": not rate}
@@ -91,7 +97,8 @@ def produce(job: Job) -> Reply:
     checksums = [zlib.crc32(value) for value in values]
     checksum = sum(checksums) * (sent // len(values)) + sum(checksums[: sent % len(values)]) + checksums[0] * untimed
     totals = {"records": untimed + sent, "bytes": (untimed + sent) * size, "checksum": checksum % 2**32}
-    return {**totals, "timed_bytes": sent * size, "seconds": seconds, "cpu_s": cpu_s, **quantiles(latencies_s)}
+    pause_s = max((later - earlier for times in acknowledged_at.values() for earlier, later in pairwise([began, *times])), default=0)
+    return {**totals, "timed_bytes": sent * size, "seconds": seconds, "cpu_s": cpu_s, "pause_ms": pause_s * 1000, **quantiles(latencies_s)}
 
 
 def quantiles(latencies_s: list[float]) -> Reply:
@@ -128,7 +135,7 @@ def read(job: Job) -> Reply:
         consumer.close()
 
 
-def retried(attempt: Callable[[], T]) -> T:
+def retried(attempt: Callable[[], T], pause_s: float = 0.1) -> T:
     deadline = time.monotonic() + TIMEOUT_S
     while True:
         try:
@@ -136,7 +143,7 @@ def retried(attempt: Callable[[], T]) -> T:
         except (KafkaException, LookupError):
             if time.monotonic() > deadline:
                 raise
-            time.sleep(0.1)
+            time.sleep(pause_s)
 
 
 def admin_client(job: Job) -> AdminClient:
@@ -144,7 +151,7 @@ def admin_client(job: Job) -> AdminClient:
 
 
 def describe(job: Job) -> Reply:
-    """Waits until all replicas are in sync and all leaders respond. Returns the sum of the end offsets, and a leader."""
+    """Waits until all replicas are in sync and all leaders respond. Returns the sum and range of the end offsets, and a leader."""
     admin, topic, count = admin_client(job), job["topic"], int(job["partitions"])
 
     def attempt() -> Reply:
@@ -153,9 +160,37 @@ def describe(job: Job) -> Reply:
         if ready < count:
             raise LookupError(f"only {ready} of {count} partitions have a leader and {job['replicas']} replicas in sync")
         ends = admin.list_offsets({TopicPartition(topic, each): OffsetSpec.latest() for each in range(count)}, request_timeout=5)
-        return {"records": sum(end.result().offset for end in ends.values()), "leader": partitions[0].leader}
+        offsets = [end.result().offset for end in ends.values()]
+        return {"records": sum(offsets), "end_min": min(offsets), "end_max": max(offsets), "leader": partitions[0].leader}
 
     return retried(attempt)
+
+
+def watch_leaders(job: Job) -> Reply:
+    """Polls the metadata for `seconds`. Brokers are named by their ports, and times are those of the monotonic clock.
+
+    `leads_at.PORT` is when the broker was first a partition's leader and had answered ListOffsets for it. `led.PORT` counts its
+    partitions at the end, and `changed_at` is the last change of a leader."""
+    admin, topic, deadline = admin_client(job), job["topic"], time.monotonic() + float(job["seconds"])
+    reply: Reply = {}
+    ports: dict[int, int] = {}
+
+    def poll() -> dict[int, int]:
+        metadata = admin.list_topics(topic, timeout=5)
+        partitions = metadata.topics[topic].partitions
+        found = {each: metadata.brokers[partitions[each].leader].port for each in range(int(job["partitions"]))}
+        for partition, port in found.items():
+            if f"leads_at.{port}" not in reply:
+                (end,) = admin.list_offsets({TopicPartition(topic, partition): OffsetSpec.latest()}, request_timeout=5).values()
+                end.result()
+                reply[f"leads_at.{port}"] = time.monotonic()
+        return found
+
+    while time.monotonic() < deadline:
+        if (found := retried(poll, WATCH_INTERVAL_S)) != ports:
+            ports, reply["changed_at"] = found, time.monotonic()
+        time.sleep(WATCH_INTERVAL_S)
+    return reply | {f"led.{port}": count for port, count in Counter(ports.values()).items()}
 
 
 def change_topic(request: Callable[[], object], done_code: int) -> None:
@@ -185,7 +220,7 @@ def delete(job: Job) -> Reply:
 
 
 def main() -> None:
-    operations = {each.__name__: each for each in (produce, read, describe, create, delete)}
+    operations = {each.__name__: each for each in (produce, read, describe, watch_leaders, create, delete)}
     for line in sys.stdin:
         job = dict(field.split("=", 1) for field in line.rstrip("\n").split("\t"))
         try:

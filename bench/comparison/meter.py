@@ -40,10 +40,10 @@ def settle(cluster: Cluster, quiet_s: float) -> Settled:
 class Meter:
     """Starts once the brokers are quiet after the last deletion of a topic. `warnings` gets a line if they never are."""
 
-    def __init__(self, cluster: Cluster, warnings: list[str]) -> None:
+    def __init__(self, cluster: Cluster, warnings: list[str], quiet_s: float = 0.5) -> None:
         self.cluster, self.warnings = cluster, warnings
         time.sleep(max(0, cluster.deleted_at + AFTER_DELETE_S - time.monotonic()))
-        self.idle_cores = self.settle(0.5).idle_cores
+        self.idle_cores = self.settle(quiet_s).idle_cores
         self.started_at, self.start_cpu_s = time.monotonic(), cluster.cpu_s()
 
     def settle(self, quiet_s: float) -> Settled:

@@ -100,7 +100,8 @@ def nisshi(binary: Path, minio: Path) -> Subject:
 
 
 def minio_environment(home: Path) -> dict[str, str]:
-    return {"MINIO_ROOT_USER": S3_KEY, "MINIO_ROOT_PASSWORD": S3_KEY, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "HOME": str(home)}
+    keys = {"MINIO_ROOT_USER": S3_KEY, "MINIO_ROOT_PASSWORD": S3_KEY, "MINIO_PROMETHEUS_AUTH_TYPE": "public"}
+    return keys | {"MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "HOME": str(home)}
 
 
 def s3_environment(endpoint: str) -> dict[str, str]:
@@ -109,11 +110,29 @@ def s3_environment(endpoint: str) -> dict[str, str]:
     return keys | {"AWS_ENDPOINT": endpoint, "AWS_ALLOW_HTTP": "true", "AWS_DEFAULT_REGION": "us-east-1"}
 
 
+def http_get(url: str) -> str:
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=5) as response:
+        return str(response.read().decode())
+
+
+def minio_traffic_bytes(endpoint: str) -> tuple[float, float]:
+    """What MinIO has sent and received for S3 requests."""
+    lines = http_get(f"{endpoint}/minio/metrics/v3/api/requests").splitlines()
+
+    def counter(name: str) -> float:
+        values = [float(line.split()[-1]) for line in lines if line.startswith(name)]
+        if not values:
+            raise BenchError(f"MinIO does not report {name}")
+        return sum(values)
+
+    return counter("minio_api_requests_traffic_sent_bytes"), counter("minio_api_requests_traffic_received_bytes")
+
+
 def wait_for_minio(endpoint: str) -> None:
     deadline = time.monotonic() + 60
     while True:
         try:
-            urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"{endpoint}/minio/health/cluster", timeout=5).close()
+            http_get(f"{endpoint}/minio/health/cluster")
             return
         except OSError as error:
             if time.monotonic() > deadline:

@@ -26,6 +26,7 @@ class Loads:
 class Topic:
     def __init__(self, cluster: Cluster, loads: Loads, workload: Workload) -> None:
         self.loads, self.workload, self.client = loads, workload, loads.clients[workload.client]
+        self.cluster = cluster
         self.values = values_file(loads.folder, workload.record_bytes, workload.json_values)
         self.job = {
             "bootstrap": cluster.bootstrap,
@@ -34,6 +35,12 @@ class Topic:
             "replicas": workload.brokers,
         }
         self.acknowledged: Reply = {}
+
+    def with_workload(self, workload: Workload) -> "Topic":
+        """The same topic under another load, with nothing acknowledged yet."""
+        other = Topic(self.cluster, self.loads, workload)
+        other.job = self.job
+        return other
 
     def describe(self) -> Reply:
         return self.loads.admin.call({"operation": "describe", **self.job})
@@ -45,17 +52,17 @@ class Topic:
             "operation": "produce",
             "values": self.values,
             "record_bytes": workload.record_bytes,
-            "records": max(1, round(records)),
+            "records": max(1, round(records)) if records else 0,
             "seconds": workload.seconds,
             "rate": workload.records_per_s,
             "round_robin": workload.partitions if workload.round_robin else 0,
         }
         self.client.submit(job | self.job, workload.producer)
 
-    def wait_for_timed_records(self) -> None:
-        """Returns once the load is past its untimed record for each partition, or has ended."""
+    def wait_for_timed_records(self, before: float = 0) -> None:
+        """Returns once the load is past its untimed record for each partition, or has ended. The topic had `before` records."""
         deadline = time.monotonic() + TIMEOUT_S
-        while not self.client.done(0.1) and self.describe()["records"] <= self.workload.partitions:
+        while not self.client.done(0.1) and self.describe()["records"] <= before + self.workload.partitions:
             if time.monotonic() > deadline:
                 raise BenchError(f"the load produced nothing within {TIMEOUT_S} s")
 
