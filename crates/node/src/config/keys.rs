@@ -275,7 +275,7 @@ keys! {
     klamm_format_level_max: Option<i64>, "klamm.format.level.max" = "", Kind::Optional(&FORMAT_LEVELS);
     /// The cores that the number of shards follows. Empty: those that the process may use; 1 in an embedded broker.
     klamm_cores: Option<i64>, "klamm.cores" = "", Kind::Optional(&Kind::Int { min: 1, max: 4096 });
-    /// Shards of each durable storage class for each broker. Empty: on local disks one for every 4 cores, up to 8; else 1.
+    /// Shards of each durable class for each broker. Empty: on local disks one for 4 cores, up to 8; else 1.
     klamm_shards_per_broker: Option<i64>, "klamm.shards.per.broker" = "", Kind::Optional(&Kind::Int { min: 1, max: 64 });
     /// The fewest shards of each durable storage class in a cluster. Empty: 3, or 1 on local disks.
     klamm_shards_min: Option<i64>, "klamm.shards.min" = "", Kind::Optional(&Kind::Int { min: 1, max: 1000 });
@@ -283,7 +283,7 @@ keys! {
     klamm_tail_bytes: usize, "klamm.tail.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 1 << 40 };
     /// The size of the read cache for remote stores.
     klamm_cache_bytes: u64, "klamm.cache.bytes" = "64MiB", Kind::Bytes { min: 16 * MIB, max: 1 << 40 };
-    /// The size of a journal file. On a local disk, a shard that keeps more than 256 of them writes larger ones: at most 16 times as large, and 1 GiB.
+    /// The size of a journal file. In a local shard with over 256 files it grows, up to 16-fold and 1 GiB.
     klamm_journal_file_bytes: u64, "klamm.journal.file.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 16 << 30 };
     /// What is logged: a level, or levels by module, such as info,klamm_net=debug.
     klamm_log: String, "klamm.log" = "info", Kind::LogFilter;
