@@ -90,7 +90,7 @@ struct Volume {
 /// A partition that can be read.
 struct Readable {
     id: ShardId,
-    shard: PartitionShard,
+    shard: Arc<PartitionShard>,
     view: Arc<PartitionView>,
 }
 
@@ -128,7 +128,9 @@ impl Broker {
         let mut wanted = Cow::Borrowed(known);
         let mut shards_settled = BTreeSet::new();
         loop {
-            let found: Vec<_> = wanted.iter().map(|(key, wanted)| find(incoming, key, wanted)).collect();
+            let mut shards = Vec::new();
+            let found: Vec<_> =
+                wanted.iter().map(|(key, wanted)| find(incoming, key, wanted, &mut shards)).collect();
             let ahead = found.iter().zip(wanted.values()).filter_map(|(found, wanted)| {
                 let readable = found.as_ref().ok()?;
                 (wanted.offset > readable.view.watermarks().high_watermark)
@@ -209,14 +211,25 @@ fn deliver(incoming: &Incoming, mut outcomes: Vec<Outcome>, volumes: &[Volume]) 
     outcomes
 }
 
-fn find(incoming: &Incoming, key: &PartitionKey, wanted: &Wanted) -> Result<Readable, ErrorCode> {
+/// `shards` are those found so far. Their partitions share one handle, which is large.
+fn find(
+    incoming: &Incoming,
+    key: &PartitionKey,
+    wanted: &Wanted,
+    shards: &mut Vec<Arc<PartitionShard>>,
+) -> Result<Readable, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
     let located = match wanted.from_replica {
         true => incoming.broker.locate_replica(&topic, key.index)?,
         false => incoming.broker.locate(topic, key.index)?,
     };
     let (view, _) = located.view(wanted.leader_epoch)?;
-    Ok(Readable { id: located.shard_id, shard: located.shard, view })
+    let known = shards.iter().position(|shard| Arc::ptr_eq(&shard.view, &located.shard.view));
+    let at = known.unwrap_or_else(|| {
+        shards.push(Arc::new(located.shard));
+        shards.len() - 1
+    });
+    Ok(Readable { id: located.shard_id, shard: Arc::clone(&shards[at]), view })
 }
 
 fn spend(left: &mut Room, fetched: &Fetched) {
