@@ -45,7 +45,7 @@ enum Mode {
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
-    request: FetchRequest<'a>,
+    mut request: FetchRequest<'a>,
 ) -> Result<FetchResponse<'a>, Stop> {
     let broker = &incoming.broker;
     let mut named = wanted(incoming, &request)?;
@@ -75,6 +75,8 @@ pub(crate) async fn handle<'a>(
             Err(error_code) => return refuse(error_code),
         },
     };
+    // `named` has all of it. A wide fetch needs the memory for its response.
+    request.topics = Vec::new();
     match mode {
         Mode::Full { begin } => {
             let (outcomes, preferred) = racks::fetch(incoming, &request.rack_id, &named, &bounds).await;
@@ -163,7 +165,8 @@ impl Drop for Borrowed<'_> {
 
 /// The partitions that are named.
 fn wanted(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<WantedPartitions, Stop> {
-    let (mut wanted, mut unknown) = (IndexMap::new(), Unknown::default());
+    let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let (mut wanted, mut unknown) = (IndexMap::with_capacity(count), Unknown::default());
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&*topic.topic);
         let known = incoming.topic(Operation::Read, &topic.topic, topic.topic_id);
@@ -185,6 +188,8 @@ fn wanted(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<WantedParti
             );
         }
     }
+    // A session keeps it, and a partition may be named many times.
+    wanted.shrink_to_fit();
     Ok(wanted)
 }
 
