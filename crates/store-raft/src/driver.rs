@@ -1,6 +1,6 @@
 //! The journal of a shard in its group.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
@@ -9,6 +9,7 @@ use klamm_store_remote::{Failure, append_max, rest};
 
 use crate::{
     command::{Command, Outcome, ValueName},
+    early_ack::EarlyAck,
     node::Node,
     router::Route,
     shard::Shard,
@@ -41,12 +42,21 @@ impl RaftDriver {
 
 #[async_trait]
 impl Driver for RaftDriver {
-    async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
+    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         let Self(node, shard) = self;
         let group = node.route(shard.id).await?;
         let value_name = ValueName::Journal(name);
         let command = Command::Put { name: value_name.clone(), value: value.clone() };
-        match group.propose(command).await? {
+        let early_ack = if written.is_wanted() { EarlyAck::register(&group, name, &value) } else { None };
+        let mut proposal = pin!(group.propose(command));
+        let outcome = match early_ack {
+            Some(early_ack) => tokio::select! { biased;
+                outcome = &mut proposal => outcome,
+                () = early_ack.signal(written) => proposal.await,
+            },
+            None => proposal.await,
+        };
+        match outcome? {
             Outcome::Done => {
                 shard.origins.lock().add(&value_name, &value);
                 group.request_leadership();

@@ -16,7 +16,7 @@ use std::{
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{Bug, Slot, planted};
-use klamm_store::Value;
+use klamm_store::{Key, Name, Value, Written};
 use openraft::{
     AsyncRuntime as _, EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
@@ -26,6 +26,7 @@ use parking_lot::Mutex;
 use rand::Rng as _;
 
 use crate::{
+    command::{Command, ValueName},
     log::{Done, SharedLog},
     pieces::Place,
     runtime::Runtime,
@@ -101,6 +102,8 @@ pub(crate) struct Index {
     pub(crate) pace: ElectionPace,
     /// Notified after entries were appended.
     pub(crate) appended: Arc<tokio::sync::Notify>,
+    /// Signalled when the next put under their key is written. Each belongs to a put in flight, which removes it when it ends.
+    pub(crate) awaited: BTreeMap<Key, Written>,
 }
 
 /// The group's Raft log.
@@ -119,6 +122,16 @@ pub(crate) struct GroupLog {
 pub(crate) fn group_of(record: Bytes) -> Result<(u32, PayloadReader), Corrupt> {
     let mut input = PayloadReader::new(record);
     Ok((input.u32()?, input))
+}
+
+/// The key and the value, if this is the put of a journal entry.
+pub(crate) fn journal_put(entry: &Entry) -> Option<(Key, &Value)> {
+    match &entry.payload {
+        EntryPayload::Normal(Command::Put { name: ValueName::Journal(Name::Entry(key)), value }) => {
+            Some((*key, value))
+        }
+        _ => None,
+    }
 }
 
 impl Index {
@@ -174,6 +187,19 @@ impl Index {
     /// The index of the last entry that is not purged.
     pub(crate) fn last_index(&self) -> Option<u64> {
         self.entries.last_key_value().map(|(index, _)| *index)
+    }
+
+    /// The entries from an index on; None for each that is not in memory.
+    pub(crate) fn recent_entries(&self, from: u64) -> impl Iterator<Item = Option<&Entry>> {
+        self.entries.range(from..).map(|(_, located)| located.entry.as_ref())
+    }
+
+    /// Takes the tokens that wait for the write of these entries.
+    fn take_awaited(&mut self, entries: &[Entry]) -> Vec<Written> {
+        if self.awaited.is_empty() {
+            return Vec::new();
+        }
+        entries.iter().filter_map(journal_put).filter_map(|(key, _)| self.awaited.remove(&key)).collect()
     }
 
     fn forgotten(vote: Vote, slot: Slot) -> Self {
@@ -469,14 +495,15 @@ impl RaftLogStorage<Types> for GroupLog {
             let room = self.log.room().await?;
             let mut index = self.index.lock();
             // The last record is durable after the others.
-            let slot = match callback.take_if(|_| records.peek().is_none()) {
+            let done: Done = match callback.take_if(|_| records.peek().is_none()) {
                 Some(callback) if planted(Bug::CountUnsynced) => {
                     callback.io_completed(Ok(()));
-                    room.append(out.finish(), ignore())
+                    ignore()
                 }
-                Some(callback) => room.append(out.finish(), Box::new(|result| callback.io_completed(result))),
-                None => room.append(out.finish(), ignore()),
+                Some(callback) => Box::new(|result| callback.io_completed(result)),
+                None => ignore(),
             };
+            let slot = room.append_signalling(out.finish(), index.take_awaited(&entries), done);
             index.first.get_or_insert(slot);
             for (entry, place) in entries.into_iter().zip(places) {
                 let (log_id, start, end) = (entry.log_id, place.start, place.end);

@@ -43,7 +43,8 @@ impl Node {
 }
 
 impl Group {
-    fn is_in_contact(&self) -> bool {
+    /// Whether this replica has lately heard from its leader or, as the leader, from a quorum.
+    pub(crate) fn is_in_contact(&self) -> bool {
         let silence = if self.is_leader() {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();

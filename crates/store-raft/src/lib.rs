@@ -6,6 +6,7 @@
 //!
 //! ```text
 //! driver, blobs     what a shard asks for; origins: bytes that the group has already
+//! early_ack         `acks=1`: signals a journal entry when the leader has written it
 //! router, replicas  routes to a group, also for a broker without a replica of it; what others may know of the copies
 //! readiness         whether this broker's replicas have caught up
 //! group             one replica: finds the leader, proposes, reads
@@ -35,6 +36,7 @@ mod blobs;
 mod cluster;
 mod command;
 mod driver;
+mod early_ack;
 mod error;
 mod files;
 mod follower;

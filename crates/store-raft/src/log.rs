@@ -31,7 +31,7 @@ const READ_BYTES: usize = 16 << 20;
 pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 enum Job {
-    Append(Entry, Done),
+    Append(Entry, Vec<Written>, Done),
     /// What follows goes into the next file.
     Roll(Slot),
 }
@@ -336,6 +336,11 @@ impl Drop for SharedLog {
 impl Room<'_> {
     /// Appends an entry, and gives its slot.
     pub(crate) fn append(self, payload: Value, done: Done) -> Slot {
+        self.append_signalling(payload, Vec::new(), done)
+    }
+
+    /// As [`Self::append`], and signals `written` when the entry is written, before its sync.
+    pub(crate) fn append_signalling(self, payload: Value, written: Vec<Written>, done: Done) -> Slot {
         let (log, [first, second]) = (self.log, self.jobs);
         let payload_crc = crc32c(payload.iter().map(|piece| &piece[..]));
         let payload_bytes = u32::try_from(value_bytes(&payload)).expect("entries are below 4 GiB");
@@ -371,7 +376,7 @@ impl Room<'_> {
         end.file_bytes += u64::from(payload_bytes);
         end.entries.insert(key.slot, (key.epoch, payload_bytes));
         // Within the lock: jobs are in the order of the slots.
-        send(Job::Append(Entry { header, payload }, done));
+        send(Job::Append(Entry { header, payload }, written, done));
         key.slot
     }
 }
@@ -403,7 +408,7 @@ async fn write(store: ShardStore, mut jobs: mpsc::Receiver<Job>, durable: watch:
         };
         let (journal, segments) = (store.journal.clone(), store.segments.clone());
         match job {
-            Some(Job::Append(entry, done)) => {
+            Some(Job::Append(entry, mut written, done)) => {
                 let bytes = u64::from(entry.header.payload_bytes);
                 loop {
                     if let Some(made) = segments.make_room(bytes) {
@@ -419,7 +424,7 @@ async fn write(store: ShardStore, mut jobs: mpsc::Receiver<Job>, durable: watch:
                 let append = async move {
                     let mut last = String::new();
                     loop {
-                        match journal.append(entry.clone(), Written::ignore()).await {
+                        match try_append(&*journal, entry.clone(), &mut written).await {
                             Err(error @ (AppendError::Io(..) | AppendError::Unknown(..))) => {
                                 let error = error.to_string();
                                 if error != last {
@@ -438,6 +443,27 @@ async fn write(store: ShardStore, mut jobs: mpsc::Receiver<Job>, durable: watch:
                 under_way.push_back(async move { Finished::Rolled(segments.roll(at).await) }.boxed());
             }
             None => is_closed = true,
+        }
+    }
+}
+
+/// Appends an entry, and signals the tokens when it is written. If the write fails, they stay for the next try.
+async fn try_append(
+    journal: &dyn klamm_store::Journal,
+    entry: Entry,
+    tokens: &mut Vec<Written>,
+) -> Result<(), AppendError> {
+    if tokens.is_empty() {
+        return journal.append(entry, Written::ignore()).await;
+    }
+    let (written, signal) = Written::channel();
+    let mut append = journal.append(entry, written);
+    tokio::select! { biased;
+        // The signal may come together with the sync, or not at all.
+        appended = &mut append => appended.map(|()| tokens.drain(..).for_each(Written::tell)),
+        Ok(()) = signal => {
+            tokens.drain(..).for_each(Written::tell);
+            append.await
         }
     }
 }

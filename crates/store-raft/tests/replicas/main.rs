@@ -1,6 +1,7 @@
 //! Three brokers over real sockets and disks.
 
 mod carrier;
+mod early_ack;
 mod founding;
 mod storage;
 
@@ -8,11 +9,14 @@ use std::{fmt::Display, path::Path, sync::Arc, time::Duration};
 
 use klamm_env::{Disk, Env, Listener, OsDisk};
 use klamm_model::{Epoch, FormatLevel, ShardId};
-use klamm_store::{Backend, Claim, Journal, Nonce, acquire};
+use klamm_store::{Backend, Claim, Journal, Nonce, ShardStore, acquire};
 use klamm_store_file::{FileStore, Opened, Options};
 use klamm_store_raft::{LOG_SHARD, Settings, open};
 use klamm_testing::{TempDir, servers::free_port};
 use parking_lot::Mutex;
+use tokio::sync::RwLock;
+
+use crate::early_ack::Gated;
 
 /// A file is small, so that the log is tidied.
 const FILE_BYTES: u64 = 1 << 20;
@@ -62,6 +66,8 @@ struct Three {
     brokers: [Option<Broker>; 3],
     /// Why brokers said that they can't go on.
     ended: Arc<Mutex<Vec<String>>>,
+    /// A write lock holds a broker's disk back.
+    gates: [Arc<RwLock<()>>; 3],
 }
 
 impl Three {
@@ -73,7 +79,13 @@ impl Three {
             addresses.push(listener.local_address().expect("it has an address").to_string());
             listeners.push(listener);
         }
-        let mut three = Self { folders, addresses, brokers: [None, None, None], ended: Arc::default() };
+        let mut three = Self {
+            folders,
+            addresses,
+            brokers: [None, None, None],
+            ended: Arc::default(),
+            gates: Default::default(),
+        };
         for (number, listener) in listeners.into_iter().enumerate() {
             three.start(number, listener).await;
         }
@@ -96,7 +108,9 @@ impl Three {
             ended: Box::new(move |why| ended.lock().push(why)),
         };
         let log = Arc::clone(&opened.store.journal);
-        let backend = open(Env::os(), folder, opened.store, listener, settings).await;
+        let journal = Arc::new(Gated(Arc::clone(&log), Arc::clone(&self.gates[number])));
+        let store = ShardStore { journal, ..opened.store };
+        let backend = open(Env::os(), folder, store, listener, settings).await;
         let (backend, files) = (backend.expect("it opens"), opened.files);
         backend.set_format_level(FormatLevel::NEWEST);
         self.brokers[number] = Some(Broker { backend, files, log });

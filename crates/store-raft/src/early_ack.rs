@@ -1,0 +1,86 @@
+//! Signals [`Written`] (`acks=1`) for a journal entry when the leader's own log has written it, before the commit (`docs/adr/0028`).
+//!
+//! Invariant: an entry is signalled only if it becomes part of the journal once this leader's log is committed. In any doubt the token is
+//! dropped, and the reply waits for the commit.
+
+use std::collections::BTreeMap;
+
+use klamm_model::Slot;
+use klamm_store::{Header, Key, Name, Value, Written, entry::HEADER_BYTES, value_bytes};
+use tokio::sync::oneshot;
+
+use crate::{command::ValueName, group::Group, group_log::journal_put, router::Route};
+
+/// A put that waits for the leader's write. It is registered with the group's log until it is dropped.
+pub(crate) struct EarlyAck<'a> {
+    group: &'a Group,
+    header: Header,
+    /// Fires when the log has written an entry under this key, which may be another writer's.
+    logged: oneshot::Receiver<()>,
+}
+
+impl<'a> EarlyAck<'a> {
+    /// Call it before the put is proposed. None unless this is a journal entry, and this broker leads its group.
+    pub(crate) fn register(route: &'a Route, name: Name, value: &Value) -> Option<Self> {
+        let Route::Local(group) = route else { return None };
+        let header =
+            header_of(value).filter(|header| name == Name::Entry(header.key) && group.is_leader())?;
+        let (token, logged) = Written::channel();
+        group.machine.log.index.lock().awaited.insert(header.key, token);
+        Some(Self { group, header, logged })
+    }
+
+    /// Waits for the write, and then signals `written` or drops it.
+    pub(crate) async fn signal(mut self, written: Written) {
+        let is_logged = (&mut self.logged).await.is_ok();
+        if is_logged && self.extends_journal() && self.group.is_leader() && self.group.is_in_contact() {
+            written.tell();
+        }
+    }
+
+    /// Whether the entry gets its slot, and so do all that its owner had in flight before it. The keys after a takeover's are free, so a
+    /// replaced owner's later puts succeed, but nobody reads them.
+    fn extends_journal(&self) -> bool {
+        let (machine, Header { key, durable, .. }) = (&self.group.machine, self.header);
+        // The log is read before the state: an entry that is applied meanwhile is seen twice, and never missed.
+        let unapplied = machine.applied.lock().last.map_or(0, |last| last.index() + 1);
+        let Some(earlier) = self.puts_before(unapplied) else { return false };
+        let applied = machine.applied.lock();
+        let applied_bytes = |key| {
+            applied.state.values.get(&ValueName::Journal(Name::Entry(key))).map(|stored| stored.bytes())
+        };
+        // Only the owner and takeovers write under an epoch, and a takeover has no payload. The state knows sizes alone, so an empty entry
+        // of the owner counts as one.
+        let is_owners = |slot| {
+            let key = Key { slot: Slot(slot), ..key };
+            let bytes = applied_bytes(key).or_else(|| earlier.get(&key).copied());
+            bytes.is_some_and(|bytes| bytes > HEADER_BYTES as u64)
+        };
+        applied_bytes(key).is_none() && (durable.0..key.slot.0).all(is_owners)
+    }
+
+    /// The size of the first put under each key, from the log's index `from` up to this put. None if this put is not the first under its
+    /// key there, or if an entry before it is not in memory.
+    fn puts_before(&self, from: u64) -> Option<BTreeMap<Key, u64>> {
+        let index = self.group.machine.log.index.lock();
+        let mut earlier = BTreeMap::new();
+        for entry in index.recent_entries(from) {
+            let Some((key, value)) = journal_put(entry?) else { continue };
+            if key == self.header.key {
+                return (header_of(value) == Some(self.header)).then_some(earlier);
+            }
+            earlier.entry(key).or_insert(value_bytes(value) as u64);
+        }
+        None
+    }
+}
+
+impl Drop for EarlyAck<'_> {
+    fn drop(&mut self) {
+        self.group.machine.log.index.lock().awaited.remove(&self.header.key);
+    }
+}
+
+fn header_of(value: &Value) -> Option<Header> {
+    Header::decode(value.first()?).ok()
+}
