@@ -254,6 +254,7 @@ impl Machine for Cluster {
             Command::TryMove(_) | Command::Moved { .. } => None,
             // A cluster on a full disk still has to find its brokers.
             Command::Register(_) | Command::Assign(_) | Command::Unregister(_) => None,
+            Command::SetStanding { .. } | Command::Lead { .. } => None,
             Command::SetReplicas(_) | Command::EndPins => None,
             Command::PinShards(pins) => Some(64 + 8 * pins.len() as u64),
             Command::Secure(changes) if changes.iter().all(SecurityChange::removes) => None,
@@ -276,8 +277,6 @@ impl Machine for Cluster {
             | Command::RaiseFormatLevel(_)
             | Command::HaveShards(..)
             | Command::Beat
-            | Command::Lead { .. }
-            | Command::SetStanding { .. }
             | Command::Serving { .. }
             | Command::ReserveProducerIds { .. }
             | Command::ReserveOffsets { .. } => Some(64),

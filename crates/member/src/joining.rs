@@ -357,7 +357,10 @@ async fn begin(
                     continue;
                 }
                 let (id, incarnation) = (registration.id, last.registration.incarnation);
-                cluster.ask(Command::SetStanding { id, incarnation, standing: Standing::Fenced }).await?;
+                let fence = Command::SetStanding { id, incarnation, standing: Standing::Fenced };
+                if !matches!(cluster.ask(fence).await?, Reply::Done) {
+                    return Err(JoinError::Metadata(FULL.to_owned()));
+                }
             }
             Reply::Unsupported(why) => return Err(JoinError::Metadata(why.to_string())),
             _ => return Err(JoinError::Metadata(FULL.to_owned())),

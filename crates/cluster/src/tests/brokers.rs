@@ -147,3 +147,14 @@ fn a_shard_is_served_once_its_owner_says_so() {
     story.stand(2, 2, Standing::Fenced);
     assert_eq!(story.0.owner(shard), None);
 }
+
+/// A broker that starts again fences its last incarnation before it registers.
+#[test]
+fn a_start_needs_no_free_space() {
+    let fence = Command::SetStanding { id: 1, incarnation: [1; 16], standing: Standing::Fenced };
+    let (register, lead) =
+        (Command::Register(broker(1, 2)), Command::Lead { controller: 1, secret: [0; 32] });
+    for command in [fence, Command::Unregister(1), register, lead, Command::Assign(Vec::new())] {
+        assert_eq!(Cluster::space_bytes(&command), None, "{command:?}");
+    }
+}
