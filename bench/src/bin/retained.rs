@@ -9,19 +9,22 @@ use std::{
     collections::BTreeMap,
     error::Error,
     fs,
+    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
     time::Instant,
 };
 
+use async_trait::async_trait;
+use bytes::Bytes;
 use clap::{Parser, ValueEnum};
 use klamm_bench::{batch, cpu::Cpu};
 use klamm_env::{Env, OsDisk};
-use klamm_model::{Epoch, PartitionId, ShardId, TopicId};
+use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, TopicId};
 use klamm_partition::{Command, Produce, Reply};
 use klamm_records::ValidBatch;
 use klamm_shard::{Ack, Keep, Partitions, Shard, ShardConfig, grown_file_bytes};
-use klamm_store::{Pace, ShardStore};
+use klamm_store::{BlobError, BlobInfo, Blobs, Pace, ShardStore, Value};
 use klamm_store_blobs::BlockCache;
 use klamm_store_file::{Fatal, FileStore, Options};
 use klamm_testing::TempDir;
@@ -31,7 +34,7 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 const SHARD: ShardId = ShardId(1);
 const TOPIC: TopicId = TopicId([7; 16]);
 /// CPU is measured while so many more segments are written.
-const MEASURED_SEGMENTS: u64 = 64;
+const MEASURED_SEGMENTS: u64 = 256;
 /// A partition's share of a journal file: more than its batch takes, and so little that no segment is joined with others.
 const FILE_BYTES_A_PARTITION: u64 = 1024;
 /// The default of Java's `batch.size`.
@@ -41,13 +44,13 @@ const BATCH_BYTES: usize = 16 << 10;
 enum Store {
     /// Journal files.
     Disk,
-    /// An object store in a folder.
+    /// An object store in a folder. It keeps indexes and checkpoints, and drops the batches, which nobody reads here.
     Object,
 }
 
 #[derive(Parser)]
 #[command(
-    about = "Measures the metadata of retained records. It needs about 400 bytes in TMPDIR for each extent, and one full segment"
+    about = "Measures the metadata of retained records. It needs about 400 bytes in TMPDIR for each extent (40 with --store object), and one full segment"
 )]
 struct Cli {
     /// The sizes to compare.
@@ -85,7 +88,7 @@ async fn main() -> Outcome<()> {
     for terabytes in &cli.terabytes {
         let (folder, (segments, next_bytes)) = (TempDir::new(), cli.segments(*terabytes));
         let (extents, next_mib) = (segments * cli.partitions as u64, next_bytes >> 20);
-        println!("{terabytes} TB: {segments} segments of up to {next_mib} MiB, {extents} extents");
+        println!("{terabytes} TB: {segments} sealed files of up to {next_mib} MiB, {extents} extents");
         let running = Running::start(&cli, folder.path(), cli.scaled_file_bytes()).await?;
         running.create().await?;
         running.write(segments).await?;
@@ -136,6 +139,8 @@ async fn measure(cli: &Cli, folder: &Path) -> Outcome<()> {
     let (seconds, resident, peak) =
         (began.elapsed().as_secs_f64(), memory_mb("VmRSS:")?, memory_mb("VmHWM:")?);
     println!("  start: {seconds:.2} s; resident {resident:.0} MB, at the peak {peak:.0} MB");
+    running.shard.settled().await?;
+    println!("  segments after merging and combining: {}", running.view.figures().segments);
 
     let began = Instant::now();
     running.write(1).await?;
@@ -145,6 +150,11 @@ async fn measure(cli: &Cli, folder: &Path) -> Outcome<()> {
     running.write(MEASURED_SEGMENTS).await?;
     let cpu_s = (Cpu::own().all_s() - before) / ((MEASURED_SEGMENTS * cli.next_segment_bytes) as f64 / 1e9);
     println!("  sealing and checkpoints: {cpu_s:.3} CPU s for each GB that the segments stand for");
+    println!(
+        "  resident after that: {:.0} MB, at the peak {:.0} MB",
+        memory_mb("VmRSS:")?,
+        memory_mb("VmHWM:")?
+    );
 
     // The first pass reads the index at the start of each log.
     running.inspect().await?;
@@ -199,11 +209,31 @@ async fn open(store: Store, folder: &Path, file_bytes: u64) -> Outcome<(ShardSto
                 klamm_store_object::open(&format!("file://{}", folder.display()), &BTreeMap::new())?;
             let (driver, cache) = (backend.driver(SHARD), BlockCache::new(8 << 20));
             // An object store's own pace would only make filling slower.
-            Ok((
-                klamm_store_blobs::open(SHARD, driver, backend.blobs(), backend.blobs(), cache, Pace::LOCAL),
-                None,
-            ))
+            let (log, index) = (Arc::new(Dropping), backend.blobs());
+            Ok((klamm_store_blobs::open(SHARD, driver, log, index, cache, Pace::LOCAL), None))
         }
+    }
+}
+
+/// A store of batches that keeps none.
+struct Dropping;
+
+#[async_trait]
+impl Blobs for Dropping {
+    async fn put(&self, _: &str, _: Value) -> Result<(), BlobError> {
+        Ok(())
+    }
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+        self.get_range(name, 0..u64::MAX).await
+    }
+    async fn get_range(&self, name: &str, _: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+        panic!("{name} is read, and this benchmark keeps no batches")
+    }
+    async fn list(&self, _: &str) -> Result<Vec<BlobInfo>, BlobError> {
+        Ok(Vec::new())
+    }
+    async fn delete(&self, _: &[String]) -> Result<(), BlobError> {
+        Ok(())
     }
 }
 
@@ -211,6 +241,7 @@ impl Running {
     async fn start(cli: &Cli, folder: &Path, file_bytes: u64) -> Outcome<Self> {
         let (store, files) = open(cli.store, folder, file_bytes).await?;
         let (view, publisher) = Partitions::new(Arc::clone(&store.segments), 0);
+        let publisher = publisher.with_format_level(|| FormatLevel::NEWEST);
         let config = ShardConfig {
             shard: SHARD,
             broker: 1,
@@ -242,9 +273,8 @@ impl Running {
 
     /// Writes so many segments, each with its checkpoint. Batches differ in size, as real ones do.
     async fn write(&self, segments: u64) -> Outcome<()> {
+        let batches: Vec<_> = (1..=7).map(|records| batch::valid(batch::of_records(records, 16))).collect();
         for segment in 0..segments as usize {
-            let batches: Vec<_> =
-                (1..=7).map(|records| batch::valid(batch::of_records(records, 16))).collect();
             let command =
                 |index: i32| produce(index, &batches[(segment * 3 + index as usize) % batches.len()]);
             self.submit((0..self.partitions).map(command).collect()).await?;

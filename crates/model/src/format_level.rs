@@ -35,6 +35,8 @@ impl FormatLevel {
     pub const VALIDATE_COMPRESSED: Self = Self(2);
     /// The calls between a shard's owner and its read replicas.
     pub const FOLLOWER_FETCH: Self = Self(2);
+    /// Segments of several stored values with one index (`docs/adr/0036`).
+    pub const MULTIPART_SEGMENTS: Self = Self(2);
 
     /// Lets a feature demand a level of a cluster that is at this one.
     ///

@@ -9,9 +9,9 @@ mod replica;
 pub use format_level::{FormatLevel, LevelTooLow, NEWER, is_newer};
 pub use ids::{BrokerId, Epoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Slot, TopicId};
 pub use name::{InvalidTopicName, TOPIC_NAME_BYTES_MAX, TopicName};
-pub use planted::{Bug, format_level_used, planted, repeats_calls, use_format_level};
+pub use planted::{Bug, combines_early, format_level_used, planted, repeats_calls, use_format_level};
 #[cfg(feature = "planted")]
-pub use planted::{plant, repeat_calls};
+pub use planted::{combine_early, plant, repeat_calls};
 pub use replica::Replica;
 
 /// Where a topic's records are kept, and so what an `acks=all` answer means (topic config `klamm.storage.class`).

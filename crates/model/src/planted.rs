@@ -204,6 +204,27 @@ pub const fn repeats_calls() -> bool {
 }
 
 #[cfg(feature = "planted")]
+static COMBINING: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
+
+/// Has remote shards of any size combine their segments, a few at a time. A simulated shard is too small for it otherwise.
+#[cfg(feature = "planted")]
+pub fn combine_early() {
+    COMBINING.store(true, std::sync::atomic::Ordering::Relaxed);
+}
+
+/// Whether small shards combine their segments.
+#[cfg(feature = "planted")]
+pub fn combines_early() -> bool {
+    COMBINING.load(std::sync::atomic::Ordering::Relaxed)
+}
+
+/// Whether small shards combine their segments.
+#[cfg(not(feature = "planted"))]
+pub const fn combines_early() -> bool {
+    false
+}
+
+#[cfg(feature = "planted")]
 static LEVEL_USED: std::sync::atomic::AtomicI16 = std::sync::atomic::AtomicI16::new(FormatLevel::FIRST.0);
 
 /// Notes for the simulator that bytes of this format level are encoded. Each encoder of a format above the first level calls it.

@@ -1,5 +1,5 @@
-//! Cleans up old segments. Segments without live data are deleted, and segments with little live data are merged. The
-//! cleaner does one thing at a time; it runs beside sealing and never delays it. After a failure it pauses and then
+//! Cleans up old segments. Segments without live data are deleted, and segments with little live data are merged. A large
+//! remote shard's segments are combined. The cleaner does one thing at a time; it runs beside sealing and never delays it. After a failure it pauses and then
 //! tries again.
 
 use std::{future::pending, sync::Arc, time::Duration};
@@ -19,6 +19,7 @@ const RETRY: Duration = Duration::from_secs(2);
 pub(crate) enum Cleaned {
     Deleted(Result<(), SegmentError>),
     Merged(Merge, Result<Option<SegmentInfo>, SegmentError>),
+    Combined(Merge, Option<SegmentInfo>),
     Swept(Result<(), SegmentError>),
     Rested,
 }
@@ -92,6 +93,16 @@ impl Cleaner {
                 }
                 .boxed(),
             );
+        } else if segments.can_combine()
+            && let Some(merge) = view.plan_combination(trimmed, file_bytes)
+        {
+            let combine = async move {
+                match segments.combine(&merge).await {
+                    Ok(info) => Cleaned::Combined(merge, info),
+                    failed => Cleaned::Merged(merge, failed),
+                }
+            };
+            self.work = Some(combine.boxed());
         }
     }
 
@@ -120,6 +131,12 @@ impl Cleaner {
             Cleaned::Swept(Ok(())) => self.sweeps = Sweeps::Done,
             Cleaned::Swept(Err(error)) => {
                 self.failed("can't remove what earlier owners left; trying again", &error, now);
+            }
+            Cleaned::Combined(merge, info) => {
+                view.combined(&merge, info.as_ref());
+                self.any_replaced = true;
+                let (segments, bytes) = (merge.inputs.len(), info.map_or(0, |info| info.bytes));
+                tracing::debug!(shard = self.shard.0, segments, bytes, "segments combined");
             }
             Cleaned::Merged(merge, Ok(info)) => {
                 view.merged(&merge, info.as_ref());

@@ -1,6 +1,7 @@
 //! The published state of a partition shard. Fetches read it and never enter the shard's queue. Each partition has
 //! its own lock, which is held only for look-ups, never across I/O.
 
+mod combining;
 mod compacting;
 mod erasure;
 mod fetch;

@@ -13,6 +13,7 @@ mod journal;
 mod lifecycle;
 mod many_segments;
 mod merging;
+mod multipart;
 mod read_replica;
 mod reading;
 mod remote;
@@ -29,7 +30,7 @@ use klamm_records::{
 };
 use klamm_store::{ShardStore, flatten, memory::MemoryStore};
 
-use crate::{Ack, PartitionView, Partitions, Shard, ShardConfig, ShardError};
+use crate::{Ack, PartitionView, Partitions, PartitionsView, Shard, ShardConfig, ShardError};
 
 const SHARD: ShardId = ShardId(1);
 const TOPIC: TopicId = TopicId([7; 16]);
@@ -67,6 +68,16 @@ async fn serve(store: &ShardStore, file_bytes: u64, tail_bytes: usize) -> Served
 
 async fn serve_in(env: Env, store: &ShardStore, file_bytes: u64, tail_bytes: usize) -> Served {
     let (partitions, view) = Partitions::new(Arc::clone(&store.segments), tail_bytes);
+    start(env, store, file_bytes, partitions, view).await
+}
+
+async fn start(
+    env: Env,
+    store: &ShardStore,
+    file_bytes: u64,
+    partitions: Arc<Partitions>,
+    view: PartitionsView,
+) -> Served {
     let shard = Shard::start(env, store.clone(), config(file_bytes), view);
     let epoch = shard.ready().await.expect("the shard serves");
     Served { shard, partitions, epoch }

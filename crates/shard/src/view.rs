@@ -71,6 +71,15 @@ pub trait View<M: Machine>: Send + 'static {
         let _ = segment;
         unreachable!("{merge:?} was not planned here");
     }
+    /// [`View::plan_merge`] for [`klamm_store::Segments::combine`]. The answer is [`View::combined`] or [`View::merge_failed`].
+    fn plan_combination(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
+        let _ = (below, file_bytes);
+        None
+    }
+    /// [`View::merged`] for a combination.
+    fn combined(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
+        self.merged(merge, segment);
+    }
     /// The merge was not done; because of this segment, if one is damaged.
     fn merge_failed(&mut self, damaged: Option<SegmentId>) {
         let _ = damaged;

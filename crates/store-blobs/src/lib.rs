@@ -7,7 +7,8 @@
 //!               shard-0001/snapshots/<chunk>                        machine state, and the list of segments
 //! ```
 //! Code map: [`RemoteShard`] is the journal's driver and the segments; `entries` keeps entries in memory until they are
-//! sealed; `table` knows the segments and what a checkpoint remembers of them; `blocks` is the cache for reading;
+//! sealed; `table` knows the segments and what a checkpoint remembers of them; `parts` describes the values of a segment,
+//! and `combining` makes segments of several; `blocks` is the cache for reading;
 //! `local` reads past it from replicas on this disk; `tiers` brings segments from a near store to a far one; [`BlobSnapshots`] keeps snapshots.
 //!
 //! **What counts.** A segment counts only if the newest checkpoint on the journal's chain names it, or if this owner sealed
@@ -17,8 +18,10 @@
 //! checkpoint are always replayed from the journal, never taken from segments.
 
 mod blocks;
+mod combining;
 mod entries;
 mod local;
+mod parts;
 mod segments;
 mod shard;
 mod snapshots;

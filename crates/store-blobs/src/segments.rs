@@ -23,7 +23,8 @@ use klamm_store::{
 use crate::{
     RemoteShard,
     blocks::{BlockError, Wanted},
-    table::{Stored, Table, Written},
+    parts::{Part, Written},
+    table::{Stored, Table},
 };
 
 /// No pace allows more entries in flight.
@@ -38,7 +39,7 @@ impl RemoteShard {
         format!("{}/segments/{written}", self.folder).into()
     }
 
-    fn index_name(&self, written: &Written) -> Arc<str> {
+    pub(crate) fn index_name(&self, written: &Written) -> Arc<str> {
         format!("{}/indexes/{written}", self.folder).into()
     }
 
@@ -82,8 +83,19 @@ impl RemoteShard {
         })
     }
 
+    fn inputs_of(&self, merge: &Merge) -> Result<Vec<Arc<Stored>>, SegmentError> {
+        let table = self.table.lock();
+        merge.inputs.iter().map(|id| table.get(*id)).collect()
+    }
+
+    /// A name that no value has had.
+    pub(crate) fn new_name(&self, slots: &Range<Slot>) -> Written {
+        let serial = self.serial.fetch_add(1, Ordering::Relaxed);
+        Written { first: slots.start.0, end: slots.end.0, epoch: self.epoch(), serial }
+    }
+
     /// Writes a segment: the batches and their index. It counts from now on, in place of the segments that it replaces.
-    async fn write(
+    pub(crate) async fn write(
         &self,
         id: SegmentId,
         slots: Range<Slot>,
@@ -98,12 +110,7 @@ impl RemoteShard {
             position += u64::from(batch.bytes);
         }
         let (index, extents) = encode_blocks(0, &placed);
-        let written = Written {
-            first: slots.start.0,
-            end: slots.end.0,
-            epoch: self.epoch(),
-            serial: self.serial.fetch_add(1, Ordering::Relaxed),
-        };
+        let written = self.new_name(&slots);
         let (data_bytes, index_bytes) = (position, index.len() as u64);
         if !batches.is_empty() {
             let data: Value = values.into_iter().flatten().collect();
@@ -130,11 +137,46 @@ impl RemoteShard {
         Ok(info)
     }
 
-    async fn sealed(&self, id: SegmentId, range: Range<u64>) -> Result<Value, SegmentError> {
+    /// The bytes of the first batches that lie side by side in one part. `position` is the first one's.
+    async fn read_run(
+        &self,
+        id: SegmentId,
+        position: u64,
+        batches: &[BatchAt],
+    ) -> Result<Vec<Value>, SegmentError> {
         let stored = self.table.lock().get(id)?;
-        let name = self.segment_name(&stored.written);
-        let wanted = Wanted { within: stored.partition_at(range.start), range, total: stored.data_bytes };
-        self.cached(&self.log, id, &name, wanted).await
+        let part = &stored.parts[stored.part_at(position)?];
+        let mut end = position;
+        let run = batches.iter().take_while(|batch| {
+            let follows = batch.place == Place::Segment { id, position: end } && end < part.end();
+            end += if follows { u64::from(batch.bytes) } else { 0 };
+            follows
+        });
+        let run = &batches[..run.count()];
+        let range = position - part.start..end - part.start;
+        let wanted = Wanted { within: stored.partition_around(part, &range), range, total: part.bytes };
+        let pieces = self.cached(&self.log, id, &self.segment_name(&part.written), wanted).await?;
+        let mut at = 0;
+        let values = run.iter().map(|batch| {
+            let value = slice(&pieces, at, batch.bytes as usize).expect("the whole run was read");
+            at += batch.bytes as usize;
+            value
+        });
+        Ok(values.collect())
+    }
+
+    /// Has other copies take the place of a segment's index, and of one of its parts. Whether one did.
+    pub(crate) async fn heal_part(&self, stored: &Stored, part: Option<&Part>) -> Result<bool, SegmentError> {
+        let mut is_healed = false;
+        if let Some(part) = part {
+            let name = self.segment_name(&part.written);
+            is_healed |= self.log.heal(&name).await.map_err(io)?;
+            self.cache.forget(&name, part.bytes);
+        }
+        let index = self.index_name(&stored.written);
+        is_healed |= self.index.heal(&index).await.map_err(io)?;
+        self.cache.forget(&index, stored.index_bytes);
+        Ok(is_healed)
     }
 
     async fn cached(
@@ -158,7 +200,7 @@ impl RemoteShard {
     }
 
     /// Says why a value is not there. This owner or a later one deleted it, or the store lost it.
-    async fn missing(&self, id: SegmentId, name: &str) -> SegmentError {
+    pub(crate) async fn missing(&self, id: SegmentId, name: &str) -> SegmentError {
         if let Err(gone) = self.table.lock().get(id) {
             return gone;
         }
@@ -200,11 +242,13 @@ impl Segments for RemoteShard {
 
     async fn heal(&self, id: SegmentId) -> Result<bool, SegmentError> {
         let stored = self.table.lock().get(id)?;
-        let (segment, index) = (self.segment_name(&stored.written), self.index_name(&stored.written));
-        let healed = [self.log.heal(&segment).await.map_err(io)?, self.index.heal(&index).await.map_err(io)?];
-        self.cache.forget(&segment, stored.data_bytes);
-        self.cache.forget(&index, stored.index_bytes);
-        Ok(healed.contains(&true))
+        self.heal_part(&stored, stored.parts.first().filter(|_| !stored.is_multipart())).await
+    }
+
+    async fn heal_batch(&self, id: SegmentId, batch: &BatchAt) -> Result<bool, SegmentError> {
+        let Place::Segment { position, .. } = batch.place else { return self.heal(id).await };
+        let stored = self.table.lock().get(id)?;
+        self.heal_part(&stored, Some(&stored.parts[stored.part_at(position)?])).await
     }
 
     fn active_bytes(&self) -> u64 {
@@ -330,30 +374,38 @@ impl Segments for RemoteShard {
                 rest = &rest[1..];
                 continue;
             };
-            // Batches that lie side by side are read together.
-            let mut end = position;
-            let run = rest.iter().take_while(|batch| {
-                let follows = batch.place == Place::Segment { id, position: end };
-                end += if follows { u64::from(batch.bytes) } else { 0 };
-                follows
-            });
-            let (run, after) = rest.split_at(run.count());
-            let (pieces, mut at) = (self.sealed(id, position..end).await?, 0);
-            for batch in run {
-                values.push(slice(&pieces, at, batch.bytes as usize).expect("the whole run was read"));
-                at += batch.bytes as usize;
-            }
-            rest = after;
+            let run = self.read_run(id, position, rest).await?;
+            rest = &rest[run.len()..];
+            values.extend(run);
         }
         Ok(values)
     }
 
-    async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        let inputs: Vec<SegmentInfo> = {
-            let table = self.table.lock();
-            let infos = merge.inputs.iter().map(|id| Ok(table.get(*id)?.info.decompress()));
-            infos.collect::<Result<_, SegmentError>>()?
+    fn count_in_first_part(&self, batches: &[BatchAt]) -> usize {
+        let part_end = |batch: &BatchAt| {
+            let Place::Segment { id, position } = batch.place else { return None };
+            let stored = self.table.lock().get(id).ok()?;
+            Some(stored.parts[stored.part_at(position).ok()?].end())
         };
+        let Some(end) = batches.first().and_then(part_end) else { return batches.len() };
+        batches
+            .partition_point(|batch| matches!(batch.place, Place::Segment { position, .. } if position < end))
+    }
+
+    fn can_combine(&self) -> bool {
+        true
+    }
+
+    async fn combine(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+        self.merge_by_parts(merge, &self.inputs_of(merge)?).await
+    }
+
+    async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+        let inputs = self.inputs_of(merge)?;
+        if inputs.iter().any(|stored| stored.is_multipart()) {
+            return self.merge_by_parts(merge, &inputs).await;
+        }
+        let inputs: Vec<SegmentInfo> = inputs.iter().map(|stored| stored.info.decompress()).collect();
         merge.check_inputs(&inputs, self.head())?;
         let (id, mut sink) = (merge.output()?, Collected::default());
         match merge.copy(self, &inputs, &mut sink).await {
@@ -382,7 +434,19 @@ impl Segments for RemoteShard {
         }
         if stored.data_bytes > 0 {
             self.index.delete(&[self.index_name(&stored.written).to_string()]).await.map_err(io)?;
-            self.log.delete(&[self.segment_name(&stored.written).to_string()]).await.map_err(io)?;
+        }
+        let unshared: Vec<String> = {
+            let table = self.table.lock();
+            let is_unshared = |part: &&Part| table.users_of(&part.written) == 1;
+            stored
+                .parts
+                .iter()
+                .filter(is_unshared)
+                .map(|part| self.segment_name(&part.written).to_string())
+                .collect()
+        };
+        if !unshared.is_empty() {
+            self.log.delete(&unshared).await.map_err(io)?;
         }
         self.table.lock().remove(id);
         Ok(())
@@ -400,12 +464,14 @@ impl Segments for RemoteShard {
         for (blobs, folder, is_index) in [(&self.log, "segments", false), (&self.index, "indexes", true)] {
             let all = blobs.list(&format!("{}/{folder}", self.folder)).await.map_err(io)?;
             let there: BTreeSet<_> = all.into_iter().map(|info| info.name).collect();
-            let wanted = named.iter().filter(|stored| stored.data_bytes > 0).map(|stored| match is_index {
-                true => self.index_name(&stored.written).to_string(),
-                false => self.segment_name(&stored.written).to_string(),
-            });
-            check.missing.extend(wanted.filter(|name| !there.contains(name)));
-            let (epoch, used) = (self.epoch(), self.table.lock().written());
+            let wanted =
+                named.iter().filter(|stored| stored.data_bytes > 0).flat_map(|stored| match is_index {
+                    true => vec![self.index_name(&stored.written)],
+                    false => stored.parts.iter().map(|part| self.segment_name(&part.written)).collect(),
+                });
+            check.missing.extend(wanted.filter(|name| !there.contains(&**name)).map(|name| name.to_string()));
+            let epoch = self.epoch();
+            let used = if is_index { self.table.lock().indexes() } else { self.table.lock().parts() };
             // What the present owner writes just now is its own affair; what it left unfinished, its successor removes.
             let is_left_over = |name: &String| {
                 let written = name.rsplit('/').next().and_then(Written::parse);
@@ -433,9 +499,9 @@ impl Segments for RemoteShard {
 
 /// A merged segment, in memory until it is written.
 #[derive(Default)]
-struct Collected {
-    batches: Vec<(PartitionId, BatchAt)>,
-    values: Vec<Value>,
+pub(crate) struct Collected {
+    pub(crate) batches: Vec<(PartitionId, BatchAt)>,
+    pub(crate) values: Vec<Value>,
 }
 
 #[async_trait]

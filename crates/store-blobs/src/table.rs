@@ -1,11 +1,10 @@
 //! The segments of a shard, and what checkpoints remember of them. Pure.
 //!
 //! Invariant: what the checkpoint at the head names is there, unless nobody needs it any more; so is what a later checkpoint
-//! names. So a segment that a merge replaced stays until the head names its successor.
+//! names. So a segment that a merge replaced stays until the head names its successor. A part stays while any segment here has it.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     ops::{Range, RangeInclusive},
     sync::Arc,
 };
@@ -17,47 +16,22 @@ use klamm_store::{
     index::{decode_directory, directory_bytes, encode_directory},
 };
 
+use crate::parts::{self, Part, Written};
+
 /// A pair of a checkpoint: what identifies a segment, and the rest.
 type Pair = (Bytes, Bytes);
 
 const KEY_BYTES: usize = 12;
 const FIXED_BYTES: usize = 32;
 
-/// The name that a segment's values have in the stores. Each try to write one has a name of its own, so that a late put
-/// never changes what is read.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Written {
-    pub(crate) first: u64,
-    pub(crate) end: u64,
-    /// The epoch of the owner that wrote it, and which of its tries it was.
-    pub(crate) epoch: Epoch,
-    pub(crate) serial: u32,
-}
-
-impl fmt::Display for Written {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { first, end, epoch, serial } = self;
-        write!(f, "{first:016x}-{end:016x}-{:08x}-{serial:08x}", epoch.0)
-    }
-}
-
-impl Written {
-    /// Reads a name; None if it is not one.
-    pub(crate) fn parse(name: &str) -> Option<Self> {
-        let mut parts = name.split('-').map(|part| u64::from_str_radix(part, 16).ok());
-        let mut next = || parts.next().flatten();
-        let (first, end, epoch, serial) = (next()?, next()?, next()?, next()?);
-        let written =
-            Self { first, end, epoch: Epoch(epoch.try_into().ok()?), serial: serial.try_into().ok()? };
-        (written.to_string() == name).then_some(written)
-    }
-}
-
 /// A segment in the stores.
 #[derive(Debug)]
 pub(crate) struct Stored {
     pub(crate) info: CompressedSegment,
+    /// The name of its index.
     pub(crate) written: Written,
+    /// The values that have its batches. Unless it is multipart, that is one with the name of the index, or none.
+    pub(crate) parts: Vec<Part>,
     pub(crate) data_bytes: u64,
     pub(crate) index_bytes: u64,
     /// Its key in the manifest.
@@ -76,7 +50,8 @@ impl ManifestEntry for Stored {
     }
 
     fn value_bytes(&self) -> usize {
-        FIXED_BYTES + directory_bytes(self.extent_count)
+        let parts = if self.is_multipart() { parts::encoded_bytes(&self.parts) } else { 0 };
+        FIXED_BYTES + parts + directory_bytes(self.extent_count)
     }
 
     fn value(&self) -> Bytes {
@@ -86,24 +61,63 @@ impl ManifestEntry for Stored {
         value.put_u32(self.written.serial);
         value.put_u64(self.data_bytes);
         value.put_u64(self.index_bytes);
+        if self.is_multipart() {
+            parts::encode(&self.parts, &mut value);
+        }
         value.put_slice(&encode_directory(&self.info.decompress().extents));
         value.freeze()
     }
 }
 
 impl Stored {
+    /// A segment whose batches are one value.
     pub(crate) fn new(info: &SegmentInfo, written: Written, data_bytes: u64, index_bytes: u64) -> Self {
+        let part = Part { written: written.clone(), start: 0, bytes: data_bytes, boundaries: 0 };
+        Self::with_parts(info, written, Vec::from_iter((data_bytes > 0).then_some(part)), index_bytes)
+    }
+
+    pub(crate) fn with_parts(
+        info: &SegmentInfo,
+        written: Written,
+        parts: Vec<Part>,
+        index_bytes: u64,
+    ) -> Self {
         let mut key = [0; KEY_BYTES];
         key[..8].copy_from_slice(&info.id.first.0.to_be_bytes());
         key[8..].copy_from_slice(&info.id.generation.to_be_bytes());
-        let extent_count = info.extents.len();
-        Self { info: CompressedSegment::new(info), written, data_bytes, index_bytes, key, extent_count }
+        let (extent_count, data_bytes) = (info.extents.len(), parts.last().map_or(0, Part::end));
+        Self {
+            info: CompressedSegment::new(info),
+            written,
+            parts,
+            data_bytes,
+            index_bytes,
+            key,
+            extent_count,
+        }
     }
 
-    /// Where the batches of the partition are that has this position.
-    pub(crate) fn partition_at(&self, position: u64) -> Range<u64> {
+    pub(crate) fn is_multipart(&self) -> bool {
+        self.parts.first().is_some_and(|part| part.written != self.written)
+    }
+
+    /// The number of the part that has this position.
+    pub(crate) fn part_at(&self, position: u64) -> Result<usize, SegmentError> {
+        let number = self.parts.partition_point(|part| part.end() <= position);
+        if number == self.parts.len() {
+            let what = format!("its index names position {position}, and it has {} bytes", self.data_bytes);
+            return Err(SegmentError::Damaged { id: self.info.id, what });
+        }
+        Ok(number)
+    }
+
+    /// What a reader of these bytes of a part will want of it: the batches of the same partition.
+    pub(crate) fn partition_around(&self, part: &Part, range: &Range<u64>) -> Range<u64> {
+        if self.is_multipart() {
+            return part.partition_from(range);
+        }
         let end = self.info.extents.bytes();
-        self.info.extents.span_at(position).unwrap_or(end..self.data_bytes.max(end))
+        self.info.extents.span_at(range.start).unwrap_or(end..self.data_bytes.max(end))
     }
 
     fn decode((mut key, mut value): Pair) -> Result<Self, String> {
@@ -113,12 +127,17 @@ impl Stored {
         let id = SegmentId { first: Slot(key.get_u64()), generation: key.get_u32() };
         let (end, epoch, serial) = (value.get_u64(), Epoch(value.get_u32()), value.get_u32());
         let (data_bytes, index_bytes) = (value.get_u64(), value.get_u64());
+        let parts = parts::decode(&mut value, data_bytes)
+            .map_err(|error| format!("the parts of segment {id}: {error}"))?;
         let extents = decode_directory(&value, data_bytes.saturating_add(index_bytes))
             .map_err(|error| format!("the directory of segment {id}: {error}"))?;
         let slots = id.first..Slot(end);
         let written = Written { first: slots.start.0, end: slots.end.0, epoch, serial };
         let info = SegmentInfo { id, slots, bytes: data_bytes + index_bytes, extents };
-        Ok(Self::new(&info, written, data_bytes, index_bytes))
+        Ok(match parts {
+            Some(parts) => Self::with_parts(&info, written, parts, index_bytes),
+            None => Self::new(&info, written, data_bytes, index_bytes),
+        })
     }
 }
 
@@ -126,6 +145,8 @@ impl Stored {
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     segments: BTreeMap<SegmentId, Arc<Stored>>,
+    /// How many of them have each part.
+    users: BTreeMap<Written, u32>,
     /// Those that a merge replaced, and that are not deleted yet.
     replaced: BTreeSet<SegmentId>,
     /// What the checkpoint at the head names.
@@ -152,11 +173,13 @@ impl Table {
             let at = removed.partition_point(|keys| keys.end()[..] < *key);
             removed.get(at).is_some_and(|keys| keys.start()[..] <= *key)
         };
-        for (id, _) in self.segments.extract_if(.., |_, stored| is_removed(&stored.key)) {
+        let gone = self.segments.values().filter(|stored| is_removed(&stored.key));
+        for id in gone.map(|stored| stored.info.id).collect::<Vec<_>>() {
+            self.remove(id);
             self.head.remove(&id);
         }
         self.head.extend(added.head);
-        self.segments.extend(added.segments);
+        added.segments.into_values().for_each(|stored| self.hold(stored));
     }
 
     /// The segments that a checkpoint up to `end` has to remember.
@@ -187,12 +210,39 @@ impl Table {
     /// Takes a segment in, in place of those that it replaces.
     pub(crate) fn insert(&mut self, stored: Stored, replaces: &[SegmentId]) {
         self.replaced.extend(replaces);
-        self.segments.insert(stored.info.id, Arc::new(stored));
+        self.hold(Arc::new(stored));
+    }
+
+    fn hold(&mut self, stored: Arc<Stored>) {
+        for part in &stored.parts {
+            *self.users.entry(part.written.clone()).or_default() += 1;
+        }
+        if let Some(old) = self.segments.insert(stored.info.id, stored) {
+            self.release(&old);
+        }
     }
 
     pub(crate) fn remove(&mut self, id: SegmentId) {
         self.replaced.remove(&id);
-        self.segments.remove(&id);
+        if let Some(old) = self.segments.remove(&id) {
+            self.release(&old);
+        }
+    }
+
+    fn release(&mut self, stored: &Stored) {
+        for part in &stored.parts {
+            if let Entry::Occupied(mut users) = self.users.entry(part.written.clone()) {
+                *users.get_mut() -= 1;
+                if *users.get() == 0 {
+                    users.remove();
+                }
+            }
+        }
+    }
+
+    /// How many segments have this part, the replaced ones too.
+    pub(crate) fn users_of(&self, part: &Written) -> u32 {
+        self.users.get(part).copied().unwrap_or(0)
     }
 
     /// All but those that a merge replaced.
@@ -210,9 +260,14 @@ impl Table {
         self.replaced.iter().filter(|id| !is_named(id)).copied().collect()
     }
 
-    /// The names of all values that are in use.
-    pub(crate) fn written(&self) -> BTreeSet<Written> {
+    /// The names of all indexes that are in use.
+    pub(crate) fn indexes(&self) -> BTreeSet<Written> {
         self.segments.values().map(|stored| stored.written.clone()).collect()
+    }
+
+    /// The names of all parts that are in use.
+    pub(crate) fn parts(&self) -> BTreeSet<Written> {
+        self.users.keys().cloned().collect()
     }
 }
 
@@ -238,6 +293,28 @@ mod tests {
         for other in ["", "5-6-7-8", "0000000000000005-000000000000002a-00000003-00000009-1", "x"] {
             assert_eq!(Written::parse(other), None);
         }
+    }
+
+    #[test]
+    fn a_part_is_in_use_until_its_last_segment_goes() {
+        let (one, two) = (stored(0, 10, 0), stored(10, 20, 0));
+        let parts = vec![one.parts[0].clone(), Part { start: 5, boundaries: 9, ..two.parts[0].clone() }];
+        let (inputs, whole) = ([one.info.id, two.info.id], stored(0, 20, 1));
+        let info = SegmentInfo { bytes: 12, ..whole.info.decompress() };
+        let mut table = Table::default();
+        table.insert(one, &[]);
+        table.insert(two, &[]);
+        table.insert(Stored::with_parts(&info, whole.written, parts.clone(), 2), &inputs);
+        table.remove(inputs[0]);
+        assert_eq!([0, 1].map(|at| table.users_of(&parts[at].written)), [1, 2]);
+        assert!(!table.indexes().contains(&parts[0].written));
+
+        let (manifest, mut next) = (table.manifest(Slot(20)), Table::default());
+        assert_eq!(manifest[0].1.len(), table.get(info.id).unwrap().value_bytes());
+        next.restore(manifest).unwrap();
+        assert_eq!(next.get(info.id).unwrap().parts, parts);
+        next.remove(info.id);
+        assert_eq!(next.parts(), BTreeSet::new());
     }
 
     #[test]

@@ -13,12 +13,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Bug, PartitionId, planted};
 use klamm_store::{
-    BatchCheck, BlobError, BlobInfo, Blobs, Extent, Keep, KeepOf, Place, SegmentError, Segments as _,
-    Tiering, Value,
+    BatchCheck, BlobError, BlobInfo, Blobs, Extent, Keep, KeepOf, Place, SegmentError, Tiering, Value,
 };
 use parking_lot::Mutex;
 
-use crate::{RemoteShard, segments::io, table::Stored};
+use crate::{RemoteShard, combining::PartBatches, segments::io, table::Stored};
 
 /// The far store has the cluster's id under this name. The near one has the name once it is there.
 const MARK: &str = "far-store";
@@ -199,65 +198,78 @@ impl RemoteShard {
     pub(crate) async fn bring_away(&self, tiers: &Tiers, tiering: Tiering<'_>) -> Result<(), SegmentError> {
         let segments: Vec<_> =
             self.table.lock().current().filter(|stored| stored.data_bytes > 0).cloned().collect();
-        let names: Vec<_> = segments.iter().map(|stored| self.segment_name(&stored.written)).collect();
-        let bytes = names.iter().zip(&segments).map(|(name, stored)| (&**name, stored.data_bytes));
-        let folder = format!("{}/segments", self.folder);
-        tiers.look(tiering.cluster, &folder, &bytes.collect()).await.map_err(io)?;
+        let names_of = |stored: &Arc<Stored>| -> Vec<Arc<str>> {
+            stored.parts.iter().map(|part| self.segment_name(&part.written)).collect()
+        };
+        let names: Vec<_> = segments.iter().map(names_of).collect();
+        let parts = segments.iter().flat_map(|stored| &stored.parts);
+        let bytes = names.iter().flatten().zip(parts).map(|(name, part)| (&**name, part.bytes)).collect();
+        tiers.look(tiering.cluster, &format!("{}/segments", self.folder), &bytes).await.map_err(io)?;
         tiers.delete_owed().await.map_err(io)?;
         let mut result = Ok(());
-        for (name, stored) in names.iter().zip(&segments) {
-            if tiers.has_far(name) {
-                continue;
-            }
-            match self.whole(tiers, name, stored, tiering.check).await {
-                Ok(None) => continue,
-                Ok(Some(bytes)) => tiers.put_far(name, bytes).await.map_err(io)?,
-                // The others need not wait for it.
-                Err(error) => {
-                    result = Err(error);
-                    continue;
+        for (names, stored) in names.iter().zip(&segments) {
+            let mut batches = None;
+            for (number, name) in names.iter().enumerate().filter(|(_, name)| !tiers.has_far(name)) {
+                match self.whole(tiers, stored, number, &mut batches, tiering.check).await {
+                    Ok(None) => continue,
+                    Ok(Some(bytes)) => tiers.put_far(name, bytes).await.map_err(io)?,
+                    // Its parts that are still needed come with the segment that replaced it.
+                    Err(SegmentError::Gone(_)) => break,
+                    // The others need not wait for it.
+                    Err(error) => {
+                        result = Err(error);
+                        continue;
+                    }
                 }
-            }
-            // It may have been deleted on its way. After a reload, it may also be unknown for a moment: its near copy stays.
-            if self.table.lock().get(stored.info.id).is_err() {
-                let mut known = tiers.known.lock();
-                known.far.remove(&**name);
-                known.owed.insert(name.to_string());
+                // It may have been deleted on its way. After a reload, it may also be unknown for a moment: its near copy stays.
+                if self.table.lock().users_of(&stored.parts[number].written) == 0 {
+                    let mut known = tiers.known.lock();
+                    known.far.remove(&**name);
+                    known.owed.insert(name.to_string());
+                }
             }
         }
         // Older ones have left already.
-        let first = names.iter().position(|name| tiers.has_near(name)).unwrap_or(names.len());
-        for (name, goes) in names[first..].iter().zip(leave(&segments[first..], tiering.keep)) {
-            if goes && tiers.has_near(name) && tiers.has_far(name) {
-                tiers.leave(name).await.map_err(io)?;
+        let is_near = |names: &Vec<Arc<str>>| names.iter().any(|name| tiers.has_near(name));
+        let first = names.iter().position(is_near).unwrap_or(names.len());
+        for (names, goes) in names[first..].iter().zip(leave(&segments[first..], tiering.keep)) {
+            for name in names {
+                if goes && tiers.has_near(name) && tiers.has_far(name) {
+                    tiers.leave(name).await.map_err(io)?;
+                }
             }
         }
         result
     }
 
-    /// A segment of the near store with all its batches as they were written; None if it is gone. The far store gets no damage.
+    /// A part in the near store with all its batches as they were written; None if it is gone. The far store gets no damage.
+    /// `batches` keeps the segment's index for its other parts.
     async fn whole(
         &self,
         tiers: &Tiers,
-        name: &str,
         stored: &Stored,
+        number: usize,
+        batches: &mut Option<Vec<PartBatches>>,
         check: BatchCheck,
     ) -> Result<Option<Bytes>, SegmentError> {
-        let id = stored.info.id;
+        let (id, part) = (stored.info.id, &stored.parts[number]);
+        let name = self.segment_name(&part.written);
         for is_healed in [false, true] {
-            let Some(bytes) = tiers.near.get(name).await.map_err(io)? else { return Ok(None) };
-            let mut is_whole = true;
-            for (_, extent) in stored.info.extents.iter() {
-                is_whole &= self.index(id, &extent).await?.iter().all(|batch| {
-                    let Place::Segment { position, .. } = batch.place else { return false };
-                    let (start, end) = (position as usize, position as usize + batch.bytes as usize);
-                    end <= bytes.len() && check(batch, &bytes.slice(start..end))
-                });
-            }
+            let Some(bytes) = tiers.near.get(&name).await.map_err(io)? else { return Ok(None) };
+            let by_part = match batches {
+                Some(by_part) => by_part,
+                None => batches.insert(self.batches_by_part(stored, None).await?),
+            };
+            let is_whole = by_part[number].iter().all(|(_, batch)| {
+                let Place::Segment { position, .. } = batch.place else { return false };
+                let start = (position - part.start) as usize;
+                let end = start + batch.bytes as usize;
+                end <= bytes.len() && check(batch, &bytes.slice(start..end))
+            });
             if is_whole {
                 return Ok(Some(bytes));
             }
-            if is_healed || !self.heal(id).await? {
+            if is_healed || !self.heal_part(stored, Some(part)).await? {
                 break;
             }
         }
@@ -295,7 +307,7 @@ mod tests {
     use klamm_store::{SegmentId, SegmentInfo};
 
     use super::*;
-    use crate::table::Written;
+    use crate::parts::Written;
 
     const ONE: PartitionId = PartitionId { topic: TopicId([1; 16]), index: 0 };
     const TWO: PartitionId = PartitionId { topic: TopicId([2; 16]), index: 0 };

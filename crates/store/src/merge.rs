@@ -93,7 +93,7 @@ impl Merge {
     }
 
     /// Whether one of these offsets is needed.
-    fn needs(&self, partition: PartitionId, first: Offset, last: Offset) -> bool {
+    pub fn needs(&self, partition: PartitionId, first: Offset, last: Offset) -> bool {
         let needed = self.keep.get(&partition).into_iter().flatten();
         needed.into_iter().any(|offsets| offsets.start <= last && first < offsets.end)
     }
@@ -117,68 +117,85 @@ impl Merge {
         let mut before: Option<(PartitionId, Offset)> = None;
         for (id, extent) in self.extents(inputs) {
             let mut batches = store.index(id, &extent).await?;
-            let damaged = |what: String| Err(SegmentError::Damaged { id, what });
-            let (partition, offsets) = (extent.partition, (extent.base_offset, extent.last_offset));
-            if before.is_some_and(|before| before >= (partition, offsets.0)) {
-                return damaged(format!(
-                    "it has offset {} of {partition}, which another segment has too",
-                    offsets.0
-                ));
-            }
-            // A view may know of less than a segment has; here the extent is the segment's own.
-            let indexed = batches.first().zip(batches.last());
-            if indexed.map(|(first, last)| (first.base_offset, last.last_offset)) != Some(offsets) {
-                return damaged(format!(
-                    "its index has other offsets of {partition} than its directory, {offsets:?}"
-                ));
-            }
-            before = Some((partition, offsets.1));
+            let partition = extent.partition;
+            let earlier = before.filter(|(other, _)| *other == partition).map(|(_, last_offset)| last_offset);
+            Self::check_index(id, &extent, &batches, earlier)?;
+            before = Some((partition, extent.last_offset));
             batches.retain(|batch| self.needs(partition, batch.base_offset, batch.last_offset));
-            let ends = batches
-                .first()
-                .zip(batches.last())
-                .map(|(first, last)| (first.base_offset, last.base_offset));
-            let rewrite = self.rewrite.get(&partition);
-            let mut rest = &batches[..];
-            while !rest.is_empty() {
-                let (piece, after) = rest.split_at(piece(rest));
-                let (mut values, mut placed) =
-                    (Vec::with_capacity(piece.len()), Vec::with_capacity(piece.len()));
-                for (batch, value) in piece.iter().zip(store.read(piece).await?) {
-                    let bytes = flatten(value);
-                    if !(self.check)(batch, &bytes) {
-                        let offset = batch.base_offset;
-                        return damaged(format!(
-                            "the batch of {partition} at offset {offset} is not what was written"
-                        ));
-                    }
-                    let rewritten = match rewrite {
-                        Some(rewrite) => rewrite.rewrite(batch, &bytes),
-                        None => Ok(None),
-                    };
-                    let bytes = match rewritten {
-                        Ok(rewritten) => rewritten.unwrap_or(bytes),
-                        Err(why) => {
-                            return damaged(format!(
-                                "the batch of {partition} at offset {}: {why}",
-                                batch.base_offset
-                            ));
-                        }
-                    };
-                    // An extent keeps its first and its last offset.
-                    let is_end = ends.is_some_and(|ends| [ends.0, ends.1].contains(&batch.base_offset));
-                    if !is_end && rewrite.is_some_and(|rewrite| rewrite.is_empty(&bytes)) {
-                        continue;
-                    }
-                    let time = rewrite.map_or(batch.time, |rewrite| rewrite.time(batch, &bytes));
-                    placed.push(BatchAt { bytes: bytes.len() as u32, time, ..*batch });
-                    values.push(bytes);
-                }
-                sink.put(partition, &placed, values).await?;
-                rest = after;
+            if let Some((first, last)) = batches.first().zip(batches.last()) {
+                let ends = [first.base_offset, last.base_offset];
+                self.copy_batches(store, id, partition, &batches, ends, sink).await?;
             }
         }
         Ok(())
+    }
+
+    /// Whether the index of an input's own extent agrees with it, and the extent follows `earlier`, the partition's last offset in the
+    /// inputs before it.
+    pub fn check_index(
+        id: SegmentId,
+        extent: &Extent,
+        batches: &[BatchAt],
+        earlier: Option<Offset>,
+    ) -> Result<(), SegmentError> {
+        let damaged = |what: String| Err(SegmentError::Damaged { id, what });
+        let (partition, offsets) = (extent.partition, (extent.base_offset, extent.last_offset));
+        if earlier >= Some(offsets.0) {
+            return damaged(format!(
+                "it has offset {} of {partition}, which another segment has too",
+                offsets.0
+            ));
+        }
+        let indexed = batches.first().zip(batches.last());
+        if indexed.map(|(first, last)| (first.base_offset, last.last_offset)) != Some(offsets) {
+            return damaged(format!(
+                "its index has other offsets of {partition} than its directory, {offsets:?}"
+            ));
+        }
+        Ok(())
+    }
+
+    /// [`Merge::copy`] for some batches of one extent. `ends` are the base offsets of the first and the last batch that is kept of it;
+    /// these stay even if they are empty. Returns whether a batch was rewritten or left out.
+    pub async fn copy_batches<S: Segments>(
+        &self,
+        store: &S,
+        id: SegmentId,
+        partition: PartitionId,
+        batches: &[BatchAt],
+        ends: [Offset; 2],
+        sink: &mut dyn MergeSink,
+    ) -> Result<bool, SegmentError> {
+        let damaged = |what: String| SegmentError::Damaged { id, what };
+        let rewrite = self.rewrite.get(&partition);
+        let (mut rest, mut is_changed) = (batches, false);
+        while !rest.is_empty() {
+            let (piece, after) = rest.split_at(piece(rest));
+            let (mut values, mut placed) = (Vec::with_capacity(piece.len()), Vec::with_capacity(piece.len()));
+            for (batch, value) in piece.iter().zip(store.read(piece).await?) {
+                let (bytes, offset) = (flatten(value), batch.base_offset);
+                if !(self.check)(batch, &bytes) {
+                    return Err(damaged(format!(
+                        "the batch of {partition} at offset {offset} is not what was written"
+                    )));
+                }
+                let rewritten = rewrite.map_or(Ok(None), |rewrite| rewrite.rewrite(batch, &bytes));
+                let rewritten = rewritten
+                    .map_err(|why| damaged(format!("the batch of {partition} at offset {offset}: {why}")))?;
+                is_changed |= rewritten.is_some();
+                let bytes = rewritten.unwrap_or(bytes);
+                if !ends.contains(&offset) && rewrite.is_some_and(|rewrite| rewrite.is_empty(&bytes)) {
+                    is_changed = true;
+                    continue;
+                }
+                let time = rewrite.map_or(batch.time, |rewrite| rewrite.time(batch, &bytes));
+                placed.push(BatchAt { bytes: bytes.len() as u32, time, ..*batch });
+                values.push(bytes);
+            }
+            sink.put(partition, &placed, values).await?;
+            rest = after;
+        }
+        Ok(is_changed)
     }
 }
 

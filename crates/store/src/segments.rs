@@ -278,6 +278,12 @@ pub trait Segments: Send + Sync + 'static {
         let _ = id;
         Ok(false)
     }
+    /// [`Segments::heal`] after a read of this batch failed. Of a multipart segment, `heal` covers the index only, and this also the
+    /// batch's part.
+    async fn heal_batch(&self, id: SegmentId, batch: &BatchAt) -> Result<bool, SegmentError> {
+        let _ = batch;
+        self.heal(id).await
+    }
     /// Bytes in the active file.
     fn active_bytes(&self) -> u64;
     /// Makes room for appends of so many bytes before they are decided. None where there is room already, or where the disk
@@ -326,6 +332,20 @@ pub trait Segments: Send + Sync + 'static {
     /// its partitions to one [`Segments::read`]. Otherwise it reads each partition with a call of its own, several at a time.
     fn is_interleaved(&self) -> bool {
         false
+    }
+    /// How many of these batches of an extent lie in the same part as the first. A fetch takes no more, so that a consumer of many
+    /// partitions is done with one part before it needs the next.
+    fn count_in_first_part(&self, batches: &[BatchAt]) -> usize {
+        batches.len()
+    }
+    /// Whether [`Segments::combine`] costs less than [`Segments::merge`].
+    fn can_combine(&self) -> bool {
+        false
+    }
+    /// [`Segments::merge`] into a multipart segment (`docs/adr/0036`): one new index, over the stored values of the inputs. Only a
+    /// value with batches that are not needed is written again. It needs [`klamm_model::FormatLevel::MULTIPART_SEGMENTS`].
+    async fn combine(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+        self.merge(merge).await
     }
     /// Merges neighbouring segments into one that contains only the batches that are still needed. The
     /// journal must no longer need any of their slots. The new segment is durable when this returns. The

@@ -9,7 +9,10 @@ use std::{
 use klamm_model::{Offset, Slot};
 use klamm_store::{CompressedSegment, Extent, SegmentId, SegmentInfo};
 
-use super::policy::{self, Candidate};
+use super::{
+    combining::{self, Size},
+    policy::{self, Candidate},
+};
 
 /// About what a carrier's index takes, so that segments of tiny batches are not taken for garbage.
 const INDEX_BYTES_A_BATCH: u64 = 36;
@@ -78,6 +81,8 @@ struct Held {
     slots: Range<Slot>,
     bytes: u64,
     live: Load,
+    /// What its index is like.
+    size: Size,
     /// Damaged: merging it would fail again.
     barred: bool,
 }
@@ -125,6 +130,8 @@ pub(super) struct Segments {
     planned: Option<Slot>,
     /// The slot and file size for which no small segments can be joined, as long as no segment comes or goes, and no small one changes.
     nothing_to_join: Option<(Slot, u64)>,
+    /// The slot below which no segments can be combined, as long as none comes or goes.
+    nothing_to_combine: Option<Slot>,
     /// Somebody has the figures as they are.
     told: bool,
 }
@@ -143,7 +150,7 @@ impl Segments {
         if held.live.extents == 0 {
             self.dead.insert(id);
         }
-        self.nothing_to_join = None;
+        (self.nothing_to_join, self.nothing_to_combine) = (None, None);
         assert!(self.held.insert(id, held).is_none(), "a segment is held once");
     }
 
@@ -151,7 +158,7 @@ impl Segments {
         let held = self.held.remove(&id)?;
         self.totals.subtract(&held);
         self.dead.remove(&id);
-        self.nothing_to_join = None;
+        (self.nothing_to_join, self.nothing_to_combine) = (None, None);
         Some(held)
     }
 
@@ -159,19 +166,25 @@ impl Segments {
     pub(super) fn hold(&mut self, info: &SegmentInfo, live: impl Iterator<Item = Load>) {
         let mut sum = Load::default();
         live.for_each(|load| sum.add(load));
-        self.insert(info.id, Held { slots: info.slots.clone(), bytes: info.bytes, live: sum, barred: false });
+        let (slots, size) = (info.slots.clone(), Size::of(info));
+        self.insert(info.id, Held { slots, bytes: info.bytes, live: sum, size, barred: false });
         self.changed();
     }
 
-    /// Forgets all segments but these, which are sorted. Returns the forgotten ones of which something was live.
-    pub(super) fn retain(&mut self, segments: &[CompressedSegment]) -> Vec<SegmentId> {
+    /// Forgets all segments but these, which are sorted. Returns the forgotten ones of which something was live, in runs of
+    /// neighbours.
+    pub(super) fn retain(&mut self, segments: &[CompressedSegment]) -> Vec<Vec<SegmentId>> {
         let is_listed = |id: SegmentId, held: &Held| {
             let found = segments.binary_search_by_key(&id, |info| info.id);
             found.is_ok_and(|at| segments[at].slots == held.slots && segments[at].bytes == held.bytes)
         };
-        let gone = self.held.iter().filter(|(id, held)| !is_listed(**id, held));
-        let mut gone: Vec<SegmentId> = gone.map(|(id, _)| *id).collect();
-        gone.retain(|id| self.remove(*id).is_some_and(|held| held.live.extents > 0));
+        let all: Vec<_> = self.held.iter().map(|(id, held)| (*id, is_listed(*id, held))).collect();
+        let mut gone = Vec::new();
+        for run in all.split(|(_, stays)| *stays) {
+            let mut ids: Vec<SegmentId> = run.iter().map(|(id, _)| *id).collect();
+            ids.retain(|id| self.remove(*id).is_some_and(|held| held.live.extents > 0));
+            gone.extend((!ids.is_empty()).then_some(ids));
+        }
         self.changed();
         gone
     }
@@ -218,9 +231,13 @@ impl Segments {
                 self.remove(*id);
             }
             self.hold(info, loads.into_iter());
-            self.merged_bytes += info.bytes;
         }
         self.changed();
+    }
+
+    /// See [`SegmentFigures::merged_bytes`].
+    pub(super) fn count_merged(&mut self, bytes: u64) {
+        self.merged_bytes += bytes;
     }
 
     /// A merge failed; it is tried again, without the segment that is damaged.
@@ -266,6 +283,28 @@ impl Segments {
         }
         self.planned = Some(below);
         None
+    }
+
+    /// The segments below a slot to combine next. `is_allowed` is asked only if there are some.
+    pub(super) fn plan_combination(
+        &mut self,
+        below: Slot,
+        file_bytes: u64,
+        is_allowed: impl FnOnce() -> bool,
+    ) -> Option<Vec<SegmentId>> {
+        if self.nothing_to_combine == Some(below) {
+            return None;
+        }
+        let free = || self.held.iter().take_while(|(_, held)| held.slots.end <= below);
+        let sizes = free().map(|(_, held)| (!held.barred).then_some(held.size));
+        let bytes_max = combining::bytes_max(file_bytes, self.totals.live_bytes);
+        match combining::choose(sizes, bytes_max).filter(|_| is_allowed()) {
+            Some(run) => Some(free().skip(run.start).take(run.len()).map(|(id, _)| *id).collect()),
+            None => {
+                self.nothing_to_combine = Some(below);
+                None
+            }
+        }
     }
 
     /// The slot after a segment that can be merged; None if it is not there any more, or damaged.

@@ -136,19 +136,21 @@ impl Partitions {
         let room: Room = room.into();
         let (mut last, mut healed) = (String::new(), false);
         for _ in 0..TRIES_MAX {
+            let mut first = None;
             let read = match self.locate(view, offset, room, at_least_one).await {
                 Ok(Located::Done(result)) => return result,
                 Ok(Located::Stored { batches, .. }) if batches.is_empty() => return Ok(Fetched::default()),
-                Ok(Located::Stored { batches, .. }) => self.bytes_of(&batches).await,
+                Ok(Located::Stored { batches, .. }) => {
+                    first = Some(batches[0]);
+                    self.bytes_of(&batches).await
+                }
                 Err(error) => Err(error),
             };
             match read {
                 Ok(fetched) => return Ok(fetched),
                 Err(SegmentError::Gone(_)) => "the file went away while it was read".clone_into(&mut last),
                 Err(SegmentError::Damaged { id, what })
-                    if !healed
-                        && !klamm_model::is_newer(&what)
-                        && self.segments.heal(id).await == Ok(true) =>
+                    if !healed && !klamm_model::is_newer(&what) && self.heal(id, first).await == Ok(true) =>
                 {
                     healed = true;
                 }
@@ -156,6 +158,14 @@ impl Partitions {
             }
         }
         Err(ReadError::Storage(last))
+    }
+
+    /// Heals what a read found damaged: the batches from `first` on, or else their index.
+    async fn heal(&self, id: SegmentId, first: Option<BatchAt>) -> Result<bool, SegmentError> {
+        match first {
+            Some(batch) => self.segments.heal_batch(id, &batch).await,
+            None => self.segments.heal(id).await,
+        }
     }
 
     /// Finds what [`Partitions::read`] returns. Of the store, it reads only an index.
@@ -188,6 +198,7 @@ impl Partitions {
             return Ok(Located::Done(Ok(trailing_gap(view, offset, end))));
         }
         batches.truncate(fitting(&batches, stored_max).max(usize::from(at_least_one)));
+        batches.truncate(self.segments.count_in_first_part(&batches));
         // A fetch holds the batches of all its partitions at once.
         batches.shrink_to_fit();
         Ok(Located::Stored { batches, decoded })

@@ -203,10 +203,12 @@ impl State {
         Load::of(&extent, self.log_start)
     }
 
-    /// Forgets the extents in a segment.
-    pub(super) fn remove_segment(&mut self, id: SegmentId) {
-        if self.extents.iter_from_slot(id.first).next().is_some_and(|(other, _)| other == id) {
-            self.extents.edit(id.first..=id.first, |extents| extents.retain(|(other, _)| *other != id));
+    /// Forgets the extents in these segments, which are neighbours.
+    pub(super) fn remove_segments(&mut self, segments: &[SegmentId]) {
+        let slots = slots_of(segments);
+        if self.extents.iter_from_slot(*slots.start()).next().is_some_and(|(id, _)| slots.contains(&id.first))
+        {
+            self.extents.edit(slots, |extents| extents.retain(|(id, _)| segments.binary_search(id).is_err()));
         }
     }
 

@@ -1,13 +1,15 @@
 //! The shard's side of the published partitions. It takes in durable entries, keeps the tail within its memory
 //! budget, and knows which segments are needed.
 
+mod merging;
+
 use std::{
     collections::{BTreeMap, HashMap, VecDeque, hash_map::Entry},
     ops::Range,
     sync::Arc,
 };
 
-use klamm_model::{Offset, PartitionId, Slot, TopicId};
+use klamm_model::{FormatLevel, Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{Fork, Partition, PartitionRecord, Partitions as Machine, Phase, StoredBatch, layers};
 use klamm_store::{
     BatchAt, BatchTime, CompressedSegment, Extent, ExtentList, Key, Merge, Place, SegmentId, SegmentInfo,
@@ -17,7 +19,6 @@ use super::{
     PartitionView, Partitions,
     file_size::{self, Unsealed},
     held::{Load, Segments},
-    read::is_whole,
     state::State,
 };
 use crate::{Placed, Published, Served, View};
@@ -33,6 +34,7 @@ pub struct PartitionsView {
     unsealed: Unsealed,
     /// Partitions that have batches which segments have under another id, by that id.
     borrowers: HashMap<PartitionId, Vec<PartitionId>>,
+    format_level: Box<dyn Fn() -> FormatLevel + Send + Sync>,
 }
 
 /// What partitions have in a segment.
@@ -53,7 +55,14 @@ impl PartitionsView {
             segments: Segments::default(),
             unsealed: Unsealed::default(),
             borrowers: HashMap::new(),
+            format_level: Box::new(FormatLevel::default),
         }
+    }
+
+    /// Lets the shard write what the cluster's format level allows. Without this, it keeps to the first level.
+    #[must_use]
+    pub fn with_format_level(self, level: impl Fn() -> FormatLevel + Send + Sync + 'static) -> Self {
+        Self { format_level: Box::new(level), ..self }
     }
 
     fn batch(&mut self, key: Key, at: u32, time_ms: i64, batch: &StoredBatch, served: &Served) {
@@ -226,8 +235,8 @@ impl PartitionsView {
             let extents = added.remove(&view.id).unwrap_or_default();
             // All under one lock, so that readers see no gap.
             let mut state = view.state.lock();
-            for id in &removed {
-                state.remove_segment(*id);
+            for run in &removed {
+                state.remove_segments(run);
             }
             for (id, extent) in extents.iter() {
                 if newest.is_none_or(|newest| newest < id) {
@@ -398,48 +407,22 @@ impl View<Machine> for PartitionsView {
                 (inputs?, BTreeMap::new())
             }
         };
-        let mut keep = BTreeMap::<_, Vec<_>>::new();
-        for view in self.shared.views.read().values() {
-            for (stored, offsets) in view.state.lock().needs(&inputs) {
-                keep.entry(stored).or_default().push(offsets);
-            }
-        }
-        Some(Merge { inputs, keep, rewrite, check: is_whole })
+        Some(self.merge_of(inputs, rewrite))
     }
 
     fn merged(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
-        let (mut loads, mut replaced) = (Vec::new(), 0);
-        let parts = segment.map(|info| self.parts(info));
-        let mut is_intact = parts.as_ref().is_some_and(|parts| parts.is_intact);
-        // Partitions that are gone meanwhile have no part of it; their extents are not counted any more.
-        for (view, part) in parts.into_iter().flat_map(|parts| parts.extents) {
-            let id = segment.expect("it has parts").id;
-            let mut state = view.state.lock();
-            // A batch that reaches over the log's start is kept whole. The extent counts from the start on, so that the part
-            // below it is not taken for garbage, which no merge could free.
-            let starts = merge.keep[&part.partition].iter().map(|offsets| offsets.start);
-            let start = starts.filter(|start| *start <= state.log_start.max(part.base_offset)).max();
-            let extent = Extent { base_offset: part.base_offset.max(start.unwrap_or(Offset::MIN)), ..part };
-            let count = state.merge(&merge.inputs, id, extent);
-            replaced += count as u64;
-            // A partition that does not take the extent would never release it.
-            is_intact &= count > 0;
-            loads.extend((count > 0).then(|| Load::of(&extent, state.log_start)));
-        }
-        for view in self.borrowers.values().flatten().filter_map(|id| self.shared.get(*id)) {
-            for (id, was) in view.state.lock().forget_gaps(&merge.inputs) {
-                self.segments.recount(id, was, Load::default());
-            }
-        }
-        {
-            let mut erasure = self.shared.erasure.lock();
-            erasure.is_checkpointed = false;
-            for id in &merge.inputs {
-                erasure.intact.remove(id);
-            }
-            erasure.intact.extend(segment.filter(|_| is_intact).map(|info| info.id));
-        }
-        self.segments.replaced(&merge.inputs, segment.map(|info| (info, loads)), replaced);
+        self.replace_inputs(merge, segment);
+        self.segments.count_merged(segment.map_or(0, |info| info.bytes));
+    }
+
+    fn plan_combination(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
+        let is_allowed = || (self.format_level)() >= FormatLevel::MULTIPART_SEGMENTS;
+        let inputs = self.segments.plan_combination(below, file_bytes, is_allowed)?;
+        Some(self.merge_of(inputs, BTreeMap::new()))
+    }
+
+    fn combined(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
+        self.replace_inputs(merge, segment);
     }
 
     fn merge_failed(&mut self, damaged: Option<SegmentId>) {

@@ -6,7 +6,7 @@ use klamm_partition::{Compaction, Fork, LastOffsets};
 
 use super::*;
 
-fn keyed(key: &str, value: usize) -> ValidBatch {
+pub(super) fn keyed(key: &str, value: usize) -> ValidBatch {
     let mut builder = BatchBuilder::new(Compression::of(Codec::None));
     let value = format!("{value}{}", "x".repeat(100));
     builder.push(0, Some(key.as_bytes()), Some(value.as_bytes()), &[]);
@@ -14,7 +14,7 @@ fn keyed(key: &str, value: usize) -> ValidBatch {
 }
 
 /// The offsets of all records.
-async fn offsets(served: &Served, index: i32) -> Vec<i64> {
+pub(super) async fn offsets(served: &Served, index: i32) -> Vec<i64> {
     let (view, mut from, mut offsets) = (served.view(index), 0, Vec::new());
     loop {
         let fetched = served.partitions.read(&view, from, 1000, true).await.unwrap();
@@ -32,7 +32,7 @@ async fn offsets(served: &Served, index: i32) -> Vec<i64> {
 }
 
 /// Compacts all that is in segments; gives up to where.
-async fn compact(served: &Served) -> i64 {
+pub(super) async fn compact(served: &Served) -> i64 {
     let (view, mut last) = (served.view(0), LastOffsets::new([1, 2], 1000));
     let dirt = view.dirt();
     let mut at = dirt.compacted;

@@ -83,6 +83,7 @@ fn simulate(seed: u64, kept: Kept, is_upgrading: bool, time: &Time, log: &Log) -
         log.count("run whose calls between brokers come again later", 1);
         klamm_model::repeat_calls();
     }
+    crate::host::combine_in_some_runs(seed, log);
     let remote = (kept == Kept::InOneStore).then(|| RemoteStore::shared(seed, log.clone()));
     let releases = is_upgrading.then(|| Releases::new(Dice::new(seed, "releases"), log.clone(), calm_at));
     let (mut hosts, mut controls) = (Vec::new(), Vec::new());

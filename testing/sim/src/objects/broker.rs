@@ -16,7 +16,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::Env;
-use klamm_model::{Epoch, PartitionId, ShardId, Slot};
+use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, Slot};
 use klamm_partition::{Command, Partitions as Machine, Reply};
 use klamm_shard::{Ack, Partitions, ReadError as Unread, Shard, ShardConfig, ShardState};
 use klamm_store::{
@@ -135,7 +135,7 @@ impl Broker {
             };
             let shard_store = ShardStore { journal: Arc::new(gate), ..opened };
             let (partitions, view) = Partitions::new(Arc::clone(&shard_store.segments), settings.tail_bytes);
-            let view = Witness::new(truth.clone(), number, view);
+            let view = Witness::new(truth.clone(), number, view.with_format_level(|| FormatLevel::NEWEST));
             let config = ShardConfig {
                 shard: shard_id,
                 broker: id as i32,

@@ -109,6 +109,10 @@ impl View<Machine> for Witness {
         dead
     }
 
+    fn plan_combination(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
+        self.inner.plan_combination(below, file_bytes)
+    }
+
     fn plan_merge(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
         self.inner.plan_merge(below, file_bytes)
     }
@@ -116,6 +120,11 @@ impl View<Machine> for Witness {
     fn merged(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
         self.truth.log.count(&format!("{DONE}merges"), 1);
         self.inner.merged(merge, segment);
+    }
+
+    fn combined(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
+        self.truth.log.count(&format!("{DONE}combinations of segments"), 1);
+        self.inner.combined(merge, segment);
     }
 
     fn merge_failed(&mut self, damaged: Option<SegmentId>) {

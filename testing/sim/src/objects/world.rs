@@ -98,6 +98,7 @@ impl World {
     fn new(seed: u64, time: Time, log: &Log) -> Self {
         let mut dice = Dice::new(seed, "world");
         let store = Objects::new(seed, log.clone());
+        crate::host::combine_in_some_runs(seed, log);
         let settings = Settings {
             shards: dice.within(1..4) as usize,
             file_bytes: *dice.pick(&[2 << 10, 8 << 10, 64 << 10, 1 << 20]),

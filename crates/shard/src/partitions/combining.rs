@@ -1,0 +1,122 @@
+//! Chooses the segments of a remote shard to combine into a multipart segment (`docs/adr/0036`). Each segment costs an extent for
+//! each partition in it, in memory and in checkpoints, so a shard that keeps much has larger ones. Pure.
+
+use std::ops::Range;
+
+use klamm_model::combines_early;
+use klamm_store::SegmentInfo;
+
+/// A multipart segment is at most this fraction of the shard's live data, which bounds what retention frees late.
+const SHARD_DIVISOR: u64 = 64;
+/// It is made of at most so many segments, and is at most this multiple of the configured file size.
+const INPUTS_MAX: u64 = 128;
+/// It is made of at least so many, and each could be there so many times. So a batch gets a new index a few times only.
+const INPUTS_MIN: u64 = 4;
+/// Its index is in memory while it is made.
+const BATCHES_MAX: u64 = 512 << 10;
+/// Each fetch decodes the index of a whole extent.
+const PARTITION_BATCHES_MAX: u64 = 4096;
+
+/// What limits a multipart segment.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Size {
+    segments: u64,
+    bytes: u64,
+    batches: u64,
+    /// No partition has more.
+    partition_batches: u64,
+}
+
+impl Size {
+    pub(super) fn of(info: &SegmentInfo) -> Self {
+        let batches = || info.extents.iter().map(|extent| u64::from(extent.batches));
+        let partition_batches = batches().max().unwrap_or(0);
+        Self { segments: 1, bytes: info.bytes, batches: batches().sum(), partition_batches }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            segments: self.segments + other.segments,
+            bytes: self.bytes.saturating_add(other.bytes),
+            batches: self.batches + other.batches,
+            partition_batches: self.partition_batches + other.partition_batches,
+        }
+    }
+
+    /// Whether it fits so many times into a multipart segment.
+    fn fits(self, times: u64, bytes_max: u64) -> bool {
+        let inputs_max = if combines_early() { INPUTS_MIN } else { INPUTS_MAX };
+        self.segments <= inputs_max / times
+            && self.bytes <= bytes_max / times
+            && self.batches <= BATCHES_MAX / times
+            && self.partition_batches <= PARTITION_BATCHES_MAX / times
+    }
+}
+
+/// The size of a multipart segment in a shard whose segments have `live_bytes`.
+pub(super) fn bytes_max(file_bytes: u64, live_bytes: u64) -> u64 {
+    if combines_early() {
+        return u64::MAX;
+    }
+    (live_bytes / SHARD_DIVISOR).min(file_bytes.saturating_mul(INPUTS_MAX))
+}
+
+/// The first run of neighbours that can't grow any more. Segments are in the order of their slots; None is one that can't be an input.
+pub(super) fn choose(segments: impl Iterator<Item = Option<Size>>, bytes_max: u64) -> Option<Range<usize>> {
+    let (mut start, mut sum) = (0, Size::default());
+    for (number, size) in segments.enumerate() {
+        let size = size.filter(|size| size.fits(INPUTS_MIN, bytes_max));
+        match size {
+            Some(size) if sum.plus(size).fits(1, bytes_max) => sum = sum.plus(size),
+            _ if sum.segments >= INPUTS_MIN => return Some(start..number),
+            _ => (start, sum) = (number + 1, Size::default()),
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn size(bytes: u64, batches: u64, partition_batches: u64) -> Size {
+        Size { segments: 1, bytes, batches, partition_batches }
+    }
+
+    #[test]
+    fn a_run_is_combined_once_it_is_complete() {
+        let of =
+            |bytes: &[u64]| choose(bytes.iter().map(|bytes| (*bytes > 0).then(|| size(*bytes, 1, 1))), 100);
+        assert_eq!(of(&[20; 5]), None, "more may come");
+        assert_eq!(of(&[20; 6]), Some(0..5));
+        assert_eq!(of(&[26; 9]), None);
+        assert_eq!(of(&[90, 5, 5, 5, 90, 5, 5, 5, 5, 90]), Some(5..9));
+        assert_eq!(of(&[5, 5, 0, 5, 5, 90]), None, "not across a damaged one");
+    }
+
+    #[test]
+    fn the_index_stays_bounded() {
+        let of = |one: Size| choose(std::iter::repeat_n(Some(one), 1000), u64::MAX);
+        assert_eq!(of(size(1, 1, 1)), Some(0..128));
+        assert_eq!(of(size(1, 64 << 10, 64)), Some(0..8));
+        assert_eq!(of(size(1, 4096, 256)), Some(0..16));
+        assert_eq!(of(size(1, 4096, 4096)), None);
+    }
+
+    /// 1,000 partitions, and batches of 16 KiB.
+    #[test]
+    fn a_terabyte_takes_a_few_hundred_segments_and_few_new_indexes() {
+        const FILE_BYTES: u64 = 64 << 20;
+        let (mut segments, mut live, mut indexed) = (Vec::new(), 0, 0);
+        while live < 1_000_000_000_000 {
+            segments.push(size(FILE_BYTES, 4096, 5));
+            live += FILE_BYTES;
+            while let Some(run) = choose(segments.iter().copied().map(Some), bytes_max(FILE_BYTES, live)) {
+                let sum = segments[run.clone()].iter().copied().fold(Size::default(), Size::plus);
+                indexed += sum.bytes;
+                segments.splice(run, [Size { segments: 1, ..sum }]);
+            }
+        }
+        assert!(segments.len() < 400 && indexed < 2 * live, "{}, {indexed}", segments.len());
+    }
+}

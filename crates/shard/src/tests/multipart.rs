@@ -1,0 +1,214 @@
+//! A large remote shard combines its segments. Records stay where they are, and only parts that change are written again.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use klamm_model::FormatLevel;
+use klamm_store::{
+    Blobs as _, Keep, Pace,
+    memory::{MemoryBlobs, MemoryStore},
+};
+use klamm_store_blobs::BlockCache;
+
+use super::{
+    compacting::{compact, keyed, offsets},
+    read_replica::{checkpoint, reader},
+    *,
+};
+use crate::{ReadReplica, inspect_partitions};
+
+const FILE_BYTES: u64 = 2000;
+const ROUNDS: usize = 60;
+/// It makes the shard large enough for multipart segments of about 20 rounds.
+const BALLAST: i32 = 2;
+
+#[derive(Default)]
+struct Remote {
+    journal: Arc<MemoryStore>,
+    blobs: Arc<MemoryBlobs>,
+    far: Option<Arc<MemoryBlobs>>,
+}
+
+impl Remote {
+    fn open(&self) -> ShardStore {
+        let (journal, cache) = (Arc::clone(&self.journal) as _, BlockCache::new(1 << 20));
+        let (log, index) = (Arc::clone(&self.blobs) as _, Arc::clone(&self.blobs) as _);
+        match self.far.clone() {
+            Some(far) => klamm_store_blobs::open_tiered(SHARD, journal, log, far, index, cache, Pace::LOCAL),
+            None => klamm_store_blobs::open(SHARD, journal, log, index, cache, Pace::LOCAL),
+        }
+    }
+
+    async fn names(&self, folder: &str) -> BTreeSet<String> {
+        let all = self.blobs.list(&format!("shard-0001/{folder}")).await.unwrap();
+        all.into_iter().map(|info| info.name).collect()
+    }
+
+    /// Writes a segment for each round at the first format level, with a batch of partitions 0 and 1.
+    async fn fill(&self, key_of: impl Fn(usize) -> String) {
+        let store = self.open();
+        let served = serve(&store, FILE_BYTES, 0).await;
+        served.create(3).await;
+        served.write(BALLAST, &"x".repeat(1 << 20)).await;
+        assert!(served.shard.checkpoint().await);
+        for round in 0..ROUNDS {
+            served.send(0, keyed(&key_of(round), round)).await.unwrap().unwrap();
+            served.write(1, &value(round)).await;
+            assert!(served.shard.checkpoint().await);
+        }
+        settle(&served).await;
+        assert_eq!(
+            store.segments.list().await.unwrap().len(),
+            ROUNDS + 1,
+            "that level has no multipart segments"
+        );
+        served.shard.stop().await;
+    }
+
+    /// An owner that has combined what it can.
+    async fn combine(&self) -> Served {
+        let served = serve_newest(&self.open()).await;
+        settle(&served).await;
+        assert!(self.names("indexes").await.len() < ROUNDS / 2);
+        served
+    }
+
+    async fn assert_nothing_is_missing_or_left_over(&self, served: Served) {
+        served.shard.stop().await;
+        let store = self.open();
+        let _next = serve_newest(&store).await;
+        let check = store.segments.check().await.unwrap();
+        assert_eq!((check.missing, check.left_over), (vec![], vec![]));
+    }
+}
+
+async fn serve_newest(store: &ShardStore) -> Served {
+    let (partitions, view) = Partitions::new(Arc::clone(&store.segments), 0);
+    start(Env::os(), store, FILE_BYTES, partitions, view.with_format_level(|| FormatLevel::NEWEST)).await
+}
+
+/// Lets the cleaner finish, and delete what it has replaced.
+async fn settle(served: &Served) {
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(served.shard.checkpoint().await);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+}
+
+fn value(round: usize) -> String {
+    format!("{round:0>300}")
+}
+
+fn values(from: usize) -> Vec<String> {
+    (from..ROUNDS).map(value).collect()
+}
+
+async fn delete_before(served: &Served, index: i32, offset: i64) {
+    served.shard.ask(Command::MoveLogStart { partition: partition(index), to: Some(offset) }).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn combining_copies_no_record() {
+    let remote = Remote::default();
+    remote.fill(|round| round.to_string()).await;
+    let parts = remote.names("segments").await;
+    let served = remote.combine().await;
+    assert_eq!(remote.names("segments").await, parts);
+    assert_eq!(served.partitions.figures().merged_bytes, 0);
+    served.shard.stop().await;
+
+    let served = serve_newest(&remote.open()).await;
+    settle(&served).await;
+    assert_eq!(served.values(1, 0).await, values(0), "after the next owner's sweep");
+    let fetched = served.partitions.read(&served.view(1), 0, 1 << 20, true).await.unwrap();
+    assert_eq!(fetched.end, 1, "a fetch stays in one part");
+    remote.assert_nothing_is_missing_or_left_over(served).await;
+
+    let lost = [parts.iter().nth(3).unwrap().clone()];
+    remote.blobs.delete(&lost).await.unwrap();
+    assert_eq!(inspect_partitions(&remote.open()).await.unwrap().storage.missing, lost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn erasure_writes_only_the_parts_with_deleted_batches() {
+    let remote = Remote::default();
+    remote.fill(|round| round.to_string()).await;
+    let (served, before) = (remote.combine().await, remote.names("segments").await);
+    delete_before(&served, 0, 2).await;
+    delete_before(&served, 1, 6).await;
+    assert_eq!(served.partitions.erase(&served.shard).await.unwrap(), 1);
+    settle(&served).await;
+    let after = remote.names("segments").await;
+    assert_eq!(before.difference(&after).count(), 6);
+    assert_eq!(after.difference(&before).count(), 2, "four small rests, joined up to the size of a part");
+    for name in &after {
+        let bytes = remote.blobs.get(name).await.unwrap().unwrap();
+        let text = String::from_utf8_lossy(&bytes);
+        assert!((1..6).all(|round| !text.contains(&value(round))), "{name}");
+    }
+    assert_eq!(served.values(1, 6).await, values(6));
+    assert_eq!(served.values(0, 2).await.len(), ROUNDS - 2);
+
+    for index in 0..2 {
+        delete_before(&served, index, ROUNDS as i64).await;
+    }
+    settle(&served).await;
+    assert_eq!(remote.names("segments").await.len(), 1, "the ballast");
+    remote.assert_nothing_is_missing_or_left_over(served).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn compaction_writes_only_the_parts_that_change() {
+    let remote = Remote::default();
+    remote
+        .fill(|round| if [5, 7, 50].contains(&round) { "same".to_owned() } else { round.to_string() })
+        .await;
+    let (served, before) = (remote.combine().await, remote.names("segments").await);
+    assert_eq!(compact(&served).await, ROUNDS as i64);
+    settle(&served).await;
+    assert_eq!(before.difference(&remote.names("segments").await).count(), 2);
+    served.shard.stop().await;
+
+    let served = serve_newest(&remote.open()).await;
+    let expected: Vec<_> = (0..ROUNDS as i64).filter(|offset| ![5, 7].contains(offset)).collect();
+    assert_eq!(offsets(&served, 0).await, expected);
+    assert_eq!(served.values(1, 0).await, values(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn parts_go_to_the_far_store_and_are_healed_one_by_one() {
+    let far = Arc::new(MemoryBlobs::default());
+    let remote = Remote { far: Some(Arc::clone(&far)), ..Remote::default() };
+    remote.fill(|round| round.to_string()).await;
+    let (served, parts) = (remote.combine().await, remote.names("segments").await);
+    let all = |_| Some(Keep { since_ms: None, bytes: None });
+    served.partitions.tier([7; 16], &all).await.unwrap();
+    assert_eq!(far.list("shard-0001/segments").await.unwrap().len(), parts.len());
+
+    let damaged = [parts.iter().nth(3).unwrap().clone()];
+    let mut bytes = remote.blobs.get(&damaged[0]).await.unwrap().unwrap().to_vec();
+    *bytes.last_mut().unwrap() ^= 1;
+    remote.blobs.delete(&damaged).await.unwrap();
+    remote.blobs.put(&damaged[0], vec![bytes.into()]).await.unwrap();
+    assert_eq!(served.values(1, 0).await, values(0));
+    assert_eq!(parts.difference(&remote.names("segments").await).collect::<Vec<_>>(), [&damaged[0]]);
+
+    served.partitions.tier([7; 16], &|_| None).await.unwrap();
+    assert_eq!(remote.names("segments").await, BTreeSet::new());
+    assert_eq!(served.values(1, 0).await, values(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_replica_follows_a_combination() {
+    let remote = Remote::default();
+    remote.fill(|round| round.to_string()).await;
+    let mut replica = ReadReplica::load(remote.open(), 0).await.unwrap();
+    let store = remote.open();
+    let trims = tokio::sync::Semaphore::new(0);
+    let journal = Arc::new(journal::Gated { trims, ..journal::Gated::over(&store.journal) });
+    let owner = serve_newest(&ShardStore { journal: Arc::clone(&journal) as _, ..store }).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    checkpoint(&owner, &journal, &mut replica).await;
+    eventually(async || remote.names("indexes").await.len() < ROUNDS / 2).await;
+    let follower = reader(&replica);
+    assert_eq!(follower.values(1, 0).await, values(0));
+    assert_eq!(follower.view(1).bytes(), owner.view(1).bytes());
+}

@@ -1,0 +1,307 @@
+//! Makes multipart segments, and merges them (`docs/adr/0036`). A part that stays as it is goes into the result by its name. The others
+//! are written again, one at a time, so memory holds two parts and the index.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use futures_util::{StreamExt as _, stream};
+use klamm_model::{Offset, PartitionId, Slot, is_newer};
+use klamm_store::{
+    BatchAt, Merge, Place, SegmentError, SegmentId, SegmentInfo, Value,
+    index::{block_bytes, check_block, decode_block, encode_blocks},
+};
+
+use crate::{
+    RemoteShard,
+    parts::{Part, Written},
+    segments::{Collected, io},
+    table::Stored,
+};
+
+/// How many inputs' indexes are read at a time.
+const READS_MAX: usize = 4;
+/// How many extents are decoded or encoded before the shard's other work may run.
+const YIELD_EXTENTS: usize = 32;
+
+/// Batches of a part, sorted by partition and offset.
+pub(crate) type PartBatches = Vec<(PartitionId, BatchAt)>;
+
+/// The segment that is being made.
+struct Output {
+    id: SegmentId,
+    slots: Range<Slot>,
+    parts: Vec<Part>,
+    /// The batches of `parts`, at their positions in this segment.
+    index: BTreeMap<PartitionId, Vec<BatchAt>>,
+    /// Copied batches that follow those of `parts`. They become one part.
+    copied: Vec<((PartitionId, BatchAt), Value)>,
+    /// The parts that were put, or may have been.
+    new_parts: Vec<String>,
+}
+
+impl Output {
+    /// Appends a part that consists of these batches.
+    fn push(&mut self, written: Written, batches: &[(PartitionId, BatchAt)]) {
+        let start = self.parts.last().map_or(0, Part::end);
+        let (mut position, mut partitions) = (start, Vec::new());
+        for run in batches.chunk_by(|one, other| one.0 == other.0) {
+            let index = self.index.entry(run[0].0).or_default();
+            for (_, batch) in run {
+                index.push(BatchAt { place: Place::Segment { id: self.id, position }, ..*batch });
+                position += u64::from(batch.bytes);
+            }
+            partitions.push(bytes_of(run));
+        }
+        self.parts.push(Part::new(written, start, &partitions));
+    }
+
+    fn copied_bytes(&self) -> u64 {
+        self.copied.iter().map(|((_, batch), _)| u64::from(batch.bytes)).sum()
+    }
+
+    /// The copied batches in the order of a part, and their bytes.
+    fn take_copied(&mut self) -> (PartBatches, Vec<Value>) {
+        self.copied.sort_by_key(|((partition, batch), _)| (*partition, batch.base_offset));
+        std::mem::take(&mut self.copied).into_iter().unzip()
+    }
+}
+
+fn bytes_of(batches: &[(PartitionId, BatchAt)]) -> u64 {
+    batches.iter().map(|(_, batch)| u64::from(batch.bytes)).sum()
+}
+
+/// Whether a part consists of these batches and nothing else.
+fn is_all_of(part: &Part, batches: &[(PartitionId, BatchAt)]) -> bool {
+    let mut end = part.start;
+    let follows = |(_, batch): &(PartitionId, BatchAt)| {
+        let start = end;
+        end += u64::from(batch.bytes);
+        matches!(batch.place, Place::Segment { position, .. } if position == start)
+    };
+    batches.iter().all(follows) && end == part.end()
+}
+
+/// The base offsets of each partition's first and last batch.
+fn ends_of(by_part: &[PartBatches]) -> BTreeMap<PartitionId, [Offset; 2]> {
+    let mut ends = BTreeMap::new();
+    for run in by_part.iter().flat_map(|batches| batches.chunk_by(|one, other| one.0 == other.0)) {
+        let ((partition, first), (_, last)) = (run[0], run[run.len() - 1]);
+        ends.entry(partition).or_insert([first.base_offset; 2])[1] = last.base_offset;
+    }
+    ends
+}
+
+impl RemoteShard {
+    /// The batches of each part of a segment: all, or those that a merge keeps. The index is read with one request.
+    pub(crate) async fn batches_by_part(
+        &self,
+        stored: &Stored,
+        merge: Option<&Merge>,
+    ) -> Result<Vec<PartBatches>, SegmentError> {
+        let (id, name) = (stored.info.id, self.index_name(&stored.written));
+        let needs = |partition, first, last| merge.is_none_or(|merge| merge.needs(partition, first, last));
+        let mut extents = stored.info.decompress().extents;
+        extents.retain(|extent| needs(extent.partition, extent.base_offset, extent.last_offset));
+        let mut by_part = vec![Vec::new(); stored.parts.len()];
+        if extents.is_empty() {
+            return Ok(by_part);
+        }
+        let Some(index) = self.index.get(&name).await.map_err(io)? else {
+            return Err(self.missing(id, &name).await);
+        };
+        let at = |position: u64| position.min(index.len() as u64) as usize;
+        for some in extents.chunks(YIELD_EXTENTS) {
+            for extent in some {
+                let block = index.slice(at(extent.index_at)..at(extent.index_at + block_bytes(extent)));
+                check_block(extent, &block, stored.data_bytes)
+                    .map_err(|error| SegmentError::Damaged { id, what: format!("{name}: {error}") })?;
+                let (partition, batches) = (extent.partition, decode_block(id, &block));
+                Merge::check_index(id, extent, &batches, None)?;
+                for batch in batches {
+                    if let Place::Segment { position, .. } = batch.place
+                        && needs(partition, batch.base_offset, batch.last_offset)
+                    {
+                        by_part[stored.part_at(position)?].push((partition, batch));
+                    }
+                }
+            }
+            if stored.is_multipart() {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(by_part)
+    }
+
+    /// [`klamm_store::Segments::merge`] that writes only the parts that change.
+    pub(crate) async fn merge_by_parts(
+        &self,
+        merge: &Merge,
+        inputs: &[Arc<Stored>],
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
+        let summary = |stored: &Arc<Stored>| {
+            let (id, slots, bytes) = (stored.info.id, stored.info.slots.clone(), stored.info.bytes);
+            SegmentInfo { id, slots, bytes, extents: Vec::new() }
+        };
+        merge.check_inputs(&inputs.iter().map(summary).collect::<Vec<_>>(), self.head())?;
+        let slots = inputs[0].info.slots.start..inputs[inputs.len() - 1].info.slots.end;
+        let (parts, index, copied, new_parts) = Default::default();
+        let mut output = Output { id: merge.output()?, slots, parts, index, copied, new_parts };
+        let made = match self.fill(&mut output, merge, inputs).await {
+            Ok(()) => self.finish(&mut output, &merge.inputs).await,
+            Err(error) => Err(error),
+        };
+        if made.is_err() && !output.new_parts.is_empty() {
+            // The next try has other names, and nobody would look for these records.
+            let _ = self.log.delete(&output.new_parts).await;
+        }
+        made
+    }
+
+    async fn fill(
+        &self,
+        output: &mut Output,
+        merge: &Merge,
+        inputs: &[Arc<Stored>],
+    ) -> Result<(), SegmentError> {
+        let sizes = inputs.iter().flat_map(|stored| &stored.parts).map(|part| part.bytes);
+        let part_bytes_max = sizes.max().unwrap_or(0);
+        let reads: Vec<_> = inputs.iter().map(|stored| self.kept_batches(stored, merge)).collect();
+        // Not across a put: a request that nobody polls would run into its deadline.
+        let mut kept = Vec::with_capacity(inputs.len());
+        let mut reads = stream::iter(reads).buffered(READS_MAX);
+        while let Some(by_part) = reads.next().await {
+            kept.push(by_part?);
+            tokio::task::yield_now().await;
+        }
+        let mut last_offsets = BTreeMap::<PartitionId, Offset>::new();
+        for (stored, by_part) in inputs.iter().zip(kept) {
+            let ends = ends_of(&by_part);
+            for (part, batches) in stored.parts.iter().zip(by_part) {
+                check_order(stored.info.id, &batches, &mut last_offsets)?;
+                let changed = match self.changed_batches(merge, stored, part, &batches, &ends).await {
+                    Err(SegmentError::Damaged { what, .. })
+                        if !is_newer(&what) && self.heal_part(stored, Some(part)).await? =>
+                    {
+                        self.changed_batches(merge, stored, part, &batches, &ends).await?
+                    }
+                    changed => changed?,
+                };
+                match changed {
+                    Some(Collected { batches, values }) => {
+                        if output.copied_bytes() + bytes_of(&batches) > part_bytes_max {
+                            self.put_copied(output).await?;
+                        }
+                        output.copied.extend(batches.into_iter().zip(values));
+                    }
+                    None => {
+                        self.put_copied(output).await?;
+                        output.push(part.written.clone(), &batches);
+                    }
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn kept_batches(&self, stored: &Stored, merge: &Merge) -> Result<Vec<PartBatches>, SegmentError> {
+        match self.batches_by_part(stored, Some(merge)).await {
+            Err(SegmentError::Damaged { what, .. })
+                if !is_newer(&what) && self.heal_part(stored, None).await? =>
+            {
+                self.batches_by_part(stored, Some(merge)).await
+            }
+            read => read,
+        }
+    }
+
+    /// What takes the place of a part of which these batches are kept; None if it stays as it is. Only the partitions that are
+    /// rewritten are read to find that out.
+    async fn changed_batches(
+        &self,
+        merge: &Merge,
+        stored: &Stored,
+        part: &Part,
+        kept: &[(PartitionId, BatchAt)],
+        ends: &BTreeMap<PartitionId, [Offset; 2]>,
+    ) -> Result<Option<Collected>, SegmentError> {
+        let (mut sink, mut is_changed) = (Collected::default(), !is_all_of(part, kept));
+        let runs: Vec<_> = kept.chunk_by(|one, other| one.0 == other.0).collect();
+        for is_rewritten in [true, false] {
+            for run in &runs {
+                let partition = run[0].0;
+                if merge.rewrite.contains_key(&partition) == is_rewritten {
+                    let batches: Vec<BatchAt> = run.iter().map(|(_, batch)| *batch).collect();
+                    let (id, ends) = (stored.info.id, ends[&partition]);
+                    is_changed |= merge.copy_batches(self, id, partition, &batches, ends, &mut sink).await?;
+                }
+            }
+            if !is_changed {
+                return Ok(None);
+            }
+        }
+        Ok(Some(sink))
+    }
+
+    async fn put_copied(&self, output: &mut Output) -> Result<(), SegmentError> {
+        let (batches, values) = output.take_copied();
+        if batches.is_empty() {
+            return Ok(());
+        }
+        let written = self.new_name(&output.slots);
+        let name = self.segment_name(&written);
+        output.new_parts.push(name.to_string());
+        self.log.put(&name, values.into_iter().flatten().collect()).await.map_err(io)?;
+        output.push(written, &batches);
+        Ok(())
+    }
+
+    /// Writes the index. The segment counts from now on, in place of those that it replaces.
+    async fn finish(
+        &self,
+        output: &mut Output,
+        replaces: &[SegmentId],
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
+        let (id, slots) = (output.id, output.slots.clone());
+        if output.parts.is_empty() {
+            let (batches, values) = output.take_copied();
+            if batches.is_empty() {
+                return Ok(None);
+            }
+            return self.write(id, slots, &batches, values, replaces).await.map(Some);
+        }
+        self.put_copied(output).await?;
+        let (mut index, mut extents) = (Vec::new(), Vec::with_capacity(output.index.len()));
+        while let Some((partition, batches)) = output.index.pop_first() {
+            let batches: PartBatches = batches.into_iter().map(|batch| (partition, batch)).collect();
+            let (block, extent) = encode_blocks(index.len() as u64, &batches);
+            index.extend(block);
+            extents.extend(extent);
+            if extents.len().is_multiple_of(YIELD_EXTENTS) {
+                tokio::task::yield_now().await;
+            }
+        }
+        let (written, index_bytes) = (self.new_name(&slots), index.len() as u64);
+        self.index.put(&self.index_name(&written), vec![index.into()]).await.map_err(io)?;
+        let parts = std::mem::take(&mut output.parts);
+        let info = SegmentInfo { id, slots, bytes: parts.last().map_or(0, Part::end) + index_bytes, extents };
+        self.table.lock().insert(Stored::with_parts(&info, written, parts, index_bytes), replaces);
+        Ok(Some(info))
+    }
+}
+
+/// Whether a part's batches follow those of the parts before it, whose last offsets are noted.
+fn check_order(
+    id: SegmentId,
+    batches: &[(PartitionId, BatchAt)],
+    last_offsets: &mut BTreeMap<PartitionId, Offset>,
+) -> Result<(), SegmentError> {
+    for run in batches.chunk_by(|one, other| one.0 == other.0) {
+        let ((partition, first), (_, last)) = (run[0], run[run.len() - 1]);
+        if last_offsets.insert(partition, last.last_offset) >= Some(first.base_offset) {
+            let what =
+                format!("it has offset {} of {partition}, which another segment has too", first.base_offset);
+            return Err(SegmentError::Damaged { id, what });
+        }
+    }
+    Ok(())
+}

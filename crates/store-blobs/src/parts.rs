@@ -1,0 +1,173 @@
+//! The stored values that have a segment's batches, and their names (`docs/adr/0036`). Pure.
+//!
+//! Invariants: A segment's parts are in the order of their offsets, and its positions run through them without a gap. Within a part,
+//! batches are sorted by partition and offset. No part is empty.
+
+use std::{fmt, ops::Range};
+
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use klamm_model::{Epoch, FormatLevel, use_format_level};
+use klamm_store::index::IndexError;
+
+const MAGIC: [u8; 4] = *b"KLP1";
+const PART_BYTES: usize = 40;
+/// [`Part::boundaries`] divides a part into so many cells.
+const CELLS: u64 = u64::BITS as u64;
+
+/// The name of an index or a part in the stores. Each try to write one has a name of its own, so that a late put never changes what
+/// is read.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Written {
+    pub(crate) first: u64,
+    pub(crate) end: u64,
+    /// The epoch of the owner that wrote it, and which of its tries it was.
+    pub(crate) epoch: Epoch,
+    pub(crate) serial: u32,
+}
+
+impl fmt::Display for Written {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { first, end, epoch, serial } = self;
+        write!(f, "{first:016x}-{end:016x}-{:08x}-{serial:08x}", epoch.0)
+    }
+}
+
+impl Written {
+    /// Reads a name; None if it is not one.
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let mut parts = name.split('-').map(|part| u64::from_str_radix(part, 16).ok());
+        let mut next = || parts.next().flatten();
+        let (first, end, epoch, serial) = (next()?, next()?, next()?, next()?);
+        let written =
+            Self { first, end, epoch: Epoch(epoch.try_into().ok()?), serial: serial.try_into().ok()? };
+        (written.to_string() == name).then_some(written)
+    }
+}
+
+/// A value with batches of a segment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Part {
+    pub(crate) written: Written,
+    /// The position of its first byte in the segment.
+    pub(crate) start: u64,
+    pub(crate) bytes: u64,
+    /// One bit for each 64th of it: whether a partition's batches end there. It only steers read-ahead. A segment of one value has
+    /// its extents for that.
+    pub(crate) boundaries: u64,
+}
+
+impl Part {
+    /// A part in which partitions have so many bytes, one after the other.
+    pub(crate) fn new(written: Written, start: u64, partitions: &[u64]) -> Self {
+        let mut part = Self { written, start, bytes: partitions.iter().sum(), boundaries: 0 };
+        let mut end = 0;
+        for bytes in partitions {
+            end += bytes;
+            part.boundaries |= 1 << part.last_cell(end);
+        }
+        part
+    }
+
+    /// The position behind it.
+    pub(crate) fn end(&self) -> u64 {
+        self.start + self.bytes
+    }
+
+    fn cell_bytes(&self) -> u64 {
+        self.bytes.div_ceil(CELLS).max(1)
+    }
+
+    /// The cell of the byte before `end`.
+    fn last_cell(&self, end: u64) -> u64 {
+        (end.saturating_sub(1) / self.cell_bytes()).min(CELLS - 1)
+    }
+
+    /// These bytes of the part, and about what follows them of the same partition.
+    pub(crate) fn partition_from(&self, range: &Range<u64>) -> Range<u64> {
+        let cell = self.last_cell(range.end);
+        match u64::from((self.boundaries >> cell).trailing_zeros()) {
+            0 => range.clone(),
+            further => range.start..self.bytes.min((cell + further + 1).saturating_mul(self.cell_bytes())),
+        }
+    }
+}
+
+/// The length of what [`encode`] writes.
+pub(crate) fn encoded_bytes(parts: &[Part]) -> usize {
+    MAGIC.len() + 4 + parts.len() * PART_BYTES
+}
+
+/// Writes the parts of a multipart segment, which its manifest entry has before its directory.
+pub(crate) fn encode(parts: &[Part], out: &mut BytesMut) {
+    use_format_level(FormatLevel::MULTIPART_SEGMENTS);
+    out.put_slice(&MAGIC);
+    out.put_u32(u32::try_from(parts.len()).expect("a segment has fewer parts than batches"));
+    for Part { written, bytes, boundaries, start: _ } in parts {
+        out.put_u64(written.first);
+        out.put_u64(written.end);
+        out.put_u32(written.epoch.0);
+        out.put_u32(written.serial);
+        out.put_u64(*bytes);
+        out.put_u64(*boundaries);
+    }
+}
+
+/// Takes the parts of a segment with so many bytes of batches; None if `input` does not begin with parts.
+pub(crate) fn decode(input: &mut Bytes, data_bytes: u64) -> Result<Option<Vec<Part>>, IndexError> {
+    if !input.starts_with(&MAGIC) {
+        return Ok(None);
+    }
+    input.advance(MAGIC.len());
+    let count = input.try_get_u32().ok().map(|count| count as usize);
+    let count =
+        count.filter(|count| *count <= input.len() / PART_BYTES).ok_or(IndexError("they are cut short"))?;
+    let (mut parts, mut start) = (Vec::with_capacity(count), 0);
+    for _ in 0..count {
+        let (first, end) = (input.get_u64(), input.get_u64());
+        let written = Written { first, end, epoch: Epoch(input.get_u32()), serial: input.get_u32() };
+        let (bytes, boundaries) = (input.get_u64(), input.get_u64());
+        if bytes == 0 || bytes > data_bytes - start {
+            return Err(IndexError("one has a size that it can't have"));
+        }
+        parts.push(Part { written, start, bytes, boundaries });
+        start += bytes;
+    }
+    if start == data_bytes {
+        Ok(Some(parts))
+    } else {
+        Err(IndexError("they have fewer bytes than the segment"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part(start: u64, partitions: &[u64]) -> Part {
+        Part::new(Written { first: start, end: 9, epoch: Epoch(2), serial: 3 }, start, partitions)
+    }
+
+    #[test]
+    fn read_ahead_stays_near_the_partition() {
+        let part = part(0, &[30, 40, 3030, 3300]);
+        assert_eq!(part.partition_from(&(0..30)), 0..30, "a small one");
+        assert_eq!(part.partition_from(&(70..250)), 70..3100);
+        assert_eq!(part.partition_from(&(3100..3300)), 3100..6400);
+    }
+
+    #[test]
+    fn parts_are_read_back_or_refused() {
+        let (parts, mut out) = ([part(0, &[5, 7]), part(12, &[8])], BytesMut::new());
+        encode(&parts, &mut out);
+        let out = out.freeze();
+        assert_eq!(out.len(), encoded_bytes(&parts));
+        assert_eq!(decode(&mut out.clone(), 20), Ok(Some(parts.to_vec())));
+        assert_eq!(decode(&mut out.slice(1..), 20), Ok(None));
+        for data_bytes in [0, 19, 21] {
+            assert!(decode(&mut out.clone(), data_bytes).is_err(), "{data_bytes}");
+        }
+        for length in MAGIC.len()..out.len() {
+            assert!(decode(&mut out.slice(..length), 20).is_err(), "{length}");
+        }
+    }
+}
