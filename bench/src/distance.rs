@@ -36,12 +36,18 @@ pub struct Distance {
     pub put: Times,
     /// Of gets and lists.
     pub get: Times,
+    /// The most bytes a second that one connection gets in responses; None for as many as this machine gives.
+    pub connection_bytes_s: Option<f64>,
 }
 
 impl Default for Distance {
     /// S3 from the same region.
     fn default() -> Self {
-        Self { put: Times { median_ms: 60.0, p99_ms: 200.0 }, get: Times { median_ms: 30.0, p99_ms: 100.0 } }
+        Self {
+            put: Times { median_ms: 60.0, p99_ms: 200.0 },
+            get: Times { median_ms: 30.0, p99_ms: 100.0 },
+            connection_bytes_s: None,
+        }
     }
 }
 
@@ -104,6 +110,8 @@ async fn pass_on(
     let (mut request, mut answer) = (vec![0; BUFFER_BYTES], vec![0; BUFFER_BYTES]);
     // When the answer to the request under way may go; None once it has begun.
     let mut due = None;
+    // When the bytes of that answer so far would have arrived.
+    let mut arrival = Instant::now();
     loop {
         tokio::select! {
             biased;
@@ -128,6 +136,13 @@ async fn pass_on(
                 }
                 if let Some(due) = due.take() {
                     sleep_until(due).await;
+                    arrival = Instant::now();
+                }
+                if let Some(rate) = distance.connection_bytes_s {
+                    arrival += Duration::from_secs_f64(bytes.len() as f64 / rate);
+                    if arrival > Instant::now() + Duration::from_millis(1) {
+                        sleep_until(arrival).await;
+                    }
                 }
                 client.write_all(bytes).await?;
             }
@@ -155,7 +170,13 @@ mod tests {
         let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (server, proxy) = (listen().await, listen().await);
         let [to, from] = [&server, &proxy].map(|listener| listener.local_addr().unwrap().to_string());
-        tokio::spawn(serve(proxy, to, Distance { put: near, get: near }, 1, Arc::clone(&usage)));
+        tokio::spawn(serve(
+            proxy,
+            to,
+            Distance { put: near, get: near, connection_bytes_s: None },
+            1,
+            Arc::clone(&usage),
+        ));
         let mut client = TcpStream::connect(from).await.unwrap();
         client.write_all(b"PUT 1").await.unwrap();
         let (mut end, mut got) = (server.accept().await.unwrap().0, [0; 5]);

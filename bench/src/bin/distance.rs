@@ -31,6 +31,6 @@ async fn main() -> io::Result<()> {
     let listener = TcpListener::bind(&cli.listen).await?;
     println!("{}", listener.local_addr()?);
     let times = |median_ms| Times { median_ms, p99_ms: median_ms * 200.0 / 60.0 };
-    let distance = Distance { put: times(cli.put_ms), get: times(cli.get_ms) };
+    let distance = Distance { put: times(cli.put_ms), get: times(cli.get_ms), ..Distance::default() };
     serve(listener, cli.server, distance, cli.seed, Arc::default()).await
 }

@@ -14,10 +14,16 @@ pub(super) struct Broker {
 
 impl Broker {
     pub(super) fn start(klamm: &Path, store: &str) -> io::Result<Self> {
+        Self::start_with(klamm, store, &[])
+    }
+
+    /// With further settings, each `KEY=VALUE`.
+    pub(super) fn start_with(klamm: &Path, store: &str, settings: &[&str]) -> io::Result<Self> {
         let mut serve = command(klamm);
         // Unlike a test, it uses all cores.
         serve.env_remove("TOKIO_WORKER_THREADS");
         serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--store", store]);
+        serve.args(settings.iter().flat_map(|setting| ["-c", setting]));
         let mut process = Process::spawn(serve.envs(environment()))?;
         let address = process.ready(Duration::from_secs(60)).map_err(io::Error::other)?;
         Ok(Self { process, address })

@@ -8,11 +8,19 @@ use klamm_store::{Backend, Blobs, Request, Usage};
 use klamm_testing::servers::{Server, environment};
 use tokio::{net::TcpListener, runtime::Runtime};
 
+/// A single broker with its defaults has no more shards.
+const SHARDS_MAX: u32 = 16;
+
+/// About what one connection to S3 gives.
+const CONNECTION_BYTES_S: f64 = 90e6;
+
 /// The server, and a client without a broker.
 pub(super) struct Far {
     _server: Server,
     runtime: Runtime,
     url: String,
+    /// The same server, with [`CONNECTION_BYTES_S`].
+    limited_url: String,
     usage: Arc<Usage>,
     client: Arc<dyn Backend>,
 }
@@ -21,17 +29,27 @@ impl Far {
     pub(super) fn start() -> io::Result<Self> {
         let server = Server::s3().map_err(io::Error::other)?;
         let runtime = Runtime::new()?;
-        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
-        let url = server.url_at(listener.local_addr()?.port());
         let (usage, to) = (Arc::<Usage>::default(), format!("127.0.0.1:{}", server.port()));
-        runtime.spawn(distance::serve(listener, to, distance::Distance::default(), 1, Arc::clone(&usage)));
+        let proxy = |connection_bytes_s| -> io::Result<String> {
+            let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0"))?;
+            let url = server.url_at(listener.local_addr()?.port());
+            let distance = distance::Distance { connection_bytes_s, ..distance::Distance::default() };
+            runtime.spawn(distance::serve(listener, to.clone(), distance, 1, Arc::clone(&usage)));
+            Ok(url)
+        };
+        let (url, limited_url) = (proxy(None)?, proxy(Some(CONNECTION_BYTES_S))?);
         let client = klamm_store_object::open(&url, &environment()).map_err(io::Error::other)?;
-        Ok(Self { _server: server, runtime, url, usage, client })
+        Ok(Self { _server: server, runtime, url, limited_url, usage, client })
     }
 
     /// Its URL, with a prefix.
     pub(super) fn url(&self, prefix: &str) -> String {
         self.url.replacen("klamm?", &format!("klamm/{prefix}?"), 1)
+    }
+
+    /// [`Far::url`], where each connection is as slow as one to S3.
+    pub(super) fn limited_url(&self, prefix: &str) -> String {
+        self.limited_url.replacen("klamm?", &format!("klamm/{prefix}?"), 1)
     }
 
     /// How many requests came, by kind.
@@ -58,12 +76,15 @@ impl Far {
         Ok((Quantiles::of(times).ok_or_else(|| io::Error::other("no put came to an end"))?, mb_s))
     }
 
-    /// Reads the segments of a broker's shard whole, so many at a time, and gives MB/s.
-    pub(super) fn read_segments(&self, prefix: &str, at_a_time: usize) -> io::Result<f64> {
-        let store = klamm_store_object::open(&self.url(prefix), &environment()).map_err(io::Error::other)?;
+    /// Reads the segments of a broker's shards whole, so many at a time, and gives MB/s.
+    pub(super) fn read_segments(&self, url: &str, at_a_time: usize) -> io::Result<f64> {
+        let store = klamm_store_object::open(url, &environment()).map_err(io::Error::other)?;
         let read = async {
             let blobs: Arc<dyn Blobs> = store.blobs();
-            let segments = blobs.list("shard-0001/segments").await?;
+            let mut segments = Vec::new();
+            for shard in 1..=SHARDS_MAX {
+                segments.extend(blobs.list(&format!("shard-{shard:04}/segments")).await?);
+            }
             let began = Instant::now();
             let gets = stream::iter(&segments).map(|segment| blobs.get(&segment.name));
             let bytes = gets

@@ -23,6 +23,8 @@ const ENTRY_BYTES: usize = 8 << 20;
 const IN_FLIGHT: usize = 8;
 const PARTITIONS: i32 = 8;
 const COLD_BYTES: u64 = 1 << 30;
+/// Each figure of a cold read is the median of so many, each with a new broker.
+const COLD_ROUNDS: usize = 3;
 
 fn ms(times: Option<Quantiles>) -> String {
     times.map_or_else(
@@ -150,18 +152,32 @@ fn cold(far: &Far, klamm: &Path) -> io::Result<()> {
     // The newest records become a segment when they are a minute old.
     std::thread::sleep(Duration::from_secs(65));
     drop(broker);
-    let broker = Broker::start(klamm, &far.url(PREFIX))?;
-    let asked = far.asked();
-    let outcome = plan(&broker, "cold", PARTITIONS, READERS, 600.0).fetch(end, true)?;
-    let gets = far.asked()[Request::Get as usize] - asked[Request::Get as usize];
-    drop(broker);
-    let alone = far.read_segments(PREFIX, READERS)?;
-    let bytes = outcome.bytes as f64;
-    let klamm = format!("{:.0}", bytes / 1e6 / outcome.seconds);
-    Row { what: "cold read, four readers: MB/s", klamm, alone: format!("{alone:.0}") }.print();
-    let gets = format!("{:.0}", gets as f64 / (bytes / f64::from(1 << 30)));
-    Row { what: "cold read: gets for each GiB", klamm: gets, alone: "-".to_owned() }.print();
-    let cost = format!("{:.2}", outcome.server_cpu_s / (bytes / 1e9));
-    Row { what: "cold read: CPU s/GB", klamm: cost, alone: "-".to_owned() }.print();
+    for (what, url, cache) in [
+        ("cold read", far.url(PREFIX), &[][..]),
+        ("cold read, 256 MiB of cache", far.url(PREFIX), &["klamm.cache.bytes=256MiB"]),
+        ("cold read, 90 MB/s for each connection", far.limited_url(PREFIX), &[]),
+    ] {
+        let mut rounds = Vec::new();
+        for _ in 0..COLD_ROUNDS {
+            let broker = Broker::start_with(klamm, &url, cache)?;
+            let asked = far.asked();
+            let outcome = plan(&broker, "cold", PARTITIONS, READERS, 600.0).fetch(end, true)?;
+            let gets = (far.asked()[Request::Get as usize] - asked[Request::Get as usize]) as f64;
+            drop(broker);
+            let bytes = outcome.bytes as f64;
+            rounds.push([
+                bytes / 1e6 / outcome.seconds,
+                gets / (bytes / f64::from(1 << 30)),
+                outcome.server_cpu_s / (bytes / 1e9),
+                far.read_segments(&url, READERS)?,
+            ]);
+        }
+        let [mb_s, gets, cpu_s, alone] = [0, 1, 2, 3].map(|figure| {
+            rounds.sort_by(|one, other| one[figure].total_cmp(&other[figure]));
+            rounds[COLD_ROUNDS / 2][figure]
+        });
+        let klamm = format!("{mb_s:.0} MB/s; {gets:.0} gets for each GiB; {cpu_s:.2} CPU s/GB");
+        Row { what, klamm, alone: format!("{alone:.0} MB/s") }.print();
+    }
     Ok(())
 }

@@ -120,6 +120,23 @@ impl BlockCache {
         Ok(slice(&pieces, skip, want).unwrap_or_default())
     }
 
+    /// Begins to read the first blocks of a range that a reader will come to.
+    pub(crate) fn prefetch(
+        self: &Arc<Self>,
+        blobs: &Arc<dyn Blobs>,
+        name: &Arc<str>,
+        range: Range<u64>,
+        total: u64,
+    ) {
+        let (first, end) = (range.start / BLOCK_BYTES, range.end.div_ceil(BLOCK_BYTES));
+        let mut blocks = first..end.min(first + REQUEST_BLOCKS);
+        if let Some(missing) = blocks.find(|block| !self.has(name, *block))
+            && !self.is_under_way(name, missing)
+        {
+            self.spawn_read(blobs, name, missing..blocks.end, total);
+        }
+    }
+
     /// Forgets what was read of a value of this size.
     pub(crate) fn forget(&self, name: &Arc<str>, total: u64) {
         (0..total.div_ceil(BLOCK_BYTES))

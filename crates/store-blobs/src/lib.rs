@@ -8,7 +8,7 @@
 //! ```
 //! Code map: [`RemoteShard`] is the journal's driver and the segments; `entries` keeps entries in memory until they are
 //! sealed; `table` knows the segments and what a checkpoint remembers of them; `parts` describes the values of a segment,
-//! and `combining` makes segments of several; `blocks` is the cache for reading;
+//! and `combining` makes segments of several; `blocks` is the cache for reading, which `prefetch` fills;
 //! `local` reads past it from replicas on this disk; `tiers` brings segments from a near store to a far one; [`BlobSnapshots`] keeps snapshots.
 //!
 //! **What counts.** A segment counts only if the newest checkpoint on the journal's chain names it, or if this owner sealed
@@ -22,6 +22,7 @@ mod combining;
 mod entries;
 mod local;
 mod parts;
+mod prefetch;
 mod segments;
 mod shard;
 mod snapshots;

@@ -9,7 +9,7 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{TryStreamExt as _, future::try_join};
-use klamm_model::{Bug, Epoch, PartitionId, Slot, is_newer, planted};
+use klamm_model::{Bug, Epoch, Offset, PartitionId, Slot, is_newer, planted};
 use klamm_store::{
     BatchAt, BlobError, CompressedSegment, Driver as _, DriverError, EntryKind, Extent, Header, Key, Listing,
     ManifestEntry, ManifestStream, Merge, MergeSink, Name, Pace, Place, SegmentError, SegmentId, SegmentInfo,
@@ -34,9 +34,13 @@ pub(crate) fn io(error: BlobError) -> SegmentError {
     SegmentError::Io(error.0)
 }
 
+pub(crate) fn part_name(folder: &str, written: &Written) -> Arc<str> {
+    format!("{folder}/segments/{written}").into()
+}
+
 impl RemoteShard {
     pub(crate) fn segment_name(&self, written: &Written) -> Arc<str> {
-        format!("{}/segments/{written}", self.folder).into()
+        part_name(&self.folder, written)
     }
 
     pub(crate) fn index_name(&self, written: &Written) -> Arc<str> {
@@ -390,6 +394,10 @@ impl Segments for RemoteShard {
         let Some(end) = batches.first().and_then(part_end) else { return batches.len() };
         batches
             .partition_point(|batch| matches!(batch.place, Place::Segment { position, .. } if position < end))
+    }
+
+    fn prefetch(&self, id: SegmentId, extent: &Extent, from: Offset) {
+        self.spawn_prefetch(id, *extent, from);
     }
 
     fn can_combine(&self) -> bool {

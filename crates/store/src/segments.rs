@@ -338,6 +338,10 @@ pub trait Segments: Send + Sync + 'static {
     fn count_in_first_part(&self, batches: &[BatchAt]) -> usize {
         batches.len()
     }
+    /// A reader will soon want the batches of this extent from an offset on. A store that is far away begins to get them.
+    fn prefetch(&self, id: SegmentId, extent: &Extent, from: Offset) {
+        let _ = (id, extent, from);
+    }
     /// Whether [`Segments::combine`] costs less than [`Segments::merge`].
     fn can_combine(&self) -> bool {
         false

@@ -21,6 +21,11 @@ const TRIES_MAX: u32 = 8;
 /// How many bytes are checked before other tasks may run.
 const YIELD_BYTES: usize = 512 << 10;
 
+/// When a reader has fewer bytes than these left in a part, the next one is prefetched.
+const PREFETCH_BYTES: usize = 4 << 20;
+/// Nothing is prefetched for a partition with less in a part: readers of many such would only take the cache from each other.
+const PREFETCH_RUN_BYTES_MIN: usize = 1 << 20;
+
 /// Whole batches from a partition.
 #[derive(Debug, Clone, Default)]
 pub struct Fetched {
@@ -197,11 +202,23 @@ impl Partitions {
         if batches.is_empty() {
             return Ok(Located::Done(Ok(trailing_gap(view, offset, end))));
         }
-        batches.truncate(fitting(&batches, stored_max).max(usize::from(at_least_one)));
-        batches.truncate(self.segments.count_in_first_part(&batches));
+        let part = &batches[..self.segments.count_in_first_part(&batches)];
+        let count = fitting(part, stored_max).max(usize::from(at_least_one));
+        let ends_soon = count > 0 && fitting(&part[count..], PREFETCH_BYTES) == part.len() - count;
+        if ends_soon && fitting(part, PREFETCH_RUN_BYTES_MIN) < part.len() && part[0].segment().is_some() {
+            self.prefetch(view, part[part.len() - 1].last_offset + 1);
+        }
+        batches.truncate(count);
         // A fetch holds the batches of all its partitions at once.
         batches.shrink_to_fit();
         Ok(Located::Stored { batches, decoded })
+    }
+
+    fn prefetch(&self, view: &PartitionView, from: Offset) {
+        let next = view.state.lock().extents.iter_from_offset(from).next();
+        if let Some((id, extent)) = next {
+            self.segments.prefetch(id, &extent, from);
+        }
     }
 
     /// The batches of an extent, and perhaps some before them.

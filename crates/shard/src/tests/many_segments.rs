@@ -26,11 +26,12 @@ const SEGMENTS: i64 = 150;
 /// Segments of one batch are too large to be joined.
 const FILE_BYTES: u64 = 1500;
 
-/// Notes which indexes and snapshot chunks are read.
+/// Notes which indexes, segments and snapshot chunks are read.
 #[derive(Default)]
 struct Observed {
     inner: MemoryBlobs,
     indexes: Mutex<BTreeSet<String>>,
+    parts: Mutex<BTreeSet<String>>,
     chunks: Mutex<BTreeSet<String>>,
 }
 
@@ -57,6 +58,9 @@ impl Blobs for Observed {
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
         if name.contains("/indexes/") {
             self.indexes.lock().insert(name.to_owned());
+        }
+        if name.contains("/segments/") {
+            self.parts.lock().insert(name.to_owned());
         }
         if name.contains("/snapshots/") {
             self.chunks.lock().insert(name.to_owned());
@@ -125,6 +129,27 @@ async fn look_ups_read_only_the_indexes_that_they_need() {
     eventually(async || served.partitions.figures().merged_bytes > 0).await;
     assert_eq!(served.values(0, 30).await, (30..SEGMENTS).map(value).collect::<Vec<_>>());
     assert_eq!(served.view(0).bytes(), (SEGMENTS as u64 - 30) * batch_bytes);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_of_much_finds_its_next_segment_in_the_cache() {
+    for (batch_bytes, loads) in [(1000, 1), (600_000, 2)] {
+        let (journal, blobs) = (Arc::<MemoryStore>::default(), Arc::<Observed>::default());
+        let (log, index) = (Arc::clone(&blobs) as _, Arc::clone(&blobs) as _);
+        let store =
+            klamm_store_blobs::open(SHARD, journal, log, index, BlockCache::new(64 << 20), Pace::LOCAL);
+        let served = serve(&store, 4 << 20, 0).await;
+        served.create(1).await;
+        for _ in 0..3 {
+            for _ in 0..3 {
+                served.write(0, &"x".repeat(batch_bytes)).await;
+            }
+            assert!(served.shard.checkpoint().await);
+        }
+        assert_eq!(served.partitions.read(&served.view(0), 0, 1, true).await.unwrap().end, 1);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        assert_eq!((blobs.take_index_loads(), blobs.parts.lock().len()), (loads, loads), "{batch_bytes}");
+    }
 }
 
 /// Writes 120 batches of 1 kB to four partitions in turn, with time for sealing. Returns how many segments and extents that adds.

@@ -1,0 +1,45 @@
+//! Gets the beginning of a reader's next part into the cache, with its index. Read-ahead within a part is the cache's own.
+
+use std::sync::Arc;
+
+use klamm_model::Offset;
+use klamm_store::{
+    BatchAt, Extent, Place, SegmentId, flatten,
+    index::{block_bytes, check_block, decode_block},
+};
+
+use crate::{RemoteShard, blocks::Wanted, segments::part_name};
+
+fn position(batch: &BatchAt) -> Option<u64> {
+    match batch.place {
+        Place::Segment { position, .. } => Some(position),
+        Place::Journal { .. } => None,
+    }
+}
+
+impl RemoteShard {
+    /// Nobody waits for it: an error is met again by the reader.
+    pub(crate) fn spawn_prefetch(&self, id: SegmentId, extent: Extent, from: Offset) {
+        let Ok(stored) = self.table.lock().get(id) else { return };
+        if stored.parts.last().is_none_or(|part| self.log.is_local(&self.segment_name(&part.written))) {
+            return;
+        }
+        let (cache, log, index) = (Arc::clone(&self.cache), Arc::clone(&self.log), Arc::clone(&self.index));
+        let (folder, index_name) = (self.folder.clone(), self.index_name(&stored.written));
+        tokio::spawn(async move {
+            let range = extent.index_at..extent.index_at + block_bytes(&extent);
+            let wanted = Wanted { within: range.clone(), range, total: stored.index_bytes };
+            let block = flatten(cache.read(&index, &index_name, wanted).await.ok()?);
+            check_block(&extent, &block, stored.data_bytes).ok()?;
+            let batches = decode_block(id, &block);
+            let batches = &batches[batches.partition_point(|batch| batch.last_offset < from)..];
+            let start = position(batches.first()?)?;
+            let part = &stored.parts[stored.part_at(start).ok()?];
+            let inside = batches.iter().take_while(|batch| position(batch) < Some(part.end()));
+            let bytes: u64 = inside.map(|batch| u64::from(batch.bytes)).sum();
+            let range = start - part.start..part.bytes.min(start - part.start + bytes);
+            cache.prefetch(&log, &part_name(&folder, &part.written), range, part.bytes);
+            Some(())
+        });
+    }
+}
