@@ -44,6 +44,7 @@ pub(crate) struct Cleaner {
     sweeps: Sweeps,
     work: Option<BoxFuture<'static, Cleaned>>,
     merged_lines: LogLimit,
+    combined_lines: LogLimit,
     failed_lines: LogLimit,
 }
 
@@ -59,6 +60,7 @@ impl Cleaner {
             sweeps: Sweeps::NotYet,
             work: None,
             merged_lines: LogLimit::each_minute(),
+            combined_lines: LogLimit::each_minute(),
             failed_lines: LogLimit::each_minute(),
         }
     }
@@ -135,8 +137,10 @@ impl Cleaner {
             Cleaned::Combined(merge, info) => {
                 view.combined(&merge, info.as_ref());
                 self.any_replaced = true;
-                let (segments, bytes) = (merge.inputs.len(), info.map_or(0, |info| info.bytes));
-                tracing::debug!(shard = self.shard.0, segments, bytes, "segments combined");
+                if let Some(combinations) = self.combined_lines.count(now) {
+                    let (segments, bytes) = (merge.inputs.len(), info.map_or(0, |info| info.bytes));
+                    tracing::info!(shard = self.shard.0, segments, bytes, combinations, "segments combined");
+                }
             }
             Cleaned::Merged(merge, Ok(info)) => {
                 view.merged(&merge, info.as_ref());

@@ -69,7 +69,7 @@ impl Client {
     ) -> Result<Self, Lost> {
         let connecting = tokio::time::timeout(patience, net.connect(address));
         let connection = connecting.await.map_err(|_| Lost::Late)??;
-        log.note(name, format_args!("connected"));
+        log.note(name, format_args!("connected to {address}"));
         let (received, asked) = (BytesMut::new(), VecDeque::new());
         Ok(Self { name: name.to_owned(), log: log.clone(), connection, received, next: 0, patience, asked })
     }

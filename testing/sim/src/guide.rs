@@ -10,6 +10,9 @@ use crate::{
     env::SimNet,
 };
 
+/// After so many connections in a row to one broker, a client tries the next. Real ones leave a broker that does not respond.
+const STREAK_MAX: u32 = 6;
+
 /// Where clients reach a broker.
 pub(crate) fn address(broker: usize) -> String {
     format!("broker{broker}:9092")
@@ -24,6 +27,8 @@ pub(crate) struct Guide {
     pub(crate) dice: Dice,
     /// The broker that it found last: clients rather ask one that was there.
     pub(crate) found: Option<u64>,
+    /// How often in a row it has found that one.
+    pub(crate) streak: u32,
 }
 
 impl Guide {
@@ -31,14 +36,20 @@ impl Guide {
     pub(crate) fn another(&mut self, name: String) -> Self {
         let dice = Dice::new(self.dice.within(0..u64::MAX), &name);
         let net = SimNet::new(Dice::new(self.dice.within(0..u64::MAX), &name), self.log.clone());
-        Self { name, brokers: self.brokers, net, log: self.log.clone(), dice, found: self.found }
+        Self { name, brokers: self.brokers, net, log: self.log.clone(), dice, found: self.found, streak: 0 }
     }
 
     /// A connection to some broker.
     pub(crate) async fn any(&mut self) -> Client {
         loop {
             let any = self.dice.within(0..self.brokers as u64);
-            let broker = self.found.take_if(|_| !self.dice.one_in(4)).unwrap_or(any);
+            let last = self.found.take();
+            let broker = match last {
+                Some(last) if self.streak >= STREAK_MAX => (last + 1) % self.brokers as u64,
+                Some(last) if !self.dice.one_in(4) => last,
+                _ => any,
+            };
+            self.streak = if last == Some(broker) { self.streak + 1 } else { 1 };
             let address = address(broker as usize);
             if let Ok(client) = Client::connect(&self.name, &address, &self.net, &self.log).await {
                 self.found = Some(broker);

@@ -152,9 +152,9 @@ impl Host {
     }
 }
 
-/// In two runs of three, remote shards make multipart segments however small they are. It needs the feature `planted`.
+/// In every other run, remote shards make multipart segments however small they are. It needs the feature `planted`.
 pub(crate) fn combine_in_some_runs(seed: u64, log: &Log) {
-    if cfg!(feature = "planted") && seed % 3 != 2 {
+    if cfg!(feature = "planted") && seed % 2 == 1 {
         log.count("run whose small shards combine their segments", 1);
         #[cfg(feature = "planted")]
         klamm_model::combine_early();

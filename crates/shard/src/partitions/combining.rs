@@ -45,8 +45,7 @@ impl Size {
 
     /// Whether it fits so many times into a multipart segment.
     fn fits(self, times: u64, bytes_max: u64) -> bool {
-        let inputs_max = if combines_early() { INPUTS_MIN } else { INPUTS_MAX };
-        self.segments <= inputs_max / times
+        self.segments <= INPUTS_MAX / times
             && self.bytes <= bytes_max / times
             && self.batches <= BATCHES_MAX / times
             && self.partition_batches <= PARTITION_BATCHES_MAX / times
@@ -67,6 +66,7 @@ pub(super) fn choose(segments: impl Iterator<Item = Option<Size>>, bytes_max: u6
     for (number, size) in segments.enumerate() {
         let size = size.filter(|size| size.fits(INPUTS_MIN, bytes_max));
         match size {
+            _ if sum.segments >= 2 && combines_early() => return Some(start..number),
             Some(size) if sum.plus(size).fits(1, bytes_max) => sum = sum.plus(size),
             _ if sum.segments >= INPUTS_MIN => return Some(start..number),
             _ => (start, sum) = (number + 1, Size::default()),

@@ -225,7 +225,7 @@ impl Clients {
     fn guide(&self, name: String) -> Guide {
         let (log, dice) = (self.log.clone(), Dice::new(self.seed, &name));
         let net = SimNet::new(Dice::new(self.seed, &format!("{name}'s net")), log.clone());
-        Guide { name, brokers: self.brokers, net, log, dice, found: None }
+        Guide { name, brokers: self.brokers, net, log, dice, found: None, streak: 0 }
     }
 
     /// Starts them; gives their hosts.
