@@ -1,6 +1,8 @@
 //! The floor as a server: it reads frames, takes the CRC32C of each, writes it and syncs in groups; it answers every Produce, and
 //! every Fetch, with the same bytes. A thread a connection and one that syncs. So the same load runs against it as against a broker.
 
+pub mod least;
+
 use std::{
     fs::{self, File},
     io::{self, BufReader, Read as _, Write as _},

@@ -4,6 +4,7 @@
 //!   of 64 MiB, and syncs every 4 MiB.
 //! - `floor send` sends from memory.
 //! - `floor run` does both in two processes. Each prints its own CPU seconds per GB.
+//! - `floor least` prints the floors of the table of `bench/compare-brokers` (`klamm_bench::floor::least`).
 //! - `floor serve` is the floor as a server (`klamm_bench::floor`).
 #![allow(clippy::disallowed_methods, reason = "a tool beside the broker: it measures time and opens sockets")]
 
@@ -11,7 +12,7 @@ use std::{
     fs::{self, File},
     io::{self, Read as _, Write as _},
     net::{TcpListener, TcpStream},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     time::Instant,
 };
@@ -19,7 +20,7 @@ use std::{
 use clap::{Args, Parser, Subcommand};
 use klamm_bench::{
     cpu::Cpu,
-    floor::{FILE_BYTES, Floor, allocated},
+    floor::{FILE_BYTES, Floor, allocated, least},
 };
 
 /// How much is written between two syncs, in bytes.
@@ -42,6 +43,12 @@ enum Role {
     Run(Receive),
     /// Answers Produce and Fetch with the same bytes for ever, so that a broker's load runs against it. Prints its address.
     Serve(Serve),
+    /// The least CPU time for producing to one and to three replicas, and for reading: the median of five rounds.
+    Least {
+        /// The folder for the files; on a disk, with 2 GB free.
+        #[arg(long, default_value = "/tmp")]
+        folder: PathBuf,
+    },
 }
 
 #[derive(Args, Clone)]
@@ -105,6 +112,7 @@ fn main() -> io::Result<()> {
     match Cli::parse().role {
         Role::Receive(receive) => run_receiver(&receive, TcpListener::bind(&receive.address)?),
         Role::Send(send) => run_sender(&send),
+        Role::Least { folder } => print_least(&folder),
         Role::Serve(Serve { folder, early, answer_bytes, record_bytes, resident_bytes, cold_bytes }) => {
             let listener = TcpListener::bind("127.0.0.1:0")?;
             let address = listener.local_addr()?;
@@ -123,6 +131,24 @@ fn main() -> io::Result<()> {
             sender.wait().map(drop)
         }
     }
+}
+
+fn print_least(folder: &Path) -> io::Result<()> {
+    let print = |what: &str, run: &dyn Fn() -> io::Result<least::Cost>| {
+        let mut rounds = (0..5).map(|_| run()).collect::<io::Result<Vec<_>>>()?;
+        rounds.sort_by(|one, other| one.cpu_s_gb.total_cmp(&other.cpu_s_gb));
+        let [low, median, high] = [0, 2, 4].map(|round| rounds[round].cpu_s_gb);
+        println!("{what}: {median:.2} CPU s/GB ({low:.2} to {high:.2}), {:.0} MB/s", rounds[2].mb_s);
+        io::Result::Ok(())
+    };
+    for replicas in [1, 3] {
+        for (batch_kib, bytes) in [(1024, 500_000_000), (16, 100_000_000)] {
+            let what = format!("produce, replicas: {replicas}, batches of {batch_kib} KiB");
+            print(&what, &|| least::produce(folder, replicas, batch_kib << 10, bytes))?;
+        }
+    }
+    print("read, check and send", &|| least::fetch(folder, true, 1_000_000_000))?;
+    print("sendfile", &|| least::fetch(folder, false, 1_000_000_000))
 }
 
 fn run_receiver(receive: &Receive, listener: TcpListener) -> io::Result<()> {

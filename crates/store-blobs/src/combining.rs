@@ -149,9 +149,8 @@ impl RemoteShard {
             Ok(()) => self.finish(&mut output, &merge.inputs).await,
             Err(error) => Err(error),
         };
-        if made.is_err() && !output.new_parts.is_empty() {
-            // The next try has other names, and nobody would look for these records.
-            let _ = self.log.delete(&output.new_parts).await;
+        if made.is_err() {
+            self.abandon(output.new_parts).await;
         }
         made
     }

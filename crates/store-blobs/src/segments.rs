@@ -92,6 +92,21 @@ impl RemoteShard {
         merge.inputs.iter().map(|id| table.get(*id)).collect()
     }
 
+    /// Deletes parts that no segment will have. If that fails, it is done before the next merge or deletion.
+    pub(crate) async fn abandon(&self, names: Vec<String>) {
+        self.abandoned.lock().extend(names);
+        let _ = self.delete_abandoned().await;
+    }
+
+    async fn delete_abandoned(&self) -> Result<(), SegmentError> {
+        let names = self.abandoned.lock().clone();
+        if !names.is_empty() {
+            self.log.delete(&names).await.map_err(io)?;
+            self.abandoned.lock().retain(|name| !names.contains(name));
+        }
+        Ok(())
+    }
+
     /// A name that no value has had.
     pub(crate) fn new_name(&self, slots: &Range<Slot>) -> Written {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
@@ -130,7 +145,7 @@ impl RemoteShard {
                 let put = try_join(put, put_index).await;
                 if put.is_err() {
                     // The next try has another name, and nobody would look for this one's records.
-                    let _ = self.log.delete(&[self.segment_name(&written).to_string()]).await;
+                    self.abandon(vec![self.segment_name(&written).to_string()]).await;
                 }
                 put.map_err(io)?;
             }
@@ -405,10 +420,12 @@ impl Segments for RemoteShard {
     }
 
     async fn combine(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+        self.delete_abandoned().await?;
         self.merge_by_parts(merge, &self.inputs_of(merge)?).await
     }
 
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+        self.delete_abandoned().await?;
         let inputs = self.inputs_of(merge)?;
         if inputs.iter().any(|stored| stored.is_multipart()) {
             return self.merge_by_parts(merge, &inputs).await;
@@ -435,6 +452,7 @@ impl Segments for RemoteShard {
     }
 
     async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
+        self.delete_abandoned().await?;
         let Ok(stored) = self.table.lock().get(id) else { return Ok(()) };
         if stored.info.slots.end > self.head() {
             let what = format!("segment {id} holds slots that the journal, from {} on, needs", self.head());
@@ -521,7 +539,8 @@ impl MergeSink for Collected {
         values: Vec<Bytes>,
     ) -> Result<(), SegmentError> {
         self.batches.extend(batches.iter().map(|batch| (partition, *batch)));
-        self.values.extend(values.into_iter().map(|value| vec![value]));
+        // Copies: a slice would keep a whole block of the cache in memory for each small batch.
+        self.values.extend(values.iter().map(|value| vec![Bytes::copy_from_slice(value)]));
         Ok(())
     }
 }

@@ -33,6 +33,8 @@ pub struct RemoteShard {
     pub(crate) epoch: AtomicU32,
     /// Numbers the tries to write a segment.
     pub(crate) serial: AtomicU32,
+    /// Parts that failed merges may have put. They have this owner's epoch, so no sweep of its own finds them.
+    pub(crate) abandoned: Mutex<Vec<String>>,
     /// The two stores that `log` is, if it is two.
     pub(crate) tiers: Option<Arc<Tiers>>,
 }
@@ -48,9 +50,23 @@ impl RemoteShard {
     ) -> Self {
         let folder = crate::folder(shard);
         let (entries, table, active_bytes) = Default::default();
-        let (head, epoch, serial) = Default::default();
+        let (head, epoch, serial, abandoned) = Default::default();
         let tiers = None;
-        Self { driver, log, index, cache, folder, entries, table, active_bytes, head, epoch, serial, tiers }
+        Self {
+            driver,
+            log,
+            index,
+            cache,
+            folder,
+            entries,
+            table,
+            active_bytes,
+            head,
+            epoch,
+            serial,
+            abandoned,
+            tiers,
+        }
     }
 
     pub(crate) fn epoch(&self) -> Epoch {

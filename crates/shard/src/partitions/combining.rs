@@ -12,8 +12,8 @@ const SHARD_DIVISOR: u64 = 64;
 const INPUTS_MAX: u64 = 128;
 /// It is made of at least so many, and each could be there so many times. So a batch gets a new index a few times only.
 const INPUTS_MIN: u64 = 4;
-/// Its index is in memory while it is made.
-const BATCHES_MAX: u64 = 512 << 10;
+/// Its index is in memory while it is made, and in the cache while a consumer reads all its partitions.
+const BATCHES_MAX: u64 = 256 << 10;
 /// Each fetch decodes the index of a whole extent.
 const PARTITION_BATCHES_MAX: u64 = 4096;
 
@@ -98,7 +98,7 @@ mod tests {
     fn the_index_stays_bounded() {
         let of = |one: Size| choose(std::iter::repeat_n(Some(one), 1000), u64::MAX);
         assert_eq!(of(size(1, 1, 1)), Some(0..128));
-        assert_eq!(of(size(1, 64 << 10, 64)), Some(0..8));
+        assert_eq!(of(size(1, 32 << 10, 64)), Some(0..8));
         assert_eq!(of(size(1, 4096, 256)), Some(0..16));
         assert_eq!(of(size(1, 4096, 4096)), None);
     }
@@ -117,6 +117,6 @@ mod tests {
                 segments.splice(run, [Size { segments: 1, ..sum }]);
             }
         }
-        assert!(segments.len() < 400 && indexed < 2 * live, "{}, {indexed}", segments.len());
+        assert!(segments.len() < 600 && indexed < 2 * live, "{}, {indexed}", segments.len());
     }
 }

@@ -70,8 +70,16 @@ pub(super) struct Erasure {
     pub(super) intact: BTreeSet<SegmentId>,
     /// Whether no segment was replaced since the last pass. A remote store keeps replaced segments until a checkpoint.
     pub(super) is_checkpointed: bool,
-    /// Segments to rewrite, and the caller that waits for it.
-    pub(super) queue: Option<(Vec<SegmentId>, oneshot::Sender<()>)>,
+    pub(super) queue: Option<Queue>,
+}
+
+/// The rewrites of a pass.
+pub(super) struct Queue {
+    /// Sorted.
+    segments: Vec<SegmentId>,
+    is_damaged: bool,
+    /// Dropped if one of them is not rewritten.
+    done: oneshot::Sender<()>,
 }
 
 fn is_below(batch: &BatchAt, end: Slot) -> bool {
@@ -94,14 +102,25 @@ impl Erasure {
         self.orphans.retain(|(_, batch)| !is_below(batch, end));
     }
 
-    /// The next segment to rewrite. The one before it is done.
-    pub(super) fn next_segment(&mut self, can_merge: impl Fn(SegmentId) -> bool) -> Option<SegmentId> {
-        let (segments, _) = self.queue.as_mut()?;
-        let next = std::iter::from_fn(|| segments.pop()).find(|id| can_merge(*id));
-        if let Some((_, done)) = self.queue.take_if(|_| next.is_none()) {
-            let _ = done.send(());
+    /// The next segment to rewrite. The one before it is done. A merge may have replaced a segment since it was queued, so `holder`
+    /// gives the one that has a slot now, and whether it is damaged.
+    pub(super) fn next_segment(
+        &mut self,
+        holder: impl Fn(Slot) -> Option<(SegmentId, bool)>,
+    ) -> Option<SegmentId> {
+        let queue = self.queue.as_mut()?;
+        while let Some(queued) = queue.segments.pop() {
+            let Some((id, is_damaged)) = holder(queued.first) else { continue };
+            queue.segments.truncate(queue.segments.partition_point(|other| other.first < id.first));
+            if !is_damaged {
+                return Some(id);
+            }
+            queue.is_damaged = true;
         }
-        next
+        if let Some(queue) = self.queue.take().filter(|queue| !queue.is_damaged) {
+            let _ = queue.done.send(());
+        }
+        None
     }
 }
 
@@ -133,7 +152,7 @@ impl Partitions {
                 return Err(EraseError::Checkpoint);
             }
             let (done, rewritten) = oneshot::channel();
-            self.erasure.lock().queue = Some((queue, done));
+            self.erasure.lock().queue = Some(Queue { segments: queue, is_damaged: false, done });
             shard.settled().await.map_err(|_| EraseError::Merge)?;
             tokio::select! { biased;
                 rewritten = rewritten => rewritten.map_err(|_| EraseError::Merge)?,
@@ -186,5 +205,24 @@ impl Partitions {
             }
         }
         Ok(false)
+    }
+}
+
+#[test]
+fn a_pass_follows_replaced_segments_and_reports_damaged_ones() {
+    let merged = SegmentId { first: Slot(10), generation: 1 };
+    for is_damaged in [false, true] {
+        let segments = [0, 10, 20, 30].map(|first| SegmentId::sealed(Slot(first))).to_vec();
+        let (done, mut told) = oneshot::channel();
+        let mut erasure =
+            Erasure { queue: Some(Queue { segments, is_damaged: false, done }), ..Erasure::default() };
+        let holder = |slot: Slot| match slot.0 {
+            0 => Some((SegmentId::sealed(slot), is_damaged)),
+            10 | 20 => Some((merged, false)),
+            _ => None,
+        };
+        let rewritten: Vec<_> = std::iter::from_fn(|| erasure.next_segment(holder)).collect();
+        assert_eq!(rewritten, [merged, SegmentId::sealed(Slot(0))][..if is_damaged { 1 } else { 2 }]);
+        assert_eq!(told.try_recv().is_ok(), !is_damaged);
     }
 }

@@ -307,6 +307,12 @@ impl Segments {
         }
     }
 
+    /// The segment that has a slot, if it ends by `below`, and whether it is damaged.
+    pub(super) fn holder(&self, slot: Slot, below: Slot) -> Option<(SegmentId, bool)> {
+        let (id, held) = self.held.range(..=SegmentId { first: slot, generation: u32::MAX }).next_back()?;
+        (slot < held.slots.end && held.slots.end <= below).then_some((*id, held.barred))
+    }
+
     /// The slot after a segment that can be merged; None if it is not there any more, or damaged.
     pub(super) fn end_of(&self, id: SegmentId) -> Option<Slot> {
         self.held.get(&id).filter(|held| !held.barred).map(|held| held.slots.end)

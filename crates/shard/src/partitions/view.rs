@@ -401,8 +401,8 @@ impl View<Machine> for PartitionsView {
             Some(step) => (vec![step.segment], step.rewrite),
             None => {
                 let inputs = self.segments.plan(below, file_bytes).or_else(|| {
-                    let can_merge = |id| self.segments.end_of(id).is_some_and(|end| end <= below);
-                    self.shared.erasure.lock().next_segment(can_merge).map(|id| vec![id])
+                    let holder = |slot| self.segments.holder(slot, below);
+                    self.shared.erasure.lock().next_segment(holder).map(|id| vec![id])
                 });
                 (inputs?, BTreeMap::new())
             }

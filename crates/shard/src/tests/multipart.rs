@@ -1,10 +1,16 @@
 //! A large remote shard combines its segments. Records stay where they are, and only parts that change are written again.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    ops::Range,
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
 
+use bytes::Bytes;
 use klamm_model::FormatLevel;
 use klamm_store::{
-    Blobs as _, Keep, Pace,
+    BlobError, BlobInfo, Blobs, Keep, Pace, Value,
     memory::{MemoryBlobs, MemoryStore},
 };
 use klamm_store_blobs::BlockCache;
@@ -153,6 +159,64 @@ async fn erasure_writes_only_the_parts_with_deleted_batches() {
     settle(&served).await;
     assert_eq!(remote.names("segments").await.len(), 1, "the ballast");
     remote.assert_nothing_is_missing_or_left_over(served).await;
+}
+
+/// Fails from its second put on, until it is repaired.
+struct Failing {
+    inner: Arc<MemoryBlobs>,
+    puts: AtomicUsize,
+    is_repaired: AtomicBool,
+}
+
+impl Failing {
+    fn check(&self) -> Result<(), BlobError> {
+        let is_up = self.puts.load(Relaxed) < 2 || self.is_repaired.load(Relaxed);
+        if is_up { Ok(()) } else { Err(BlobError("an outage".to_owned())) }
+    }
+}
+
+#[async_trait::async_trait]
+impl Blobs for Failing {
+    async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
+        self.puts.fetch_add(1, Relaxed);
+        self.check()?;
+        self.inner.put(name, value).await
+    }
+    async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
+        self.inner.get(name).await
+    }
+    async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
+        self.inner.get_range(name, range).await
+    }
+    async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
+        self.inner.list(folder).await
+    }
+    async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
+        self.check()?;
+        self.inner.delete(names).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_that_fails_leaves_no_copy_of_records() {
+    let remote = Remote::default();
+    remote.fill(|round| round.to_string()).await;
+    remote.combine().await.shard.stop().await;
+    let (puts, is_repaired) = Default::default();
+    let log = Arc::new(Failing { inner: Arc::clone(&remote.blobs), puts, is_repaired });
+    let (journal, index) = (Arc::clone(&remote.journal) as _, Arc::clone(&remote.blobs) as _);
+    let cache = BlockCache::new(1 << 20);
+    let store = klamm_store_blobs::open(SHARD, journal, Arc::clone(&log) as _, index, cache, Pace::LOCAL);
+    let served = serve_newest(&store).await;
+    delete_before(&served, 0, 10).await;
+    assert!(served.partitions.erase(&served.shard).await.is_err());
+    log.is_repaired.store(true, Relaxed);
+    for index in 0..2 {
+        delete_before(&served, index, ROUNDS as i64).await;
+    }
+    settle(&served).await;
+    settle(&served).await;
+    assert_eq!(remote.names("segments").await.len(), 1, "the ballast");
 }
 
 #[tokio::test(start_paused = true)]
