@@ -31,19 +31,25 @@ pub(crate) struct Args {
     /// How long each load takes.
     #[arg(long, default_value_t = 20.0)]
     seconds: f64,
+    /// Of the object store, only cold reads.
+    #[arg(long)]
+    only_cold: bool,
+    /// The values of klamm.cache.bytes for cold reads.
+    #[arg(long, value_delimiter = ',', value_name = "SIZES", default_value = "128MiB,256MiB")]
+    cold_caches: Vec<String>,
     /// A klamm binary [default: a release build of this checkout].
     #[arg(long, value_name = "FILE")]
     klamm: Option<PathBuf>,
 }
 
 /// A figure: what it is, of the broker, of the store alone, and the load of the machine at the time.
-struct Row {
-    what: &'static str,
+struct Row<'a> {
+    what: &'a str,
     klamm: String,
     alone: String,
 }
 
-impl Row {
+impl Row<'_> {
     /// Prints it at once: the whole takes minutes.
     fn print(self) {
         let load = machine::load_average();
@@ -60,7 +66,7 @@ pub(crate) fn run(args: &Args) -> io::Result<ExitCode> {
     let klamm = build::klamm(args.klamm.clone())?;
     for store in &args.stores {
         match store {
-            Store::S3 => objects::run(&klamm, args.seconds)?,
+            Store::S3 => objects::run(&klamm, args)?,
             Store::Postgres => databases::postgres(&klamm, args.seconds)?,
             Store::Redis => databases::redis(&klamm, args.seconds)?,
         }

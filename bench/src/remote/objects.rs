@@ -9,7 +9,7 @@ use klamm_bench::{
 };
 use klamm_store::Request;
 
-use super::{Row, broker::Broker, far::Far, heading};
+use super::{Args, Row, broker::Broker, far::Far, heading};
 
 const PREFIX: &str = "broker";
 /// The steady load, in bytes a second, and who makes it.
@@ -33,13 +33,15 @@ fn ms(times: Option<Quantiles>) -> String {
     )
 }
 
-pub(super) fn run(klamm: &Path, seconds: f64) -> io::Result<()> {
+pub(super) fn run(klamm: &Path, args: &Args) -> io::Result<()> {
     let far = Far::start()?;
     heading("An object store (puts 60 ms, 200 ms at the 99th percentile; gets 30 ms)");
-    lone(&far, klamm, seconds)?;
-    steady(&far, klamm, seconds)?;
-    one_partition(&far, klamm, seconds)?;
-    cold(&far, klamm)
+    if !args.only_cold {
+        lone(&far, klamm, args.seconds)?;
+        steady(&far, klamm, args.seconds)?;
+        one_partition(&far, klamm, args.seconds)?;
+    }
+    cold(&far, klamm, &args.cold_caches)
 }
 
 /// One producer that sends the next record after the answer.
@@ -145,21 +147,21 @@ fn one_partition(far: &Far, klamm: &Path, seconds: f64) -> io::Result<()> {
 }
 
 /// What a broker reads that has just started.
-fn cold(far: &Far, klamm: &Path) -> io::Result<()> {
+fn cold(far: &Far, klamm: &Path, caches: &[String]) -> io::Result<()> {
     let broker = Broker::start(klamm, &far.url(PREFIX))?;
     broker.topic("cold", PARTITIONS as usize)?;
     let end = plan(&broker, "cold", PARTITIONS, 1, 0.0).fill(COLD_BYTES)?;
     // The newest records become a segment when they are a minute old.
     std::thread::sleep(Duration::from_secs(65));
     drop(broker);
-    for (what, url, cache) in [
-        ("cold read", far.url(PREFIX), &[][..]),
-        ("cold read, 256 MiB of cache", far.url(PREFIX), &["klamm.cache.bytes=256MiB"]),
-        ("cold read, 90 MB/s for each connection", far.limited_url(PREFIX), &[]),
-    ] {
+    let stores = [("90 MB/s", far.limited_url(PREFIX)), ("no limit", far.url(PREFIX))];
+    for ((limit, url), cache) in
+        stores.iter().flat_map(|store| caches.iter().map(move |cache| (store, cache)))
+    {
+        let what = &format!("cold read, {limit} for each connection, {cache} of cache");
         let mut rounds = Vec::new();
         for _ in 0..COLD_ROUNDS {
-            let broker = Broker::start_with(klamm, &url, cache)?;
+            let broker = Broker::start_with(klamm, url, &[&format!("klamm.cache.bytes={cache}")])?;
             let asked = far.asked();
             let outcome = plan(&broker, "cold", PARTITIONS, READERS, 600.0).fetch(end, true)?;
             let gets = (far.asked()[Request::Get as usize] - asked[Request::Get as usize]) as f64;
@@ -169,7 +171,7 @@ fn cold(far: &Far, klamm: &Path) -> io::Result<()> {
                 bytes / 1e6 / outcome.seconds,
                 gets / (bytes / f64::from(1 << 30)),
                 outcome.server_cpu_s / (bytes / 1e9),
-                far.read_segments(&url, READERS)?,
+                far.read_segments(url, READERS)?,
             ]);
         }
         let [mb_s, gets, cpu_s, alone] = [0, 1, 2, 3].map(|figure| {

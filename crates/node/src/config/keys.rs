@@ -282,7 +282,7 @@ keys! {
     /// Memory for recent records, from which readers are served.
     klamm_tail_bytes: usize, "klamm.tail.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 1 << 40 };
     /// The size of the read cache for remote stores.
-    klamm_cache_bytes: u64, "klamm.cache.bytes" = "64MiB", Kind::Bytes { min: 16 * MIB, max: 1 << 40 };
+    klamm_cache_bytes: u64, "klamm.cache.bytes" = "128MiB", Kind::Bytes { min: 16 * MIB, max: 1 << 40 };
     /// The size of a journal file. In a local shard with over 256 files it grows, up to 16-fold and 1 GiB.
     klamm_journal_file_bytes: u64, "klamm.journal.file.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 16 << 30 };
     /// What is logged: a level, or levels by module, such as info,klamm_net=debug.
