@@ -20,6 +20,15 @@ STRATEGIES = {
 }
 
 
+def wait_for_epoch_bump(producer):
+    """A fenced producer asks for a new epoch in the background. If that request comes late, Kafka aborts its successor's transaction."""
+    deadline = time.monotonic() + driver.WAIT_S
+    while producer._transaction_manager.is_bumping_epoch():
+        if time.monotonic() > deadline:
+            raise TimeoutError("the request for a new epoch got no response")
+        time.sleep(0.01)
+
+
 class TokenProvider(AbstractTokenProvider):
     def token(self):
         return driver.LOGIN["token"]
@@ -87,6 +96,7 @@ class Client(groups.Groups):
             for key, value, headers, timestamp in driver.read_records(records)
         ]
         producer.flush(driver.WAIT_S)
+        wait_for_epoch_bump(producer)
         for each in sent:
             each.get(driver.WAIT_S)
         if group:
