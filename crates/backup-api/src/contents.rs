@@ -46,6 +46,17 @@ pub struct Subscription {
     pub configs: BTreeMap<String, String>,
 }
 
+/// The configuration of a group (KIP-848). The group need not exist.
+#[derive(Clone, PartialEq, Message)]
+pub struct GroupConfigs {
+    /// The group's id.
+    #[prost(string, tag = "1")]
+    pub group: String,
+    /// The configurations that it sets itself.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub configs: BTreeMap<String, String>,
+}
+
 /// The cluster's metadata.
 #[derive(Clone, PartialEq, Message)]
 pub struct Catalog {
@@ -70,6 +81,9 @@ pub struct Catalog {
     /// What else the cluster has, which no backup holds; for a person.
     #[prost(string, repeated, tag = "7")]
     pub omitted: Vec<String>,
+    /// The configurations of groups.
+    #[prost(message, repeated, tag = "8")]
+    pub group_configs: Vec<GroupConfigs>,
 }
 
 /// A transaction that is open in a partition.

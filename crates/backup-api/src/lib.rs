@@ -12,7 +12,9 @@ mod import;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
 
-pub use contents::{Aborted, Catalog, Group, GroupOffset, LogEnd, Open, PartitionKey, Subscription, Topic};
+pub use contents::{
+    Aborted, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, Open, PartitionKey, Subscription, Topic,
+};
 pub use export::{
     Batches, Coordinators, Ends, ExportCatalog, File, FileChunk, Files, Groups, Hold, ListFiles, Probe, Read,
     ReadEnds, ReadFile, ReadGroups, Release, Status,

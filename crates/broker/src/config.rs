@@ -1,8 +1,9 @@
-//! Configurations of topics and brokers: parsing, describing and altering them.
+//! Configurations of topics, brokers and groups: parsing, describing and altering them.
 
 pub(crate) mod alter;
 pub(crate) mod broker_configs;
 pub(crate) mod dynamic;
 pub(crate) mod entries;
+pub(crate) mod group_configs;
 pub(crate) mod log_config;
 pub(crate) mod topic_configs;

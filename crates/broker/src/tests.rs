@@ -3,6 +3,8 @@
 mod authorization;
 mod concurrent;
 mod failover;
+mod features;
+mod group_configs;
 mod groups;
 mod idle;
 mod moving;

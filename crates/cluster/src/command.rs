@@ -172,7 +172,7 @@ pub enum Command {
         /// The change.
         change: ConfigsChange,
     },
-    /// Change what is configured for a broker, or for clients.
+    /// Change what is configured for a broker, a group, or clients.
     Configure {
         /// Whose configuration it is.
         owner: ConfigOwner,

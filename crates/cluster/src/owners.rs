@@ -1,10 +1,10 @@
-//! Configurations of what is no topic: brokers, and what clients are asked to measure. Whoever sends a change has checked its names
-//! and values; the machine applies it to what there is when it decides.
+//! Configurations of what is no topic: brokers, groups, and what clients are asked to measure. Whoever sends a change has checked its
+//! names and values; the machine applies it to what there is when it decides.
 
 use std::sync::Arc;
 
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::BrokerId;
+use klamm_model::{BrokerId, FormatLevel, use_format_level};
 
 use crate::{
     Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, Reply,
@@ -16,6 +16,8 @@ const BROKERS: u8 = 1;
 const BROKER: u8 = 2;
 const CLIENT_METRICS: u8 = 3;
 const FEATURES: u8 = 4;
+/// Since format level 2.
+const GROUP: u8 = 5;
 
 /// The feature of clusters that check the audience of tokens by default. Clients can't change it, and older brokers ignore it.
 const AUDIENCE_CHECK: &str = "klamm.audience.check";
@@ -31,6 +33,8 @@ pub enum ConfigOwner {
     ClientMetrics(String),
     /// The levels of Kafka's features (KIP-584), where they were changed.
     Features,
+    /// A group, by its id. The group need not exist, and its configuration outlives it, as in Kafka.
+    Group(String),
 }
 
 impl ConfigOwner {
@@ -46,6 +50,11 @@ impl ConfigOwner {
                 out.u8(CLIENT_METRICS);
                 out.bytes(name.as_bytes());
             }
+            Self::Group(id) => {
+                use_format_level(FormatLevel::CONSUMER_GROUPS);
+                out.u8(GROUP);
+                out.bytes(id.as_bytes());
+            }
         }
     }
 
@@ -55,6 +64,7 @@ impl ConfigOwner {
             FEATURES => Ok(Self::Features),
             BROKER => input.i32().map(Self::Broker),
             CLIENT_METRICS => input.text().map(Self::ClientMetrics),
+            GROUP => input.text().map(Self::Group),
             _ => Err(Corrupt("an unknown owner of a configuration")),
         }
     }
@@ -84,18 +94,32 @@ impl Cluster {
         self.configs.iter()
     }
 
+    /// What is configured for an owner after a change.
+    ///
+    /// # Errors
+    /// If the cluster's format level has no such owner, or the configurations would be too large. The text is for a person.
+    pub fn configs_after(&self, owner: &ConfigOwner, change: &ConfigsChange) -> Result<Configs, String> {
+        if matches!(owner, ConfigOwner::Group(_)) {
+            let allowed = self.format_level().require(FormatLevel::CONSUMER_GROUPS, "a group configuration");
+            allowed.map_err(|error| error.to_string())?;
+        }
+        let configs = changed(&self.configs_of(owner), change);
+        if configs_bytes(&configs) > CONFIGS_BYTES_MAX {
+            return Err(format!("the configurations would take more than {CONFIGS_BYTES_MAX} bytes in all"));
+        }
+        Ok(configs)
+    }
+
     pub(crate) fn configure(
         &self,
         owner: ConfigOwner,
         change: &ConfigsChange,
     ) -> Decision<ClusterRecord, Reply> {
-        let before = self.configs_of(&owner);
-        let configs = changed(&before, change);
-        if configs_bytes(&configs) > CONFIGS_BYTES_MAX {
-            let why = format!("the configurations would take more than {CONFIGS_BYTES_MAX} bytes in all");
-            return Decision::reply(Reply::Configured(Err(ConfigError::Invalid(why))));
-        }
-        match configs == *before {
+        let configs = match self.configs_after(&owner, change) {
+            Ok(configs) => configs,
+            Err(why) => return Decision::reply(Reply::Configured(Err(ConfigError::Invalid(why)))),
+        };
+        match configs == *self.configs_of(&owner) {
             true => Decision::reply(Reply::Configured(Ok(()))),
             false => {
                 Decision::record(ClusterRecord::Configured { owner, configs }, Reply::Configured(Ok(())))

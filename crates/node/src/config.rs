@@ -7,6 +7,7 @@
 
 mod address;
 mod changing;
+mod consumer_groups;
 mod environment;
 mod error;
 mod file;
@@ -176,6 +177,7 @@ impl Config {
             self.of_listener(&door.name).names()?;
         }
         self.names()?;
+        self.check_consumer_groups()?;
         if self
             .klamm_format_level_initial
             .zip(self.klamm_format_level_max)

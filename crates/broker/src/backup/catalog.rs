@@ -54,6 +54,10 @@ pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Resu
             ConfigOwner::ClientMetrics(name) => {
                 catalog.subscriptions.push(api::Subscription { name: name.clone(), configs });
             }
+            ConfigOwner::Group(group) => {
+                caller.require(Operation::Describe, Resource::Group(group))?;
+                catalog.group_configs.push(api::GroupConfigs { group: group.clone(), configs });
+            }
             ConfigOwner::Broker(id) => {
                 let keys: Vec<_> = configs.into_keys().collect();
                 catalog

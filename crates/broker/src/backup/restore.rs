@@ -72,6 +72,9 @@ fn check_rights(caller: &Caller, request: &api::Begin) -> Result<(), Failure> {
     for entry in &request.sql_entries {
         caller.require(Operation::Write, Resource::Topic(tables::table_of(entry)?))?;
     }
+    for configured in &request.catalog.group_configs {
+        caller.require(Operation::Read, Resource::Group(&configured.group))?;
+    }
     request.groups.iter().try_for_each(|group| caller.require(Operation::Read, Resource::Group(group)))
 }
 
@@ -158,6 +161,17 @@ fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (
             }
         }
         commands.push(Command::Configure { owner, change: ConfigsChange::Each(changes) });
+    }
+    // A group's values depend on each other, so it gets all of them or none.
+    for api::GroupConfigs { group, configs } in &catalog.group_configs {
+        match broker.check_group_change(group, ConfigsChange::Replace(configs.clone())) {
+            Ok(change) => {
+                commands.push(Command::Configure { owner: ConfigOwner::Group(group.clone()), change })
+            }
+            Err((_, why)) => {
+                notes.push(format!("the configuration of group {group:?} is not restored: {why}"))
+            }
+        }
     }
     (commands, notes)
 }

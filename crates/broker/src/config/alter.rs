@@ -1,5 +1,5 @@
-//! Changing the configurations of topics and brokers, for AlterConfigs and IncrementalAlterConfigs. The handlers check the form of a
-//! request; the cluster machine applies the change and checks the result.
+//! Changing the configurations of topics, brokers and groups, for AlterConfigs and IncrementalAlterConfigs. The handlers check the form
+//! of a request; the cluster machine applies the change and checks the result.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -10,7 +10,7 @@ use klamm_protocol::{ErrorCode, Str, Uuid};
 use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::mover,
-    config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, Refusal, TOPIC},
+    config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC},
     observability::{audit, loggers, telemetry},
     request::{context::Incoming, errors, occurrences::Occurrences},
 };
@@ -19,7 +19,7 @@ use crate::{
 pub(crate) enum Change {
     /// Other configurations of a topic.
     Topic(Arc<Topic>, ConfigsChange),
-    /// Other configurations of brokers.
+    /// Other configurations of brokers, of a group, or of a subscription to client metrics.
     Owner(ConfigOwner, ConfigsChange),
     /// Other levels of this broker's log.
     Loggers(Vec<loggers::Change>),
@@ -31,6 +31,7 @@ pub(crate) enum Change {
 pub(crate) enum Target {
     Topic(Arc<Topic>),
     Owner(ConfigOwner),
+    Group,
     Loggers,
 }
 
@@ -128,6 +129,10 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
             Err((ErrorCode::INVALID_REQUEST, "Subscription name can't be empty".to_owned()))
         }
         CLIENT_METRICS => Ok(Target::Owner(ConfigOwner::ClientMetrics(name.to_owned()))),
+        GROUP if !incoming.may(Operation::AlterConfigs, Resource::Group(name)) => {
+            coded(ErrorCode::GROUP_AUTHORIZATION_FAILED)
+        }
+        GROUP => Ok(Target::Group),
         BROKER_LOGGER => broker.check_id("Node", name, "").map(|()| Target::Loggers),
         other => Err((ErrorCode::INVALID_REQUEST, format!("Unknown resource type {other}"))),
     }
@@ -144,6 +149,12 @@ pub(crate) fn check_value(
         return telemetry::check(name, value);
     }
     (incoming.broker.config.check_change)(name, value).map_err(|why| (ErrorCode::INVALID_REQUEST, why))
+}
+
+/// A change of a group's configuration, if its result is valid.
+pub(crate) fn of_group(incoming: &Incoming, group: &str, change: ConfigsChange) -> Result<Change, Refusal> {
+    let change = incoming.broker.check_group_change(group, change)?;
+    Ok(Change::Owner(ConfigOwner::Group(group.to_owned()), change))
 }
 
 /// The wish to drain a broker, or to have it back.
@@ -190,9 +201,13 @@ async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChang
     let broker = &incoming.broker;
     let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
     let cluster = broker.parts.cluster().map_err(failed)?;
+    let before = broker.parts.image.load().configs_of(&owner);
     match cluster.ask(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
         Reply::Configured(Ok(())) => {
-            audit::brokers_configured(incoming, &owner);
+            match &owner {
+                ConfigOwner::Group(group) => audit::group_configured(incoming, group, &before),
+                _ => audit::brokers_configured(incoming, &owner),
+            }
             broker.followers.have(cluster.durable()).await;
             Ok(())
         }

@@ -13,6 +13,7 @@ pub(crate) const GROUP: i8 = 32;
 /// Kafka's numbers of where a value comes from.
 pub(crate) const SOURCE_TOPIC: i8 = 1;
 pub(crate) const SOURCE_LOGGER: i8 = 6;
+pub(crate) const SOURCE_GROUP: i8 = 8;
 pub(crate) const SOURCE_DEFAULT: i8 = 5;
 
 /// A code and a text for a person.

@@ -1,5 +1,5 @@
 //! ApiVersions v0-4 (KIP-35, KIP-511, KIP-584). Anyone may ask. Of Kafka's
-//! features Klamm has `transaction.version` (KIP-890). Its own is `klamm.format.level`.
+//! features Klamm has `group.version` (KIP-848) and `transaction.version` (KIP-890). Its own is `klamm.format.level`.
 
 use klamm_cluster::ConfigOwner;
 use klamm_model::FormatLevel;
@@ -56,34 +56,64 @@ fn supported<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
     }];
     // Some older clients can't read a feature whose lowest level is 0.
     if incoming.version >= LEVEL_0_SINCE {
-        features.push(SupportedFeatureKey { name: FEATURE.into(), min_version: 0, max_version: LEVEL_MAX });
+        features.extend(FEATURES.map(|feature| SupportedFeatureKey {
+            name: feature.name.into(),
+            min_version: 0,
+            max_version: feature.level_max,
+        }));
     }
     features
 }
 
+/// As in Kafka, a feature at level 0 is left out.
 fn finalized<'a>(broker: &Broker) -> Vec<FinalizedFeatureKey<'a>> {
     let format_level = broker.parts.image.load().format_level();
-    let levels = [(FormatLevel::FEATURE, format_level.0), (FEATURE, broker.transaction_version())];
-    let features = levels.into_iter().map(|(name, level)| FinalizedFeatureKey {
-        name: name.into(),
-        max_version_level: level,
-        min_version_level: level,
+    let levels = [
+        (FormatLevel::FEATURE, format_level.0),
+        (GROUP_VERSION.name, broker.group_version()),
+        (TRANSACTION_VERSION.name, broker.feature_level(TRANSACTION_VERSION)),
+    ];
+    let features = levels.into_iter().filter(|(_, level)| *level > 0).map(|(name, level)| {
+        FinalizedFeatureKey { name: name.into(), max_version_level: level, min_version_level: level }
     });
     features.collect()
 }
 
-/// The only one of Kafka's features.
-pub(crate) const FEATURE: &str = "transaction.version";
-/// 2: the epoch rises with each transaction, and a batch adds its partition.
-pub(crate) const LEVEL_MAX: i16 = 2;
+/// One of Kafka's features. Its levels begin at 0.
+#[derive(Clone, Copy)]
+pub(crate) struct Feature {
+    pub(crate) name: &'static str,
+    /// The highest level, which holds unless an operator lowers it.
+    pub(crate) level_max: i16,
+    /// Below this format level the feature is at level 0.
+    pub(crate) needs: FormatLevel,
+}
+
+/// 1: groups may use the consumer protocol.
+const GROUP_VERSION: Feature =
+    Feature { name: "group.version", level_max: 1, needs: FormatLevel::CONSUMER_GROUPS };
+/// 2: the epoch rises with each transaction, and a batch adds its partition. The broker serves all levels at all times.
+const TRANSACTION_VERSION: Feature =
+    Feature { name: "transaction.version", level_max: 2, needs: FormatLevel::FIRST };
+/// Those of Kafka's features that Klamm has.
+pub(crate) const FEATURES: [Feature; 2] = [GROUP_VERSION, TRANSACTION_VERSION];
 /// The first version whose clients know of level 0 (KIP-1022).
 const LEVEL_0_SINCE: i16 = 4;
 
 impl Broker {
-    /// The level of `transaction.version` that clients go by. The broker serves all levels at all times.
-    pub(crate) fn transaction_version(&self) -> i16 {
-        let changed = self.parts.image.load().configs_of(&ConfigOwner::Features);
-        changed.get(FEATURE).and_then(|level| level.parse().ok()).unwrap_or(LEVEL_MAX)
+    /// The finalized level of a feature.
+    pub(crate) fn feature_level(&self, feature: Feature) -> i16 {
+        let image = self.parts.image.load();
+        if image.format_level() < feature.needs {
+            return 0;
+        }
+        let changed = image.configs_of(&ConfigOwner::Features);
+        changed.get(feature.name).and_then(|level| level.parse().ok()).unwrap_or(feature.level_max)
+    }
+
+    /// The finalized level of `group.version`: 1 if groups may use the consumer protocol (KIP-848), else 0.
+    pub(crate) fn group_version(&self) -> i16 {
+        self.feature_level(GROUP_VERSION)
     }
 }
 

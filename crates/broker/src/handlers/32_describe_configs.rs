@@ -1,5 +1,5 @@
-//! DescribeConfigs v1-4, for topics, this broker and its log, and what clients set for all brokers. The result is empty for groups
-//! (which use the classic protocol).
+//! DescribeConfigs v1-4, for topics, groups, subscriptions to client metrics, this broker and its log, and what clients set for all
+//! brokers.
 
 use klamm_cluster::ConfigOwner;
 use klamm_protocol::{
@@ -110,7 +110,6 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
             broker.check_id("Broker", name, " or empty string").map(|()| broker.rows(&incoming.endpoint))
         }
         BROKER_LOGGER => broker.check_id("Broker", name, "").map(|()| broker.loggers.rows()),
-        // Groups of the classic protocol have no configuration of their own.
         GROUP if !incoming.may(Operation::DescribeConfigs, Resource::Group(name)) => {
             Err(coded(ErrorCode::GROUP_AUTHORIZATION_FAILED))
         }
@@ -123,7 +122,7 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
         CLIENT_METRICS if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Client metrics subscription name must not be empty".to_owned()))
         }
-        GROUP => Ok(Vec::new()),
+        GROUP => Ok(broker.group_rows(name)),
         CLIENT_METRICS => {
             let owner = ConfigOwner::ClientMetrics(name.to_owned());
             Ok(telemetry::rows(&broker.parts.image.load().configs_of(&owner)))

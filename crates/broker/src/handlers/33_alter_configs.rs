@@ -1,5 +1,4 @@
-//! AlterConfigs v0-2 replaces the own configurations of a topic, of brokers, or of a subscription to client metrics. Left out: groups, which have
-//! none.
+//! AlterConfigs v0-2 replaces the own configurations of a topic, of brokers, of a group, or of a subscription to client metrics.
 
 use klamm_cluster::{ConfigsChange, topic_config::Configs};
 use klamm_protocol::{
@@ -40,6 +39,7 @@ fn replace(incoming: &Incoming, asked: &AlterConfigsResource<'_>) -> Result<Chan
             configs.iter().try_for_each(|(name, value)| alter::check_value(incoming, &owner, name, value))?;
             Ok(Change::Owner(owner, ConfigsChange::Replace(configs)))
         }
+        Target::Group => alter::of_group(incoming, &asked.resource_name, ConfigsChange::Replace(configs)),
         Target::Loggers => {
             Err((ErrorCode::INVALID_REQUEST, format!("Unknown resource type {BROKER_LOGGER}")))
         }

@@ -1,5 +1,5 @@
-//! IncrementalAlterConfigs v0-1 (KIP-339, KIP-412) sets or deletes single configurations of a topic or a broker, and adds items to
-//! lists or removes them. It also changes how much a broker logs. Left out: groups, as in AlterConfigs.
+//! IncrementalAlterConfigs v0-1 (KIP-339, KIP-412) sets or deletes single configurations of a topic, a broker or a group, and adds
+//! items to lists or removes them. It also changes how much a broker logs.
 
 use klamm_cluster::{ConfigChange, ConfigsChange, ListItems, topic_config};
 use klamm_protocol::{
@@ -70,6 +70,12 @@ fn change(incoming: &Incoming, asked: &AlterConfigsResource<'_>) -> Result<Chang
                 .iter()
                 .map(|config| change(config, &|| broker_list(config, &tunables.settings)));
             Ok(Change::Owner(owner, ConfigsChange::Each(changes.collect::<Result<_, Refusal>>()?)))
+        }
+        Target::Group => {
+            // No key of a group is a list.
+            let changes = asked.configs.iter().map(|config| change(config, &|| None));
+            let changes = ConfigsChange::Each(changes.collect::<Result<_, Refusal>>()?);
+            alter::of_group(incoming, &asked.resource_name, changes)
         }
         Target::Loggers => {
             let changes = asked.configs.iter().map(|config| match config.config_operation {

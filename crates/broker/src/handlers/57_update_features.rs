@@ -1,5 +1,5 @@
-//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features Klamm has `transaction.version`. Its own,
-//! `klamm.format.level`, only rises.
+//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features Klamm has `group.version` and
+//! `transaction.version`. Its own, `klamm.format.level`, only rises.
 
 use klamm_cluster::{Command, ConfigChange, ConfigOwner, ConfigsChange, Reply};
 use klamm_model::FormatLevel;
@@ -8,7 +8,7 @@ use klamm_protocol::{
     update_features::{FeatureUpdateKey, UpdatableFeatureResult},
 };
 
-use super::api_versions::{FEATURE, LEVEL_MAX};
+use super::api_versions::{FEATURES, Feature};
 use crate::{
     auth::{
         acls::{Refusal, coded},
@@ -39,7 +39,7 @@ pub(crate) async fn handle<'a>(
         return Ok(told(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)));
     }
     let updates = request.feature_updates;
-    let mut refused = updates.iter().find_map(|update| check(incoming, update).err());
+    let mut refused = updates.iter().find_map(|update| check(incoming, update, &updates).err());
     if refused.is_none() && !request.validate_only {
         refused = apply(incoming, &updates).await.err();
     }
@@ -61,7 +61,12 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-fn check(incoming: &Incoming, update: &FeatureUpdateKey<'_>) -> Result<(), Refusal> {
+/// Checks one of `all` the updates of a request.
+fn check(
+    incoming: &Incoming,
+    update: &FeatureUpdateKey<'_>,
+    all: &[FeatureUpdateKey<'_>],
+) -> Result<(), Refusal> {
     let (feature, wanted) = (&update.feature, update.max_version_level);
     let refuse = |why: &str| Err(invalid(feature, wanted, why));
     let kind = match incoming.version {
@@ -69,29 +74,47 @@ fn check(incoming: &Incoming, update: &FeatureUpdateKey<'_>) -> Result<(), Refus
         0 => UPGRADE,
         _ => update.upgrade_type,
     };
-    let now = incoming.broker.transaction_version();
+    if kind != UPGRADE && !DOWNGRADES.contains(&kind) {
+        return refuse("The controller does not support the given upgrade type.");
+    }
+    if wanted < 0 {
+        return refuse("A feature version cannot be less than 0.");
+    }
+    let image = incoming.broker.parts.image.load();
+    if *feature == FormatLevel::FEATURE {
+        let level = FormatLevel(wanted);
+        if level > image.format_level() && kind != UPGRADE {
+            return refuse("Can't downgrade to a newer version.");
+        }
+        return image.check_raise(level).map_err(|error| invalid(feature, wanted, &error.to_string()));
+    }
+    let Some(known) = kafka_feature(feature) else {
+        return refuse("Local controller 1 does not support this feature.");
+    };
+    let now = incoming.broker.feature_level(known);
     match () {
-        () if kind != UPGRADE && !DOWNGRADES.contains(&kind) => {
-            refuse("The controller does not support the given upgrade type.")
-        }
-        () if wanted < 0 => refuse("A feature version cannot be less than 0."),
-        () if *feature == FormatLevel::FEATURE => {
-            let (image, level) = (incoming.broker.parts.image.load(), FormatLevel(wanted));
-            if level > image.format_level() && kind != UPGRADE {
-                return refuse("Can't downgrade to a newer version.");
-            }
-            image.check_raise(level).map_err(|error| invalid(feature, wanted, &error.to_string()))
-        }
-        () if *feature != FEATURE => refuse("Local controller 1 does not support this feature."),
-        () if wanted > LEVEL_MAX => {
-            refuse(&format!("Local controller 1 only supports versions 0-{LEVEL_MAX}"))
+        () if wanted > known.level_max => {
+            refuse(&format!("Local controller 1 only supports versions 0-{}", known.level_max))
         }
         () if wanted < now && kind == UPGRADE => refuse(
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.",
         ),
         () if wanted > now && kind != UPGRADE => refuse("Can't downgrade to a newer version."),
-        () => Ok(()),
+        () if wanted == 0 => Ok(()),
+        () => {
+            // The same request may raise the format level, which is applied first.
+            let raises = all.iter().filter(|other| other.feature == FormatLevel::FEATURE);
+            let level =
+                raises.map(|other| FormatLevel(other.max_version_level)).fold(image.format_level(), Ord::max);
+            level
+                .require(known.needs, known.name)
+                .map_err(|error| invalid(feature, wanted, &error.to_string()))
+        }
     }
+}
+
+fn kafka_feature(name: &str) -> Option<Feature> {
+    FEATURES.into_iter().find(|feature| feature.name == name)
 }
 
 fn invalid(feature: &str, wanted: i16, why: &str) -> Refusal {
@@ -109,8 +132,8 @@ async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<
         }
     }
     for update in updates {
-        if update.feature == FEATURE {
-            set(incoming, update.max_version_level).await?;
+        if let Some(feature) = kafka_feature(&update.feature) {
+            set(incoming, feature, update.max_version_level).await?;
         }
     }
     Ok(())
@@ -131,19 +154,19 @@ async fn raise(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
     }
 }
 
-async fn set(incoming: &Incoming, level: i16) -> Result<(), Refusal> {
+async fn set(incoming: &Incoming, feature: Feature, level: i16) -> Result<(), Refusal> {
     let broker = &incoming.broker;
-    let change = match level {
-        LEVEL_MAX => ConfigChange::Delete,
-        level => ConfigChange::Set(level.to_string()),
+    let change = match level == feature.level_max {
+        true => ConfigChange::Delete,
+        false => ConfigChange::Set(level.to_string()),
     };
-    let change = ConfigsChange::Each(vec![(FEATURE.to_owned(), change)]);
-    let asked = async {
-        broker.parts.cluster()?.ask(Command::Configure { owner: ConfigOwner::Features, change }).await
-    };
-    let Reply::Configured(Ok(())) = asked.await.map_err(|error| coded(errors::of_shard(&error)))? else {
+    let change = ConfigsChange::Each(vec![(feature.name.to_owned(), change)]);
+    let cluster = broker.parts.cluster().map_err(|error| coded(errors::of_shard(&error)))?;
+    let reply = cluster.ask(Command::Configure { owner: ConfigOwner::Features, change }).await;
+    let Reply::Configured(Ok(())) = reply.map_err(|error| coded(errors::of_shard(&error)))? else {
         return Err(coded(ErrorCode::KAFKA_STORAGE_ERROR));
     };
-    audit::feature_changed(incoming, FEATURE, level);
+    audit::feature_changed(incoming, feature.name, level);
+    broker.followers.have(cluster.durable()).await;
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! ListConfigResources v0-1 (KIP-1142): the resources that have, or may have, a configuration. v0 asks for client
-//! metrics only.
+//! metrics only. A group is listed if it has a configuration of its own.
 
 use klamm_cluster::ConfigOwner;
 use klamm_protocol::{
@@ -40,16 +40,15 @@ pub(crate) async fn handle<'a>(
             config_resources.push(ConfigResource { resource_name, resource_type: TOPIC });
         }
     }
-    if wanted.contains(&CLIENT_METRICS) {
-        let image = broker.parts.image.load();
-        let subscriptions = image.config_owners().filter_map(|(owner, _)| match owner {
-            ConfigOwner::ClientMetrics(name) => Some(name.clone()),
-            _ => None,
-        });
-        config_resources.extend(
-            subscriptions
-                .map(|name| ConfigResource { resource_name: name.into(), resource_type: CLIENT_METRICS }),
-        );
+    for (owner, _) in broker.parts.image.load().config_owners() {
+        let (resource_type, name) = match owner {
+            ConfigOwner::ClientMetrics(name) => (CLIENT_METRICS, name),
+            ConfigOwner::Group(id) => (GROUP, id),
+            ConfigOwner::Brokers | ConfigOwner::Broker(_) | ConfigOwner::Features => continue,
+        };
+        if wanted.contains(&resource_type) {
+            config_resources.push(ConfigResource { resource_name: name.clone().into(), resource_type });
+        }
     }
     for kind in [BROKER, BROKER_LOGGER].into_iter().filter(|kind| wanted.contains(kind)) {
         let resource_name = broker.config.id.to_string().into();

@@ -67,6 +67,13 @@ pub(crate) fn brokers_configured(incoming: &Incoming, owner: &ConfigOwner) {
     audit!(incoming, "broker configuration changed", of = ?owner, ?configs);
 }
 
+/// A group has another configuration than `before`.
+pub(crate) fn group_configured(incoming: &Incoming, group: &str, before: &BTreeMap<String, String>) {
+    let after = incoming.broker.parts.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
+    let configs = changes(before, &after);
+    audit!(incoming, "group configuration changed", group, configs);
+}
+
 /// A broker gives its shards to others, or takes some again.
 pub(crate) fn drain_changed(incoming: &Incoming, broker: BrokerId, drains: bool) {
     audit!(incoming, "broker drain changed", broker, drains);

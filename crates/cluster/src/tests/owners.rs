@@ -1,9 +1,12 @@
-//! What is configured for brokers.
+//! What is configured for brokers and groups.
 
 use klamm_machine::Machine as _;
+use klamm_model::FormatLevel;
 
 use super::Story;
-use crate::{Cluster, Command, ConfigChange, ConfigOwner, ConfigsChange};
+use crate::{
+    Cluster, Command, ConfigChange, ConfigError, ConfigOwner, ConfigsChange, Reply, topic_config::Configs,
+};
 
 #[test]
 fn brokers_are_configured() {
@@ -24,6 +27,26 @@ fn brokers_are_configured() {
     assert_eq!(again, story.0);
     let told = |owner| format!("{:?}", again.configs_of(owner));
     assert_eq!([told(&all), told(&one)], [r#"{"b": "2"}"#, r#"{"a": "3"}"#]);
+}
+
+#[test]
+fn a_group_configuration_demands_its_level() {
+    let mut story = Story::begin();
+    let owner = ConfigOwner::Group("billing".to_owned());
+    let configs = Configs::from([("a".to_owned(), "1".to_owned())]);
+    let configure =
+        || Command::Configure { owner: owner.clone(), change: ConfigsChange::Replace(configs.clone()) };
+    let why = "a group configuration needs format level 2, and the cluster is at 1; upgrade all brokers, then run \
+               `klamm cluster upgrade`";
+    assert_eq!(story.tell(configure()), Reply::Configured(Err(ConfigError::Invalid(why.to_owned()))));
+    assert!(story.0.configs_of(&owner).is_empty());
+
+    story.tell(Command::RaiseFormatLevel(FormatLevel::CONSUMER_GROUPS));
+    assert_eq!(story.tell(configure()), Reply::Configured(Ok(())));
+    let mut restored = Cluster::default();
+    story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    assert_eq!(*restored.configs_of(&owner), configs);
+    assert!(restored.configs_of(&ConfigOwner::ClientMetrics("billing".to_owned())).is_empty());
 }
 
 #[test]

@@ -149,6 +149,7 @@ fn fate(name: &str, value: &str) -> Fate {
         }
         "log.dirs" => value.split(',').next().unwrap_or_default().trim().to_owned(),
         "listener.security.protocol.map" => value.to_ascii_uppercase().replace(char::is_whitespace, ""),
+        "group.consumer.migration.policy" => value.to_ascii_lowercase(),
         _ if name.ends_with("ssl.client.auth") => value.to_ascii_lowercase(),
         _ => value.to_owned(),
     };

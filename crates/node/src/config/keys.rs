@@ -74,6 +74,13 @@ const MIB: i64 = 1 << 20;
 /// Ten years.
 const MILLIS_MAX: i64 = 10 * 365 * 86_400_000;
 const FORMAT_LEVELS: Kind = Kind::Int { min: FormatLevel::FIRST.0 as i64, max: FormatLevel::NEWEST.0 as i64 };
+/// Kafka takes the names of its assignors, and those of their classes.
+const ASSIGNORS: Kind = Kind::Words(&[
+    "uniform",
+    "range",
+    "org.apache.kafka.coordinator.group.assignor.UniformAssignor",
+    "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+]);
 
 keys! {
     /// Where Kafka clients connect; several as NAME://HOST:PORT,… Port 0 chooses a free one.
@@ -261,6 +268,30 @@ keys! {
     group_max_session_timeout_ms: i32, "group.max.session.timeout.ms" = "1800000", Kind::Millis { min: 1, max: INT_MAX };
     /// How many members a group may have.
     group_max_size: usize, "group.max.size" = "2147483647", Kind::Int { min: 1, max: INT_MAX };
+    /// The default session timeout in groups of the consumer protocol (KIP-848).
+    group_consumer_session_timeout_ms: i32, "group.consumer.session.timeout.ms" = "45000", Kind::Millis { min: 1, max: INT_MAX };
+    /// The shortest consumer.session.timeout.ms that a group may be given.
+    group_consumer_min_session_timeout_ms: i32, "group.consumer.min.session.timeout.ms" = "45000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The longest consumer.session.timeout.ms that a group may be given.
+    group_consumer_max_session_timeout_ms: i32, "group.consumer.max.session.timeout.ms" = "60000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The default heartbeat interval in groups of the consumer protocol.
+    group_consumer_heartbeat_interval_ms: i32, "group.consumer.heartbeat.interval.ms" = "5000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The shortest consumer.heartbeat.interval.ms that a group may be given.
+    group_consumer_min_heartbeat_interval_ms: i32, "group.consumer.min.heartbeat.interval.ms" = "5000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The longest consumer.heartbeat.interval.ms that a group may be given.
+    group_consumer_max_heartbeat_interval_ms: i32, "group.consumer.max.heartbeat.interval.ms" = "15000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// How many members a group of the consumer protocol may have.
+    group_consumer_max_size: usize, "group.consumer.max.size" = "2147483647", Kind::Int { min: 1, max: INT_MAX };
+    /// The assignors that members may choose with group.remote.assignor; the first is the default.
+    group_consumer_assignors: String, "group.consumer.assignors" = "uniform,range", ASSIGNORS;
+    /// Whether groups with members may change from the classic to the consumer protocol (upgrade), and back.
+    group_consumer_migration_policy: String, "group.consumer.migration.policy" = "bidirectional",
+        Kind::Word(&["bidirectional", "upgrade", "downgrade", "disabled"]);
     /// The longest metadata that a client may commit with an offset, in UTF-16 units.
     offset_metadata_max_bytes: usize, "offset.metadata.max.bytes" = "4096", Kind::Int { min: 0, max: INT_MAX };
     /// How long the offsets of a group without members are kept, in minutes.

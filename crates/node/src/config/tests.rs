@@ -80,6 +80,31 @@ fn how_long_records_are_kept() {
 }
 
 #[test]
+fn the_keys_of_consumer_groups_fit_together() {
+    let with = |lines: &str| load(&format!("[group.consumer]\n{lines}"), &[], &[]);
+    for (lines, key, told) in [
+        ("session.timeout.ms = 44999", "session.timeout.ms", "below group.consumer.min.session.timeout.ms"),
+        ("session.timeout.ms = 60001", "session.timeout.ms", "above group.consumer.max.session.timeout.ms"),
+        ("heartbeat.interval.ms = 4999", "heartbeat.interval.ms", "below group.consumer.min.heartbeat"),
+        ("heartbeat.interval.ms = 15001", "heartbeat.interval.ms", "above group.consumer.max.heartbeat"),
+        ("max.session.timeout.ms = 1", "min.session.timeout.ms", "above group.consumer.max.session"),
+        (
+            "min.session.timeout.ms = 1\nsession.timeout.ms = 5000",
+            "heartbeat.interval.ms",
+            "below group.consumer.session.timeout.ms (klamm.toml, line 3)",
+        ),
+        ("assignors = ''", "assignors", "expected uniform, range or both"),
+        ("assignors = 'range,sticky'", "assignors", "list of uniform, range"),
+        ("migration.policy = 'sideways'", "migration.policy", "one of bidirectional"),
+    ] {
+        let why = with(lines).expect_err(lines);
+        assert!(why.starts_with(&format!("group.consumer.{key} ")) && why.contains(told), "{why}");
+    }
+    assert!(with("session.timeout.ms = '1min'\nheartbeat.interval.ms = '15s'").is_ok());
+    assert!(with("min.session.timeout.ms = 1\nsession.timeout.ms = 5001").is_ok());
+}
+
+#[test]
 fn toml_in_all_its_forms() {
     for file in [
         "num.partitions = 3",

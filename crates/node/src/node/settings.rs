@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use klamm_broker::{AllowClients, Authorizer, BrokerConfig, ByAcls, Parts, Sasl, Tokens};
 use klamm_cluster::{Endpoint, version_with_levels};
 use klamm_env::{Listener, host_name};
-use klamm_group::GroupConfig;
+use klamm_group::{Assignor, ConsumerConfig, GroupConfig, MigrationPolicy};
 use klamm_member::Settings;
 use klamm_model::{BrokerId, FormatLevel, ShardId};
 use klamm_net::Limits;
@@ -80,6 +80,7 @@ impl Starting<'_> {
                 offset_metadata_max: config.offset_metadata_max_bytes,
                 offsets_retention_ms: i64::from(config.offsets_retention_minutes) * 60_000,
                 offsets_check_ms: config.offsets_retention_check_interval_ms,
+                consumer: consumer_groups(config),
                 ..GroupConfig::default()
             },
         }
@@ -138,6 +139,26 @@ impl Starting<'_> {
     }
 }
 
+/// The settings of KIP-848 groups. A `Config` that a program filled in was not checked, so what can't be parsed has the default.
+fn consumer_groups(config: &Config) -> ConsumerConfig {
+    let default = ConsumerConfig::default();
+    let mut assignors = Vec::new();
+    for assignor in config.group_consumer_assignors.split(',').map(str::trim).filter_map(Assignor::parse) {
+        if !assignors.contains(&assignor) {
+            assignors.push(assignor);
+        }
+    }
+    ConsumerConfig {
+        session_timeout_ms: config.group_consumer_session_timeout_ms,
+        session_timeout_max_ms: config.group_consumer_max_session_timeout_ms,
+        heartbeat_interval_ms: config.group_consumer_heartbeat_interval_ms,
+        members_max: config.group_consumer_max_size,
+        migration: MigrationPolicy::parse(&config.group_consumer_migration_policy)
+            .unwrap_or(default.migration),
+        assignors: if assignors.is_empty() { default.assignors } else { assignors },
+    }
+}
+
 /// A listener as the broker knows it. It offers OAUTHBEARER only if tokens can be checked.
 fn listener(config: &Config, door: &Door, has_tokens: bool) -> Result<klamm_broker::Listener, ConfigError> {
     let config = config.of_listener(&door.name);
@@ -169,4 +190,19 @@ fn endpoint(door: &Door, listener: &dyn Listener) -> Endpoint {
 fn host_and_port(address: &str) -> Option<(String, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
+}
+
+#[cfg(test)]
+#[test]
+fn consumer_groups_follow_their_keys() {
+    assert_eq!(consumer_groups(&Config::default()), ConsumerConfig::default());
+    let class = "org.apache.kafka.coordinator.group.assignor.RangeAssignor";
+    let config = Config {
+        group_consumer_assignors: format!("{class}, uniform,range"),
+        group_consumer_migration_policy: "upgrade".to_owned(),
+        ..Config::default()
+    };
+    let settings = consumer_groups(&config);
+    assert_eq!(settings.assignors, [Assignor::Range, Assignor::Uniform]);
+    assert_eq!(settings.migration, MigrationPolicy::Upgrade);
 }

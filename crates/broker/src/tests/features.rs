@@ -1,0 +1,77 @@
+//! `group.version` follows the format level, unless an operator lowers it.
+
+use std::sync::Arc;
+
+use klamm_model::FormatLevel;
+use klamm_protocol::{ApiVersionsRequest, UpdateFeaturesRequest, update_features::FeatureUpdateKey};
+
+use super::{Stores, ask, broker};
+use crate::{AllowClients, Broker};
+
+const UPGRADE: i8 = 1;
+const DOWNGRADE: i8 = 2;
+const RAISE: (&str, i16, i8) = (FormatLevel::FEATURE, FormatLevel::CONSUMER_GROUPS.0, UPGRADE);
+const ENABLE: (&str, i16, i8) = ("group.version", 1, UPGRADE);
+const DISABLE: (&str, i16, i8) = ("group.version", 0, DOWNGRADE);
+
+async fn at_first_level() -> Arc<Broker> {
+    broker(Stores::default().start().await, Arc::new(AllowClients)).await
+}
+
+async fn update(broker: &Arc<Broker>, updates: &[(&'static str, i16, i8)]) -> Result<(), String> {
+    let updates = updates.iter().map(|&(feature, max_version_level, upgrade_type)| FeatureUpdateKey {
+        feature: feature.into(),
+        max_version_level,
+        upgrade_type,
+        ..Default::default()
+    });
+    let request = UpdateFeaturesRequest { feature_updates: updates.collect(), ..Default::default() };
+    let response = ask(broker, 2, &request).await.unwrap();
+    if response.error_code.is_ok() { Ok(()) } else { Err(response.error_message.unwrap().into_owned()) }
+}
+
+/// The level that ApiVersions names, if any.
+async fn finalized(broker: &Arc<Broker>) -> Option<i16> {
+    let request =
+        ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
+    let response = ask(broker, 4, &request).await.unwrap();
+    let supported = response.supported_features.iter().find(|one| one.name == "group.version").unwrap();
+    assert_eq!((supported.min_version, supported.max_version), (0, 1));
+    let found = response.finalized_features.iter().find(|one| one.name == "group.version");
+    let level = found.map(|one| one.max_version_level);
+    assert_eq!(broker.group_version(), level.unwrap_or(0));
+    level
+}
+
+#[tokio::test]
+async fn group_version_rises_with_the_format_level() {
+    let broker = at_first_level().await;
+    assert_eq!(finalized(&broker).await, None);
+    let why = update(&broker, &[ENABLE]).await.unwrap_err();
+    assert!(why.contains("group.version needs format level 2, and the cluster is at 1"), "{why}");
+    update(&broker, &[RAISE]).await.unwrap();
+    assert_eq!(finalized(&broker).await, Some(1));
+
+    let why = update(&broker, &[("group.version", 2, UPGRADE)]).await.unwrap_err();
+    assert!(why.ends_with("only supports versions 0-1"), "{why}");
+    assert!(update(&broker, &[("group.version", 0, UPGRADE)]).await.is_err());
+    update(&broker, &[DISABLE]).await.unwrap();
+    assert_eq!(finalized(&broker).await, None);
+    update(&broker, &[ENABLE]).await.unwrap();
+    assert_eq!(finalized(&broker).await, Some(1));
+}
+
+#[tokio::test]
+async fn group_version_can_be_disabled_before_the_raise() {
+    let broker = at_first_level().await;
+    update(&broker, &[DISABLE]).await.unwrap();
+    update(&broker, &[RAISE]).await.unwrap();
+    assert_eq!(finalized(&broker).await, None);
+}
+
+#[tokio::test]
+async fn one_request_raises_both() {
+    let broker = at_first_level().await;
+    update(&broker, &[ENABLE, RAISE]).await.unwrap();
+    assert_eq!(finalized(&broker).await, Some(1));
+}
