@@ -60,6 +60,12 @@ pub enum Anomaly {
     NotRevoked { group: String, generation: i32, part: Part, owner: String, other: String },
     #[error("{group} {part:?}: in generation {generation}, {to} was committed after {from}")]
     CommitBack { group: String, part: Part, generation: i32, from: i64, to: i64 },
+    #[error("{group}: {second} got {part:?} in epoch {epoch}, while the member {first} owned it")]
+    AssignedBeforeRevoked { group: String, part: Part, epoch: i32, first: String, second: String },
+    #[error("{group}: the epoch of {member} went from {from} to {to}")]
+    MemberEpochBack { group: String, member: String, from: i32, to: i32 },
+    #[error("{group}: in the end, {part:?} is owned by {owners:?}, not by one subscriber")]
+    Misassigned { group: String, part: Part, owners: Vec<String> },
     #[error(
         "{part:?}: a reader of committed records got offset {offset} of {txn:?}, and nobody asked for its commit"
     )]

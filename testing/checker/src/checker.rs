@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Anomaly, Event, Part, group::Group, partition::Partition, transactions::Transactions};
+use crate::{
+    Anomaly, Event, Part, Subscriptions, consumer_group::ConsumerGroup, group::Group, partition::Partition,
+    transactions::Transactions,
+};
 
 /// Judges a history while it is lived. Memory: about 16 bytes a record.
 #[derive(Debug, Default)]
@@ -11,6 +14,7 @@ pub struct Checker {
     partitions: BTreeMap<Part, Partition>,
     plain: BTreeSet<u32>,
     groups: BTreeMap<String, Group>,
+    consumer_groups: BTreeMap<String, ConsumerGroup>,
     /// The group of each commit without an answer.
     commits: BTreeMap<u64, String>,
     producer_ids: BTreeSet<i64>,
@@ -42,6 +46,13 @@ impl Checker {
     /// What was found so far.
     pub fn found(&self) -> &[Anomaly] {
         &self.found
+    }
+
+    /// Whether a consumer group is as [`crate::ConsumerEvent::Settled`] requires.
+    pub fn is_settled(&self, group: &str, subscriptions: &Subscriptions) -> bool {
+        self.consumer_groups
+            .get(group)
+            .is_some_and(|known| known.misassigned(group, subscriptions).is_empty())
     }
 
     /// The next event.
@@ -78,6 +89,9 @@ impl Checker {
                 parts.values_mut().for_each(|partition| partition.restarted(at));
             }
             Event::Reloaded { .. } => self.groups.values_mut().for_each(|group| group.reloaded(at)),
+            Event::Consumer(event) => {
+                self.consumer_groups.entry(event.group().to_owned()).or_default().tell(event, found);
+            }
             Event::Txn(event) => self.transactions.tell(at, event, found),
             Event::Refused { what } => found.push(Anomaly::Refused(what.clone())),
             _ => self.grouped(at, event),

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::TxnEvent;
+use crate::{ConsumerEvent, TxnEvent};
 
 /// A partition of one incarnation of a topic. The recorder numbers them; a topic that is deleted and made again has new
 /// numbers.
@@ -244,6 +244,8 @@ pub enum Event {
         /// For people.
         what: String,
     },
+    /// Something about the members of a consumer group (KIP-848).
+    Consumer(ConsumerEvent),
     /// Something about a transaction.
     Txn(TxnEvent),
     /// An answer that no correct broker gives; the recorder judged.

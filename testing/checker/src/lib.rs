@@ -14,10 +14,13 @@
 //! as [`Event::SendInfo`].
 //!
 //! Code map: `partition` judges one partition. `life` adds what matters for a partition in memory. `group`
-//! judges one group, and `transactions` all transactions. `numbers` contains the compact maps in which they remember what they saw.
+//! judges one classic group and the offsets of any group, `consumer_group` the members of a group of KIP-848, and
+//! `transactions` all transactions. `numbers` contains the compact maps in which they remember what they saw.
 
 mod anomaly;
 mod checker;
+mod consumer;
+mod consumer_group;
 mod event;
 mod group;
 pub mod jsonl;
@@ -31,5 +34,6 @@ mod txn;
 
 pub use anomaly::Anomaly;
 pub use checker::{Checker, check};
+pub use consumer::{ConsumerEvent, Subscriptions};
 pub use event::{Event, Part, Poll, Value, Values};
 pub use txn::{CommittedRead, Txn, TxnEvent};

@@ -24,8 +24,15 @@
 //!   the last reads if the word `end` follows. `O OFFSET` is the group's offset in the end.
 //! - `e` says that offsets expire, `r` is a restart, `l` says that the group was loaded again, and `no` is a
 //!   refused request.
+//!
+//! Events of consumer group g (KIP-848):
+//!
+//! - `h MEMBER EPOCH [owned]` sends a heartbeat, and `h+ MEMBER EPOCH [assigned]` is its response.
+//! - `z MEMBER:PART,PART ...` says that the group has settled, with these subscriptions.
 
-use crate::{Anomaly, CommittedRead, Event, Part, Poll, Txn, TxnEvent, Value, Values, check, jsonl};
+use crate::{
+    Anomaly, CommittedRead, ConsumerEvent, Event, Part, Poll, Txn, TxnEvent, Value, Values, check, jsonl,
+};
 
 const P: Part = Part(1);
 const PLAIN: u32 = 9;
@@ -100,6 +107,11 @@ fn parts(words: &[&str]) -> Vec<Part> {
     words.map(|word| Part(word.parse().unwrap())).collect()
 }
 
+fn subscription(word: &str) -> (String, Vec<Part>) {
+    let (member, subscribed) = word.split_once(':').unwrap();
+    (member.to_owned(), parts(&subscribed.split(',').collect::<Vec<_>>()))
+}
+
 fn history(text: &str) -> Vec<Event> {
     let mut events = vec![Event::Plain { writer: PLAIN }];
     let mut mark = None;
@@ -160,6 +172,22 @@ fn history(text: &str) -> Vec<Event> {
             "R" => Event::Txn(TxnEvent::Read(committed(&words[1..], P, mark.take().unwrap_or(begun)))),
             "U" => Event::Txn(TxnEvent::Read(committed(&words[1..], Part(2), begun))),
             "O" => Event::Txn(TxnEvent::GroupOffset { group: group(), offset: words[1].parse().ok() }),
+            "h" => Event::Consumer(ConsumerEvent::HeartbeatInvoke {
+                group: group(),
+                member: words[1].to_owned(),
+                epoch: number(2) as i32,
+                owned: parts(&words[3..]),
+            }),
+            "h+" => Event::Consumer(ConsumerEvent::HeartbeatOk {
+                group: group(),
+                member: words[1].to_owned(),
+                epoch: number(2) as i32,
+                assigned: parts(&words[3..]),
+            }),
+            "z" => Event::Consumer(ConsumerEvent::Settled {
+                group: group(),
+                subscriptions: words[1..].iter().copied().map(subscription).collect(),
+            }),
             "e" => Event::Expiring { group: group() },
             "r" => Event::Restart { what: "kill".to_owned() },
             "l" => Event::Reloaded { what: "full".to_owned() },
@@ -472,6 +500,49 @@ fn offsets_take_effect_with_their_transactions() {
     // The newest counts; one without an offset changes nothing.
     has("w 1 1; y 1; q 1; w 2 1; y 2; q 2; w 3 1; q 3; R 0 [1 2 3] 3 end; O 2", &[]);
     has("w 1 1; y 1; q 1; w 2 1; y 2; q 2; R 0 [1 2] 2 end; O 1", &["OffsetApart"]);
+}
+
+#[test]
+fn consumers_revoke_before_others_are_assigned() {
+    has("h+ a 1 [1 2]; h+ b 2 []; h+ a 1 [1]; h a 1 [1]; h+ b 2 [2]; h+ a 2", &[]);
+    has("h+ a 1 [1 2]; h+ a 1 [1]; h+ b 2 [2]; h a 1 [1]; h+ a 2", &["AssignedBeforeRevoked"]);
+    has("h+ a 1 [1]; h+ b 2 [1]; h a 1 [1]; h+ a 3; h a 3 [1]; h+ a 4", &["AssignedBeforeRevoked"]);
+    has("h+ a 2 [1]; h+ b 2 [1]", &["AssignedBeforeRevoked"]);
+    has("h+ a 1 [1]; h+ a 3; h+ b 2 [1]", &["AssignedBeforeRevoked"]);
+    // The response of the earlier owner comes last.
+    has("h+ b 2 [1]; h+ a 1 [1]; h a 1 []; h+ a 2", &["AssignedBeforeRevoked"]);
+    // A static member's successor gets its partitions in the same epoch.
+    has("h+ a 1 [1]; h a -2; h+ b 1 [1]", &[]);
+}
+
+#[test]
+fn removed_consumers_are_excused() {
+    has("h+ a 1 [1]; h+ b 3 [1]; h a 1 [1]; h a 0; h+ a 4 []", &[]);
+    // It was removed while its response was on the way.
+    has("h+ b 3 [1]; h+ a 1 [1]; h b 3 [1]; h+ b 4", &[]);
+    // A replaced coordinator goes on answering it, or repeats an assignment.
+    has("h+ a 1 [1]; h+ b 3 [1]; h a 1 [1]; h+ a 1; h a 1 [1]; h+ a 2", &[]);
+    has("h+ a 1 [1]; h a 1 []; h+ b 2 [1]; h+ a 1 [1]; h a 1 []; h+ a 2", &[]);
+    // With a newer epoch, a partition that comes back counts again.
+    has("h+ a 1 [1]; h a 1 []; h+ a 2 [1]; h+ b 3 [1]; h+ a 3", &["AssignedBeforeRevoked"]);
+}
+
+#[test]
+fn member_epochs_do_not_go_back() {
+    has("h a 0; h+ a 2; h a 2; h+ a 2; h a 2; h+ a 5", &[]);
+    has("h a 0; h+ a 2; h a 2; h+ a 1", &["MemberEpochBack"]);
+    has("h a 0; h+ a 0", &["MemberEpochBack"]);
+    has("h a 0; h+ a 2; h a 0; h+ a 1", &[]);
+}
+
+#[test]
+fn settled_groups_assign_each_partition_once() {
+    has("h+ a 2 [1]; h+ b 2 [2]; z a:1,2 b:2", &[]);
+    has("h+ a 2 [1]; h+ b 2 []; z a:1,2 b:2", &["Misassigned"]);
+    has("h+ a 1 [1]; h+ b 2 [1]; z a:1 b:1", &["Misassigned"]);
+    has("h+ a 2 [1 2]; h+ b 2 []; z a:1 b:2", &["Misassigned"]);
+    has("h+ a 2 [1 2]; z a:1", &["Misassigned"]);
+    has("h+ a 1 [1]; h a -1; h+ b 2 [1]; z b:1", &[]);
 }
 
 #[test]

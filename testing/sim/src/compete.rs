@@ -1,4 +1,4 @@
-//! `sim objects`, `sim cluster`, `sim disks` and `sim upgrades`: seeds of several brokers.
+//! `sim objects`, `sim cluster`, `sim disks`, `sim upgrades` and `sim consumer-groups`: seeds of several brokers.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use clap::Args;
 use klamm_sim::{
     Outcome,
     cluster::{self, Kept},
-    objects,
+    objects, run_consumer_groups,
 };
 
 use crate::{many, seeds, tell};
@@ -22,6 +22,8 @@ pub(crate) enum World {
     Disks,
     /// Whole brokers of mixed format levels.
     Upgrades,
+    /// Whole brokers with a consumer group of KIP-848.
+    ConsumerGroups,
 }
 
 impl World {
@@ -32,6 +34,7 @@ impl World {
             Self::Cluster => "cluster",
             Self::Disks => "disks",
             Self::Upgrades => "upgrades",
+            Self::ConsumerGroups => "consumer-groups",
         }
     }
 
@@ -41,6 +44,11 @@ impl World {
             Self::Cluster => cluster::run(seed, Kept::InOneStore),
             Self::Disks => cluster::run(seed, Kept::OnTheirDisks),
             Self::Upgrades => cluster::run_upgrades(seed),
+            Self::ConsumerGroups => match seed % 3 {
+                0 => run_consumer_groups(seed),
+                1 => cluster::run_consumer_groups(seed, Kept::InOneStore),
+                _ => cluster::run_consumer_groups(seed, Kept::OnTheirDisks),
+            },
         }
     }
 }

@@ -9,6 +9,7 @@
 //! - `guide` finds the brokers of a cluster for clients.
 //! - `producer`, `plain`, `ephemeral`, `reader` and `member` are the clients. They use `client`, which has
 //!   the real codec.
+//! - `consumer_group` is a group of KIP-848. Only the runs of `sim consumer-groups` have it.
 //! - `chaos` is the faults. `promises` is what must happen within a time. `klamm-checker` judges during the
 //!   run.
 //! - `days` simulates days of retention in accelerated time.
@@ -20,6 +21,7 @@ mod batch;
 mod chaos;
 mod client;
 pub mod cluster;
+mod consumer_group;
 mod days;
 pub mod disk;
 mod env;
@@ -44,4 +46,4 @@ pub use days::{days, rot};
 pub use log::{Log, Time};
 pub use promises::NOT_CONVERGED;
 pub use rng::Dice;
-pub use run::{Counts, LAST_RESTART, Outcome, run};
+pub use run::{Counts, LAST_RESTART, Outcome, run, run_consumer_groups};

@@ -92,6 +92,8 @@ enum Command {
     Disks(compete::Seeds),
     /// Runs several whole brokers that are upgraded and rolled back under faults, while a client tries to raise the format level.
     Upgrades(compete::Seeds),
+    /// Runs a consumer group of KIP-848 under faults. Seeds take turns: one broker, a cluster over an object store, one on disks.
+    ConsumerGroups(compete::Seeds),
     /// Runs a seed twice, in two processes, and compares the logs: they must be equal.
     Meta {
         /// The seed; or how many seeds from 0 on.
@@ -131,6 +133,7 @@ fn main() -> ExitCode {
         (Some(Command::Cluster(seeds)), _) => seeds.run(World::Cluster),
         (Some(Command::Disks(seeds)), _) => seeds.run(World::Disks),
         (Some(Command::Upgrades(seeds)), _) => seeds.run(World::Upgrades),
+        (Some(Command::ConsumerGroups(seeds)), _) => seeds.run(World::ConsumerGroups),
         (Some(Command::Days { seed, hours }), _) => {
             days(seed, hours).map(|told| println!("{told}\ntest result: ok. 1 passed; 0 failed"))
         }

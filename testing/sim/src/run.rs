@@ -12,9 +12,11 @@ use klamm_checker::Event;
 use crate::{
     Dice, Log, Time,
     chaos::{Chaos, Target},
+    consumer_group,
     disk::SimDisk,
     env::{SimNet, WALL_START_MS},
     ephemeral::Ephemeral,
+    guide::Guide,
     host::{Control, Host},
     log::Tracing,
     member::{Kind, Member, Place, Way},
@@ -83,9 +85,25 @@ pub struct Counts {
 
 /// Runs a seed; for so many minutes of virtual time, if told.
 pub fn run(seed: u64, minutes: Option<u64>) -> Outcome {
+    run_with(seed, Options { minutes, has_consumer_group: false })
+}
+
+/// Runs a seed with one broker, whose clients include a consumer group of KIP-848.
+pub fn run_consumer_groups(seed: u64) -> Outcome {
+    run_with(seed, Options { minutes: None, has_consumer_group: true })
+}
+
+/// What the seed does not decide.
+#[derive(Clone, Copy)]
+struct Options {
+    minutes: Option<u64>,
+    has_consumer_group: bool,
+}
+
+fn run_with(seed: u64, options: Options) -> Outcome {
     let time = Time::default();
     let log = Log::new(time.clone());
-    watched(log.clone(), || simulate(seed, minutes, &time, &log))
+    watched(log.clone(), || simulate(seed, options, &time, &log))
 }
 
 /// Runs a simulation. What brokers log while it runs, and where it panics, is in its log.
@@ -129,15 +147,16 @@ pub(crate) fn judge(model: &Shared, is_whole: bool, problems: &mut Vec<String>) 
     }
 }
 
-fn simulate(seed: u64, minutes: Option<u64>, time: &Time, log: &Log) -> (Vec<String>, Counts) {
+fn simulate(seed: u64, options: Options, time: &Time, log: &Log) -> (Vec<String>, Counts) {
+    let Options { minutes, has_consumer_group } = options;
     let mut dice = Dice::new(seed, "run");
     let mut sim = network(seed, &mut dice, DURATION_MAX + Duration::from_secs(60 * minutes.unwrap_or(0)));
     // Brokers that know nothing of each other share a process, as embedded ones do.
-    let brokers = if dice.one_in(6) { 2 } else { 1 };
+    let brokers = if dice.one_in(6) && !has_consumer_group { 2 } else { 1 };
     // The run of two would go on long after the other one's clients are done.
     let long_spell_ms = (brokers == 1 && dice.one_in(LONG_SPELLS)).then(|| dice.within(LONG_SPELL_MS));
     let mut worlds: Vec<World> = (0..brokers)
-        .map(|number| World::new(seed, number, minutes, long_spell_ms, time, log, &mut sim))
+        .map(|number| World::new(seed, number, options, long_spell_ms, time, log, &mut sim))
         .collect();
     let mut problems = Vec::new();
     loop {
@@ -191,12 +210,13 @@ impl World {
     fn new(
         seed: u64,
         number: usize,
-        minutes: Option<u64>,
+        options: Options,
         long_spell_ms: Option<u64>,
         time: &Time,
         log: &Log,
         sim: &mut turmoil::Sim<'_>,
     ) -> Self {
+        let Options { minutes, has_consumer_group } = options;
         let broker = format!("broker{number}");
         let address = format!("{broker}:9092");
         let dice = |part: &str| Dice::new(seed, &format!("{part} {number}"));
@@ -204,8 +224,12 @@ impl World {
         let disk = SimDisk::new(&format!("disk{number}"), dice("disk"), log.clone()).of(&broker);
         let control = Control::default();
         let remote = dice("stores").one_in(REMOTES).then(|| RemoteStore::new(seed, number, log.clone()));
-        let host = Host::new(seed, number, time.clone(), log.clone(), disk.clone(), control.clone())
+        let mut host = Host::new(seed, number, time.clone(), log.clone(), disk.clone(), control.clone())
             .with_remote(remote.clone());
+        if has_consumer_group {
+            consumer_group::configure(&mut host.config);
+            host.config.advertised_address = Some(address.clone());
+        }
         let resets = host.resets.clone();
         sim.host(broker.as_str(), move || host.live());
 
@@ -266,6 +290,14 @@ impl World {
             let member = Member::new(place, shared, net, noted, throws);
             sim.client(name, async move {
                 member.run().await;
+                Ok(())
+            });
+        }
+        if has_consumer_group {
+            let (name, _, model, net, log, dice) = client("consumers");
+            let guide = Guide { name: name.clone(), brokers: 1, net, log, dice, found: None, streak: 0 };
+            sim.client(name, async move {
+                consumer_group::run(guide, model).await;
                 Ok(())
             });
         }

@@ -22,7 +22,7 @@ use super::{
     writer::{IN_FLIGHT_MAX, Writer},
 };
 use crate::{
-    Dice, Log, Time,
+    Dice, Log, Time, consumer_group,
     disk::SimDisk,
     env::SimNet,
     guide::{self, Guide},
@@ -49,26 +49,41 @@ pub enum Kept {
     OnTheirDisks,
 }
 
+/// What a run is about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scenario {
+    Usual,
+    Upgrades,
+    ConsumerGroups,
+}
+
 /// Runs a seed.
 pub fn run(seed: u64, kept: Kept) -> Outcome {
-    run_with(seed, kept, false)
+    run_with(seed, kept, Scenario::Usual)
+}
+
+/// Runs a seed whose only clients are a consumer group of KIP-848.
+pub fn run_consumer_groups(seed: u64, kept: Kept) -> Outcome {
+    run_with(seed, kept, Scenario::ConsumerGroups)
 }
 
 /// Runs a seed whose brokers are upgraded and rolled back, while a client tries to raise the format level. Even seeds keep everything in
 /// one store, odd ones on the brokers' disks. Each seed needs a process of its own.
 pub fn run_upgrades(seed: u64) -> Outcome {
-    run_with(seed, if seed.is_multiple_of(2) { Kept::InOneStore } else { Kept::OnTheirDisks }, true)
+    let kept = if seed.is_multiple_of(2) { Kept::InOneStore } else { Kept::OnTheirDisks };
+    run_with(seed, kept, Scenario::Upgrades)
 }
 
-fn run_with(seed: u64, kept: Kept, is_upgrading: bool) -> Outcome {
+fn run_with(seed: u64, kept: Kept, scenario: Scenario) -> Outcome {
     let time = Time::default();
     let log = Log::new(time.clone());
     // The store fails now and then, and brokers say so. A shard that halts ends its broker, and that ends the run.
     log.tolerate_all();
-    watched(log.clone(), || simulate(seed, kept, is_upgrading, &time, &log))
+    watched(log.clone(), || simulate(seed, kept, scenario, &time, &log))
 }
 
-fn simulate(seed: u64, kept: Kept, is_upgrading: bool, time: &Time, log: &Log) -> (Vec<String>, Counts) {
+fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -> (Vec<String>, Counts) {
+    let is_upgrading = scenario == Scenario::Upgrades;
     let mut dice = Dice::new(seed, "cluster");
     let mut sim = network(seed, &mut dice, DURATION_MAX);
     let brokers = match kept {
@@ -91,12 +106,19 @@ fn simulate(seed: u64, kept: Kept, is_upgrading: bool, time: &Time, log: &Log) -
         let (mut host, target) = broker(seed, number, brokers, time, log, remote.as_ref());
         let name = host.config.peer_host.clone();
         host.releases.clone_from(&releases);
+        if scenario == Scenario::ConsumerGroups {
+            consumer_group::configure(&mut host.config);
+        }
         controls.push((name.clone(), host.control.clone()));
         sim.host(name.as_str(), move || host.live());
         hosts.push(target);
     }
     let clients = Clients { seed, brokers, until_ms: calm_at, model: Model::shared(), log: log.clone() };
-    let (names, model) = (clients.start(&mut dice, &mut sim), clients.model.clone());
+    let names = match scenario {
+        Scenario::Usual | Scenario::Upgrades => clients.start(&mut dice, &mut sim),
+        Scenario::ConsumerGroups => clients.start_consumer_group(&mut dice, &mut sim),
+    };
+    let model = clients.model.clone();
     let wipe = Wipe::default();
     if let Some(releases) = releases.clone() {
         let guide = clients.guide("upgrader".to_owned());
@@ -404,6 +426,31 @@ impl Clients {
 }
 
 impl Clients {
+    /// Starts a consumer group on topics without records; gives its host.
+    fn start_consumer_group(&self, dice: &mut Dice, sim: &mut turmoil::Sim<'_>) -> Vec<String> {
+        let topics = dice.within(1..4) as usize;
+        for number in 0..topics {
+            let partitions = dice.within(1..9) as u32;
+            self.model.borrow_mut().add_topic(format!("t{number}"), partitions, Vec::new());
+        }
+        let (mut guide, model) = (self.guide("consumers".to_owned()), self.model.clone());
+        let (log, until_ms) = (self.log.clone(), self.until_ms);
+        sim.client("consumers", async move {
+            for topic in 0..topics {
+                admin::create(&mut guide, &model, topic).await;
+            }
+            let ending = async {
+                while log.millis() <= until_ms {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                model.borrow_mut().phase = Phase::Produced;
+            };
+            join!(consumer_group::run(guide, model.clone()), ending);
+            Ok(())
+        });
+        vec!["consumers".to_owned()]
+    }
+
     /// The members of two groups, which read the first topic.
     fn members(&self, dice: &mut Dice) -> Vec<Member> {
         let kinds = [(); 2].map(|()| *dice.pick(&[Kind::Eager, Kind::Cooperative]));
