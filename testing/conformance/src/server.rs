@@ -37,6 +37,20 @@ impl Server {
         Server::start_on(&free_address(), arguments)
     }
 
+    /// [`Server::start`] with the timings of groups that `oracle/kafka` gives Apache Kafka.
+    pub fn start_like_oracle(arguments: &[&str]) -> Server {
+        const TIMINGS: [&str; 4] = [
+            "group.initial.rebalance.delay.ms=0",
+            "group.consumer.heartbeat.interval.ms=300",
+            "group.consumer.min.heartbeat.interval.ms=300",
+            "group.consumer.min.session.timeout.ms=6000",
+        ];
+        let timings = TIMINGS.into_iter().flat_map(|timing| ["-c", timing]);
+        let mut all: Vec<&str> = timings.collect();
+        all.extend(arguments);
+        Server::start(&all)
+    }
+
     /// [`Server::start`] on another address.
     pub fn start_on(address: &str, arguments: &[&str]) -> Server {
         Server::start_with(address, arguments, &[])

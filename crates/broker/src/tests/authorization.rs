@@ -52,6 +52,7 @@ fn row<R: Request + 'static>(
 const NAME: Str<'static> = Str::Borrowed("secret");
 const TOPIC: Resource<'_> = Resource::Topic("secret");
 const GROUP: Resource<'_> = Resource::Group("secret");
+const READERS: Resource<'_> = Resource::Group("readers");
 const TRANSACTION: Resource<'_> = Resource::TransactionalId("secret");
 const CLUSTER: Resource<'_> = Resource::Cluster;
 const NO_TOPIC: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
@@ -174,6 +175,22 @@ fn delete_offsets() -> kafka::OffsetDeleteRequest<'static> {
     kafka::OffsetDeleteRequest { group_id: NAME, topics }
 }
 
+/// A member of the consumer group `readers` subscribes to the topic.
+fn join_readers(member: &'static str) -> kafka::ConsumerGroupHeartbeatRequest<'static> {
+    kafka::ConsumerGroupHeartbeatRequest {
+        group_id: "readers".into(),
+        member_id: member.into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec![NAME]),
+        topic_partitions: Some(vec![]),
+        ..Default::default()
+    }
+}
+
+fn describe_readers() -> kafka::ConsumerGroupDescribeRequest<'static> {
+    kafka::ConsumerGroupDescribeRequest { group_ids: vec!["readers".into()], ..Default::default() }
+}
+
 fn describe_configs(resource_type: i8, name: &'static str) -> kafka::DescribeConfigsRequest<'static> {
     let resource = kafka::describe_configs::DescribeConfigsResource {
         resource_type,
@@ -237,7 +254,12 @@ fn rows() -> Vec<Row> {
             ..Default::default() }, |a| a.error_code == NO_GROUP),
         row(6, &[(Describe, GROUP)], kafka::DescribeGroupsRequest { groups: vec![NAME], ..Default::default() },
             |a| a.groups[0].error_code == NO_GROUP),
-        row(5, &[(Describe, CLUSTER), (Describe, GROUP)], kafka::ListGroupsRequest::default(), |a| a.groups.is_empty()),
+        row(5, &[(Describe, CLUSTER), (Describe, GROUP)], kafka::ListGroupsRequest::default(),
+            |a| a.groups.iter().all(|group| group.group_id != NAME)),
+        row(1, &[(Read, READERS)], join_readers("b"), |a| a.error_code == NO_GROUP),
+        row(1, &[(Describe, TOPIC)], join_readers("b"), |a| a.error_code == NO_TOPIC),
+        row(1, &[(Describe, READERS)], describe_readers(), |a| a.groups[0].error_code == NO_GROUP),
+        row(1, &[(Describe, TOPIC)], describe_readers(), |a| a.groups[0].error_code == NO_TOPIC && a.groups[0].members.is_empty()),
         row(4, &[], kafka::ApiVersionsRequest { client_software_name: NAME, client_software_version: "1".into() }, |_| false),
         row(7, &[(Create, CLUSTER), (Create, TOPIC)], create("secret", false), |a| a.topics[0].error_code == NO_TOPIC),
         row(7, &[(DescribeConfigs, fresh)], create("fresh", true), |a| a.topics[0].topic_config_error_code == NO_TOPIC),
@@ -349,6 +371,7 @@ async fn every_api_asks_first() {
     broker.change(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(ask(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
     assert!(ask(&broker, 4, &begin_transactions()).await.unwrap().error_code.is_ok());
+    assert!(ask(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
     let state = || (parts.image.load(), parts.groups().values().next().unwrap().image());
     let before = state();
     let mut asked_of = BTreeSet::new();
@@ -375,6 +398,7 @@ async fn one_of_what_it_needs_is_enough() {
     broker.change(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(ask(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
     assert!(ask(&broker, 4, &begin_transactions()).await.unwrap().error_code.is_ok());
+    assert!(ask(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
     for (number, row) in rows().into_iter().enumerate() {
         for kept in 0..row.needs.len() {
             let mut denied = row.needs.clone();

@@ -20,21 +20,28 @@ type franzMember struct {
 func (f Franz) enter(c Command, seen *Member) (Acting, error) {
 	saw := func(what string) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
-			seen.saw(what, partitions[c.Topic]...)
+			var numbers []int32
+			for _, ofTopic := range partitions {
+				numbers = append(numbers, ofTopic...)
+			}
+			seen.saw(what, numbers...)
 		}
 	}
-	balancer := map[string]func() kgo.GroupBalancer{
-		"range": kgo.RangeBalancer, "roundrobin": kgo.RoundRobinBalancer, "cooperative-sticky": kgo.CooperativeStickyBalancer,
-	}[c.Strategy]
 	reset := kgo.NewOffset().AtStart()
 	if c.Reset == "latest" {
 		reset = kgo.NewOffset().AtEnd()
 	}
 	options := []kgo.Opt{
-		kgo.ConsumerGroup(c.Group), kgo.ConsumeTopics(c.Topic), kgo.Balancers(balancer()), kgo.ConsumeResetOffset(reset),
-		kgo.SessionTimeout(time.Duration(c.SessionMs) * time.Millisecond), kgo.HeartbeatInterval(heartbeat),
+		kgo.ConsumerGroup(c.Group), kgo.ConsumeResetOffset(reset),
 		kgo.OnPartitionsAssigned(saw("assigned")), kgo.OnPartitionsRevoked(saw("revoked")), kgo.OnPartitionsLost(saw("lost")),
 		kgo.FetchMaxWait(pollAtMost), kgo.BlockRebalanceOnPoll(),
+	}
+	options = append(options, franzProtocol(c)...)
+	if c.Pattern != "" {
+		// Without the anchors, franz-go matches any part of a name.
+		options = append(options, kgo.ConsumeRegex(), kgo.ConsumeTopics("^("+c.Pattern+")$"))
+	} else {
+		options = append(options, kgo.ConsumeTopics(c.Topic))
 	}
 	if c.Instance != "" {
 		options = append(options, kgo.InstanceID(c.Instance))
@@ -51,6 +58,23 @@ func (f Franz) enter(c Command, seen *Member) (Acting, error) {
 	member := &franzMember{seen, client, make(chan struct{})}
 	go member.run()
 	return member, nil
+}
+
+// franzProtocol gives the options that depend on the group protocol.
+func franzProtocol(c Command) []kgo.Opt {
+	if c.Protocol == "classic" {
+		balancer := map[string]func() kgo.GroupBalancer{
+			"range": kgo.RangeBalancer, "roundrobin": kgo.RoundRobinBalancer, "cooperative-sticky": kgo.CooperativeStickyBalancer,
+		}[c.Strategy]
+		session := time.Duration(c.SessionMs) * time.Millisecond
+		return []kgo.Opt{kgo.Balancers(balancer()), kgo.SessionTimeout(session), kgo.HeartbeatInterval(heartbeat)}
+	}
+	// franz-go always names an assignor: "uniform" for its sticky balancer.
+	balancer := kgo.CooperativeStickyBalancer()
+	if c.Assignor == "range" {
+		balancer = kgo.RangeBalancer()
+	}
+	return []kgo.Opt{kgo.ServerSideBalancer(), kgo.Balancers(balancer)}
 }
 
 func (m *franzMember) run() {

@@ -32,6 +32,9 @@ type Command struct {
 
 	Member     string      `json:"member"`
 	Group      string      `json:"group"`
+	Protocol   string      `json:"protocol"`
+	Assignor   string      `json:"assignor"`
+	Pattern    string      `json:"pattern"`
 	Strategy   string      `json:"strategy"`
 	Instance   string      `json:"instance"`
 	Reset      string      `json:"reset"`
@@ -109,7 +112,7 @@ func carryOut(commands Commands, line []byte) {
 	// What `testing/conformance/README.md` gives as defaults.
 	command := Command{
 		Partitions: json.RawMessage("1"), Compression: "none", Acks: "all", Start: "earliest",
-		Strategy: "range", Reset: "earliest", SessionMs: 6000,
+		Protocol: "classic", Strategy: "range", Reset: "earliest", SessionMs: 6000,
 	}
 	answer, err := Answer(nil), json.Unmarshal(line, &command)
 	if err == nil {

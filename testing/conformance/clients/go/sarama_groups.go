@@ -22,6 +22,9 @@ type saramaMember struct {
 }
 
 func (s Sarama) enter(c Command, seen *Member) (Acting, error) {
+	if c.Protocol != "classic" {
+		return nil, Unsupported{"sarama has no consumer protocol"}
+	}
 	config := s.config()
 	own := &config.Consumer
 	own.Group.Rebalance.GroupStrategies = []sarama.BalanceStrategy{map[string]func() sarama.BalanceStrategy{

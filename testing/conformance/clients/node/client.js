@@ -246,7 +246,8 @@ const commands = {
     })
   },
 
-  async join({ member, strategy = 'range', instance = null, reset = 'earliest', ...rest }) {
+  async join({ member, protocol = 'classic', strategy = 'range', instance = null, reset = 'earliest', ...rest }) {
+    if (protocol !== 'classic') throw Object.assign(new Error(), { unsupported: 'kafkajs has no consumer protocol' })
     if (instance !== null) throw Object.assign(new Error(), { unsupported: 'kafkajs has no static members' })
     if (strategy !== 'roundrobin') throw Object.assign(new Error(), { unsupported: `kafkajs has no ${strategy}` })
     const entered = new Member(rest)

@@ -154,13 +154,18 @@ class Client:
         self,
         member,
         group,
-        topic,
+        topic=None,
         strategy="range",
         instance=None,
         reset="earliest",
         auto_commit=False,
         session_ms=6000,
+        protocol="classic",
+        assignor=None,
+        pattern=None,
     ):
+        if protocol != "classic":
+            groups.unsupported("aiokafka", "consumer protocol")
         if strategy not in STRATEGIES:
             groups.unsupported("aiokafka", strategy)
         self.members[member] = entered = groups.Member(topic)

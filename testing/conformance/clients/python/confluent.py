@@ -66,7 +66,7 @@ class Client(groups.Groups):
             raise driver.Refused(errors[0].code() if errors else None, f"{left} not delivered, errors {errors[:3]}")
         return {"offsets": offsets}
 
-    def transact(self, member, transactional_id, topic, records, end, group=None, offsets=()):
+    def transact(self, member, transactional_id, topic, records, end, group=None, offsets=(), consumer=None):
         known = self.transactional
         if member not in known.producers:
             known.producers[member] = self.producer(**{"transactional.id": transactional_id})
@@ -79,12 +79,21 @@ class Client(groups.Groups):
             producer.produce(topic, value=value, key=key, partition=0, timestamp=timestamp, headers=headers)
         producer.flush(driver.WAIT_S)
         if group:
-            consumer = self.consumer(**{"group.id": group})
             wanted = [TopicPartition(topic, p, at, metadata=text) for p, at, text in offsets]
-            producer.send_offsets_to_transaction(wanted, consumer.consumer_group_metadata(), driver.WAIT_S)
-            consumer.close()
+            producer.send_offsets_to_transaction(wanted, self.group_metadata(group, consumer), driver.WAIT_S)
         if end != "leave":
             {"commit": producer.commit_transaction, "abort": producer.abort_transaction}[end](driver.WAIT_S)
+
+    def group_metadata(self, group, member):
+        """That of a member, or without one that of a consumer outside the group."""
+        if member:
+            with self.members[member].lock:
+                return self.members[member].consumer.consumer_group_metadata()
+        consumer = self.consumer(**{"group.id": group})
+        try:
+            return consumer.consumer_group_metadata()
+        finally:
+            consumer.close()
 
     def consume(self, topic, count, records, partition=0, start="earliest", committed=False, rack=""):
         isolation = "read_committed" if committed else "read_uncommitted"
@@ -143,19 +152,23 @@ class Client(groups.Groups):
         }
 
     def enter(self, member, group, strategy, instance, reset, auto_commit, session_ms):
+        config = {"partition.assignment.strategy": strategy, "session.timeout.ms": session_ms, "heartbeat.interval.ms": 300}
+        self.subscribe(member, member.topic, group, instance, reset, auto_commit, config)
+
+    def enter_consumer_protocol(self, member, group, assignor, pattern, instance, reset, auto_commit):
+        config = {"group.protocol": "consumer"} | ({"group.remote.assignor": assignor} if assignor else {})
+        # librdkafka takes a name that begins with ^ for a regular expression.
+        subscription = f"^({pattern})$" if pattern else member.topic
+        self.subscribe(member, subscription, group, instance, reset, auto_commit, config)
+
+    def subscribe(self, member, subscription, group, instance, reset, auto_commit, config):
         consumer = self.consumer(
-            **{
-                "group.id": group,
-                "partition.assignment.strategy": strategy,
-                "auto.offset.reset": reset,
-                "enable.auto.commit": auto_commit,
-                "session.timeout.ms": session_ms,
-                "heartbeat.interval.ms": 300,
-            },
+            **{"group.id": group, "auto.offset.reset": reset, "enable.auto.commit": auto_commit},
+            **config,
             **({"group.instance.id": instance} if instance else {}),
         )
         consumer.subscribe(
-            [member.topic],
+            [subscription],
             on_assign=lambda _, partitions: member.on_partitions_assigned(partitions),
             on_revoke=lambda _, partitions: member.on_partitions_revoked(partitions),
             on_lost=lambda _, partitions: member.on_partitions_lost(partitions),

@@ -61,15 +61,26 @@ class Groups:
         self,
         member,
         group,
-        topic,
+        topic=None,
         strategy="range",
         instance=None,
         reset="earliest",
         auto_commit=False,
         session_ms=6000,
+        protocol="classic",
+        assignor=None,
+        pattern=None,
     ):
-        self.members[member] = entered = Member(topic)
-        self.enter(entered, group, strategy, instance, reset, auto_commit, session_ms)
+        entered = Member(topic)
+        if protocol == "classic":
+            self.enter(entered, group, strategy, instance, reset, auto_commit, session_ms)
+        else:
+            self.enter_consumer_protocol(entered, group, assignor, pattern, instance, reset, auto_commit)
+        self.members[member] = entered
+
+    def enter_consumer_protocol(self, *_):
+        """A client whose library has KIP-848 overrides this."""
+        unsupported("this library", "consumer protocol")
 
     def state(self, member):
         with self.members[member].lock:

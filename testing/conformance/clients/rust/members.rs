@@ -50,6 +50,9 @@ impl Seen {
 
 pub(crate) async fn act(client: &Client, members: &mut BTreeMap<String, Member>, command: Command) -> Answer {
     if command.r#do == "join" {
+        if command.protocol != "classic" {
+            return Err(No::Unsupported("the consumer protocol"));
+        }
         if command.strategy != "range" {
             return Err(No::Unsupported("other strategies than range"));
         }

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use klamm_conformance::{batch, to_fetch, to_produce};
+use klamm_protocol::consumer_group_heartbeat::RequestTopicPartitions;
 use klamm_protocol::create_topics::CreatableTopic;
 use klamm_protocol::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use klamm_protocol::metadata::MetadataRequestTopic;
 use klamm_protocol::{
-    CreateTopicsRequest, InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, Request,
-    encode_request_frame,
+    ConsumerGroupHeartbeatRequest, CreateTopicsRequest, InitProducerIdRequest, ListOffsetsRequest,
+    MetadataRequest, Request, encode_request_frame,
 };
 
 use crate::{Attacked, MIB};
@@ -47,6 +48,21 @@ fn changed_requests() {
     let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10, validate_only: true };
     frames.extend([4, 7].map(|version| frame(version, &create)));
     frames.push(frame(4, &InitProducerIdRequest::default()));
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: "by-fuzz".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec![name.clone().into()]),
+        subscribed_topic_regex: Some("(at+ack|[a-z]{2,9})-.*".into()),
+        topic_partitions: Some(vec![]),
+        ..Default::default()
+    };
+    frames.push(frame(1, &join));
+    let owned = vec![RequestTopicPartitions { topic_id: id, partitions: vec![0] }];
+    frames.push(frame(
+        1,
+        &ConsumerGroupHeartbeatRequest { member_epoch: 1, topic_partitions: Some(owned), ..join },
+    ));
 
     let mut random = Random(0x6b6c_616d_6d00);
     let (mut answered, mut closed, mut silent) = (0, 0, 0);

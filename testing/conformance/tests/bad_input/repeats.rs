@@ -9,8 +9,9 @@ use klamm_protocol::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRe
 use klamm_protocol::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use klamm_protocol::sync_group::SyncGroupRequestAssignment;
 use klamm_protocol::{
-    Blob, DescribeConfigsRequest, DescribeGroupsRequest, DescribeProducersRequest, JoinGroupRequest,
-    OffsetCommitRequest, OffsetFetchRequest, Request, SyncGroupRequest,
+    Blob, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DescribeConfigsRequest,
+    DescribeGroupsRequest, DescribeProducersRequest, JoinGroupRequest, OffsetCommitRequest,
+    OffsetFetchRequest, Request, SyncGroupRequest,
 };
 
 use crate::{Attacked, MIB};
@@ -103,6 +104,27 @@ fn groups() {
     let request =
         |count| DescribeGroupsRequest { groups: vec![group.clone().into(); count], ..Default::default() };
     check(&attacked, 5, request, |answer| answer.groups.len(), 5000);
+    attacked.survived(16 * MIB);
+}
+
+#[test]
+fn consumer_groups() {
+    let attacked = Attacked::start(&[]);
+    let group = unique("group");
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: group.clone().into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some((0..500).map(|i: i32| format!("{i:0>200}").into()).collect()),
+        topic_partitions: Some(vec![]),
+        ..Default::default()
+    };
+    assert!(attacked.connect().ask(1, &join).error_code.is_ok());
+    let request = |count| ConsumerGroupDescribeRequest {
+        group_ids: vec![group.clone().into(); count],
+        ..Default::default()
+    };
+    check(&attacked, 1, request, |answer| answer.groups.len(), 5000);
     attacked.survived(16 * MIB);
 }
 

@@ -7,8 +7,8 @@ use klamm_protocol::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use klamm_protocol::metadata::MetadataRequestTopic;
 use klamm_protocol::produce::{PartitionProduceData, TopicProduceData};
 use klamm_protocol::{
-    CreateTopicsRequest, ErrorCode, FetchRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest,
-    Request, encode_request_frame,
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateTopicsRequest, ErrorCode,
+    FetchRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest, Request, encode_request_frame,
 };
 
 use crate::{Attacked, MIB, SLACK_BYTES};
@@ -135,6 +135,24 @@ fn topics() {
     };
     let topics = (0..20_000).map(named).collect();
     check(4, CreateTopicsRequest { topics, timeout_ms: 10, validate_only: true });
+}
+
+#[test]
+fn consumer_groups() {
+    let join = || ConsumerGroupHeartbeatRequest {
+        group_id: "wide".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        topic_partitions: Some(vec![]),
+        ..Default::default()
+    };
+    let names = (0..50_000).map(|i: i32| format!("nowhere-{i}").into()).collect();
+    check(1, ConsumerGroupHeartbeatRequest { subscribed_topic_names: Some(names), ..join() });
+    // Compiled, it would have a billion states.
+    let pattern = "((a{1000}){1000}){1000}".into();
+    check(1, ConsumerGroupHeartbeatRequest { subscribed_topic_regex: Some(pattern), ..join() });
+    let group_ids = (0..20_000).map(|i: i32| format!("nowhere-{i}").into()).collect();
+    check(1, ConsumerGroupDescribeRequest { group_ids, ..Default::default() });
 }
 
 /// Sessions remember names: all of them together are bounded.

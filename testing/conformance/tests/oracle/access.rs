@@ -141,6 +141,10 @@ pub(crate) fn ask(address: &str, suffix: &str, answers: Answers) {
     run.prepare("OffsetFetch", 8, json!({"groups": [{"groupId": id, "topics": null}]}));
     run.prepare("InitProducerId", 4, json!({"transactionalId": id, "transactionTimeoutMs": 60000}));
     for grant in grants() {
+        // Again for each user, so that no session expires.
+        run.log_in("admin");
+        join_consumer_group(&mut run, "secret-idle", &[]);
+        join_consumer_group(&mut run, "secret-reading", &[topic.as_str()]);
         let name = user(grant);
         run.log_in(&name);
         for (api, version, request) in requests(&run, &topic) {
@@ -148,6 +152,17 @@ pub(crate) fn ask(address: &str, suffix: &str, answers: Answers) {
             run.keep(format!("{api} v{version}: {name}"), request, api, verdict(answer));
         }
     }
+}
+
+/// Joins as the group's only member, or joins again.
+fn join_consumer_group(run: &mut Run, group: &str, topics: &[&str]) {
+    let request = json!({"groupId": run.name(group), "memberId": "m", "memberEpoch": 0, "rebalanceTimeoutMs": 60000,
+        "subscribedTopicNames": topics, "topicPartitions": []});
+    run.until("ConsumerGroupHeartbeat", 1, request, |answer| {
+        answer["assignment"]["topicPartitions"]
+            .as_array()
+            .is_some_and(|assigned| assigned.len() == topics.len())
+    });
 }
 
 /// What an answer says of authorization: its codes, what is left in its lists, and the bits of operations.
@@ -229,6 +244,11 @@ fn requests(run: &Run, topic: &str) -> Vec<(&'static str, i16, Value)> {
         ("LeaveGroup", 5, member(json!({"members": [{"memberId": "m"}]}))),
         ("SyncGroup", 5, member(json!({"generationId": 1, "memberId": "m", "protocolType": "consumer", "protocolName": "range"}))),
         ("DescribeGroups", 5, json!({"groups": [id], "includeAuthorizedOperations": true})),
+        ("ConsumerGroupHeartbeat", 1, member(json!({"memberId": "m", "memberEpoch": 1}))),
+        ("ConsumerGroupHeartbeat", 1, member(json!({"memberId": "m", "memberEpoch": 1, "subscribedTopicNames": [topic]}))),
+        ("ConsumerGroupDescribe", 1, json!({"groupIds": [id], "includeAuthorizedOperations": true})),
+        ("ConsumerGroupDescribe", 1, json!({"groupIds": [run.name("secret-idle")], "includeAuthorizedOperations": true})),
+        ("ConsumerGroupDescribe", 1, json!({"groupIds": [run.name("secret-reading")], "includeAuthorizedOperations": true})),
         ("ListGroups", 5, json!({})),
         ("DeleteGroups", 2, json!({"groupsNames": [absent]})),
         ("OffsetDelete", 0, json!({"groupId": absent, "topics": [{"name": topic, "partitions": [{"partitionIndex": 0}]}]})),

@@ -34,7 +34,7 @@ macro_rules! areas {
     };
 }
 
-areas! { basics topics records groups offsets describing configs transactions }
+areas! { basics topics records groups consumer_groups offsets describing configs transactions }
 
 /// Each API, as users who may do one thing each.
 #[test]
@@ -50,7 +50,7 @@ fn access() {
 fn agree(area: &str, rows: fn(&mut Run)) {
     let kafka =
         env::var("KLAMM_CONFORMANCE_BOOTSTRAP").expect("KLAMM_CONFORMANCE_BOOTSTRAP names Apache Kafka");
-    let klamm = Server::start(&["-c", "group.initial.rebalance.delay.ms=0", "-c", "node.id=1"]);
+    let klamm = Server::start_like_oracle(&["-c", "node.id=1"]);
     compare_answers(area, [&kafka, klamm.addr()], |address, suffix, answers| {
         rows(&mut Run::new(address, suffix, answers));
     });

@@ -27,6 +27,10 @@ const UNORDERED: &[(&str, &str)] = &[
     ("Fetch", "partitions"),
     ("JoinGroup", "members"),
     ("DescribeGroups", "members"),
+    ("ConsumerGroupHeartbeat", "topicPartitions"),
+    ("ConsumerGroupDescribe", "members"),
+    ("ConsumerGroupDescribe", "subscribedTopicNames"),
+    ("ConsumerGroupDescribe", "topicPartitions"),
     ("ListGroups", "groups"),
     ("ListConfigResources", "configResources"),
     ("AlterClientQuotas", "entity"),
@@ -78,6 +82,10 @@ impl Known {
                 fields.into_iter().map(each).collect::<serde_json::Map<_, _>>().into()
             }
             Value::Array(items) if field == "apiKeys" => Self::by_key(&items),
+            // Which partitions a member gets is the assignor's choice.
+            Value::Array(items) if field == "partitions" && api.starts_with("ConsumerGroup") => {
+                json!(format!("{} of them", items.len()))
+            }
             Value::Array(items) => {
                 // Configurations that are Klamm's own.
                 let own = |item: &Value| item["name"].as_str().is_some_and(|name| name.starts_with("klamm."));
@@ -128,6 +136,7 @@ impl Known {
             "value" if text.starts_with('/') => "a folder".into(),
             "logDir" if text.starts_with('/') => "a folder".into(),
             "topicId" if text == "AAAAAAAAAAAAAAAAAAAAAA" => "none".into(),
+            "memberId" | "leader" if is_base64_uuid(text) => "a generated id".into(),
             // The bounds count from the broker's time.
             "batchIndexErrorMessage" if text.contains(" within [") => {
                 text.split('[').next().unwrap_or_default().into()
@@ -148,6 +157,11 @@ impl Known {
     fn unmarked(&self, text: &str) -> String {
         text.replace(&self.suffix, "~")
     }
+}
+
+/// A consumer group's coordinator makes member ids of 22 digits of base64url.
+fn is_base64_uuid(text: &str) -> bool {
+    text.len() == 22 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
 }
 
 /// `8-4-4-4-12` hex digits are what makes a member id unique.

@@ -3,6 +3,7 @@
 
 pub(crate) mod basics;
 pub(crate) mod configs;
+pub(crate) mod consumer_groups;
 pub(crate) mod describing;
 pub(crate) mod groups;
 pub(crate) mod offsets;

@@ -9,6 +9,7 @@ mod by_id;
 mod compaction;
 mod concurrent;
 mod configs;
+mod consumer_groups;
 mod delete_records;
 mod fetching;
 mod groups;

@@ -14,7 +14,7 @@ use klamm_protocol::{
     InitProducerIdRequest, ListOffsetsRequest, MetadataRequest, Uuid,
 };
 
-use crate::{access, admin, groups, pair, transactions};
+use crate::{access, admin, consumer_groups, groups, pair, transactions};
 
 /// The first versions of Produce and Fetch that name topics by id.
 const BY_ID: i16 = 13;
@@ -141,6 +141,7 @@ fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16) -> bool {
             assert_ne!(first.producer_id, second.producer_id, "{what}");
         }
         _ if groups::exercise(raw, topic, api, version, &what) => {}
+        _ if consumer_groups::exercise(raw, topic, api, version, &what) => {}
         _ if access::exercise(raw, api, version, &what) => {}
         _ if transactions::exercise(raw, topic, api, version, &what) => {}
         _ => return admin::exercise(raw, topic, api, version, &what),

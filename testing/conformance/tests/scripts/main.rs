@@ -10,7 +10,7 @@ use klamm_conformance::{Server, Tool};
 
 use crate::script::{Script, Told};
 
-/// One test for each client that takes commands.
+/// One test for each client that takes commands, or for each one that is listed.
 macro_rules! with_each_client {
     ($script:path, without: $without:expr) => {
         with_each_client! { $script, $without,
@@ -29,6 +29,7 @@ macro_rules! with_each_client {
 }
 
 mod auto_commit;
+mod consumer_protocol;
 mod cooperative;
 mod deaths;
 mod members;
@@ -41,7 +42,7 @@ mod transactions;
 
 /// Runs `script` with `tool` against both. The libraries in `without` must say that they can't; no other may.
 fn agree(tool: Tool, without: &[Tool], script: fn(&mut Script) -> Told) {
-    let klamm = Server::start(&["-c", "group.initial.rebalance.delay.ms=0"]);
+    let klamm = Server::start_like_oracle(&[]);
     let run = |address: &str| {
         let mut script_run = Script::new(tool, address);
         match script(&mut script_run) {

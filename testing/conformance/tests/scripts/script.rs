@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use klamm_conformance::{Client, Record, Tool, unique};
+use klamm_conformance::{Client, Raw, Record, Tool, unique};
+use klamm_records::{BatchBuilder, Codec, Compression};
 use serde_json::{Value, json};
 
 /// How an answer begins that says what a library does not have.
@@ -22,8 +23,8 @@ pub(crate) type Told<T = ()> = Result<T, String>;
 pub(crate) struct Script {
     /// What it tells, to be compared.
     pub(crate) told: Vec<String>,
-    tool: Tool,
-    address: String,
+    pub(crate) tool: Tool,
+    pub(crate) address: String,
     /// The process that has all members that need not die.
     pub(crate) client: Client,
     pub(crate) topic: String,
@@ -73,6 +74,21 @@ impl Script {
     pub(crate) fn write_to(&mut self, partition: i64, records: &[Record]) {
         self.client.produce(&self.topic, records, json!({"partition": partition}));
         *self.written.entry(partition).or_default() += records.len() as i64;
+    }
+
+    /// A new connection to the broker.
+    pub(crate) fn raw(&self) -> Raw {
+        Raw::connect(&self.address)
+    }
+
+    /// [`Script::write`] by our own codec, which costs far less than a producer for each partition. Gives the new end offset.
+    pub(crate) fn append(&mut self, count: i64) -> i64 {
+        let mut raw = self.raw();
+        for partition in 0..PARTITIONS {
+            append_to(&mut raw, &self.topic, partition, count);
+            *self.written.entry(partition).or_default() += count;
+        }
+        self.written[&0]
     }
 
     /// All that was written, from an offset on.
@@ -153,6 +169,19 @@ fn create(client: &mut Client, topic: &str) {
     }
 }
 
+/// Appends `count` records with the current time, so that retention keeps them.
+pub(crate) fn append_to(raw: &mut Raw, topic: &str, partition: i64, count: i64) {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
+    let mut batch = BatchBuilder::new(Compression::of(Codec::None));
+    for _ in 0..count {
+        batch.push(now_ms, None, Some(b"grouped"), &[]);
+    }
+    let (partition, batch) = (partition as i32, batch.build().expect("a batch"));
+    // Kafka's partitions get their leader a little after the metadata name it.
+    until("the partition has a leader", || raw.offset(topic, partition, -1, -1).error_code.is_ok());
+    raw.append(topic, partition, batch);
+}
+
 /// What `member` of `client` saw.
 ///
 /// # Panics
@@ -191,6 +220,18 @@ pub(crate) fn wait(
             return states;
         }
         assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}: {states:?}");
+        sleep(Duration::from_millis(100));
+    }
+}
+
+/// Asks again until it is so.
+///
+/// # Panics
+/// When it is not within 80 s.
+pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + LIMIT;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "not within {LIMIT:?}: {what}");
         sleep(Duration::from_millis(100));
     }
 }

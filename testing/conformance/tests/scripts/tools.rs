@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use std::{env, fs, thread};
 
 use klamm_conformance::{Client, Raw, Record, Server, TempDir, Tool, unique};
+use klamm_protocol::ConsumerGroupDescribeRequest;
 use serde_json::json;
 
 mod runs;
@@ -29,6 +30,12 @@ fn groups() {
 
 #[test]
 #[ignore = "needs Apache Kafka: testing/conformance/oracle/kafka with cargo test ... -- --include-ignored"]
+fn consumer_protocol() {
+    agree(runs::CONSUMER_PROTOCOL);
+}
+
+#[test]
+#[ignore = "needs Apache Kafka: testing/conformance/oracle/kafka with cargo test ... -- --include-ignored"]
 fn transactions() {
     agree(runs::TRANSACTIONS);
 }
@@ -43,7 +50,7 @@ struct Known {
 
 fn agree(runs: &[&str]) {
     let kafka = env::var("KLAMM_CONFORMANCE_BOOTSTRAP").expect("it names Apache Kafka");
-    let server = Server::start(&["-c", "group.initial.rebalance.delay.ms=0"]);
+    let server = Server::start_like_oracle(&[]);
     let name = unique("");
     let (ours, theirs) = thread::scope(|scope| {
         let theirs = scope.spawn(|| all(&kafka, &name, runs));
@@ -91,6 +98,8 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
     let in_names = |text: &str| {
         text.replace("{t}", &topic).replace("{g}", &group).replace("{d}", &dir.path().display().to_string())
     };
+    // A member of the consumer protocol makes its own id, which has no telling form.
+    let mut member_id: Option<String> = None;
     let carry_out = |run: &&str| -> Vec<String> {
         let (words, input) = run.split_once(" << ").unwrap_or((run, ""));
         let (own_only, words) = words.strip_prefix("own ").map_or((false, words), |rest| (true, rest));
@@ -101,13 +110,17 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
                 return vec![];
             }
             "member" => {
-                let how = json!({"do": words[1], "member": "m", "group": group, "topic": words[2]});
+                let protocol = words.get(3).map_or("classic", String::as_str);
+                let how = json!({"do": words[1], "member": "m", "group": group, "topic": words[2], "protocol": protocol});
                 let how = if words[1] == "leave" { json!({"do": "leave", "member": "m"}) } else { how };
                 member.tell(how);
                 while words[1] == "join"
                     && member.tell(json!({"do": "state", "member": "m"}))["assigned"] == json!([])
                 {
                     thread::sleep(std::time::Duration::from_millis(100));
+                }
+                if protocol == "consumer" {
+                    member_id = Some(only_member(address, &group));
                 }
                 return vec![];
             }
@@ -125,6 +138,7 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
             Raw::connect(address).create(&unique("barrier"), 1, &[]);
         }
         let printed = answer["out"].as_str().expect("text");
+        let printed = member_id.as_deref().map_or_else(|| printed.to_owned(), |id| printed.replace(id, "ID"));
         let lines = printed.lines().map(|line| normal(line, address, &topic, &group, dir.path().to_str()));
         let lines = lines.filter(|line| !line.starts_with("at "));
         without_columns(lines.collect())
@@ -134,6 +148,13 @@ fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
             .collect()
     };
     runs.iter().map(carry_out).collect()
+}
+
+/// The id of the one member of a consumer group.
+fn only_member(address: &str, group: &str) -> String {
+    let request = ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
+    let described = Raw::connect(address).ask(1, &request);
+    described.groups[0].members[0].member_id.to_string()
 }
 
 /// `line` without what differs by nature: addresses, names, ids, times, folders, the width of columns.

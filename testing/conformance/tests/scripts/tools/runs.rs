@@ -139,6 +139,29 @@ pub(super) const GROUPS: &[&str] = &[
     "groups --describe --group {g}",
 ];
 
+/// `member join TOPIC consumer` joins by the consumer protocol (KIP-848).
+pub(super) const CONSUMER_PROTOCOL: &[&str] = &[
+    "topics --create --topic {t} --partitions 2",
+    "groups --group {g} --reset-offsets --topic {t} --to-earliest --execute",
+    "member join {t} consumer",
+    "own groups --list --type",
+    "own groups --list --type consumer --state stable",
+    "own groups --list --type classic",
+    "groups --describe --group {g}",
+    "groups --describe --group {g} --members",
+    "groups --describe --group {g} --members --verbose",
+    "groups --describe --group {g} --state",
+    "groups --describe --group {g} --state --verbose",
+    "groups --group {g} --reset-offsets --topic {t} --to-latest --execute",
+    "groups --group {g} --delete-offsets --topic {t}",
+    "groups --group {g} --delete",
+    "member leave -",
+    "own groups --list --type --state",
+    "groups --describe --group {g} --state --verbose",
+    "groups --group {g} --reset-offsets --topic {t} --to-latest --execute",
+    "groups --group {g} --delete",
+];
+
 /// `transact TOPIC ID END` writes one record in a transaction, and ends it so. The copier leaves a producer open that the runs after it wait
 /// for: it is one of the last.
 pub(super) const TRANSACTIONS: &[&str] = &[

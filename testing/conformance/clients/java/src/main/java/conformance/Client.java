@@ -99,7 +99,7 @@ public final class Client {
             case "metadata" -> metadata(answer);
             case "wake" -> wake(command, answer);
             case "join" -> {
-                Member member = Member.join(topic(command), consumer(Member.config(command)));
+                Member member = Member.join(command, consumer(Member.config(command)));
                 members.put(command.get("member").asText(), member);
             }
             case "leave" -> members.remove(command.get("member").asText()).leave();
@@ -173,7 +173,10 @@ public final class Client {
             command.get("offsets").forEach(each -> offsets.put(
                 new TopicPartition(topic(command), each.get(0).asInt()),
                 new OffsetAndMetadata(each.get(1).asLong(), each.get(2).asText())));
-            producer.sendOffsetsToTransaction(offsets, new ConsumerGroupMetadata(command.get("group").asText()));
+            ConsumerGroupMetadata metadata = command.hasNonNull("consumer")
+                ? members.get(command.get("consumer").asText()).groupMetadata()
+                : new ConsumerGroupMetadata(command.get("group").asText());
+            producer.sendOffsetsToTransaction(offsets, metadata);
         }
         String end = command.get("end").asText();
         if (end.equals("leave")) {

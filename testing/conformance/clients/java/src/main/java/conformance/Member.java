@@ -10,9 +10,11 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
+import org.apache.kafka.clients.consumer.ConsumerGroupMetadata;
 import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.common.TopicPartition;
 
 /** A member of a group that polls in a thread of its own, and what it saw. All is done under its lock. */
@@ -39,23 +41,33 @@ final class Member implements ConsumerRebalanceListener {
 
     /** What the consumer of a `join` is made with. */
     static Map<String, Object> config(JsonNode command) {
+        String protocol = command.path("protocol").asText("classic");
         Map<String, Object> config = new HashMap<>(Map.of(
             "group.id", command.get("group").asText(),
-            "partition.assignment.strategy", STRATEGIES.get(command.path("strategy").asText("range")),
+            "group.protocol", protocol,
             "auto.offset.reset", command.path("reset").asText("earliest"),
             "enable.auto.commit", command.path("auto_commit").asBoolean(false),
-            "auto.commit.interval.ms", 500,
-            "session.timeout.ms", command.path("session_ms").asInt(6000),
-            "heartbeat.interval.ms", 300));
+            "auto.commit.interval.ms", 500));
+        if (protocol.equals("classic")) {
+            config.put("partition.assignment.strategy", STRATEGIES.get(command.path("strategy").asText("range")));
+            config.put("session.timeout.ms", command.path("session_ms").asInt(6000));
+            config.put("heartbeat.interval.ms", 300);
+        } else if (command.hasNonNull("assignor")) {
+            config.put("group.remote.assignor", command.get("assignor").asText());
+        }
         if (command.hasNonNull("instance")) {
             config.put("group.instance.id", command.get("instance").asText());
         }
         return config;
     }
 
-    static Member join(String topic, KafkaConsumer<byte[], byte[]> consumer) {
-        Member member = new Member(topic, consumer);
-        consumer.subscribe(List.of(topic), member);
+    static Member join(JsonNode command, KafkaConsumer<byte[], byte[]> consumer) {
+        Member member = new Member(command.path("topic").asText(), consumer);
+        if (command.hasNonNull("pattern")) {
+            consumer.subscribe(new SubscriptionPattern(command.get("pattern").asText()), member);
+        } else {
+            consumer.subscribe(List.of(member.topic), member);
+        }
         member.thread.setDaemon(true);
         member.thread.start();
         return member;
@@ -116,6 +128,10 @@ final class Member implements ConsumerRebalanceListener {
         ArrayNode read = answer.putArray("records");
         records.forEach(each -> read.addArray().add(each[0]).add(each[1]));
         answer.put("error", failed == null ? null : failed.toString());
+    }
+
+    synchronized ConsumerGroupMetadata groupMetadata() {
+        return consumer.groupMetadata();
     }
 
     synchronized void pause(JsonNode partitions) {

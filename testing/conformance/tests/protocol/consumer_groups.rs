@@ -1,0 +1,129 @@
+//! Groups of the consumer protocol (KIP-848): every version of both APIs, and what a pattern may match.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use klamm_conformance::{Raw, Server, unique};
+use klamm_protocol::create_acls::AclCreation;
+use klamm_protocol::{
+    ApiKey, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+    CreateAclsRequest, ErrorCode, Uuid,
+};
+
+const LEAVE_EPOCH: i32 = -1;
+
+/// The first heartbeat of the member `m`.
+fn join(group: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequest<'static> {
+    ConsumerGroupHeartbeatRequest {
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(topics.iter().map(|&topic| topic.to_owned().into()).collect()),
+        topic_partitions: Some(vec![]),
+        ..heartbeat(group, 0)
+    }
+}
+
+fn heartbeat(group: &str, member_epoch: i32) -> ConsumerGroupHeartbeatRequest<'static> {
+    ConsumerGroupHeartbeatRequest {
+        group_id: group.to_owned().into(),
+        member_id: "m".into(),
+        member_epoch,
+        ..Default::default()
+    }
+}
+
+fn assigned(response: &ConsumerGroupHeartbeatResponse<'_>) -> Vec<(Uuid, Vec<i32>)> {
+    let topics = response.assignment.iter().flat_map(|assignment| &assignment.topic_partitions);
+    topics.map(|topic| (topic.topic_id, topic.partitions.clone())).collect()
+}
+
+/// The row of an API for [`crate::versions`]; false if it is not one of the consumer protocol.
+pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, what: &str) -> bool {
+    let group = unique("group");
+    match api {
+        ApiKey::ConsumerGroupHeartbeat => heartbeats(raw, &group, topic, version, what),
+        ApiKey::ConsumerGroupDescribe => describes(raw, &group, topic, version, what),
+        _ => return false,
+    }
+    true
+}
+
+fn heartbeats(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str) {
+    let joined = raw.ask(version, &join(group, &[topic]));
+    assert_eq!((joined.error_code, joined.member_id.as_deref()), (ErrorCode::NONE, Some("m")), "{what}");
+    assert!(joined.member_epoch > 0 && joined.heartbeat_interval_ms > 0, "{what}: {joined:?}");
+    assert_eq!(assigned(&joined), [(raw.topic_id(topic), vec![0])], "{what}");
+    let epoch = joined.member_epoch;
+    let again = raw.ask(version, &heartbeat(group, epoch));
+    assert_eq!((again.error_code, again.member_epoch), (ErrorCode::NONE, epoch), "{what}");
+    assert!(again.assignment.is_none(), "{what}: an unchanged assignment is not repeated");
+    for (epoch, code) in [
+        (epoch + 1, ErrorCode::FENCED_MEMBER_EPOCH),
+        (LEAVE_EPOCH, ErrorCode::NONE),
+        (epoch, ErrorCode::UNKNOWN_MEMBER_ID),
+    ] {
+        assert_eq!(raw.ask(version, &heartbeat(group, epoch)).error_code, code, "{what}, epoch {epoch}");
+    }
+
+    // From version 1 on, the client makes its member id.
+    let nameless = ConsumerGroupHeartbeatRequest { member_id: "".into(), ..join(group, &[topic]) };
+    let response = raw.ask(version, &nameless);
+    match version {
+        0 => assert!(response.member_id.is_some_and(|id| !id.is_empty()), "{what}"),
+        _ => assert_eq!(response.error_code, ErrorCode::INVALID_REQUEST, "{what}"),
+    }
+}
+
+fn describes(raw: &mut Raw, group: &str, topic: &str, version: i16, what: &str) {
+    let request = ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
+    assert_eq!(raw.ask(version, &request).groups[0].error_code, ErrorCode::GROUP_ID_NOT_FOUND, "{what}");
+    let epoch = raw.ask(1, &join(group, &[topic])).member_epoch;
+    let found = &raw.ask(version, &request).groups[0];
+    assert_eq!((found.error_code, &*found.group_state), (ErrorCode::NONE, "Stable"), "{what}");
+    assert_eq!((found.group_epoch, found.assignment_epoch), (epoch, epoch), "{what}");
+    assert_eq!(&*found.assignor_name, "uniform", "{what}");
+    let member = &found.members[0];
+    assert_eq!((&*member.member_id, member.member_epoch), ("m", epoch), "{what}");
+    assert_eq!((&*member.client_id, &*member.client_host), ("conformance", "/127.0.0.1"), "{what}");
+    assert_eq!(member.member_type, if version >= 1 { 1 } else { -1 }, "{what}");
+    let owned = &member.assignment.topic_partitions[0];
+    assert_eq!((&*owned.topic_name, &owned.partitions), (topic, &vec![0]), "{what}");
+    assert_eq!(member.assignment, member.target_assignment, "{what}");
+}
+
+#[test]
+fn a_pattern_matches_only_topics_that_may_be_described() {
+    const TOPIC: i8 = 2;
+    const LITERAL: i8 = 3;
+    const DESCRIBE: i8 = 8;
+    const ALLOW: i8 = 3;
+    let server = Server::start(&["-c", "authorization=acls", "-c", "allow.everyone.if.no.acl.found=true"]);
+    let mut raw = Raw::connect(server.addr());
+    let open = raw.create("logs-open", 1, &[]).topic_id;
+    raw.create("logs-secret", 1, &[]);
+    // With a rule for another user, the topic is no longer open to everyone.
+    let rule = AclCreation {
+        resource_type: TOPIC,
+        resource_name: "logs-secret".into(),
+        resource_pattern_type: LITERAL,
+        principal: "User:other".into(),
+        host: "*".into(),
+        operation: DESCRIBE,
+        permission_type: ALLOW,
+    };
+    assert!(raw.ask(3, &CreateAclsRequest { creations: vec![rule] }).results[0].error_code.is_ok());
+    let by_name = raw.ask(1, &join("by-name", &["logs-open", "logs-secret"]));
+    assert_eq!(by_name.error_code, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+
+    let pattern = Some("logs-.*".into());
+    let request =
+        ConsumerGroupHeartbeatRequest { subscribed_topic_regex: pattern, ..join("by-pattern", &[]) };
+    let mut response = raw.ask(1, &request);
+    // A coordinator may resolve the pattern after it has responded.
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while assigned(&response).is_empty() {
+        assert!(response.error_code.is_ok() && Instant::now() < deadline, "{response:?}");
+        thread::sleep(Duration::from_millis(20));
+        response = raw.ask(1, &heartbeat("by-pattern", response.member_epoch));
+    }
+    assert_eq!(assigned(&response), [(open, vec![0])]);
+}
