@@ -23,6 +23,7 @@ use crate::{
         departed::Departed, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::Freshness,
     },
     fetch::{read_replicas::ReadReplicas, replica_selector::ReplicaSelector, sessions::FetchSessions},
+    groups::patterns::Patterns,
     observability::{metrics::Requests, request_log::RequestLog, telemetry::Telemetry, traffic::Traffic},
     produce::producer_ids::ProducerIds,
     request::quotas::Accounts,
@@ -87,6 +88,7 @@ pub struct Broker {
     pub(crate) traffic: Traffic,
     pub(crate) accounts: Accounts,
     pub(crate) telemetry: Telemetry,
+    pub(crate) patterns: Patterns,
     pub(crate) commit_gate: CommitGate,
     /// Where SQL keeps its tables, if it does; not set while the broker starts.
     pub(crate) table_store: OnceLock<Option<Arc<dyn TableStore>>>,
@@ -126,6 +128,7 @@ impl Broker {
             traffic: Traffic::default(),
             accounts: Accounts::default(),
             telemetry: Telemetry::default(),
+            patterns: Patterns::default(),
             commit_gate: CommitGate::default(),
             table_store: OnceLock::new(),
             shard_dirs: OnceLock::new(),

@@ -5,12 +5,15 @@
 pub(crate) mod coordinators;
 mod errors;
 mod notices;
+pub(crate) mod patterns;
 mod task;
 
 use std::sync::Arc;
 
 use klamm_env::Env;
-use klamm_group::{Answer, Described, Event, GroupConfig, GroupState, GroupType, Listed, Token};
+use klamm_group::{
+    Answer, ConsumerConfig, Described, Event, GroupConfig, GroupState, GroupType, Listed, Token,
+};
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Image, Shard};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -37,6 +40,8 @@ pub struct GroupShard {
     image: Arc<Image<Coordinators>>,
     /// Tells that a transaction has come to its end.
     pub(crate) ended: Arc<Notify>,
+    /// The settings of its consumer groups.
+    pub(crate) consumer_config: Arc<ConsumerConfig>,
     asked: mpsc::Sender<Asked>,
 }
 
@@ -52,10 +57,11 @@ impl GroupShard {
     ) -> Self {
         let (asked, requests) = mpsc::channel(QUEUE_MAX);
         let ended = Arc::<Notify>::default();
+        let (cluster, consumer_config) = (Arc::clone(&parts.image), Arc::new(config.consumer.clone()));
         let (parts, told) = (parts.clone(), Arc::clone(&ended));
         tokio::spawn(transactions::run(env.clone(), shard.clone(), Arc::clone(&image), parts, told));
-        tokio::spawn(task::run(env, shard.clone(), Arc::clone(&image), config, requests));
-        Self { shard, image, ended, asked }
+        tokio::spawn(task::run(env, shard.clone(), Arc::clone(&image), cluster, config, requests));
+        Self { shard, image, ended, consumer_config, asked }
     }
 
     /// The durable state: offsets are read here.

@@ -14,6 +14,10 @@ pub(crate) mod alter_partition_reassignments;
 pub(crate) mod alter_user_scram_credentials;
 #[path = "handlers/18_api_versions.rs"]
 pub(crate) mod api_versions;
+#[path = "handlers/69_consumer_group_describe.rs"]
+pub(crate) mod consumer_group_describe;
+#[path = "handlers/68_consumer_group_heartbeat.rs"]
+pub(crate) mod consumer_group_heartbeat;
 #[path = "handlers/30_create_acls.rs"]
 pub(crate) mod create_acls;
 #[path = "handlers/38_create_delegation_token.rs"]

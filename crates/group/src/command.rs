@@ -4,10 +4,12 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use klamm_model::{Epoch, Offset, TopicId, TopicName};
 
-use crate::{Generation, GroupError, GroupId, Transaction};
+use crate::{
+    ConsumerCommitter, ConsumerReply, ConsumerRequest, Generation, GroupError, GroupId, Transaction,
+};
 
 /// In whose name offsets are committed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Committer {
     /// A member, in this generation.
     Member(i32),
@@ -15,6 +17,8 @@ pub enum Committer {
     Simple,
     /// A producer that does not say for which member (before KIP-447).
     Producer,
+    /// Anyone, for a consumer group. Only the machine knows its members.
+    Consumer(ConsumerCommitter),
 }
 
 /// An offset to be committed.
@@ -62,6 +66,8 @@ pub enum Request {
         /// The generation.
         generation: Generation,
     },
+    /// A request of a consumer group's member, or the end of its session.
+    Consumer(Box<ConsumerRequest>),
     /// Commit offsets.
     Commit {
         /// The group.
@@ -136,6 +142,8 @@ pub enum Reply {
     Refused(GroupError),
     /// To [`Request::Expire`]: the groups, of those that are empty, that are not there (any more).
     Gone(Vec<GroupId>),
+    /// To [`Request::Consumer`].
+    Consumer(Box<ConsumerReply>),
     /// The asking coordinator's epoch is over.
     Fenced,
     /// The disk is full, and the command needs space.

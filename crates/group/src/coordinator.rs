@@ -1,11 +1,14 @@
 //! The group coordinator: the state in memory of a shard's owner. It is a pure engine: it takes events and
 //! returns outputs, and the time is an argument. Its rules are those of Kafka's classic group coordinator
-//! (KIP-134, 211, 345, 389, 394, 496, 559, 814).
+//! (KIP-134, 211, 345, 389, 394, 496, 559, 814). The machine decides about consumer groups (`consumers`).
+//!
+//! Replies of the machine must come in the order of their commands.
 //!
 //! When a client gives up a request and sends it again, the new request replaces the old one. The old one is
 //! answered with REBALANCE_IN_PROGRESS.
 
 mod config;
+mod consumers;
 mod context;
 mod describe;
 mod event;
@@ -17,7 +20,6 @@ mod offsets;
 mod output;
 mod rebalance;
 mod statics;
-mod subscription;
 mod sync;
 mod timers;
 mod voting;
@@ -27,7 +29,8 @@ use std::collections::BTreeMap;
 
 use klamm_model::Epoch;
 
-use crate::{GroupError, GroupId, Groups, MemberId};
+use crate::{GroupError, GroupId, Groups, MemberId, Topics, consumer::Operation};
+use consumers::Consumers;
 use context::{Context, Turn};
 use group::Group;
 use timers::Timer;
@@ -44,7 +47,10 @@ pub use output::{Answer, JoinRefused, Joined, JoinedMember, Left, Output, Synced
 /// The coordinator of a shard's groups, in one epoch.
 #[derive(Debug)]
 pub struct Coordinator {
+    /// The classic groups.
     groups: BTreeMap<GroupId, Group>,
+    consumers: BTreeMap<GroupId, Consumers>,
+    topics: Topics,
     context: Context,
     /// Where looking for offsets to expire goes on; None between the rounds.
     expiring: Option<GroupId>,
@@ -53,25 +59,33 @@ pub struct Coordinator {
 impl Coordinator {
     /// The coordinator of an epoch, from the groups as of the epoch's beginning. Members get new session timers.
     pub fn load(epoch: Epoch, config: GroupConfig, groups: &Groups, now_ms: u64) -> (Self, Vec<Output>) {
-        let soft = groups.iter().map(|(id, group)| (id.clone(), Group::of(group))).collect();
-        let mut coordinator =
-            Self { groups: soft, context: Context::new(epoch, config, now_ms), expiring: None };
+        let (classic, consumers, topics) = <_>::default();
+        let context = Context::new(epoch, config, now_ms);
+        let mut coordinator = Self { groups: classic, consumers, topics, context, expiring: None };
+        groups.iter().for_each(|(id, group)| coordinator.follow(id, Some(group)));
         // A group whose only offsets are pending must be listed, deleted and expired like any other.
-        for id in groups.transactional.open_groups() {
+        for id in groups.transactional.open_groups().filter(|id| groups.get(id.as_str()).is_none()) {
             coordinator.groups.entry(id.clone()).or_default();
-        }
-        let Self { groups, context, .. } = &mut coordinator;
-        for (id, group) in groups {
-            let mut turn = Turn { id, group, context };
-            let members: Vec<MemberId> = turn.group.members.keys().cloned().collect();
-            members.iter().for_each(|member| turn.expect_heartbeat(member));
-            if members.len() > turn.context.config.members_max {
-                turn.prepare_rebalance(); // some must go; give all the chance to commit first
-            }
         }
         coordinator.schedule_expiry();
         let outputs = coordinator.context.take();
         (coordinator, outputs)
+    }
+
+    fn load_classic(&mut self, id: &GroupId, group: Group, must_rebalance: bool) {
+        let group = self.groups.entry(id.clone()).or_insert(group);
+        let mut turn = Turn { id, group, context: &mut self.context };
+        let members: Vec<MemberId> = turn.group.members.keys().cloned().collect();
+        members.iter().for_each(|member| turn.expect_heartbeat(member));
+        // If some must go, all get the chance to commit first.
+        if must_rebalance || members.len() > turn.context.config.members_max {
+            turn.prepare_rebalance();
+        }
+    }
+
+    /// The cluster's topics, for the steps that follow.
+    pub fn set_topics(&mut self, topics: Topics) {
+        self.topics = topics;
     }
 
     /// Takes an event in; `now_ms` is monotonic.
@@ -79,6 +93,16 @@ impl Coordinator {
         self.context.now_ms = self.context.now_ms.max(now_ms);
         match event {
             Event::Join(token, join) => self.join(token, join),
+            Event::ConsumerHeartbeat(token, heartbeat) => self.consumer_heartbeat(token, heartbeat),
+            Event::Sync(token, sync) if self.consumers.contains_key(&sync.group) => {
+                self.forward(&sync.group.clone(), token, Operation::ClassicSync(sync));
+            }
+            Event::Heartbeat(token, heartbeat) if self.consumers.contains_key(&heartbeat.group) => {
+                self.forward(&heartbeat.group.clone(), token, Operation::ClassicHeartbeat(heartbeat));
+            }
+            Event::Leave(token, leave) if self.consumers.contains_key(&leave.group) => {
+                self.forward(&leave.group, token, Operation::Leave(leave.members));
+            }
             Event::Sync(token, sync) => match self.turn_of(&sync.group) {
                 Err(error) => self.context.answer(token, Answer::Sync(Err(error))),
                 Ok(mut turn) => turn.sync(token, sync),
@@ -162,6 +186,7 @@ impl Coordinator {
                         turn.record_empty();
                     }
                 }
+                Timer::Evict(group, member, deadline) => self.deadline_passed(group, member, *deadline),
                 Timer::Expire => {
                     self.schedule_expiry();
                     if self.expiring.is_none() {
@@ -189,6 +214,7 @@ impl Coordinator {
     #[cfg(test)]
     pub(crate) fn check(&self) {
         self.groups.values().for_each(Group::check);
+        assert!(self.consumers.keys().all(|id| !self.groups.contains_key(id)), "a group has one type");
     }
 
     /// A group's state, generation and leader.

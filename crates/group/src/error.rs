@@ -37,4 +37,12 @@ pub enum GroupError {
     GroupSubscribedToTopic,
     /// The transaction in which offsets were to be committed has ended.
     InvalidTxnState,
+    /// The epoch in a heartbeat is not the member's: give up all partitions, and join again.
+    FencedMemberEpoch,
+    /// The epoch in a request about offsets is not the member's: try again after the next heartbeat.
+    StaleMemberEpoch,
+    /// The member that has this instance id has not left.
+    UnreleasedInstanceId,
+    /// The request's version has no member epochs.
+    UnsupportedVersion,
 }

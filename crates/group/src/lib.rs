@@ -1,7 +1,7 @@
-//! Consumer groups of the classic protocol, and committed offsets. This crate has no I/O. It has two halves:
+//! Groups of the classic and of the consumer protocol (KIP-848), and committed offsets. This crate has no I/O. It has two halves:
 //!
-//! - [`Groups`] is the machine. Its state comes from records: the last completed generation of each group,
-//!   and the group's offsets.
+//! - [`Groups`] is the machine. Its state comes from records: the last completed generation of each classic group, all
+//!   of a consumer group, and each group's offsets.
 //! - [`Coordinator`] is the state in memory of the shard's owner, such as the members that wait for a
 //!   rebalance. It takes an [`Event`] and returns [`Output`]s. These are answers to clients, and commands for
 //!   the machine. The machine's replies come back as events.
@@ -18,12 +18,10 @@
 //!
 //! Invariants: the generation of a group only rises. The leader of a group is a member. Each request gets one
 //! answer. The machine refuses the commands of an ended epoch.
-//!
-//! Not supported: KIP-848 groups. `UNRELEASED_INSTANCE_ID` is missing
-//! here, because the classic protocol never returns it.
 
 mod codec;
 mod command;
+mod consumer;
 mod coordinator;
 mod error;
 mod ids;
@@ -36,6 +34,12 @@ mod tests;
 mod transactional;
 
 pub use command::{Command, Committer, Expiry, NewOffset, Reply, Request};
+pub use consumer::{
+    Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,
+    ConsumerMember, ConsumerProgress, ConsumerReply, ConsumerRequest, Held, LEAVE_EPOCH, MemberState,
+    MigrationPolicy, Partitions, Pattern, Profile, Progress, Refusal, STATIC_LEAVE_EPOCH, TopicLookup,
+    TopicNames, Topics,
+};
 pub use coordinator::{
     Answer, Commit, Coordinator, DeleteOffsets, Described, DescribedMember, Event, GroupConfig, GroupState,
     GroupType, Heartbeat, Join, JoinRefused, Joined, JoinedMember, Leave, Leaving, Left, Listed, Notice,
@@ -46,3 +50,6 @@ pub use ids::{GroupId, InstanceId, MemberId};
 pub use record::GroupRecord;
 pub use state::{CommittedOffset, Generation, GenerationMember, Group, Groups};
 pub use transactional::Transaction;
+
+/// The protocol type of groups whose subscriptions the broker can read.
+const CONSUMER: &str = "consumer";

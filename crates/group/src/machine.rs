@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::{At, Corrupt, Decision, Machine, NoRoom, Now, Pair};
+use klamm_machine::{AS_ENCODED, At, Corrupt, Decision, Machine, NoRoom, Now, Pair};
 use klamm_model::{Bug, TopicId, TopicName, planted};
 
 use crate::{
@@ -34,14 +34,14 @@ type GroupOffsets = Vec<(TopicName, i32, CommittedOffset)>;
 
 impl Group {
     /// Why a commit is refused, as far as records can tell.
-    fn refuses(&self, committer: Committer) -> Option<GroupError> {
-        match committer {
+    fn refuses(&self, committer: &Committer) -> Option<GroupError> {
+        match *committer {
             Committer::Member(generation) => {
                 let newer = self.generation.as_ref().is_some_and(|known| known.id > generation);
                 newer.then_some(GroupError::IllegalGeneration)
             }
             Committer::Simple => self.has_members().then_some(GroupError::UnknownMemberId),
-            Committer::Producer => None,
+            Committer::Producer | Committer::Consumer(_) => None,
         }
     }
 
@@ -49,7 +49,7 @@ impl Group {
     fn due(&self, expiry: &Expiry, wall_ms: i64, retention_ms: i64) -> Vec<(TopicName, i32)> {
         let since_ms = match expiry {
             Expiry::Empty if self.has_members() => return Vec::new(),
-            Expiry::Empty => self.generation.as_ref().map(|_| self.since_ms),
+            Expiry::Empty => (self.generation.is_some() || self.consumer.is_some()).then_some(self.since_ms),
             Expiry::Subscribed(_) => None,
         };
         let kept = |topic: &TopicName| matches!(expiry, Expiry::Subscribed(topics) if topics.contains(topic.as_str()));
@@ -73,7 +73,7 @@ impl Groups {
         transaction: Option<Transaction>,
         offsets: impl FnOnce() -> GroupOffsets,
     ) -> Decided {
-        let refused = self.get(group.as_str()).and_then(|known| known.refuses(committer));
+        let refused = self.get(group.as_str()).and_then(|known| known.refuses(&committer));
         if let Some(error) = refused.filter(|_| !planted(Bug::SkipGenerationCheck)) {
             return Decision::reply(Reply::Refused(error));
         }
@@ -175,7 +175,21 @@ impl Machine for Groups {
                 }
                 Decision::record(GroupRecord::Completed { group, generation }, Reply::Done)
             }
+            Request::Consumer(request) => self.decide_consumer(*request, now.wall_ms),
             Request::Commit { group, committer, retention_ms, transaction, offsets } => {
+                if let Committer::Consumer(committer) = &committer {
+                    // A group that has just become classic is asked again.
+                    let known = self.get(group.as_str()).and_then(|known| known.consumer());
+                    let known = known.ok_or(GroupError::CoordinatorNotAvailable);
+                    let checked = known
+                        .and_then(|known| known.check_commit(committer, transaction.is_some(), &offsets));
+                    if let Err(error) = checked {
+                        return Decision::reply(Reply::Refused(error));
+                    }
+                    if offsets.is_empty() {
+                        return Decision::reply(Reply::Done);
+                    }
+                }
                 self.commit(group, committer, transaction, || committed(offsets, now.wall_ms, retention_ms))
             }
             Request::EndTransaction { group, transaction, commit } => {
@@ -235,6 +249,7 @@ impl Machine for Groups {
                 let offset = |offset: &NewOffset| 80 + offset.topic.as_str().len() + offset.metadata.len();
                 Some(512 + (group.as_str().len() + offsets.iter().map(offset).sum::<usize>()) as u64)
             }
+            Request::Consumer(request) => (!request.operation.only_removes()).then_some(AS_ENCODED),
             // What was begun must come to an end.
             Request::EndTransaction { .. }
             | Request::DeleteOffsets { .. }
@@ -245,10 +260,14 @@ impl Machine for Groups {
         }
     }
 
-    fn refuse(_: Reply, why: NoRoom) -> Reply {
-        match why {
-            NoRoom::Full => Reply::Full,
-            NoRoom::TooLarge => Reply::TooLarge,
+    fn refuse(reply: Reply, why: NoRoom) -> Reply {
+        let (refusal, error) = match why {
+            NoRoom::Full => (Reply::Full, GroupError::CoordinatorNotAvailable),
+            NoRoom::TooLarge => (Reply::TooLarge, GroupError::TooLarge),
+        };
+        match reply {
+            Reply::Consumer(reply) => Reply::Consumer(Box::new(reply.failed(error))),
+            _ => refusal,
         }
     }
 
@@ -264,8 +283,17 @@ impl Machine for Groups {
                 assert!(generation.leader.as_ref().is_none_or(leader), "the leader is a member");
                 let group = self.group_mut(group);
                 let before = group.generation.replace(Arc::new(generation.clone()));
-                group.since_ms = at.time_ms;
+                (group.since_ms, group.must_rebalance, group.consumer) = (at.time_ms, false, None);
                 assert!(before.is_none_or(|before| before.id <= generation.id), "generations rise");
+            }
+            GroupRecord::ConsumerChanged { group, change } => {
+                let group = self.group_mut(group);
+                let mut consumer = group.consumer.take().map(Arc::unwrap_or_clone).unwrap_or_default();
+                consumer.apply(change);
+                group.set_consumer(consumer, at.time_ms);
+            }
+            GroupRecord::Downgraded { group, generation } => {
+                self.group_mut(group).downgrade(generation, at.time_ms)
             }
             GroupRecord::Committed { group: id, offsets } => {
                 for (topic, partition, _) in offsets {

@@ -3,7 +3,7 @@
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
 use klamm_model::{FormatLevel, ProducerId, TopicId, TopicName, use_format_level};
 
-use crate::{CommittedOffset, Generation, GroupId, Transaction, codec};
+use crate::{CommittedOffset, ConsumerChange, Generation, GroupId, Transaction, codec, consumer};
 
 const COMPLETED: u8 = 1;
 const COMMITTED: u8 = 2;
@@ -15,6 +15,8 @@ const COMMITTED_IN_TRANSACTION: u8 = 7;
 const TRANSACTION_ENDED: u8 = 8;
 /// Since format level 2.
 const PENDING_OFFSETS_FORGOTTEN: u8 = 9;
+const CONSUMER_CHANGED: u8 = 10;
+const DOWNGRADED: u8 = 11;
 
 /// A change of the groups' state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +26,20 @@ pub enum GroupRecord {
         /// The group.
         group: GroupId,
         /// The generation.
+        generation: Generation,
+    },
+    /// A consumer group changed, or began. It replaces a classic group of its name, whose offsets stay.
+    ConsumerChanged {
+        /// The group.
+        group: GroupId,
+        /// What changed.
+        change: ConsumerChange,
+    },
+    /// A consumer group became a classic one.
+    Downgraded {
+        /// The group.
+        group: GroupId,
+        /// Its first generation.
         generation: Generation,
     },
     /// Offsets were committed.
@@ -108,6 +124,17 @@ impl Record for GroupRecord {
                 codec::put_text(out, group.as_str());
                 codec::put_generation(out, generation);
             }
+            Self::ConsumerChanged { group, change } => {
+                out.u8(CONSUMER_CHANGED);
+                codec::put_text(out, group.as_str());
+                consumer::codec::put_change(out, change);
+            }
+            Self::Downgraded { group, generation } => {
+                use_format_level(FormatLevel::CONSUMER_GROUPS);
+                out.u8(DOWNGRADED);
+                codec::put_text(out, group.as_str());
+                codec::put_generation(out, generation);
+            }
             Self::Committed { group, offsets } => {
                 out.u8(COMMITTED);
                 codec::put_text(out, group.as_str());
@@ -163,6 +190,12 @@ impl Record for GroupRecord {
         Ok(match input.u8()? {
             COMPLETED => {
                 Self::Completed { group: codec::text(input)?, generation: codec::generation(input)? }
+            }
+            CONSUMER_CHANGED => {
+                Self::ConsumerChanged { group: codec::text(input)?, change: consumer::codec::change(input)? }
+            }
+            DOWNGRADED => {
+                Self::Downgraded { group: codec::text(input)?, generation: codec::generation(input)? }
             }
             COMMITTED => Self::Committed { group: codec::text(input)?, offsets: offsets(input)? },
             COMMITTED_IN_TRANSACTION => Self::CommittedInTransaction {

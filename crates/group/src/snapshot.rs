@@ -1,18 +1,27 @@
 //! The persisted form of the groups in snapshots, version 1: one pair a group, one a group's topic, and one for each
-//! producer that commits a group's offsets in transactions. One codec, one file.
-//! Keys are a kind, the group with its length, the topic or the producer.
+//! producer that commits a group's offsets in transactions. A consumer group has one more, and one for each member and pattern.
+//! Keys are a kind, the group with its length, and the topic, producer, member or pattern.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Pair, PayloadReader, PayloadWriter};
 
-use crate::{Group, GroupId, Groups, codec, state::TopicOffsets};
+use crate::{
+    ConsumerGroup, Group, GroupId, Groups, MemberId, codec,
+    consumer::{self, MemberChange},
+    state::TopicOffsets,
+};
 
 const VERSION: u8 = 1;
 const GROUP: u8 = 0;
 const OFFSETS: u8 = 1;
 const TRANSACTIONAL: u8 = 2;
+/// These four since format level 2.
+const CONSUMER: u8 = 3;
+const MEMBER: u8 = 4;
+const MATCHES: u8 = 5;
+const MUST_REBALANCE: u8 = 6;
 
 fn pair(
     kind: u8,
@@ -42,6 +51,10 @@ pub(crate) fn encode(groups: &Groups) -> Vec<Pair> {
                 group.generation.iter().for_each(|generation| codec::put_generation(out, generation));
             },
         ));
+        if group.must_rebalance {
+            pairs.push(pair(MUST_REBALANCE, id, |_| (), |_| ()));
+        }
+        group.consumer.iter().for_each(|group| encode_consumer(id, group, &mut pairs));
         for (topic, offsets) in &group.offsets {
             pairs.push(pair(
                 OFFSETS,
@@ -62,6 +75,23 @@ pub(crate) fn encode(groups: &Groups) -> Vec<Pair> {
     });
     pairs.sort();
     pairs
+}
+
+fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<Pair>) {
+    use consumer::codec::{put_header, put_member, put_names, put_pattern};
+    pairs.push(pair(CONSUMER, id, |_| (), |out| put_header(out, &group.header)));
+    for (name, member) in group.members() {
+        let whole = MemberChange::between(None, member).expect("a member differs from none");
+        pairs.push(pair(
+            MEMBER,
+            id,
+            |key| codec::put_text(key, name.as_str()),
+            |out| put_member(out, &whole),
+        ));
+    }
+    for (pattern, names) in &group.matches {
+        pairs.push(pair(MATCHES, id, |key| put_pattern(key, pattern), |out| put_names(out, names)));
+    }
 }
 
 pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
@@ -90,6 +120,16 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
             group(groups, id).offsets.insert(topic, offsets);
         }
         TRANSACTIONAL => groups.transactional.restore(id, key.i64()?, &mut input)?,
+        CONSUMER => consumer_group(groups, id).header = consumer::codec::header(&mut input)?,
+        MEMBER => {
+            let member = codec::text::<MemberId>(&mut key)?;
+            consumer_group(groups, id).change_member(&member, &consumer::codec::member(&mut input)?);
+        }
+        MATCHES => {
+            let pattern = consumer::codec::pattern(&mut key)?;
+            consumer_group(groups, id).set_matches(&pattern, &consumer::codec::names(&mut input)?);
+        }
+        MUST_REBALANCE => group(groups, id).must_rebalance = true,
         _ => return Err(Corrupt("an unknown kind of group snapshot")),
     }
     key.finish()?;
@@ -98,4 +138,8 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
 
 fn group(groups: &mut Groups, id: GroupId) -> &mut Group {
     Arc::make_mut(groups.groups.entry(id).or_default())
+}
+
+fn consumer_group(groups: &mut Groups, id: GroupId) -> &mut ConsumerGroup {
+    Arc::make_mut(group(groups, id).consumer.get_or_insert_default())
 }

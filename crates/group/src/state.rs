@@ -6,7 +6,7 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use klamm_model::{Offset, ProducerId, TopicId, TopicName};
 
-use crate::{GroupId, InstanceId, MemberId, transactional::TransactionalOffsets};
+use crate::{ConsumerGroup, GroupId, InstanceId, MemberId, transactional::TransactionalOffsets};
 
 /// A member as of a completed generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,11 +70,14 @@ impl CommittedOffset {
 
 pub(crate) type TopicOffsets = OrdMap<i32, Arc<CommittedOffset>>;
 
-/// A group.
+/// A group. It has a generation, or is a consumer group, or neither.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Group {
     pub(crate) generation: Option<Arc<Generation>>,
-    /// When the generation was recorded, wall clock.
+    /// Whether the generation came from a downgrade, so that partitions may be without a member.
+    pub(crate) must_rebalance: bool,
+    pub(crate) consumer: Option<Arc<ConsumerGroup>>,
+    /// When the generation or the last change of the consumer group was recorded, wall clock.
     pub(crate) since_ms: i64,
     pub(crate) offsets: OrdMap<TopicName, TopicOffsets>,
 }
@@ -85,9 +88,31 @@ impl Group {
         self.generation.as_ref()
     }
 
-    /// Whether the last completed generation has members.
+    /// Its state as a consumer group (KIP-848); None if it is a classic one.
+    pub fn consumer(&self) -> Option<&Arc<ConsumerGroup>> {
+        self.consumer.as_ref()
+    }
+
+    /// How many members the consumer group or the last completed generation has.
+    pub fn member_count(&self) -> usize {
+        let classic = self.generation.as_ref().map_or(0, |generation| generation.members.len());
+        self.consumer.as_ref().map_or(classic, |group| group.members().len())
+    }
+
+    /// Whether it has members.
     pub fn has_members(&self) -> bool {
-        self.generation.as_ref().is_some_and(|generation| !generation.members.is_empty())
+        self.member_count() > 0
+    }
+
+    pub(crate) fn set_consumer(&mut self, group: ConsumerGroup, time_ms: i64) {
+        (self.generation, self.must_rebalance) = (None, false);
+        (self.consumer, self.since_ms) = (Some(Arc::new(group)), time_ms);
+    }
+
+    pub(crate) fn downgrade(&mut self, generation: &Generation, time_ms: i64) {
+        (self.generation, self.must_rebalance) =
+            (Some(Arc::new(generation.clone())), !generation.members.is_empty());
+        (self.consumer, self.since_ms) = (None, time_ms);
     }
 
     pub(crate) fn remove_offset(&mut self, topic: &TopicName, partition: i32) {

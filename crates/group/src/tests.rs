@@ -1,10 +1,12 @@
 //! Stories of groups: what is done, and what is answered. `story` has the words.
 
+mod consumers;
 mod describing;
 mod failover;
 mod joining;
 mod leaving;
 mod machine;
+mod migration;
 mod notices;
 mod offsets;
 mod properties;

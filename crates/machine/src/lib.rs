@@ -78,6 +78,9 @@ pub trait Record: Send + Sync + Sized + 'static {
     }
 }
 
+/// The [`Machine::space_bytes`] of a command whose record depends on the state. The shard measures the record.
+pub const AS_ENCODED: u64 = u64::MAX;
+
 /// A key and its value in a snapshot.
 pub type Pair = (Bytes, Bytes);
 

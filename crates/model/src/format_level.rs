@@ -37,6 +37,8 @@ impl FormatLevel {
     pub const FOLLOWER_FETCH: Self = Self(2);
     /// Segments of several stored values with one index (`docs/adr/0036`).
     pub const MULTIPART_SEGMENTS: Self = Self(2);
+    /// Consumer groups (KIP-848), and the configurations of groups.
+    pub const CONSUMER_GROUPS: Self = Self(2);
 
     /// Lets a feature demand a level of a cluster that is at this one.
     ///

@@ -87,6 +87,8 @@ pub enum Bug {
     LoseMarker,
     /// The offsets of an aborted transaction are committed.
     CommitAbortedOffsets,
+    /// A member of a consumer group gets a partition that another has not revoked yet.
+    AssignBeforeRevoke,
 }
 
 impl Bug {
@@ -152,10 +154,20 @@ impl Bug {
         Self::DropTombstones,
     ];
 
+    /// Those of consumer groups (KIP-848).
+    pub const CONSUMER_GROUPS: [Self; 1] = [Self::AssignBeforeRevoke];
+
     /// The bug of that name; the error says which there are.
     pub fn named(name: &str) -> Result<Self, String> {
-        let all =
-            [&Self::ALL[..], &Self::OBJECTS, &Self::CLUSTER, &Self::DISKS, &Self::TRANSACTIONS].concat();
+        let all = [
+            &Self::ALL[..],
+            &Self::OBJECTS,
+            &Self::CLUSTER,
+            &Self::DISKS,
+            &Self::TRANSACTIONS,
+            &Self::CONSUMER_GROUPS,
+        ]
+        .concat();
         let found = all.iter().find(|bug| format!("{bug:?}") == name).copied();
         found.ok_or_else(|| format!("no planted bug is called {name}; they are {all:?}"))
     }

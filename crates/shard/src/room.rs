@@ -31,6 +31,7 @@ impl Room {
             "a command says what it needs"
         );
         let (bytes, room) = match space {
+            Some(klamm_machine::AS_ENCODED) => (encoded_bytes(record), self.any),
             Some(bytes) => (bytes, self.any),
             None if self.owed == u64::MAX => return true,
             None => (encoded_bytes(record), self.owed),

@@ -22,6 +22,10 @@ pub(crate) fn code(error: GroupError) -> ErrorCode {
         GroupError::GroupIdNotFound => ErrorCode::GROUP_ID_NOT_FOUND,
         GroupError::NonEmptyGroup => ErrorCode::NON_EMPTY_GROUP,
         GroupError::InvalidTxnState => ErrorCode::INVALID_TXN_STATE,
+        GroupError::FencedMemberEpoch => ErrorCode::FENCED_MEMBER_EPOCH,
+        GroupError::StaleMemberEpoch => ErrorCode::STALE_MEMBER_EPOCH,
+        GroupError::UnreleasedInstanceId => ErrorCode::UNRELEASED_INSTANCE_ID,
+        GroupError::UnsupportedVersion => ErrorCode::UNSUPPORTED_VERSION,
         GroupError::GroupSubscribedToTopic => ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC,
     }
 }

@@ -1,14 +1,19 @@
 //! The coordinator's task.
 //!
-//! Invariant: commands reach the shard's queue in the order of the engine's outputs. When a command is fenced or gets
+//! Invariant: commands reach the shard's queue in the order of the engine's outputs, and so do their replies reach the engine.
+//! When a command is fenced or gets
 //! no answer, the engine is unloaded: every waiting request is answered with NOT_COORDINATOR. The engine is then
 //! loaded again from the durable image.
 
 use std::{collections::HashMap, future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
-use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
+use klamm_cluster::Cluster;
 use klamm_env::Env;
-use klamm_group::{Answer, Coordinator, Event, GroupConfig, Output, Reply, Ticket, Token};
+use klamm_group::{
+    Answer, Coordinator, Event, GroupConfig, Output, Reply, Ticket, Token, TopicLookup, Topics,
+};
+use klamm_model::{TopicId, TopicName};
 use klamm_shard::{Image, Shard};
 use tokio::sync::{mpsc, oneshot};
 
@@ -17,13 +22,26 @@ use crate::groups::coordinators::{Coordinators, ask_groups};
 
 type Write = BoxFuture<'static, (Ticket, Option<Reply>)>;
 
+struct ClusterTopics(Arc<Cluster>);
+
+impl TopicLookup for ClusterTopics {
+    fn by_name(&self, name: &str) -> Option<(TopicId, i32)> {
+        let topic = self.0.topic_named(name)?;
+        Some((topic.id, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)))
+    }
+
+    fn name_of(&self, id: TopicId) -> Option<TopicName> {
+        self.0.topic(id).map(|topic| topic.name.clone())
+    }
+}
+
 /// What the engine's outputs need.
 struct Desk {
     env: Env,
     shard: Shard<Coordinators>,
     waiting: HashMap<Token, oneshot::Sender<Answer>>,
     tokens: u64,
-    writes: FuturesUnordered<Write>,
+    writes: FuturesOrdered<Write>,
     notices: Notices,
 }
 
@@ -45,7 +63,7 @@ impl Desk {
                         Poll::Ready(done) => std::future::ready(done).boxed(),
                         Poll::Pending => write,
                     };
-                    self.writes.push(write);
+                    self.writes.push_back(write);
                 }
                 Output::Notice(notice) => self.notices.log(&notice, self.env.clock.monotonic()),
             }
@@ -57,6 +75,7 @@ pub(super) async fn run(
     env: Env,
     shard: Shard<Coordinators>,
     image: Arc<Image<Coordinators>>,
+    cluster: Arc<Image<Cluster>>,
     config: GroupConfig,
     mut requests: mpsc::Receiver<Asked>,
 ) {
@@ -74,7 +93,7 @@ pub(super) async fn run(
             shard: shard.clone(),
             waiting: HashMap::new(),
             tokens: 0,
-            writes: FuturesUnordered::new(),
+            writes: FuturesOrdered::new(),
             notices: Notices::new(),
         };
         desk.perform(outputs).await;
@@ -108,6 +127,7 @@ pub(super) async fn run(
                 },
                 () = tokio::time::sleep(wait) => Event::Tick,
             };
+            coordinator.set_topics(Topics::new(ClusterTopics(cluster.load())));
             let outputs = coordinator.step(event, now_ms());
             desk.perform(outputs).await;
         }

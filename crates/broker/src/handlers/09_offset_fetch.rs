@@ -1,6 +1,6 @@
 //! OffsetFetch v1-10. v8: several groups (KIP-709). v10: topics by id. Who wants stable offsets (KIP-447) is told
 //! UNSTABLE_OFFSET_COMMIT where an open transaction commits one.
-//! Offsets come from the durable image. Left out: member epochs (KIP-848), which classic groups do not have.
+//! Offsets come from the durable image. v9: a member of a consumer group names its epoch (KIP-848).
 
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ use klamm_protocol::{
 use crate::{
     Coordinators,
     auth::authorizer::{Operation, Resource},
+    groups,
     request::{
         context::{Incoming, Stop, TOPIC_IDS_SINCE_OFFSETS},
         response_budget::{Repeats, Unknown},
@@ -112,6 +113,14 @@ fn fetch<'a>(
             return Ok(OffsetFetchResponseGroup { group_id: asked.group_id, topics: Vec::new(), error_code });
         }
     };
+    if let Some(group) = image.groups.get(&asked.group_id).and_then(|group| group.consumer())
+        && (asked.member_id.is_some() || asked.member_epoch >= 0)
+        && let Err(error) =
+            group.check_fetch(asked.member_id.as_deref().unwrap_or_default(), asked.member_epoch)
+    {
+        let error_code = groups::code(error);
+        return Ok(OffsetFetchResponseGroup { group_id: asked.group_id, topics: Vec::new(), error_code });
+    }
     told.images.push(Arc::clone(image));
     let topics = match asked.topics {
         Some(topics) => {

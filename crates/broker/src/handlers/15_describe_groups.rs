@@ -1,4 +1,5 @@
-//! DescribeGroups v0-6. v6: a group that is not there is an error (KIP-1043); before, it is `Dead`.
+//! DescribeGroups v0-6. v6: a group that is not there is an error (KIP-1043); before, it is `Dead`. So is a
+//! consumer group, which ConsumerGroupDescribe describes.
 
 use indexmap::IndexSet;
 use klamm_group::{Described, DescribedMember};
@@ -50,7 +51,7 @@ pub(crate) async fn handle<'a>(
                     repeats.tell(number, bytes(group))?;
                     describe(incoming.version, group_id, group, operations)
                 }
-                Ok(None) => missing(incoming.version, group_id, operations),
+                Ok(None) => missing(incoming, group_id, operations),
             }
         });
     }
@@ -66,9 +67,13 @@ fn bytes(group: &Described) -> usize {
     size_of::<DescribedGroup<'_>>() + group.members.iter().map(member).sum::<usize>()
 }
 
-fn missing<'a>(version: i16, group_id: Str<'a>, authorized_operations: i32) -> DescribedGroup<'a> {
-    let told = version >= NOT_FOUND_SINCE;
-    let why = told.then(|| format!("Group {group_id} not found.").into());
+fn missing<'a>(incoming: &Incoming, group_id: Str<'a>, authorized_operations: i32) -> DescribedGroup<'a> {
+    let told = incoming.version >= NOT_FOUND_SINCE;
+    let image = incoming.broker.groups_of(&group_id).map(|groups| groups.image());
+    let is_consumer =
+        image.is_ok_and(|image| image.groups.get(&group_id).is_some_and(|group| group.consumer().is_some()));
+    let what = if is_consumer { "is not a classic group" } else { "not found" };
+    let why = told.then(|| format!("Group {group_id} {what}.").into());
     DescribedGroup {
         error_code: if told { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::NONE },
         error_message: why,

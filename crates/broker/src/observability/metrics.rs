@@ -161,7 +161,7 @@ impl Broker {
                 });
                 all.push(GroupFigures {
                     name: name.as_str().to_owned(),
-                    members: group.generation().map_or(0, |generation| generation.members.len()),
+                    members: group.member_count(),
                     offsets: offsets.collect(),
                 });
             }

@@ -61,6 +61,8 @@ macro_rules! with_apis {
             UnregisterBroker = unregister_broker, UnregisterBrokerRequest, overlaps: false;
             DescribeTransactions = describe_transactions, DescribeTransactionsRequest, overlaps: false;
             ListTransactions = list_transactions, ListTransactionsRequest, overlaps: false;
+            ConsumerGroupHeartbeat = consumer_group_heartbeat, ConsumerGroupHeartbeatRequest, overlaps: false;
+            ConsumerGroupDescribe = consumer_group_describe, ConsumerGroupDescribeRequest, overlaps: false;
             GetTelemetrySubscriptions = get_telemetry_subscriptions, GetTelemetrySubscriptionsRequest, overlaps: false;
             PushTelemetry = push_telemetry, PushTelemetryRequest, overlaps: false;
             ListConfigResources = list_config_resources, ListConfigResourcesRequest, overlaps: false;

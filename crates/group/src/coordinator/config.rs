@@ -1,7 +1,9 @@
 //! The coordinator's settings, under Kafka's names.
 
+use crate::ConsumerConfig;
+
 /// Settings.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
     /// The shortest session timeout (`group.min.session.timeout.ms`).
     pub session_timeout_min_ms: i32,
@@ -19,6 +21,8 @@ pub struct GroupConfig {
     pub offsets_retention_ms: i64,
     /// How often offsets are looked at (`offsets.retention.check.interval.ms`).
     pub offsets_check_ms: u64,
+    /// The settings of consumer groups.
+    pub consumer: ConsumerConfig,
 }
 
 impl Default for GroupConfig {
@@ -32,6 +36,7 @@ impl Default for GroupConfig {
             offset_metadata_max: 4_096,
             offsets_retention_ms: 7 * 24 * 60 * 60_000,
             offsets_check_ms: 10 * 60_000,
+            consumer: ConsumerConfig::default(),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The context: what all groups share (settings, timers, outputs, commands on their way), and a group's turn at it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use klamm_model::Epoch;
@@ -12,7 +12,7 @@ use super::{
     output::{Answer, JoinRefused, Output},
     timers::{Timer, Timers},
 };
-use crate::{GroupError, GroupId, MemberId, Request};
+use crate::{GroupError, GroupId, MemberId, Request, consumer::Operation};
 
 /// What goes on once a command is durable.
 #[derive(Debug)]
@@ -29,6 +29,17 @@ pub(crate) enum Pending {
     DeleteGroup(Token, GroupId),
     /// Offsets were looked at.
     Expire,
+    /// The machine has decided about a consumer group.
+    Consumer(Forwarded),
+}
+
+/// A request about a consumer group, on its way through the machine.
+#[derive(Debug)]
+pub(crate) struct Forwarded {
+    pub(crate) group: GroupId,
+    /// None if a timer asks.
+    pub(crate) token: Option<Token>,
+    pub(crate) operation: Arc<Operation>,
 }
 
 #[derive(Debug)]
@@ -45,7 +56,7 @@ pub(crate) struct Renamed {
 
 #[derive(Debug)]
 pub(crate) struct Context {
-    pub(crate) config: GroupConfig,
+    pub(crate) config: Arc<GroupConfig>,
     pub(crate) timers: Timers,
     pub(crate) now_ms: u64,
     epoch: Epoch,
@@ -57,7 +68,7 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn new(epoch: Epoch, config: GroupConfig, now_ms: u64) -> Self {
         let (timers, outputs, writes) = <_>::default();
-        Self { config, timers, now_ms, epoch, outputs, writes, next: Ticket(1) }
+        Self { config: Arc::new(config), timers, now_ms, epoch, outputs, writes, next: Ticket(1) }
     }
 
     pub(crate) fn give(&mut self, output: Output) {
@@ -70,6 +81,12 @@ impl Context {
 
     pub(crate) fn refuse_join(&mut self, token: Token, error: GroupError, member: &MemberId) {
         self.answer(token, Answer::Join(Err(JoinRefused { error, member: member.clone() })));
+    }
+
+    pub(crate) fn refuse(&mut self, forwarded: &Forwarded, error: GroupError) {
+        if let Some(token) = forwarded.token {
+            self.answer(token, forwarded.operation.refused(error));
+        }
     }
 
     pub(crate) fn submit(&mut self, request: Request, pending: Pending) -> Ticket {
@@ -107,6 +124,7 @@ impl Context {
                 Pending::DeleteGroup(token, _) => {
                     self.answer(token, Answer::DeleteGroup(Err(GroupError::NotCoordinator)))
                 }
+                Pending::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
                 // Those who wait for these are parked in their groups.
                 Pending::Emptied { .. } | Pending::Assign { .. } | Pending::Renamed(_) | Pending::Expire => {}
             }

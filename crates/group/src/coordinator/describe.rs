@@ -8,7 +8,7 @@ use super::{
     Coordinator,
     group::{GroupState, Member},
 };
-use crate::{GroupId, InstanceId, MemberId};
+use crate::{CONSUMER, GroupId, InstanceId, MemberId};
 
 impl GroupState {
     /// The name on the wire.
@@ -18,12 +18,21 @@ impl GroupState {
             Self::PreparingRebalance => "PreparingRebalance",
             Self::CompletingRebalance => "CompletingRebalance",
             Self::Stable => "Stable",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
         }
     }
 
     /// Reads a filter of ListGroups (KIP-518); case and space around don't matter.
     pub fn parse(name: &str) -> Option<Self> {
-        let all = [Self::Empty, Self::PreparingRebalance, Self::CompletingRebalance, Self::Stable];
+        let all = [
+            Self::Empty,
+            Self::PreparingRebalance,
+            Self::CompletingRebalance,
+            Self::Stable,
+            Self::Assigning,
+            Self::Reconciling,
+        ];
         all.into_iter().find(|state| state.name().eq_ignore_ascii_case(name.trim()))
     }
 }
@@ -33,17 +42,22 @@ impl GroupState {
 pub enum GroupType {
     /// JoinGroup and SyncGroup.
     Classic,
+    /// ConsumerGroupHeartbeat (KIP-848).
+    Consumer,
 }
 
 impl GroupType {
     /// The name on the wire.
     pub fn name(self) -> &'static str {
-        "classic"
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+        }
     }
 
     /// Reads a filter of ListGroups (KIP-848); case and space around don't matter.
     pub fn parse(name: &str) -> Option<Self> {
-        name.trim().eq_ignore_ascii_case("classic").then_some(Self::Classic)
+        [Self::Classic, Self::Consumer].into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name.trim()))
     }
 }
 
@@ -95,7 +109,7 @@ fn text(text: Option<&Arc<str>>) -> Arc<str> {
 }
 
 impl Coordinator {
-    /// A group; None if there is none (on the wire: state `Dead`, and GROUP_ID_NOT_FOUND from v6 on, KIP-1043).
+    /// A classic group; None if there is none (on the wire: state `Dead`, and GROUP_ID_NOT_FOUND from v6 on, KIP-1043).
     pub fn describe(&self, group: &str) -> Option<Described> {
         let group = self.groups.get(group)?;
         let protocol = group.protocol.as_ref().filter(|_| group.is(GroupState::Stable));
@@ -118,17 +132,22 @@ impl Coordinator {
     /// The groups in one of these states and of one of these types; None means any. A filter of names that say nothing
     /// is `Some(&[])`.
     pub fn list(&self, states: Option<&[GroupState]>, types: Option<&[GroupType]>) -> Vec<Listed> {
-        let types = types.is_none_or(|types| types.contains(&GroupType::Classic));
-        let groups = self
-            .groups
-            .iter()
-            .filter(|(_, group)| types && states.is_none_or(|states| states.contains(&group.state)));
-        let listed = groups.map(|(id, group)| Listed {
+        let classic = self.groups.iter().map(|(id, group)| Listed {
             group: id.clone(),
             protocol_type: text(group.protocol_type.as_ref()),
             state: group.state,
             group_type: GroupType::Classic,
         });
-        listed.collect()
+        let consumers = self.consumers.iter().map(|(id, known)| Listed {
+            group: id.clone(),
+            protocol_type: CONSUMER.into(),
+            state: known.group.as_ref().map_or(GroupState::Assigning, |group| group.state()),
+            group_type: GroupType::Consumer,
+        });
+        let is_wanted = |listed: &Listed| {
+            states.is_none_or(|states| states.contains(&listed.state))
+                && types.is_none_or(|types| types.contains(&listed.group_type))
+        };
+        classic.chain(consumers).filter(is_wanted).collect()
     }
 }

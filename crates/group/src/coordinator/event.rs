@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_model::TopicName;
 
-use crate::{GroupId, InstanceId, MemberId, NewOffset, Reply, Transaction};
+use crate::{ConsumerHeartbeat, GroupId, InstanceId, MemberId, NewOffset, Reply, Transaction};
 
 /// A request that waits for its one answer. The shell chooses them; none is used twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,7 +25,7 @@ pub struct Protocol {
 }
 
 /// JoinGroup.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Join {
     /// The group.
     pub group: GroupId,
@@ -53,8 +53,16 @@ pub struct Join {
     pub can_skip_assignment: bool,
 }
 
+impl Join {
+    /// The id that a member without one gets.
+    pub(crate) fn new_member_id(&self) -> MemberId {
+        let name = self.instance.as_ref().map_or(&*self.client_id, |instance| instance.as_str());
+        format!("{name}-{}", self.suffix).into()
+    }
+}
+
 /// SyncGroup.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sync {
     /// The group.
     pub group: GroupId,
@@ -73,7 +81,7 @@ pub struct Sync {
 }
 
 /// Heartbeat.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The group.
     pub group: GroupId,
@@ -116,7 +124,7 @@ pub struct Commit {
     pub generation: i32,
     /// How long the offsets are kept, if the client says so (v2-4).
     pub retention_ms: Option<i64>,
-    /// Whether the client knows that a group may not be there (v9).
+    /// Whether the client knows that a group may not be there, and member epochs (v9).
     pub knows_missing_group: bool,
     /// The transaction with whose end the offsets take effect; None for at once.
     pub transaction: Option<Transaction>,
@@ -142,6 +150,8 @@ pub enum Event {
     Sync(Token, Sync),
     /// A member lives.
     Heartbeat(Token, Heartbeat),
+    /// A member of a consumer group joins, lives or leaves.
+    ConsumerHeartbeat(Token, ConsumerHeartbeat),
     /// Members leave.
     Leave(Token, Leave),
     /// Offsets are committed.

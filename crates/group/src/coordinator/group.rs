@@ -12,9 +12,6 @@ use klamm_model::{Bug, planted};
 use super::event::{Join, Protocol, Ticket, Token};
 use crate::{Group as HardGroup, GroupError, InstanceId, MemberId};
 
-/// The protocol type of groups whose subscriptions the broker can read.
-pub(crate) const CONSUMER: &str = "consumer";
-
 /// What a group is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupState {
@@ -26,6 +23,10 @@ pub enum GroupState {
     CompletingRebalance,
     /// Members have their assignments.
     Stable,
+    /// A consumer group has changed, and its members' targets are still to be computed.
+    Assigning,
+    /// Members of a consumer group are on the way to their targets.
+    Reconciling,
 }
 
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use super::{
     output::{Answer, Joined, JoinedMember},
     timers::Timer,
 };
-use crate::{GroupError, MemberId};
+use crate::{GroupError, MemberId, consumer::Operation};
 
 impl Coordinator {
     pub(crate) fn join(&mut self, token: Token, mut join: Join) {
@@ -24,6 +24,9 @@ impl Coordinator {
         }
         let mut named = std::collections::BTreeSet::<Arc<str>>::new();
         join.protocols.retain(|protocol| named.insert(Arc::clone(&protocol.name)));
+        if self.consumers.contains_key(&join.group) {
+            return self.forward(&join.group.clone(), token, Operation::ClassicJoin(join));
+        }
         if join.member.is_empty() {
             self.groups.entry(join.group.clone()).or_default();
         }
@@ -46,9 +49,7 @@ impl Group {
             GroupState::PreparingRebalance => {
                 known.is_some_and(|known| known.join.is_some()) || self.awaiting_join() < members_max
             }
-            GroupState::CompletingRebalance | GroupState::Stable => {
-                known.is_some() || self.members.len() < members_max
-            }
+            _ => known.is_some() || self.members.len() < members_max,
         }
     }
 
@@ -94,8 +95,7 @@ impl Turn<'_> {
 
     /// One that has no member id yet.
     fn join_new(&mut self, token: Token, join: &Join) {
-        let name = join.instance.as_ref().map_or(&*join.client_id, |instance| instance.as_str());
-        let member = MemberId::from(format!("{name}-{}", join.suffix));
+        let member = join.new_member_id();
         let known = join.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());
         if let Some(before) = known {
             self.rename(token, &before, member, join);

@@ -28,7 +28,7 @@ impl Turn<'_> {
             match self.group.state {
                 GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(),
                 GroupState::PreparingRebalance => self.maybe_complete_join(),
-                GroupState::Empty => {}
+                _ => {}
             }
         }
         left

@@ -21,7 +21,7 @@ pub enum Notice {
         /// Why.
         why: Removal,
     },
-    /// A rebalance is complete: the members have their assignments.
+    /// A rebalance is complete: the members have their assignments; in a consumer group, their targets.
     Rebalanced {
         /// The group.
         group: GroupId,
@@ -55,6 +55,8 @@ pub enum Removal {
     SyncTimeout,
     /// It was fenced: another client joined with its `group.instance.id`.
     Fenced,
+    /// It did not revoke partitions within the rebalance timeout.
+    RevocationTimeout,
 }
 
 impl fmt::Display for Removal {
@@ -63,6 +65,7 @@ impl fmt::Display for Removal {
             Self::SessionTimeout => "no heartbeat within the session timeout",
             Self::JoinTimeout => "it did not join the rebalance in time",
             Self::SyncTimeout => "it did not ask for its assignment in time",
+            Self::RevocationTimeout => "it did not revoke its partitions in time",
             Self::Fenced => "fenced: another client joined with its group.instance.id",
         })
     }

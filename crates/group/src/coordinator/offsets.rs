@@ -6,12 +6,12 @@ use super::{
     Coordinator,
     context::{Pending, Turn},
     event::{Commit, DeleteOffsets, Token},
-    group::{CONSUMER, Group, GroupState},
+    group::{Group, GroupState},
     output::Answer,
 };
 use klamm_model::{Bug, planted};
 
-use crate::{Committer, Expiry, GroupError, GroupId, Request};
+use crate::{CONSUMER, Committer, ConsumerCommitter, ConsumerGroup, Expiry, GroupError, GroupId, Request};
 
 /// Groups whose offsets are looked at in one command.
 const EXPIRY_GROUPS: usize = 256;
@@ -49,10 +49,26 @@ impl Group {
     }
 }
 
+impl ConsumerGroup {
+    fn expiry(&self) -> Expiry {
+        match self.members.is_empty() {
+            true => Expiry::Empty,
+            false => Expiry::Subscribed(Arc::new(self.subscribed.keys().map(ToString::to_string).collect())),
+        }
+    }
+}
+
 impl Coordinator {
     pub(crate) fn commit(&mut self, token: Token, commit: Commit) {
         let known = self.groups.get(&commit.group);
+        let is_consumer = self.consumers.contains_key(&commit.group);
         let committer = match known {
+            None if is_consumer => Ok(Committer::Consumer(ConsumerCommitter {
+                member: commit.member.clone(),
+                instance: commit.instance.clone(),
+                epoch: commit.generation,
+                knows_epochs: commit.knows_missing_group,
+            })),
             Some(group) => group.committer(&commit),
             None if commit.generation < 0 => Ok(Committer::Simple),
             None if commit.knows_missing_group => Err(GroupError::GroupIdNotFound),
@@ -69,32 +85,34 @@ impl Coordinator {
             results.push(if fits { Ok(()) } else { Err(GroupError::OffsetMetadataTooLarge) });
             offsets.extend(fits.then_some(offset));
         }
-        if offsets.is_empty() && known.is_none() {
+        let (id, is_empty, is_member) =
+            (commit.group, offsets.is_empty(), matches!(committer, Committer::Member(_)));
+        let Commit { retention_ms, transaction, member, .. } = commit;
+        let request = Request::Commit { group: id.clone(), committer, retention_ms, transaction, offsets };
+        if is_consumer {
+            self.context.submit(request, Pending::Offsets(token, results));
+            return;
+        }
+        if is_empty && known.is_none() {
             return self.context.answer(token, Answer::Offsets(Ok(results)));
         }
-        let id = commit.group;
         let group = self.groups.entry(id.clone()).or_default();
         let mut turn = Turn { id: &id, group, context: &mut self.context };
         // A commit is a sign of life.
-        if matches!(committer, Committer::Member(_)) {
-            turn.expect_heartbeat(&commit.member);
+        if is_member {
+            turn.expect_heartbeat(&member);
         }
-        if offsets.is_empty() {
+        if is_empty {
             return turn.context.answer(token, Answer::Offsets(Ok(results)));
         }
-        let request = Request::Commit {
-            group: id.clone(),
-            committer,
-            retention_ms: commit.retention_ms,
-            transaction: commit.transaction,
-            offsets,
-        };
         turn.write(request, Pending::Offsets(token, results));
     }
 
     /// KIP-496: offsets that no member uses.
     pub(crate) fn delete_offsets(&mut self, token: Token, delete: DeleteOffsets) {
-        let refused = match self.groups.get(&delete.group) {
+        let (classic, consumers) = (self.groups.get(&delete.group), self.consumers.get(&delete.group));
+        let refused = match classic {
+            None if consumers.is_some() => None,
             None => Some(GroupError::GroupIdNotFound),
             Some(group)
                 if !group.is(GroupState::Empty) && group.protocol_type.as_deref() != Some(CONSUMER) =>
@@ -106,8 +124,13 @@ impl Coordinator {
         if let Some(error) = refused {
             return self.context.answer(token, Answer::Offsets(Err(error)));
         }
-        let group = &self.groups[&delete.group];
-        let used = |topic: &klamm_model::TopicName| group.uses_topic(topic.as_str());
+        let used = |topic: &klamm_model::TopicName| match consumers {
+            // During an upgrade the subscriptions are not known.
+            Some(known) => {
+                known.group.as_ref().is_none_or(|group| group.subscribed.contains_key(topic.as_str()))
+            }
+            None => classic.is_some_and(|group| group.uses_topic(topic.as_str())),
+        };
         let result = |used: bool| if used { Err(GroupError::GroupSubscribedToTopic) } else { Ok(()) };
         let results = delete.partitions.iter().map(|(topic, _)| result(used(topic))).collect();
         let unused = delete.partitions.into_iter().filter(|(topic, _)| !used(topic)).collect();
@@ -117,27 +140,34 @@ impl Coordinator {
 
     /// Forgets a group that nobody is in. It stays until the machine has forgotten it, which a full disk may refuse.
     pub(crate) fn delete_group(&mut self, token: Token, id: GroupId) {
-        let error = match self.groups.get_mut(&id) {
-            None => GroupError::GroupIdNotFound,
-            Some(group) if !group.is(GroupState::Empty) => GroupError::NonEmptyGroup,
+        let refused = match self.groups.get_mut(&id) {
+            // The machine refuses a consumer group with members.
+            None => (!self.consumers.contains_key(&id)).then_some(GroupError::GroupIdNotFound),
+            Some(group) if !group.is(GroupState::Empty) => Some(GroupError::NonEmptyGroup),
             Some(group) => {
                 for member in std::mem::take(&mut group.pending_join) {
                     self.context.timers.cancel(&super::timers::Timer::Session(id.clone(), member));
                 }
-                let request = Request::DeleteGroup { group: id.clone() };
-                self.context.submit(request, Pending::DeleteGroup(token, id));
-                return;
+                None
             }
         };
-        self.context.answer(token, Answer::DeleteGroup(Err(error)));
+        if let Some(error) = refused {
+            return self.context.answer(token, Answer::DeleteGroup(Err(error)));
+        }
+        self.context.submit(Request::DeleteGroup { group: id.clone() }, Pending::DeleteGroup(token, id));
     }
 
     /// Looks at the offsets of the next groups after one.
     pub(crate) fn expire_from(&mut self, after: Option<GroupId>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let due = self.groups.range::<GroupId, _>((from, Bound::Unbounded));
-        let due = due.filter_map(|(id, group)| Some((id.clone(), group.expiry()?)));
-        let groups: Vec<_> = due.take(EXPIRY_GROUPS).collect();
+        let classic = self.groups.range::<GroupId, _>((from.clone(), Bound::Unbounded));
+        let classic = classic.filter_map(|(id, group)| Some((id.clone(), group.expiry()?)));
+        let consumers = self.consumers.range::<GroupId, _>((from, Bound::Unbounded));
+        let consumers =
+            consumers.filter_map(|(id, known)| Some((id.clone(), known.group.as_ref()?.expiry())));
+        let mut groups: Vec<_> = classic.take(EXPIRY_GROUPS).chain(consumers.take(EXPIRY_GROUPS)).collect();
+        groups.sort_by(|a, b| a.0.cmp(&b.0));
+        groups.truncate(EXPIRY_GROUPS);
         self.expiring = groups.last().map(|(id, _)| id.clone());
         if !groups.is_empty() {
             let retention_ms = self.context.config.offsets_retention_ms;

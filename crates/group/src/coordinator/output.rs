@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Command, GroupError, InstanceId, MemberId, Notice, Ticket, Token};
+use crate::{Command, ConsumerProgress, GroupError, InstanceId, MemberId, Notice, Refusal, Ticket, Token};
 
 /// A member as the leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,6 +68,8 @@ pub enum Answer {
     Sync(Result<Synced, GroupError>),
     /// To [`crate::Event::Heartbeat`].
     Heartbeat(Result<(), GroupError>),
+    /// To [`crate::Event::ConsumerHeartbeat`].
+    ConsumerHeartbeat(Result<ConsumerProgress, Refusal>),
     /// To [`crate::Event::Leave`]; one for each that leaves, in order.
     Leave(Result<Vec<Left>, GroupError>),
     /// To [`crate::Event::Commit`] and [`crate::Event::DeleteOffsets`]; one for each offset, in order.

@@ -32,7 +32,7 @@ impl Turn<'_> {
             // The leader may know the old id only.
             GroupState::CompletingRebalance => self.prepare_rebalance(),
             GroupState::PreparingRebalance => self.maybe_complete_join(),
-            GroupState::Empty => unreachable!("an empty group has no members"),
+            state => unreachable!("a classic group with members is not {state:?}"),
         }
     }
 

@@ -16,6 +16,16 @@ pub(crate) enum Timer {
     Emptied(GroupId),
     /// Offsets are to be looked at.
     Expire,
+    /// A member of a consumer group has missed a deadline.
+    Evict(GroupId, MemberId, Deadline),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Deadline {
+    /// For its next heartbeat.
+    Session,
+    /// For a revocation; of a classic member, for its join or its sync.
+    Rebalance,
 }
 
 #[derive(Debug, Default)]
@@ -30,6 +40,10 @@ impl Timers {
             self.due.remove(&(before, timer.clone()));
         }
         self.due.insert((at_ms, timer));
+    }
+
+    pub(crate) fn is_set(&self, timer: &Timer) -> bool {
+        self.at.contains_key(timer)
     }
 
     pub(crate) fn cancel(&mut self, timer: &Timer) {

@@ -9,10 +9,9 @@ use bytes::Bytes;
 
 use super::{
     event::{Join, Protocol},
-    group::{CONSUMER, Group, GroupState, Member},
-    subscription,
+    group::{Group, GroupState, Member},
 };
-use crate::{Generation, GenerationMember, MemberId};
+use crate::{CONSUMER, Generation, GenerationMember, MemberId, consumer::embedded};
 
 impl Group {
     pub(super) fn eldest(&self, who: impl Fn(&Member) -> bool) -> Option<MemberId> {
@@ -74,7 +73,7 @@ impl Group {
         }
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
-            subscription::add_topics(&member.metadata(self.protocol.as_deref()), &mut topics)?;
+            embedded::add_topics(&member.metadata(self.protocol.as_deref()), &mut topics)?;
         }
         Some(Arc::new(topics))
     }

@@ -8,7 +8,7 @@ use crate::{GroupError, GroupId, Notice, Output, Reply};
 /// A reply as a result. Without one it is not known what took effect, and the epoch is over.
 fn result(reply: Option<&Reply>) -> Result<(), GroupError> {
     match reply {
-        Some(Reply::Done | Reply::Gone(_)) => Ok(()),
+        Some(Reply::Done | Reply::Gone(_) | Reply::Consumer(_)) => Ok(()),
         Some(Reply::Refused(error)) => Err(*error),
         Some(Reply::Full) => Err(GroupError::CoordinatorNotAvailable),
         Some(Reply::TooLarge) => Err(GroupError::TooLarge),
@@ -46,13 +46,17 @@ impl Coordinator {
             }
             Pending::DeleteGroup(token, group) => {
                 // Another client may have deleted it first.
-                let known = self.groups.contains_key(&group);
+                let known = self.groups.contains_key(&group) || self.consumers.contains_key(&group);
                 let result = if known { result } else { Err(GroupError::GroupIdNotFound) };
                 if result.is_ok() {
                     self.forget_if_gone(&group, ticket);
                 }
                 self.context.answer(token, Answer::DeleteGroup(result));
             }
+            Pending::Consumer(forwarded) => match reply {
+                Some(Reply::Consumer(reply)) => self.consumer_replied(ticket, forwarded, *reply),
+                _ => self.context.refuse(&forwarded, GroupError::NotCoordinator),
+            },
             Pending::Expire => {
                 if let Some(Reply::Gone(gone)) = reply {
                     gone.iter().for_each(|group| self.forget_if_gone(group, ticket));
@@ -68,8 +72,11 @@ impl Coordinator {
     /// The machine had no such group at a command; nor has it now, if nothing was written since.
     fn forget_if_gone(&mut self, id: &GroupId, at: Ticket) {
         let gone = |group: &super::Group| group.is_deserted() && group.last_write < at;
-        if self.groups.get(id).is_some_and(gone) {
+        if self.groups.get(id).is_some_and(gone)
+            || self.consumers.get(id).is_some_and(|known| known.since < at)
+        {
             self.groups.remove(id);
+            self.consumers.remove(id);
             self.context.give(Output::Notice(Notice::Dead { group: id.clone() }));
         }
     }

@@ -99,3 +99,62 @@ proptest! {
         story.end();
     }
 }
+
+const CLASSIC_DEEDS: [&str; 9] = [
+    "joins",
+    "joins v4",
+    "joins static=i anew",
+    "joins owns=t:0+t:1",
+    "syncs a=t:0+t:1,b=t:2+t:3",
+    "syncs",
+    "beats",
+    "leaves",
+    "commits t:0=1",
+];
+const CONSUMER_DEEDS: [&str; 11] = [
+    "polls",
+    "polls owns=",
+    "polls owns=t:0+t:2",
+    "polls epoch=0",
+    "polls epoch=0 static=i",
+    "polls epoch=-1",
+    "polls epoch=-2",
+    "polls topics=u assignor=range",
+    "polls regex=r matches=t,u",
+    "polls regex=",
+    "commits t:0=1 v9",
+];
+
+fn mixed_deed() -> impl Strategy<Value = String> {
+    let deed = |(who, what)| format!("{who} {what}");
+    prop_oneof![
+        3 => (select(&["a", "b", "c"]), select(&CLASSIC_DEEDS)).prop_map(deed),
+        3 => (select(&["x", "y", "z"]), select(&CONSUMER_DEEDS)).prop_map(deed),
+        2 => select(&EVENTS).prop_map(str::to_owned),
+        1 => select(&["topics t=4,u=2", "topics t=6", "3s"]).prop_map(str::to_owned),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(400) })]
+
+    #[test]
+    fn no_partition_has_two_owners_in_a_mixed_group(deeds in prop::collection::vec(mixed_deed(), 1..80)) {
+        let mut story = Story::new(GroupConfig::default());
+        story.random = true;
+        for deed in deeds {
+            story.tell(&deed);
+            let Some(group) = story.machine.get("g").and_then(|group| group.consumer()) else { continue };
+            let mut owned = crate::Partitions::new();
+            for (_, member) in group.members() {
+                assert!(member.progress.assigned.keys().all(|partition| owned.insert(*partition)));
+                assert!(member.progress.epoch <= group.assignment_epoch());
+            }
+        }
+        story.tell("flow");
+        story.tell("free");
+        story.tell("10m");
+        assert!(story.machine.get("g").is_none_or(|group| !group.has_members()), "silent members are removed");
+        story.end();
+    }
+}

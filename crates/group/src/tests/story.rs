@@ -5,9 +5,11 @@
 //! `a syncs a=x,b=y`, `a assigns` (to all), `a beats`, `a leaves`, `a commits t:0=5 [gen=1 as=id retain=1s in=1 long v9]`. Without an actor: `3s`
 //! passes time; `hold` and `flow` keep the journal's answers back; `full`, `spent` (its reserve too) and `free` the disk, `large` records;
 //! `fails over`; `notices` tells what the log would say since the last time; `removes i,j` (static members), `deletes group`, `deletes t:0`,
-//! `forgets t`; `look`, `list`, `offsets`.
+//! `forgets t`; `look`, `list`, `offsets`. `consumers` has the words of consumer groups.
 //!
 //! The machine runs beside the coordinator, through the records' codec. Each request must be answered once.
+
+mod consumers;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,11 +20,15 @@ use klamm_model::{Epoch, Slot, TopicId, TopicName};
 use crate::{
     Answer, Command, Commit, Coordinator, DeleteOffsets, Event, GroupConfig, GroupRecord, Groups, Heartbeat,
     InstanceId, Join, Leave, Leaving, NewOffset, Notice, Output, Protocol, Reply, Request, Sync, Ticket,
-    Token, Transaction,
+    Token, Topics, Transaction,
 };
 
 /// A consumer's subscription, version 1.
 pub(super) fn subscription(topics: &str) -> Bytes {
+    owning_subscription(topics, &[0; 4])
+}
+
+fn owning_subscription(topics: &str, owned: &[u8]) -> Bytes {
     let names: Vec<&str> = topics.split(',').filter(|name| !name.is_empty()).collect();
     let mut bytes = vec![0, 1];
     bytes.extend((names.len() as i32).to_be_bytes());
@@ -30,6 +36,8 @@ pub(super) fn subscription(topics: &str) -> Bytes {
         bytes.extend((name.len() as i16).to_be_bytes());
         bytes.extend(name.as_bytes());
     }
+    bytes.extend((-1_i32).to_be_bytes());
+    bytes.extend(owned);
     bytes.into()
 }
 
@@ -60,6 +68,7 @@ pub(super) struct Story {
     pub(super) coordinator: Coordinator,
     pub(super) machine: Groups,
     config: GroupConfig,
+    topics: Topics,
     epoch: Epoch,
     pub(super) now_ms: u64,
     actors: BTreeMap<String, Actor>,
@@ -106,6 +115,7 @@ impl Story {
             coordinator,
             machine,
             config,
+            topics: consumers::topics("t=4,u=2"),
             epoch,
             now_ms: 0,
             actors,
@@ -133,6 +143,7 @@ impl Story {
     }
 
     pub(super) fn step(&mut self, event: Event) {
+        self.coordinator.set_topics(self.topics.clone());
         let outputs = self.coordinator.step(event, self.now_ms);
         self.coordinator.check();
         self.take(outputs);
@@ -172,6 +183,18 @@ impl Story {
             input.finish().unwrap();
             assert_eq!(back, record);
             self.machine.replay(&back, At { slot: Slot(0), epoch: self.epoch, time_ms: wall_ms });
+            if let (
+                GroupRecord::ConsumerChanged { group, .. } | GroupRecord::Downgraded { group, .. },
+                Reply::Consumer(reply),
+            ) = (&back, &decision.reply)
+            {
+                assert_eq!(
+                    reply.after.as_ref(),
+                    self.machine.get(group.as_str()),
+                    "a reply has the replayed group"
+                );
+                assert_snapshot(&self.machine);
+            }
         }
         decision.reply
     }
@@ -217,11 +240,18 @@ impl Story {
                 format!("join {:?}", refused.error)
             }
             Answer::Sync(Ok(synced)) => {
-                format!("got {}", String::from_utf8_lossy(&synced.assignment)).trim_end().to_owned()
+                format!("got {}", consumers::show_assignment(&synced.assignment, &self.topics))
+                    .trim_end()
+                    .to_owned()
             }
             Answer::Sync(Err(error)) => format!("sync {error:?}"),
             Answer::Heartbeat(Ok(())) => "lives".to_owned(),
             Answer::Heartbeat(Err(error)) => format!("beat {error:?}"),
+            Answer::ConsumerHeartbeat(Ok(progress)) => {
+                (actor.id, actor.generation) = (who.clone(), progress.epoch);
+                consumers::show_progress(&progress)
+            }
+            Answer::ConsumerHeartbeat(Err(refusal)) => format!("{:?}", refusal.error),
             Answer::Leave(result) => format!("left {}", each(result)),
             Answer::Offsets(result) => format!("offsets {}", each(result)),
             Answer::DeleteGroup(Ok(())) => "deleted".to_owned(),
@@ -267,6 +297,7 @@ impl Story {
                 self.log.push(if all.is_empty() { "none".to_owned() } else { all.join(" ") });
             }
             ["notices"] => self.log.append(&mut self.notices),
+            ["topics", counts] => self.topics = consumers::topics(counts),
             ["fails", "over"] => self.fail_over(),
             ["forgets", topic] => {
                 let request =
@@ -328,6 +359,7 @@ impl Story {
                 Event::Sync(token, sync)
             }
             "beats" => Event::Heartbeat(token, Heartbeat { group, member, instance, generation }),
+            "polls" => Event::ConsumerHeartbeat(token, asked.consumer_heartbeat()),
             "leaves" => Event::Leave(token, Leave { group, members: vec![Leaving { member, instance }] }),
             "commits" => Event::Commit(token, asked.commit()),
             _ => panic!("{verb:?}?"),
@@ -340,7 +372,10 @@ impl Story {
             self.joins.entry(asked.actor.instance.clone().unwrap_or(asked.who.to_owned())).or_default();
         *unique += u32::from(asked.member.is_empty());
         let ms = |name, default| time_ms(asked.option(name).unwrap_or(default)).unwrap() as i32;
-        let metadata = subscription(asked.option("topics").unwrap_or("t"));
+        // An assignment has the same list of partitions, between its version and its user data.
+        let owned = asked.option("owns").map(|owned| consumers::assignment(owned, &self.topics));
+        let owned = owned.as_ref().map_or(&[0; 4][..], |owned| &owned[2..owned.len() - 4]);
+        let metadata = owning_subscription(asked.option("topics").unwrap_or("t"), owned);
         let known = asked.option("knows").unwrap_or("range").split(',').filter(|name| !name.is_empty());
         let protocol = |name: &str| Protocol { name: name.into(), metadata: metadata.clone() };
         Join {
@@ -365,7 +400,7 @@ impl Story {
         let assignment = |pair: &str| {
             let (to, what) = pair.split_once('=').unwrap();
             let to = self.actors.get(to).map_or(to, |actor| &actor.id);
-            (to.into(), Bytes::copy_from_slice(what.as_bytes()))
+            (to.into(), consumers::assignment(what, &self.topics))
         };
         Sync {
             group: asked.group.into(),

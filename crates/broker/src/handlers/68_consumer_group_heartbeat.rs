@@ -1,0 +1,219 @@
+//! ConsumerGroupHeartbeat v0-1 (KIP-848). v1: regular expressions, and the client makes its member id (KIP-1082).
+//! It needs format level 2, and the feature `group.version`.
+
+use std::sync::Arc;
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use klamm_group::{
+    Answer, Assignor, ConsumerConfig, ConsumerHeartbeat, Event, LEAVE_EPOCH, Partitions, Pattern,
+    STATIC_LEAVE_EPOCH,
+};
+use klamm_model::{FormatLevel, PartitionId, TopicId};
+use klamm_protocol::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ErrorCode, Str, Uuid,
+    consumer_group_heartbeat::{Assignment, RequestTopicPartitions, ResponseTopicPartitions},
+};
+
+use crate::{
+    GroupShard,
+    auth::authorizer::{Operation, Resource},
+    groups,
+    request::context::{Incoming, Stop},
+};
+
+/// The most topics that a member may subscribe to by name.
+const TOPICS_MAX: usize = 100_000;
+/// The most partitions that a member may own.
+const OWNED_MAX: usize = 1_000_000;
+
+/// An error, and what a person needs to know beside it.
+type Refusal = (ErrorCode, Option<String>);
+
+pub(crate) async fn handle<'a>(
+    incoming: &Incoming,
+    request: ConsumerGroupHeartbeatRequest<'a>,
+) -> Result<ConsumerGroupHeartbeatResponse<'a>, Stop> {
+    Ok(heartbeat(incoming, &request).await.unwrap_or_else(|(error_code, why)| {
+        ConsumerGroupHeartbeatResponse {
+            error_code,
+            error_message: why.map(Into::into),
+            ..Default::default()
+        }
+    }))
+}
+
+async fn heartbeat<'a>(
+    incoming: &Incoming,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Result<ConsumerGroupHeartbeatResponse<'a>, Refusal> {
+    let broker = &incoming.broker;
+    check_enabled(incoming)?;
+    authorize(incoming, request)?;
+    validate(request, incoming.version).map_err(|why| (ErrorCode::INVALID_REQUEST, Some(why)))?;
+    let groups = broker.groups_of(&request.group_id).map_err(|code| (code, None))?;
+    let config = &groups.consumer_config;
+    let assignor = request.server_assignor.as_deref().map(|name| assignor(config, name)).transpose()?;
+    let (session_timeout_ms, interval_ms) = timing(config, broker.group_timing(&request.group_id));
+    let member = match &*request.member_id {
+        "" => URL_SAFE_NO_PAD.encode(broker.env.entropy.bytes16()),
+        id => id.to_owned(),
+    };
+    let names = |names: &Vec<Str<'_>>| Arc::new(names.iter().map(|name| Arc::from(&**name)).collect());
+    let mut heartbeat = ConsumerHeartbeat {
+        group: (&*request.group_id).into(),
+        member: member.as_str().into(),
+        epoch: request.member_epoch,
+        instance: request.instance_id.as_deref().map(Into::into),
+        rack: request.rack_id.as_deref().map(Into::into),
+        client_id: incoming.client.name.clone(),
+        client_host: format!("/{}", incoming.peer.ip().to_canonical()).into(),
+        rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms != -1),
+        topics: request.subscribed_topic_names.as_ref().map(names),
+        pattern: None,
+        matches: None,
+        assignor,
+        owned: request.topic_partitions.as_deref().map(owned),
+        session_timeout_ms,
+    };
+    let is_leaving = request.member_epoch < 0;
+    if !is_leaving {
+        resolve(incoming, &groups, request.subscribed_topic_regex.as_deref(), &mut heartbeat).await?;
+    }
+    match groups
+        .ask(move |token| Event::ConsumerHeartbeat(token, heartbeat))
+        .await
+        .map_err(|code| (code, None))?
+    {
+        Answer::ConsumerHeartbeat(Ok(progress)) => Ok(ConsumerGroupHeartbeatResponse {
+            member_id: Some(member.into()),
+            member_epoch: progress.epoch,
+            heartbeat_interval_ms: if is_leaving { 0 } else { interval_ms },
+            assignment: progress.assigned.as_ref().map(assignment),
+            ..Default::default()
+        }),
+        Answer::ConsumerHeartbeat(Err(refusal)) => Err((groups::code(refusal.error), refusal.message)),
+        _ => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
+    }
+}
+
+/// Refuses the APIs of consumer groups in a cluster that does not have them.
+pub(crate) fn check_enabled(incoming: &Incoming) -> Result<(), Refusal> {
+    let level = incoming.broker.parts.image.load().format_level();
+    let why = match level.require(FormatLevel::CONSUMER_GROUPS, "group.protocol=consumer") {
+        Err(error) => error.to_string(),
+        Ok(()) if incoming.broker.group_version() == 0 => {
+            "group.protocol=consumer needs group.version 1".to_owned()
+        }
+        Ok(()) => return Ok(()),
+    };
+    Err((ErrorCode::UNSUPPORTED_VERSION, Some(why)))
+}
+
+fn authorize(incoming: &Incoming, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
+    if !incoming.may(Operation::Read, Resource::Group(&request.group_id)) {
+        return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None));
+    }
+    let mut names = request.subscribed_topic_names.iter().flatten();
+    match names.all(|name| incoming.may(Operation::Describe, Resource::Topic(name))) {
+        true => Ok(()),
+        false => Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None)),
+    }
+}
+
+fn validate(request: &ConsumerGroupHeartbeatRequest<'_>, version: i16) -> Result<(), String> {
+    let epoch = request.member_epoch;
+    let needs_id = version >= 1 || epoch > 0 || epoch == LEAVE_EPOCH;
+    let texts = [
+        ("MemberId", Some(&*request.member_id).filter(|_| needs_id)),
+        ("GroupId", Some(&*request.group_id)),
+        ("InstanceId", request.instance_id.as_deref()),
+        ("RackId", request.rack_id.as_deref()),
+    ];
+    if let Some((field, _)) = texts.iter().find(|(_, text)| text.is_some_and(|text| text.trim().is_empty())) {
+        return Err(format!("{field} can't be empty."));
+    }
+    let (names, owned) = (&request.subscribed_topic_names, &request.topic_partitions);
+    if names.as_ref().is_some_and(|names| names.len() > TOPICS_MAX) {
+        return Err(format!("A member can subscribe to {TOPICS_MAX} topics at most."));
+    }
+    if owned.iter().flatten().map(|topic| topic.partitions.len()).sum::<usize>() > OWNED_MAX {
+        return Err(format!("A member can own {OWNED_MAX} partitions at most."));
+    }
+    let why = match epoch {
+        0 if request.rebalance_timeout_ms == -1 => "RebalanceTimeoutMs must be provided in first request.",
+        0 if !owned.as_ref().is_some_and(Vec::is_empty) => "TopicPartitions must be empty when (re-)joining.",
+        0 if names.is_none() && request.subscribed_topic_regex.is_none() => {
+            "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining."
+        }
+        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => "InstanceId can't be null.",
+        ..STATIC_LEAVE_EPOCH => "MemberEpoch is invalid.",
+        _ => return Ok(()),
+    };
+    Err(why.to_owned())
+}
+
+fn assignor(config: &ConsumerConfig, name: &str) -> Result<Assignor, Refusal> {
+    config.assignors.iter().copied().find(|assignor| assignor.name() == name).ok_or_else(|| {
+        let mut names: Vec<_> = config.assignors.iter().map(|assignor| assignor.name()).collect();
+        names.sort_unstable();
+        let why =
+            format!("ServerAssignor {name} is not supported. Supported assignors: {}.", names.join(", "));
+        (ErrorCode::UNSUPPORTED_ASSIGNOR, Some(why))
+    })
+}
+
+/// A group's session timeout and heartbeat interval. Its own values may be from before the broker's limits changed.
+fn timing(config: &ConsumerConfig, own: (Option<i32>, Option<i32>)) -> (i32, i32) {
+    let session_ms = own.0.unwrap_or(config.session_timeout_ms).min(config.session_timeout_max_ms);
+    let interval_ms = own.1.unwrap_or(config.heartbeat_interval_ms);
+    (session_ms, if interval_ms < session_ms { interval_ms } else { session_ms / 3 })
+}
+
+/// Adds the member's pattern, and what it matches now. A heartbeat has the expression only if that changed; empty removes it.
+async fn resolve(
+    incoming: &Incoming,
+    groups: &GroupShard,
+    sent: Option<&str>,
+    heartbeat: &mut ConsumerHeartbeat,
+) -> Result<(), Refusal> {
+    let stored = || {
+        let image = groups.image();
+        let member =
+            image.groups.get(heartbeat.group.as_str())?.consumer()?.member(heartbeat.member.as_str())?;
+        member.profile.pattern.clone()
+    };
+    let stored = if heartbeat.epoch > 0 { stored() } else { None };
+    let regex = sent.map(Arc::from).or_else(|| stored.as_ref().map(|pattern| Arc::clone(&pattern.regex)));
+    let principal = || Arc::from(incoming.principal.as_str());
+    let pattern =
+        regex.filter(|regex| !regex.is_empty()).map(|regex| Pattern { regex, principal: principal() });
+    if let Some(pattern) = &pattern {
+        let names = incoming.broker.patterns.matches(incoming, pattern).await.map_err(|error| {
+            let (regex, error) = (&pattern.regex, error.to_string());
+            let reason =
+                error.lines().last().unwrap_or_default().trim_start_matches("error: ").trim_end_matches('.');
+            let why =
+                format!("SubscribedTopicRegex `{regex:.200}` is not a valid regular expression: {reason}.");
+            (ErrorCode::INVALID_REGULAR_EXPRESSION, Some(why))
+        })?;
+        heartbeat.matches = Some((pattern.clone(), names));
+    }
+    heartbeat.pattern = (sent.is_some() || pattern != stored).then_some(pattern);
+    Ok(())
+}
+
+fn owned(topics: &[RequestTopicPartitions]) -> Partitions {
+    let partitions = topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
+    });
+    partitions.collect()
+}
+
+fn assignment(partitions: &Partitions) -> Assignment {
+    let partitions: Vec<_> = partitions.iter().collect();
+    let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|topic| ResponseTopicPartitions {
+        topic_id: Uuid(topic[0].topic.0),
+        partitions: topic.iter().map(|partition| partition.index).collect(),
+    });
+    Assignment { topic_partitions: topics.collect() }
+}

@@ -1,0 +1,125 @@
+//! ConsumerGroupDescribe v0-1 (KIP-848), from the durable image. v1: the protocol of each member (KIP-1099).
+
+use klamm_group::{ConsumerGroup, ConsumerMember, MemberId};
+use klamm_model::PartitionId;
+use klamm_protocol::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ErrorCode, Str, Uuid,
+    consumer_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions},
+};
+
+use super::{consumer_group_heartbeat::check_enabled, metadata::NOT_ASKED};
+use crate::{
+    auth::authorizer::{Operation, Resource},
+    request::{
+        context::{Incoming, Stop},
+        response_budget::Repeats,
+    },
+};
+
+const CLASSIC_MEMBER: i8 = 0;
+const CONSUMER_MEMBER: i8 = 1;
+
+pub(crate) async fn handle<'a>(
+    incoming: &Incoming,
+    request: ConsumerGroupDescribeRequest<'a>,
+) -> Result<ConsumerGroupDescribeResponse<'a>, Stop> {
+    let mut repeats = Repeats::of(incoming);
+    let mut groups = Vec::with_capacity(request.group_ids.len());
+    for group_id in request.group_ids {
+        let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, why)| DescribedGroup {
+            error_code,
+            error_message: why.map(Into::into),
+            ..Default::default()
+        });
+        repeats.tell(group_id.clone(), bytes(&group))?;
+        group.authorized_operations = match request.include_authorized_operations && group.error_code.is_ok()
+        {
+            true => incoming.operations(Resource::Group(&group_id)),
+            false => NOT_ASKED,
+        };
+        groups.push(DescribedGroup { group_id, ..group });
+    }
+    Ok(ConsumerGroupDescribeResponse { groups, ..Default::default() })
+}
+
+fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (ErrorCode, Option<String>)> {
+    check_enabled(incoming)?;
+    if !incoming.may(Operation::Describe, Resource::Group(id)) {
+        return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None));
+    }
+    if id.is_empty() {
+        return Err((ErrorCode::INVALID_GROUP_ID, None));
+    }
+    let image = incoming.broker.groups_of(id).map_err(|code| (code, None))?.image();
+    let not_found = |what: &str| (ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}.")));
+    let group = image.groups.get(id).ok_or_else(|| not_found("not found"))?;
+    let group: &ConsumerGroup = group.consumer().ok_or_else(|| not_found("is not a consumer group"))?;
+    let members: Vec<_> = group.members().map(|(id, known)| member(incoming, id, known)).collect();
+    if !members
+        .iter()
+        .flat_map(topics)
+        .all(|topic| incoming.may(Operation::Describe, Resource::Topic(&topic.topic_name)))
+    {
+        let why = "The group has described topic(s) that the client is not authorized to describe.";
+        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(why.to_owned())));
+    }
+    Ok(DescribedGroup {
+        group_state: group.state().name().into(),
+        group_epoch: group.epoch(),
+        assignment_epoch: group.assignment_epoch(),
+        assignor_name: group.assignor().name().into(),
+        members,
+        ..Default::default()
+    })
+}
+
+fn member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMember) -> Member<'a> {
+    let text = |text: &str| -> Str<'a> { text.to_owned().into() };
+    let profile = &member.profile;
+    Member {
+        member_id: text(id.as_str()),
+        instance_id: profile.instance.as_ref().map(|instance| text(instance.as_str())),
+        rack_id: profile.rack.as_deref().map(text),
+        member_epoch: member.progress.epoch,
+        client_id: text(&profile.client_id),
+        client_host: text(&profile.client_host),
+        subscribed_topic_names: profile.topics.iter().map(|name| text(name)).collect(),
+        subscribed_topic_regex: Some(text(profile.pattern.as_ref().map_or("", |pattern| &pattern.regex))),
+        assignment: assignment(incoming, member.progress.assigned.keys().collect()),
+        target_assignment: assignment(incoming, member.target.iter().collect()),
+        member_type: if profile.is_classic() { CLASSIC_MEMBER } else { CONSUMER_MEMBER },
+    }
+}
+
+/// Deleted topics are left out.
+fn assignment<'a>(incoming: &Incoming, partitions: Vec<&PartitionId>) -> Assignment<'a> {
+    let cluster = incoming.broker.parts.image.load();
+    let topics = partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|topic| {
+        Some(TopicPartitions {
+            topic_id: Uuid(topic[0].topic.0),
+            topic_name: cluster.topic(topic[0].topic)?.name.as_str().to_owned().into(),
+            partitions: topic.iter().map(|partition| partition.index).collect(),
+        })
+    });
+    Assignment { topic_partitions: topics.collect() }
+}
+
+fn topics<'m, 'a>(member: &'m Member<'a>) -> impl Iterator<Item = &'m TopicPartitions<'a>> {
+    member.assignment.topic_partitions.iter().chain(&member.target_assignment.topic_partitions)
+}
+
+/// About what a group takes in a response.
+fn bytes(group: &DescribedGroup<'_>) -> usize {
+    let topic = |topic: &TopicPartitions<'_>| {
+        size_of_val(topic) + topic.topic_name.len() + 4 * topic.partitions.len()
+    };
+    let member = |member: &Member<'_>| {
+        let texts = [&member.member_id, &member.client_id, &member.client_host].into_iter();
+        let texts = texts.chain(&member.subscribed_topic_names).chain(&member.subscribed_topic_regex);
+        let texts = texts.chain(&member.instance_id).chain(&member.rack_id);
+        size_of_val(member)
+            + texts.map(|text| size_of_val(text) + text.len()).sum::<usize>()
+            + topics(member).map(topic).sum::<usize>()
+    };
+    size_of_val(group) + group.members.iter().map(member).sum::<usize>()
+}

@@ -1,0 +1,36 @@
+//! Consumer groups (KIP-848): the broker assigns partitions, and members reconcile one by one in their heartbeats.
+//!
+//! All their state is the machine's. A request is decided on a [`draft::Draft`] of its group, and the difference becomes one
+//! record. So a response leaves only after what it says is durable, and a refused record changes nothing. The coordinator
+//! adds the timers (`coordinator/consumers.rs`).
+//!
+//! Invariants: a member gets a partition only while no other holds it. A member's epoch is at most the assignment epoch,
+//! which is at most the group's epoch.
+
+mod assignor;
+mod classic;
+pub(crate) mod codec;
+mod commit;
+mod config;
+mod decide;
+mod draft;
+pub(crate) mod embedded;
+mod heartbeat;
+pub(crate) mod migration;
+mod reconcile;
+mod request;
+mod state;
+
+pub use assignor::Assignor;
+pub use commit::ConsumerCommitter;
+pub use config::{ConsumerConfig, MigrationPolicy};
+pub use request::{
+    ConsumerHeartbeat, ConsumerProgress, ConsumerReply, ConsumerRequest, LEAVE_EPOCH, Refusal,
+    STATIC_LEAVE_EPOCH, TopicLookup, Topics,
+};
+pub(crate) use request::{Operation, Outcome, Upgrade};
+pub(crate) use state::{ClassicMember, Header, MemberChange};
+pub use state::{
+    ConsumerChange, ConsumerGroup, ConsumerMember, Held, MemberState, Partitions, Pattern, Profile, Progress,
+    TopicNames,
+};

@@ -1,0 +1,154 @@
+//! Classic members in a consumer group. Their generation is their member epoch. They reconcile when they join, and a heartbeat
+//! tells them when to join. Nobody waits for another member, and none is the leader.
+
+use std::sync::Arc;
+
+use super::{
+    ClassicMember, ConsumerMember, MemberState, Profile, draft::Draft, embedded, heartbeat::successor,
+};
+use crate::{
+    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, Leaving, Left, MemberId,
+    Protocol, Sync, Synced,
+};
+
+impl Draft<'_> {
+    pub(super) fn classic_join(&mut self, join: &Join) -> Result<Joined, JoinRefused> {
+        let refused = |error| JoinRefused { error, member: join.member.clone() };
+        let inconsistent = || refused(GroupError::InconsistentGroupProtocol);
+        let protocol = join.protocols.first().filter(|_| self.supports(join)).ok_or_else(inconsistent)?;
+        let subscription =
+            embedded::subscription(&protocol.metadata, self.topics).ok_or_else(inconsistent)?;
+        let id = if join.member.is_empty() { join.new_member_id() } else { join.member.clone() };
+        let (member, replaced) = self.admit_classic(join, &id).map_err(refused)?;
+        if join.member.is_empty() && join.instance.is_none() && join.needs_member_id {
+            return Err(JoinRefused { error: GroupError::MemberIdRequired, member: id });
+        }
+        let classic =
+            ClassicMember { session_timeout_ms: join.session_timeout_ms, protocols: join.protocols.clone() };
+        let profile = Profile {
+            instance: join.instance.clone(),
+            rack: subscription.rack.map(Into::into),
+            client_id: Arc::clone(&join.client_id),
+            client_host: Arc::clone(&join.client_host),
+            rebalance_timeout_ms: join.rebalance_timeout_ms,
+            topics: Arc::new(subscription.topics.into_iter().map(Into::into).collect()),
+            pattern: None,
+            assignor: None,
+            classic: Some(classic),
+        };
+        self.subscribe(&id, ConsumerMember { profile: Arc::new(profile), ..member }, replaced.as_ref());
+        Ok(Joined {
+            generation: self.reconcile(&id, Some(&subscription.owned)).epoch,
+            protocol_type: Some(CONSUMER.into()),
+            protocol: Some(Arc::clone(&protocol.name)),
+            leader: "".into(),
+            member: id,
+            skip_assignment: false,
+            members: Vec::new(),
+        })
+    }
+
+    /// The member that a join begins with, and whose place it takes.
+    fn admit_classic(
+        &self,
+        join: &Join,
+        id: &MemberId,
+    ) -> Result<(ConsumerMember, Option<MemberId>), GroupError> {
+        let bearer = join.instance.as_ref().and_then(|instance| self.group.statics.get(instance));
+        match bearer {
+            Some(bearer) if join.member.is_empty() => {
+                Ok((successor(&self.group.members[bearer]), Some(bearer.clone())))
+            }
+            _ if self.group.members.contains_key(id)
+                || (join.instance.is_some() && !join.member.is_empty()) =>
+            {
+                Ok((self.classic_member(id, join.instance.as_ref())?, Some(id.clone())))
+            }
+            _ => {
+                self.check_room().map_err(|refusal| refusal.error)?;
+                Ok((ConsumerMember::default(), None))
+            }
+        }
+    }
+
+    /// Whether the classic members would still have a protocol in common, which a downgrade needs.
+    fn supports(&self, join: &Join) -> bool {
+        let is_other = |id: &MemberId, profile: &Profile| {
+            *id != join.member && (join.instance.is_none() || profile.instance != join.instance)
+        };
+        let others = self.group.members.iter().filter(|(id, member)| is_other(id, &member.profile));
+        let others: Vec<_> = others.filter_map(|(_, member)| member.profile.classic.as_ref()).collect();
+        let is_common =
+            |protocol: &Protocol| others.iter().all(|other| other.protocol(&protocol.name).is_some());
+        &*join.protocol_type == CONSUMER && join.protocols.iter().any(is_common)
+    }
+
+    fn classic_member(
+        &self,
+        id: &MemberId,
+        instance: Option<&InstanceId>,
+    ) -> Result<ConsumerMember, GroupError> {
+        let member = self.member(id, instance).map_err(|refusal| refusal.error)?;
+        if member.profile.is_classic() { Ok(member) } else { Err(GroupError::UnknownMemberId) }
+    }
+
+    pub(super) fn classic_sync(&self, sync: &Sync) -> Result<Synced, GroupError> {
+        let member = self.classic_member(&sync.member, sync.instance.as_ref())?;
+        let progress = &member.progress;
+        if sync.generation != progress.epoch {
+            return Err(GroupError::IllegalGeneration);
+        }
+        let protocol = member.profile.classic.as_ref().and_then(|classic| classic.protocols.first());
+        let protocol = protocol.ok_or(GroupError::InconsistentGroupProtocol)?;
+        if sync.protocol_type.as_deref().is_some_and(|kind| kind != CONSUMER)
+            || sync.protocol.as_ref().is_some_and(|name| *name != protocol.name)
+        {
+            return Err(GroupError::InconsistentGroupProtocol);
+        }
+        // A member that has to revoke partitions learns which from this response.
+        if progress.epoch < self.group.header.assignment_epoch && progress.state != MemberState::Unrevoked {
+            return Err(GroupError::RebalanceInProgress);
+        }
+        Ok(Synced {
+            protocol_type: Some(CONSUMER.into()),
+            protocol: Some(Arc::clone(&protocol.name)),
+            assignment: embedded::encode_assignment(
+                progress.assigned.keys(),
+                &protocol.metadata,
+                self.topics,
+            ),
+        })
+    }
+
+    pub(super) fn classic_heartbeat(&self, heartbeat: &Heartbeat) -> Result<(), GroupError> {
+        let member = self.classic_member(&heartbeat.member, heartbeat.instance.as_ref())?;
+        if heartbeat.generation != member.progress.epoch {
+            return Err(GroupError::IllegalGeneration);
+        }
+        let must_join = member.progress.epoch < self.group.header.epoch
+            || member.progress.state == MemberState::Unrevoked
+            || self.has_released_partitions(&member)
+            || self.topics_hash() != self.group.header.topics_hash;
+        if must_join { Err(GroupError::RebalanceInProgress) } else { Ok(()) }
+    }
+
+    /// Members of either protocol leave. A static member may be named by its instance id alone.
+    pub(super) fn classic_leave(&mut self, leaving: &[Leaving]) -> Vec<Left> {
+        let mut leave = |Leaving { member, instance }: &Leaving| {
+            let bearer = instance.as_ref().and_then(|instance| self.group.statics.get(instance));
+            let id = bearer.filter(|_| member.is_empty()).unwrap_or(member).clone();
+            self.member(&id, instance.as_ref()).map_err(|refusal| refusal.error)?;
+            self.remove(&id);
+            Ok(())
+        };
+        let left = leaving.iter().map(&mut leave).collect();
+        self.update_epoch();
+        left
+    }
+}
+
+impl ClassicMember {
+    pub(super) fn protocol(&self, name: &str) -> Option<&Protocol> {
+        self.protocols.iter().find(|protocol| &*protocol.name == name)
+    }
+}

@@ -1,0 +1,248 @@
+//! The persisted form of consumer groups, in records and snapshots (format level 2). Partitions are listed by topic.
+
+use std::sync::Arc;
+
+use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_model::{FormatLevel, PartitionId, TopicId, use_format_level};
+
+use super::{
+    Assignor, ClassicMember, ConsumerChange, Header, Held, MemberChange, MemberState, Partitions, Pattern,
+    Profile, Progress, TopicNames,
+};
+use crate::{
+    Protocol,
+    codec::{put_count, put_text, text},
+};
+
+type Decoded<T> = Result<T, Corrupt>;
+
+fn put_option<T>(out: &mut PayloadWriter, value: Option<T>, put: impl FnOnce(&mut PayloadWriter, T)) {
+    out.u8(u8::from(value.is_some()));
+    if let Some(value) = value {
+        put(out, value);
+    }
+}
+
+fn option<T>(
+    input: &mut PayloadReader,
+    read: impl FnOnce(&mut PayloadReader) -> Decoded<T>,
+) -> Decoded<Option<T>> {
+    match input.u8()? {
+        0 => Ok(None),
+        1 => read(input).map(Some),
+        _ => Err(Corrupt("an invalid presence flag of an option")),
+    }
+}
+
+/// A counted list, whose items take at least `bytes_min` each.
+fn list<T, C: FromIterator<T>>(
+    input: &mut PayloadReader,
+    bytes_min: usize,
+    read: impl Fn(&mut PayloadReader) -> Decoded<T>,
+) -> Decoded<C> {
+    (0..input.count(bytes_min)?).map(|_| read(input)).collect()
+}
+
+fn put_assignor(out: &mut PayloadWriter, assignor: Assignor) {
+    out.u8(match assignor {
+        Assignor::Uniform => 0,
+        Assignor::Range => 1,
+    });
+}
+
+fn assignor(input: &mut PayloadReader) -> Decoded<Assignor> {
+    match input.u8()? {
+        0 => Ok(Assignor::Uniform),
+        1 => Ok(Assignor::Range),
+        _ => Err(Corrupt("an unknown assignor")),
+    }
+}
+
+pub(crate) fn put_header(out: &mut PayloadWriter, header: &Header) {
+    use_format_level(FormatLevel::CONSUMER_GROUPS);
+    out.i32(header.epoch);
+    out.i32(header.assignment_epoch);
+    out.i64(header.assigned_ms);
+    put_assignor(out, header.assignor);
+    out.u64(header.topics_hash);
+}
+
+pub(crate) fn header(input: &mut PayloadReader) -> Decoded<Header> {
+    Ok(Header {
+        epoch: input.i32()?,
+        assignment_epoch: input.i32()?,
+        assigned_ms: input.i64()?,
+        assignor: assignor(input)?,
+        topics_hash: input.u64()?,
+    })
+}
+
+pub(crate) fn put_names(out: &mut PayloadWriter, names: &TopicNames) {
+    put_count(out, names.len());
+    names.iter().for_each(|name| put_text(out, name));
+}
+
+pub(crate) fn names(input: &mut PayloadReader) -> Decoded<TopicNames> {
+    list(input, 4, text::<Arc<str>>).map(Arc::new)
+}
+
+pub(crate) fn put_pattern(out: &mut PayloadWriter, pattern: &Pattern) {
+    put_text(out, &pattern.regex);
+    put_text(out, &pattern.principal);
+}
+
+pub(crate) fn pattern(input: &mut PayloadReader) -> Decoded<Pattern> {
+    Ok(Pattern { regex: text(input)?, principal: text(input)? })
+}
+
+fn put_by_topic<'a, T: Copy>(
+    out: &mut PayloadWriter,
+    partitions: impl Iterator<Item = (&'a PartitionId, T)>,
+    put: impl Fn(&mut PayloadWriter, T),
+) {
+    let partitions: Vec<_> = partitions.collect();
+    let topics = || partitions.chunk_by(|a, b| a.0.topic == b.0.topic);
+    put_count(out, topics().count());
+    for topic in topics() {
+        out.raw(&topic[0].0.topic.0);
+        put_count(out, topic.len());
+        for (partition, value) in topic {
+            out.i32(partition.index);
+            put(out, *value);
+        }
+    }
+}
+
+fn by_topic<T>(
+    input: &mut PayloadReader,
+    read: impl Fn(&mut PayloadReader) -> Decoded<T>,
+) -> Decoded<Vec<(PartitionId, T)>> {
+    let mut partitions = Vec::new();
+    for _ in 0..input.count(20)? {
+        let topic = TopicId(input.array()?);
+        for _ in 0..input.count(4)? {
+            partitions.push((PartitionId { topic, index: input.i32()? }, read(input)?));
+        }
+    }
+    Ok(partitions)
+}
+
+fn put_held(out: &mut PayloadWriter, held: &Held) {
+    put_by_topic(out, held.iter(), |out, epoch| out.i32(*epoch));
+}
+
+fn held(input: &mut PayloadReader) -> Decoded<Held> {
+    by_topic(input, PayloadReader::i32).map(Held::from_iter)
+}
+
+fn put_target(out: &mut PayloadWriter, target: &Partitions) {
+    put_by_topic(out, target.iter().map(|partition| (partition, ())), |_, ()| ());
+}
+
+fn target(input: &mut PayloadReader) -> Decoded<Partitions> {
+    Ok(by_topic(input, |_| Ok(()))?.into_iter().map(|(partition, ())| partition).collect())
+}
+
+fn put_classic(out: &mut PayloadWriter, classic: &ClassicMember) {
+    out.i32(classic.session_timeout_ms);
+    put_count(out, classic.protocols.len());
+    for protocol in &classic.protocols {
+        put_text(out, &protocol.name);
+        out.bytes(&protocol.metadata);
+    }
+}
+
+fn classic(input: &mut PayloadReader) -> Decoded<ClassicMember> {
+    Ok(ClassicMember {
+        session_timeout_ms: input.i32()?,
+        protocols: list(input, 8, |input| Ok(Protocol { name: text(input)?, metadata: input.bytes()? }))?,
+    })
+}
+
+fn put_profile(out: &mut PayloadWriter, profile: &Profile) {
+    put_option(out, profile.instance.as_ref().map(|instance| instance.as_str()), put_text);
+    put_option(out, profile.rack.as_deref(), put_text);
+    put_text(out, &profile.client_id);
+    put_text(out, &profile.client_host);
+    out.i32(profile.rebalance_timeout_ms);
+    put_names(out, &profile.topics);
+    put_option(out, profile.pattern.as_ref(), put_pattern);
+    put_option(out, profile.assignor, put_assignor);
+    put_option(out, profile.classic.as_ref(), put_classic);
+}
+
+fn profile(input: &mut PayloadReader) -> Decoded<Profile> {
+    Ok(Profile {
+        instance: option(input, text)?,
+        rack: option(input, text)?,
+        client_id: text(input)?,
+        client_host: text(input)?,
+        rebalance_timeout_ms: input.i32()?,
+        topics: names(input)?,
+        pattern: option(input, pattern)?,
+        assignor: option(input, assignor)?,
+        classic: option(input, classic)?,
+    })
+}
+
+fn put_progress(out: &mut PayloadWriter, progress: &Progress) {
+    out.i32(progress.epoch);
+    out.i32(progress.previous_epoch);
+    out.u8(match progress.state {
+        MemberState::Stable => 0,
+        MemberState::Unrevoked => 1,
+        MemberState::Unreleased => 2,
+    });
+    put_held(out, &progress.assigned);
+    put_held(out, &progress.revoking);
+}
+
+fn progress(input: &mut PayloadReader) -> Decoded<Progress> {
+    let (epoch, previous_epoch) = (input.i32()?, input.i32()?);
+    let state = match input.u8()? {
+        0 => MemberState::Stable,
+        1 => MemberState::Unrevoked,
+        2 => MemberState::Unreleased,
+        _ => return Err(Corrupt("an unknown state of a member")),
+    };
+    Ok(Progress { epoch, previous_epoch, state, assigned: held(input)?, revoking: held(input)? })
+}
+
+pub(crate) fn put_member(out: &mut PayloadWriter, member: &MemberChange) {
+    put_option(out, member.profile.as_deref(), put_profile);
+    put_option(out, member.progress.as_deref(), put_progress);
+    put_option(out, member.target.as_deref(), put_target);
+}
+
+pub(crate) fn member(input: &mut PayloadReader) -> Decoded<MemberChange> {
+    Ok(MemberChange {
+        profile: option(input, profile)?.map(Arc::new),
+        progress: option(input, progress)?.map(Arc::new),
+        target: option(input, target)?.map(Arc::new),
+    })
+}
+
+pub(crate) fn put_change(out: &mut PayloadWriter, change: &ConsumerChange) {
+    put_header(out, &change.header);
+    put_count(out, change.removed.len());
+    change.removed.iter().for_each(|id| put_text(out, id.as_str()));
+    put_count(out, change.members.len());
+    for (id, member) in &change.members {
+        put_text(out, id.as_str());
+        put_member(out, member);
+    }
+    put_count(out, change.matches.len());
+    for (pattern, names) in &change.matches {
+        put_pattern(out, pattern);
+        put_names(out, names);
+    }
+}
+
+pub(crate) fn change(input: &mut PayloadReader) -> Decoded<ConsumerChange> {
+    Ok(ConsumerChange {
+        header: header(input)?,
+        removed: list(input, 4, text::<crate::MemberId>)?,
+        members: list(input, 7, |input| Ok((text(input)?, member(input)?)))?,
+        matches: list(input, 12, |input| Ok((pattern(input)?, names(input)?)))?,
+    })
+}

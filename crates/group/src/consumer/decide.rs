@@ -1,0 +1,92 @@
+//! Decides a request about a consumer group: one record at most, and a reply with the group as it is afterwards.
+
+use std::sync::Arc;
+
+use klamm_machine::Decision;
+
+use super::{
+    ConsumerGroup, ConsumerReply, ConsumerRequest, MemberState, Operation, Outcome, Upgrade, draft::Draft,
+    migration::empty_generation,
+};
+use crate::{Answer, Generation, Group, GroupError, GroupRecord, Groups, MemberId, Removal, Reply};
+
+impl Groups {
+    pub(crate) fn decide_consumer(
+        &self,
+        request: ConsumerRequest,
+        wall_ms: i64,
+    ) -> Decision<GroupRecord, Reply> {
+        let ConsumerRequest { group: id, operation, upgrade, topics, config } = request;
+        let before = self.get(id.as_str()).cloned();
+        let reply = |outcome, after| {
+            Reply::Consumer(Box::new(ConsumerReply { outcome, before: before.clone(), after }))
+        };
+        let changed = |change: &dyn Fn(&mut Group)| {
+            let mut group = before.as_deref().cloned().unwrap_or_default();
+            change(&mut group);
+            Some(Arc::new(group))
+        };
+        let downgrade = |generation: Generation, outcome| {
+            let after = changed(&|group| group.downgrade(&generation, wall_ms));
+            Decision::record(GroupRecord::Downgraded { group: id.clone(), generation }, reply(outcome, after))
+        };
+        let known = before.as_ref().and_then(|group| group.consumer.as_deref());
+        let old = known.cloned().unwrap_or_default();
+        let mut draft = Draft::new(&id, old.clone(), &topics, &config, wall_ms);
+        match (known, upgrade) {
+            (None, None) => return Decision::reply(reply(Outcome::NotConsumerGroup, before.clone())),
+            (None, Some(upgrade)) => draft.begin(upgrade),
+            (Some(group), _) if is_classic_takeover(group, &operation) => {
+                return downgrade(empty_generation(), Outcome::NotConsumerGroup);
+            }
+            (Some(_), _) => {}
+        }
+        let answer = draft.perform(&operation);
+        // A heartbeat that is refused leaves no new group behind.
+        let is_refused = matches!(answer, Answer::ConsumerHeartbeat(Err(_)));
+        let outcome = Outcome::Answered(answer);
+        let Some(change) = draft.change(&old).filter(|_| !is_refused) else {
+            return Decision::reply(reply(outcome, before.clone()));
+        };
+        if let Some(generation) = draft.downgraded() {
+            return downgrade(generation, outcome);
+        }
+        let after = changed(&|group| group.set_consumer(draft.group.clone(), wall_ms));
+        Decision::record(GroupRecord::ConsumerChanged { group: id.clone(), change }, reply(outcome, after))
+    }
+}
+
+/// A classic member that joins an empty group makes it a classic one, of any protocol type.
+fn is_classic_takeover(group: &ConsumerGroup, operation: &Operation) -> bool {
+    group.members.is_empty() && matches!(operation, Operation::ClassicJoin(_))
+}
+
+impl Draft<'_> {
+    fn begin(&mut self, upgrade: Upgrade) {
+        let epoch = upgrade.generation;
+        (self.group.header.epoch, self.group.header.assignment_epoch) = (epoch, epoch);
+        upgrade.members.into_iter().for_each(|(id, member)| self.put(&id, Some(member)));
+    }
+
+    fn perform(&mut self, operation: &Operation) -> Answer {
+        match operation {
+            Operation::Heartbeat(heartbeat) => Answer::ConsumerHeartbeat(self.heartbeat(heartbeat)),
+            Operation::ClassicJoin(join) => Answer::Join(self.classic_join(join)),
+            Operation::ClassicSync(sync) => Answer::Sync(self.classic_sync(sync)),
+            Operation::ClassicHeartbeat(heartbeat) => Answer::Heartbeat(self.classic_heartbeat(heartbeat)),
+            Operation::Leave(leaving) => Answer::Leave(Ok(self.classic_leave(leaving))),
+            Operation::Evict(member, why) => Answer::Leave(self.evict(member, *why).map(|()| Vec::new())),
+        }
+    }
+
+    fn evict(&mut self, id: &MemberId, why: Removal) -> Result<(), GroupError> {
+        let member = self.group.members.get(id).ok_or(GroupError::UnknownMemberId)?;
+        // Its confirmation may have been on the way when the timer ran out.
+        if why == Removal::RevocationTimeout && member.progress.state != MemberState::Unrevoked {
+            return Err(GroupError::StaleMemberEpoch);
+        }
+        self.remove(id);
+        self.update_epoch();
+        Ok(())
+    }
+}

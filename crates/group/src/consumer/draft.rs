@@ -1,0 +1,184 @@
+//! A copy of a consumer group that one request changes, and the group's target assignment.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    Assignor, ConsumerChange, ConsumerGroup, ConsumerMember, MemberChange, Pattern, Refusal, TopicNames,
+    Topics, assignor::Subscriber,
+};
+use crate::{GroupConfig, GroupError, GroupId, InstanceId, MemberId};
+
+/// A group with more partitions and subscriptions than this gets new targets once in [`ASSIGNMENT_INTERVAL_MS`] at most. Otherwise
+/// the joins of its members would cost the square of its size.
+const PROMPT_SIZE_MAX: usize = 20_000;
+const ASSIGNMENT_INTERVAL_MS: i64 = 1_000;
+
+pub(super) struct Draft<'a> {
+    pub(super) id: &'a GroupId,
+    pub(super) group: ConsumerGroup,
+    pub(super) topics: &'a Topics,
+    pub(super) config: &'a GroupConfig,
+    wall_ms: i64,
+    touched: BTreeSet<MemberId>,
+    matches: Vec<(Pattern, TopicNames)>,
+    /// Whether members or subscriptions changed since the group's epoch rose.
+    is_outdated: bool,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(
+        id: &'a GroupId,
+        group: ConsumerGroup,
+        topics: &'a Topics,
+        config: &'a GroupConfig,
+        wall_ms: i64,
+    ) -> Self {
+        let (touched, matches) = <_>::default();
+        Self { id, group, topics, config, wall_ms, touched, matches, is_outdated: false }
+    }
+
+    /// Changes a member without a new epoch.
+    pub(super) fn put(&mut self, id: &MemberId, member: Option<ConsumerMember>) {
+        self.touched.insert(id.clone());
+        self.group.set_member(id, member);
+    }
+
+    /// Adds or changes a member. It takes the place of `replaced`, which may be itself.
+    pub(super) fn subscribe(&mut self, id: &MemberId, member: ConsumerMember, replaced: Option<&MemberId>) {
+        let before = replaced.and_then(|replaced| self.group.members.get(replaced));
+        if replaced == Some(id) && before == Some(&member) {
+            return;
+        }
+        let new = &member.profile;
+        self.is_outdated |= before.map(|before| &before.profile).is_none_or(|old| {
+            old.topics != new.topics || old.pattern != new.pattern || old.assignor != new.assignor
+        });
+        if let Some(replaced) = replaced.filter(|replaced| *replaced != id) {
+            self.put(replaced, None);
+        }
+        self.put(id, Some(member));
+        self.group.prune_matches();
+    }
+
+    pub(super) fn set_matches(&mut self, pattern: &Pattern, names: &TopicNames) {
+        if self.group.matches.get(pattern) != Some(names) {
+            self.group.set_matches(pattern, names);
+            self.matches.push((pattern.clone(), Arc::clone(names)));
+            self.is_outdated = true;
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: &MemberId) {
+        self.put(id, None);
+        self.group.prune_matches();
+        self.is_outdated = true;
+    }
+
+    /// A member; one with an instance id must be that id's present bearer.
+    pub(super) fn member(
+        &self,
+        id: &MemberId,
+        instance: Option<&InstanceId>,
+    ) -> Result<ConsumerMember, Refusal> {
+        if let Some(instance) = instance {
+            let unknown =
+                || Refusal::new(GroupError::UnknownMemberId, format!("Instance id {instance} is unknown."));
+            let bearer = self.group.statics.get(instance).ok_or_else(unknown)?;
+            if bearer != id {
+                let why =
+                    format!("Static member {id} with instance id {instance} was fenced by member {bearer}.");
+                return Err(Refusal::new(GroupError::FencedInstanceId, why));
+            }
+        }
+        self.group.members.get(id).cloned().ok_or_else(|| {
+            let why = format!("Member {id} is not a member of group {}.", self.id);
+            Refusal::new(GroupError::UnknownMemberId, why)
+        })
+    }
+
+    /// Refuses one more member if the group is full.
+    pub(super) fn check_room(&self) -> Result<(), Refusal> {
+        let members_max = self.config.consumer.members_max;
+        if self.group.members.len() < members_max {
+            return Ok(());
+        }
+        let why = format!("The consumer group has reached its maximum capacity of {members_max} members.");
+        Err(Refusal::new(GroupError::GroupMaxSizeReached, why))
+    }
+
+    /// FNV-1a over the subscribed topics that exist. Records store it, so it must be the same in every build.
+    pub(super) fn topics_hash(&self) -> u64 {
+        let topics = self.group.subscribed.keys().filter_map(|name| self.topics.by_name(name));
+        let bytes = topics.flat_map(|(id, count)| id.0.into_iter().chain(count.to_be_bytes()));
+        bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
+    }
+
+    /// Begins a new epoch if members, subscriptions or their topics changed.
+    pub(super) fn update_epoch(&mut self) {
+        let hash = self.topics_hash();
+        let header = &mut self.group.header;
+        if std::mem::take(&mut self.is_outdated) || hash != header.topics_hash {
+            (header.epoch, header.topics_hash) = (header.epoch.saturating_add(1), hash);
+        }
+    }
+
+    /// Computes the members' targets, if they are of an earlier epoch and it is time.
+    pub(super) fn update_targets(&mut self) {
+        let group = self.group.clone();
+        let size = group.holders.len() + group.members.len() * (1 + group.subscribed.len());
+        let is_recent =
+            (0..ASSIGNMENT_INTERVAL_MS).contains(&self.wall_ms.saturating_sub(group.header.assigned_ms));
+        if group.header.assignment_epoch == group.header.epoch || (size > PROMPT_SIZE_MAX && is_recent) {
+            return;
+        }
+        let existing = group.subscribed.keys().filter_map(|name| Some((name, self.topics.by_name(name)?)));
+        let existing: BTreeMap<_, _> = existing.collect();
+        let subscribers = group.members.values().map(|member| Subscriber {
+            topics: group
+                .subscription(&member.profile)
+                .filter_map(|name| Some(existing.get(name)?.0))
+                .collect(),
+            previous: &member.target,
+        });
+        let assignor = self.preferred_assignor();
+        let targets =
+            assignor.assign(&existing.values().copied().collect(), &subscribers.collect::<Vec<_>>());
+        for ((id, member), target) in group.members.iter().zip(targets) {
+            if *member.target != target {
+                self.put(id, Some(ConsumerMember { target: Arc::new(target), ..member.clone() }));
+            }
+        }
+        let header = &mut self.group.header;
+        (header.assignment_epoch, header.assigned_ms, header.assignor) =
+            (header.epoch, self.wall_ms, assignor);
+    }
+
+    /// The assignor that most members ask for. The order of the configuration breaks ties.
+    fn preferred_assignor(&self) -> Assignor {
+        let votes = |assignor: &Assignor| {
+            self.group.members.values().filter(|member| member.profile.assignor == Some(*assignor)).count()
+        };
+        self.config.consumer.assignors.iter().copied().rev().max_by_key(votes).unwrap_or_default()
+    }
+
+    /// What makes the draft of `before`; None if nothing changed.
+    pub(super) fn change(&self, before: &ConsumerGroup) -> Option<ConsumerChange> {
+        let (mut removed, mut members) = (Vec::new(), Vec::new());
+        for id in &self.touched {
+            match (before.members.get(id), self.group.members.get(id)) {
+                (Some(_), None) => removed.push(id.clone()),
+                (None, None) => {}
+                (old, Some(new)) => {
+                    members.extend(MemberChange::between(old, new).map(|change| (id.clone(), change)))
+                }
+            }
+        }
+        let header = self.group.header;
+        let is_same =
+            header == before.header && removed.is_empty() && members.is_empty() && self.matches.is_empty();
+        (!is_same).then(|| ConsumerChange { header, removed, members, matches: self.matches.clone() })
+    }
+}

@@ -1,0 +1,129 @@
+//! ConsumerGroupHeartbeat: members join, report what they own, and leave. A static member (KIP-345) takes over the partitions of
+//! its predecessor, but only after that has left.
+
+use std::sync::Arc;
+
+use super::{
+    ConsumerHeartbeat, ConsumerMember, ConsumerProgress, Held, LEAVE_EPOCH, MemberState, Partitions, Profile,
+    Progress, Refusal, STATIC_LEAVE_EPOCH, draft::Draft,
+};
+use crate::{GroupError, MemberId};
+
+impl Draft<'_> {
+    pub(super) fn heartbeat(&mut self, request: &ConsumerHeartbeat) -> Result<ConsumerProgress, Refusal> {
+        let id = &request.member;
+        let (mut member, replaced) = match request.epoch {
+            ..0 => return self.leave(request),
+            0 => self.admit(request)?,
+            1.. => {
+                let member = self.member(id, request.instance.as_ref())?;
+                check_epoch(&member.progress, request)?;
+                (member, Some(id.clone()))
+            }
+        };
+        let before = Arc::clone(&member.progress);
+        let profile = updated(&member.profile, request);
+        let matches =
+            request.matches.as_ref().filter(|(pattern, _)| profile.pattern.as_ref() == Some(pattern));
+        if *member.profile != profile {
+            member.profile = Arc::new(profile);
+        }
+        self.subscribe(id, member, replaced.as_ref());
+        if let Some((pattern, names)) = matches {
+            self.set_matches(pattern, names);
+        }
+        let after = self.reconcile(id, request.owned.as_ref());
+        // Clients send all fields after an error or a timeout, when they may have missed a response.
+        let is_full = request.rebalance_timeout_ms.is_some()
+            && (request.topics.is_some() || request.pattern.is_some())
+            && request.owned.is_some();
+        let is_news = request.epoch != before.epoch || !before.assigned.keys().eq(after.assigned.keys());
+        let assigned = (is_full || is_news).then(|| after.assigned.keys().copied().collect());
+        Ok(ConsumerProgress { epoch: after.epoch, assigned })
+    }
+
+    /// The member that a join begins with, and whose place it takes. A known member joins again after it was fenced, or if it
+    /// missed the response.
+    fn admit(&self, request: &ConsumerHeartbeat) -> Result<(ConsumerMember, Option<MemberId>), Refusal> {
+        let id = &request.member;
+        let bearer = request
+            .instance
+            .as_ref()
+            .and_then(|instance| Some((instance, self.group.statics.get(instance)?)));
+        if let Some((instance, bearer)) = bearer.filter(|(_, bearer)| *bearer != id) {
+            let predecessor = &self.group.members[bearer];
+            let has_left =
+                predecessor.progress.epoch == STATIC_LEAVE_EPOCH || predecessor.profile.is_classic();
+            if !has_left || self.group.members.contains_key(id) {
+                let why = format!(
+                    "Static member {id} with instance id {instance} cannot join the group because the instance id is \
+                     owned by {bearer} member."
+                );
+                return Err(Refusal::new(GroupError::UnreleasedInstanceId, why));
+            }
+            return Ok((successor(predecessor), Some(bearer.clone())));
+        }
+        match self.group.members.get(id) {
+            Some(known) if known.progress.epoch == STATIC_LEAVE_EPOCH => {
+                Ok((successor(known), Some(id.clone())))
+            }
+            Some(known) => Ok((known.clone(), Some(id.clone()))),
+            None => self.check_room().map(|()| (ConsumerMember::default(), None)),
+        }
+    }
+
+    fn leave(&mut self, request: &ConsumerHeartbeat) -> Result<ConsumerProgress, Refusal> {
+        let member = self.member(&request.member, request.instance.as_ref())?;
+        if request.epoch == LEAVE_EPOCH {
+            self.remove(&request.member);
+            self.update_epoch();
+        } else {
+            let progress = Progress {
+                epoch: STATIC_LEAVE_EPOCH,
+                previous_epoch: STATIC_LEAVE_EPOCH,
+                state: MemberState::Stable,
+                assigned: member.progress.assigned.clone(),
+                revoking: Held::new(),
+            };
+            self.put(&request.member, Some(ConsumerMember { progress: Arc::new(progress), ..member }));
+        }
+        Ok(ConsumerProgress { epoch: request.epoch, assigned: None })
+    }
+}
+
+/// A static member's next incarnation. It has the partitions, but no epoch yet.
+pub(super) fn successor(predecessor: &ConsumerMember) -> ConsumerMember {
+    let progress = Progress { epoch: 0, previous_epoch: 0, ..Progress::clone(&predecessor.progress) };
+    ConsumerMember { progress: Arc::new(progress), ..predecessor.clone() }
+}
+
+/// The previous epoch is good if the member owns nothing that it has lost since: it only missed a response.
+fn check_epoch(progress: &Progress, request: &ConsumerHeartbeat) -> Result<(), Refusal> {
+    let (sent, known) = (request.epoch, progress.epoch);
+    let is_assigned = |owned: &Partitions| owned.iter().all(|id| progress.assigned.contains_key(id));
+    if sent == known || (sent == progress.previous_epoch && request.owned.as_ref().is_some_and(is_assigned)) {
+        return Ok(());
+    }
+    let relation = if sent > known { "greater" } else { "smaller" };
+    let why = format!(
+        "The consumer group member has a {relation} member epoch ({sent}) than the one known by the group coordinator \
+         ({known}). The member must abandon all its partitions and rejoin."
+    );
+    Err(Refusal::new(GroupError::FencedMemberEpoch, why))
+}
+
+/// A join states everything. Later heartbeats state what changed.
+fn updated(profile: &Profile, request: &ConsumerHeartbeat) -> Profile {
+    let old = if request.epoch == 0 { Profile::default() } else { profile.clone() };
+    Profile {
+        instance: request.instance.clone().or(old.instance),
+        rack: request.rack.clone().or(old.rack),
+        client_id: Arc::clone(&request.client_id),
+        client_host: Arc::clone(&request.client_host),
+        rebalance_timeout_ms: request.rebalance_timeout_ms.unwrap_or(old.rebalance_timeout_ms),
+        topics: request.topics.clone().unwrap_or(old.topics),
+        pattern: request.pattern.clone().unwrap_or(old.pattern),
+        assignor: request.assignor.or(old.assignor),
+        classic: None,
+    }
+}

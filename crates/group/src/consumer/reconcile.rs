@@ -1,0 +1,79 @@
+//! Brings a member one step nearer to its target. It first revokes what it loses, within its epoch. Then it gets the assignment
+//! epoch, and each new partition as soon as no other member holds it.
+
+use std::{borrow::Cow, sync::Arc};
+
+use klamm_model::{Bug, PartitionId, planted};
+
+use super::{ConsumerMember, Held, MemberState, Partitions, Progress, draft::Draft};
+use crate::MemberId;
+
+impl Draft<'_> {
+    /// Updates the group's epoch and targets, and then the member's progress, which it returns. `owned` is what the member says that
+    /// it owns; if it says nothing, it still owns all.
+    pub(super) fn reconcile(&mut self, id: &MemberId, owned: Option<&Partitions>) -> Arc<Progress> {
+        self.update_epoch();
+        self.update_targets();
+        let member = self.group.members[id].clone();
+        let Some(progress) = self.next_progress(&member, owned) else { return member.progress };
+        let progress = Arc::new(progress);
+        self.put(id, Some(ConsumerMember { progress: Arc::clone(&progress), ..member }));
+        progress
+    }
+
+    /// None if the member stays as it is.
+    fn next_progress(&self, member: &ConsumerMember, owned: Option<&Partitions>) -> Option<Progress> {
+        let (old, epoch) = (&*member.progress, self.group.header.assignment_epoch);
+        let owns_any = |held: &Held| held.keys().any(|id| owned.is_none_or(|owned| owned.contains(id)));
+        let is_current =
+            old.state == MemberState::Stable && old.epoch == epoch && epoch == self.group.header.epoch;
+        if is_current || owns_any(&old.revoking) {
+            return None;
+        }
+        let target = self.subscribed_target(member);
+        let held = old.assigned.iter().map(|(id, since)| (*id, *since));
+        let (mut assigned, revoking): (Held, Held) = held.partition(|(id, _)| target.contains(id));
+        let previous_epoch = old.epoch;
+        if owns_any(&revoking) {
+            let state = MemberState::Unrevoked;
+            return Some(Progress { epoch: old.epoch, previous_epoch, state, assigned, revoking });
+        }
+        let mut state = MemberState::Stable;
+        for id in target.iter().filter(|id| !old.assigned.contains_key(id)) {
+            if self.is_held_by_another(id, old) && !planted(Bug::AssignBeforeRevoke) {
+                state = MemberState::Unreleased;
+            } else {
+                assigned.insert(*id, epoch);
+            }
+        }
+        let is_same = (epoch, state) == (old.epoch, old.state) && assigned == old.assigned;
+        (!is_same).then(|| Progress { epoch, previous_epoch, state, assigned, revoking: Held::new() })
+    }
+
+    /// While the targets lag behind the group's epoch, they may have topics that the member has given up.
+    fn subscribed_target<'m>(&self, member: &'m ConsumerMember) -> Cow<'m, Partitions> {
+        if self.group.header.assignment_epoch == self.group.header.epoch {
+            return Cow::Borrowed(&member.target);
+        }
+        let is_subscribed = |id: &PartitionId| {
+            self.topics
+                .name_of(id.topic)
+                .is_some_and(|name| self.group.subscribes(&member.profile, name.as_str()))
+        };
+        Cow::Owned(member.target.iter().copied().filter(is_subscribed).collect())
+    }
+
+    fn is_held_by_another(&self, id: &PartitionId, own: &Progress) -> bool {
+        self.group.holders.get(id).copied().unwrap_or(0) > u32::from(own.revoking.contains_key(id))
+    }
+
+    /// Whether a partition that the member waits for has become free.
+    pub(super) fn has_released_partitions(&self, member: &ConsumerMember) -> bool {
+        let own = &member.progress;
+        own.state == MemberState::Unreleased
+            && member
+                .target
+                .iter()
+                .any(|id| !own.assigned.contains_key(id) && !self.is_held_by_another(id, own))
+    }
+}

@@ -1,0 +1,109 @@
+//! Groups that change their protocol, and classic members in consumer groups.
+
+use super::story::{check, check_with};
+use crate::{ConsumerConfig, GroupConfig, MigrationPolicy};
+
+/// A classic group in which `a` has all four partitions.
+const CLASSIC: &str =
+    "a joins; 3s; a syncs a=t:0+t:1+t:2+t:3 => a joined 1 range a-1[a-1]; a got [t:0 t:1 t:2 t:3]";
+
+fn policy(migration: MigrationPolicy) -> GroupConfig {
+    GroupConfig {
+        consumer: ConsumerConfig { migration, ..ConsumerConfig::default() },
+        ..GroupConfig::default()
+    }
+}
+
+#[test]
+fn a_group_is_upgraded_and_downgraded_with_its_members() {
+    check(&format!(
+        "{CLASSIC}
+        n polls; a commits t:0=1 => n at 2 []; a offsets ok
+        a beats; a joins owns=t:0+t:1+t:2+t:3 => a beat RebalanceInProgress; a joined 1 range []
+        a syncs; n polls => a got [t:0 t:1]; n at 2
+        a joins owns=t:0+t:1; a syncs; a beats => a joined 2 range []; a got [t:0 t:1]; a lives
+        n polls; list => n at 2 [t:2 t:3]; g:Stable:consumer
+        n polls epoch=-1; look => n at -1; PreparingRebalance 2 a-1
+        fails over; a beats; a joins => a beat RebalanceInProgress; a joined 3 range a-1[a-1]
+        a syncs a=x; fails over; a beats; offsets => a got x; a lives; t:0=1"
+    ));
+}
+
+#[test]
+fn an_upgrade_during_a_rebalance_keeps_what_members_still_own() {
+    check(&format!(
+        "{CLASSIC}
+        b joins; a joins owns=t:0+t:1+t:2+t:3 => a joined 2 range a-1[a-1 b-1]; b joined 2 range a-1[]
+        c joins v4; c joins v4 => c join MemberIdRequired
+        n polls => c join RebalanceInProgress; n at 3 []
+        c joins v4; c syncs => c joined 4 range []; c got []
+        a joins; n polls => a joined 4 range []; n at 4 [t:3]"
+    ));
+}
+
+#[test]
+fn a_classic_member_joins_a_consumer_group() {
+    check(
+        "n polls => n at 1 [t:0 t:1 t:2 t:3]
+        x joins type=connect; a joins v4 => x join InconsistentGroupProtocol; a join MemberIdRequired
+        a joins v4; a syncs; a beats => a joined 2 range []; a got []; a lives
+        x joins knows=rr => x join InconsistentGroupProtocol
+        n polls owns=t:2+t:3; a beats => n at 1 [t:0 t:1]; a lives
+        n polls owns=t:0+t:1; a beats => n at 2; a beat RebalanceInProgress
+        a joins v4; a syncs; a beats gen=1 => a joined 2 range []; a got [t:2 t:3]; a beat IllegalGeneration
+        10s; n polls => n at 3 [t:0 t:1 t:2 t:3]",
+    );
+}
+
+#[test]
+fn a_classic_member_that_does_not_join_in_time_is_removed() {
+    check(
+        "a joins rebalance=5s; 3s; a syncs a=t:0+t:1+t:2+t:3 => a joined 1 range a-1[a-1]; a got [t:0 t:1 t:2 t:3]
+        n polls; a beats; 4s; a beats => n at 2 []; a beat RebalanceInProgress; a beat RebalanceInProgress
+        1s; a beats; n polls => a beat UnknownMemberId; n at 3 [t:0 t:1 t:2 t:3]",
+    );
+}
+
+#[test]
+fn a_static_member_changes_its_protocol_and_back() {
+    check(
+        "a joins static=i; 3s; a syncs a=t:0+t:1+t:2+t:3 => a joined 1 range i-1[i-1]; a got [t:0 t:1 t:2 t:3]
+        n polls static=i; a beats => n at 2 [t:0 t:1 t:2 t:3]; a beat FencedInstanceId
+        n polls epoch=-2; b joins static=i => n at -2; b joined 2 range []
+        b syncs; b joins => b sync RebalanceInProgress; b joined 3 range i-2[i-2]",
+    );
+}
+
+#[test]
+fn an_empty_group_takes_either_protocol_and_keeps_its_offsets() {
+    check_with(
+        policy(MigrationPolicy::Disabled),
+        "- commits t:0=1; n polls; n polls epoch=-1 => - offsets ok; n at 1 [t:0 t:1 t:2 t:3]; n at -1
+        hold; a joins type=connect; b joins type=connect; flow; 6s => a joined 1 range a-1[a-1 b-1]; b joined 1 range a-1[]
+        m polls; offsets => m GroupIdNotFound; t:0=1",
+    );
+}
+
+#[test]
+fn the_policy_and_foreign_assignments_prevent_migrations() {
+    check_with(
+        policy(MigrationPolicy::Downgrade),
+        &format!("{CLASSIC}\nn polls; a beats => n GroupIdNotFound; a lives"),
+    );
+    check(
+        "a joins; 3s; a syncs a=x; n polls; a beats => a joined 1 range a-1[a-1]; a got x; n GroupIdNotFound; a lives",
+    );
+    check_with(
+        policy(MigrationPolicy::Upgrade),
+        &format!("{CLASSIC}\nn polls; n polls epoch=-1; list => n at 2 []; n at -1; g:Assigning:consumer"),
+    );
+}
+
+#[test]
+fn a_failed_upgrade_leaves_the_classic_group() {
+    check(&format!(
+        "{CLASSIC}
+        full; hold; n polls; a beats; flow => n CoordinatorNotAvailable; a beat CoordinatorNotAvailable
+        a beats; look => a lives; Stable 1 a-1"
+    ));
+}
