@@ -29,8 +29,8 @@ pub use request::{
     STATIC_LEAVE_EPOCH, TopicLookup, Topics,
 };
 pub(crate) use request::{Operation, Outcome, Upgrade};
-pub(crate) use state::{ClassicMember, Header, MemberChange};
+pub(crate) use state::{ClassicMember, Header, MemberChange, PROTOCOLS_MAX};
 pub use state::{
     ConsumerChange, ConsumerGroup, ConsumerMember, Held, MemberState, Partitions, Pattern, Profile, Progress,
-    TopicNames,
+    TOPICS_MAX, TopicNames,
 };

@@ -77,6 +77,10 @@ impl Coordinator {
         let mut turn = Turn { id, group, context: &mut self.context };
         let members: Vec<MemberId> = turn.group.members.keys().cloned().collect();
         members.iter().for_each(|member| turn.expect_heartbeat(member));
+        if must_rebalance {
+            // In the consumer group each member had its own protocol, which its SyncGroup may still name.
+            turn.group.protocol = None;
+        }
         // If some must go, all get the chance to commit first.
         if must_rebalance || members.len() > turn.context.config.members_max {
             turn.prepare_rebalance();

@@ -37,8 +37,8 @@ pub use command::{Command, Committer, Expiry, NewOffset, Reply, Request};
 pub use consumer::{
     Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,
     ConsumerMember, ConsumerProgress, ConsumerReply, ConsumerRequest, Held, LEAVE_EPOCH, MemberState,
-    MigrationPolicy, Partitions, Pattern, Profile, Progress, Refusal, STATIC_LEAVE_EPOCH, TopicLookup,
-    TopicNames, Topics,
+    MigrationPolicy, Partitions, Pattern, Profile, Progress, Refusal, STATIC_LEAVE_EPOCH, TOPICS_MAX,
+    TopicLookup, TopicNames, Topics,
 };
 pub use coordinator::{
     Answer, Commit, Coordinator, DeleteOffsets, Described, DescribedMember, Event, GroupConfig, GroupState,

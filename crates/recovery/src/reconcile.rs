@@ -1,6 +1,7 @@
 //! Makes the shards agree again after some have lost entries, with the records that brokers write, too. It reports what each loss
 //! means for topics, partitions and groups. Pure.
 
+mod members;
 mod metadata;
 mod offsets;
 mod placement;
@@ -34,5 +35,6 @@ pub(crate) fn reconcile(
     }
     let ends = placement::settle(shards, env, owner, report);
     transactions::end_all(shards, owner, report);
+    members::remove(shards, owner, report);
     offsets::rewind(shards, &ends, owner, report);
 }

@@ -32,7 +32,7 @@ use crate::{
     handle::{Progress, QUEUE_MAX, Request},
     pipeline::{Draft, InFlight, Waiting, poll_written},
     recovery::{self, Loaded},
-    room::Room,
+    room::{self, Room},
 };
 
 /// How many requests are taken from the queue at a time.
@@ -378,7 +378,8 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         let segments = &*self.context.store.segments;
         let commands = drained.iter().flat_map(|request| &request.commands);
         // What finds no space after it was decided costs the shard its state.
-        if let Some(made) = segments.make_room(commands.filter_map(M::space_bytes).sum()) {
+        if let Some(made) = segments.make_room(commands.filter_map(M::space_bytes).map(room::estimate).sum())
+        {
             made.await;
         }
         let mut room = Room::of(segments);

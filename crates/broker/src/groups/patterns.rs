@@ -1,10 +1,9 @@
 //! Subscriptions by regular expression (KIP-848), in RE2's syntax. A pattern must match a whole name, and matches only topics that
-//! its subscriber may describe. Results are cached until the cluster's state changes.
+//! its subscriber may describe. The names are cached until the cluster's state changes; the rights are checked each time.
 
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{Arc, Weak},
-    time::Duration,
 };
 
 use klamm_cluster::Cluster;
@@ -19,54 +18,72 @@ use crate::{
 
 /// The most memory of a compiled expression. The time to match a name is at most in proportion to it.
 const COMPILED_BYTES_MAX: usize = 256 << 10;
-/// How many results are cached.
+/// How many expressions have their names cached.
 const CACHED_MAX: usize = 1024;
-/// An authorizer of an embedding program may change its mind without a change of the cluster's state.
-const CACHED_FOR: Duration = Duration::from_secs(600);
 
-struct Cached {
-    names: TopicNames,
+/// The names that expressions match in one state of the cluster.
+#[derive(Default)]
+struct Cache {
     cluster: Weak<Cluster>,
-    at: Duration,
+    names: HashMap<Arc<str>, TopicNames>,
 }
 
-/// The topics that patterns matched lately.
+/// Resolves regular expressions.
 #[derive(Default)]
-pub(crate) struct Patterns(Mutex<HashMap<(Arc<str>, Arc<str>), Cached>>);
+pub(crate) struct Patterns(Mutex<Cache>);
 
 impl Patterns {
-    /// The topics that a pattern of the request's principal matches.
-    pub(crate) async fn matches(
+    /// The pattern of the request's client, and the topics that it matches.
+    pub(crate) async fn resolve(
         &self,
         incoming: &Incoming,
-        pattern: &Pattern,
-    ) -> Result<TopicNames, regex::Error> {
-        let (cluster, now) = (incoming.broker.parts.image.load(), incoming.broker.env.clock.monotonic());
-        let key = (Arc::clone(&pattern.regex), Arc::clone(&pattern.principal));
-        let is_fresh = |cached: &&Cached| {
-            cached.cluster.as_ptr() == Arc::as_ptr(&cluster) && now < cached.at + CACHED_FOR
-        };
-        let cached = self.0.lock().get(&key).filter(is_fresh).map(|cached| Arc::clone(&cached.names));
-        if let Some(names) = cached {
+        regex: &Arc<str>,
+    ) -> Result<(Pattern, TopicNames), regex::Error> {
+        let all = self.matching(incoming.broker.parts.image.load(), regex).await?;
+        let may = |name: &&Arc<str>| incoming.may(Operation::Describe, Resource::Topic(name));
+        let regex = Arc::clone(regex);
+        if all.iter().all(|name| may(&name)) {
+            return Ok((Pattern { regex, subscriber: "".into() }, all));
+        }
+        // ACLs may depend on the host, too.
+        let subscriber =
+            format!("{}@{}", incoming.principal.as_str(), incoming.peer.ip().to_canonical()).into();
+        Ok((Pattern { regex, subscriber }, Arc::new(all.iter().filter(may).cloned().collect())))
+    }
+
+    async fn matching(&self, cluster: Arc<Cluster>, regex: &Arc<str>) -> Result<TopicNames, regex::Error> {
+        if let Some(names) = self.cached(&cluster, |names| names.get(regex).cloned()) {
             return Ok(names);
         }
-        let regex = compile(&pattern.regex)?;
+        let compiled = compile(regex)?;
         let all: Vec<_> = cluster.topics().map(|topic| topic.name.clone()).collect();
         let mut names = BTreeSet::new();
         for name in all {
-            let name = name.as_str();
-            if regex.is_match(name.as_bytes()) && incoming.may(Operation::Describe, Resource::Topic(name)) {
-                names.insert(name.into());
+            if compiled.is_match(name.as_str().as_bytes()) {
+                names.insert(name.as_str().into());
             }
             tokio::task::coop::consume_budget().await;
         }
         let names = Arc::new(names);
-        let mut cache = self.0.lock();
-        if cache.len() >= CACHED_MAX {
-            cache.clear();
-        }
-        cache.insert(key, Cached { names: Arc::clone(&names), cluster: Arc::downgrade(&cluster), at: now });
+        self.cached(&cluster, |cached| {
+            if cached.len() < CACHED_MAX {
+                cached.insert(Arc::clone(regex), Arc::clone(&names));
+            }
+        });
         Ok(names)
+    }
+
+    /// Uses the cache of a state of the cluster, and drops that of any other.
+    fn cached<T>(
+        &self,
+        cluster: &Arc<Cluster>,
+        with: impl FnOnce(&mut HashMap<Arc<str>, TopicNames>) -> T,
+    ) -> T {
+        let mut cache = self.0.lock();
+        if cache.cluster.as_ptr() != Arc::as_ptr(cluster) {
+            *cache = Cache { cluster: Arc::downgrade(cluster), names: HashMap::new() };
+        }
+        with(&mut cache.names)
     }
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use klamm_group::{
-    Answer, Assignor, ConsumerConfig, ConsumerHeartbeat, Event, LEAVE_EPOCH, Partitions, Pattern,
-    STATIC_LEAVE_EPOCH,
+    Answer, Assignor, ConsumerConfig, ConsumerHeartbeat, Event, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH,
+    TOPICS_MAX,
 };
 use klamm_model::{FormatLevel, PartitionId, TopicId};
 use klamm_protocol::{
@@ -21,8 +21,6 @@ use crate::{
     request::context::{Incoming, Stop},
 };
 
-/// The most topics that a member may subscribe to by name.
-const TOPICS_MAX: usize = 100_000;
 /// The most partitions that a member may own.
 const OWNED_MAX: usize = 1_000_000;
 
@@ -184,20 +182,18 @@ async fn resolve(
     };
     let stored = if heartbeat.epoch > 0 { stored() } else { None };
     let regex = sent.map(Arc::from).or_else(|| stored.as_ref().map(|pattern| Arc::clone(&pattern.regex)));
-    let principal = || Arc::from(incoming.principal.as_str());
-    let pattern =
-        regex.filter(|regex| !regex.is_empty()).map(|regex| Pattern { regex, principal: principal() });
-    if let Some(pattern) = &pattern {
-        let names = incoming.broker.patterns.matches(incoming, pattern).await.map_err(|error| {
-            let (regex, error) = (&pattern.regex, error.to_string());
+    if let Some(regex) = regex.filter(|regex| !regex.is_empty()) {
+        let resolved = incoming.broker.patterns.resolve(incoming, &regex).await.map_err(|error| {
+            let error = error.to_string();
             let reason =
                 error.lines().last().unwrap_or_default().trim_start_matches("error: ").trim_end_matches('.');
             let why =
                 format!("SubscribedTopicRegex `{regex:.200}` is not a valid regular expression: {reason}.");
             (ErrorCode::INVALID_REGULAR_EXPRESSION, Some(why))
         })?;
-        heartbeat.matches = Some((pattern.clone(), names));
+        heartbeat.matches = Some(resolved);
     }
+    let pattern = heartbeat.matches.as_ref().map(|(pattern, _)| pattern.clone());
     heartbeat.pattern = (sent.is_some() || pattern != stored).then_some(pattern);
     Ok(())
 }

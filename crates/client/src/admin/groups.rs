@@ -114,9 +114,12 @@ impl Client {
             answer => answer?,
         };
         let told = answer.get()?;
-        let Some(told) = told.groups.first().filter(|group| group.error_code.is_ok()) else {
+        let missing =
+            [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::INVALID_GROUP_ID, ErrorCode::UNSUPPORTED_VERSION];
+        let Some(told) = told.groups.first().filter(|group| !missing.contains(&group.error_code)) else {
             return Ok(None);
         };
+        Error::check(told.error_code, told.error_message.as_deref(), || format!("describing group {group}"))?;
         let member = |member: &consumer_group_describe::Member<'_>| GroupMember {
             id: member.member_id.to_string(),
             client: member.client_id.to_string(),

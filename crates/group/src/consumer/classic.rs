@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, MemberState, Profile, draft::Draft, embedded, heartbeat::successor,
+    ClassicMember, ConsumerMember, MemberState, PROTOCOLS_MAX, Profile, draft::Draft, embedded,
+    heartbeat::successor,
 };
 use crate::{
     CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, Leaving, Left, MemberId,
@@ -20,6 +21,10 @@ impl Draft<'_> {
             embedded::subscription(&protocol.metadata, self.topics).ok_or_else(inconsistent)?;
         let id = if join.member.is_empty() { join.new_member_id() } else { join.member.clone() };
         let (member, replaced) = self.admit_classic(join, &id).map_err(refused)?;
+        // A member that was removed must lose its partitions, or it would commit its old positions when it revokes them.
+        if replaced.is_none() && !join.member.is_empty() && !subscription.owned.is_empty() {
+            return Err(refused(GroupError::UnknownMemberId));
+        }
         if join.member.is_empty() && join.instance.is_none() && join.needs_member_id {
             return Err(JoinRefused { error: GroupError::MemberIdRequired, member: id });
         }
@@ -80,7 +85,9 @@ impl Draft<'_> {
         let others: Vec<_> = others.filter_map(|(_, member)| member.profile.classic.as_ref()).collect();
         let is_common =
             |protocol: &Protocol| others.iter().all(|other| other.protocol(&protocol.name).is_some());
-        &*join.protocol_type == CONSUMER && join.protocols.iter().any(is_common)
+        &*join.protocol_type == CONSUMER
+            && join.protocols.len() <= PROTOCOLS_MAX
+            && join.protocols.iter().any(is_common)
     }
 
     fn classic_member(
@@ -98,16 +105,16 @@ impl Draft<'_> {
         if sync.generation != progress.epoch {
             return Err(GroupError::IllegalGeneration);
         }
+        // A member that has to revoke partitions learns which from this response.
+        if progress.epoch < self.group.header.assignment_epoch && progress.state != MemberState::Unrevoked {
+            return Err(GroupError::RebalanceInProgress);
+        }
         let protocol = member.profile.classic.as_ref().and_then(|classic| classic.protocols.first());
         let protocol = protocol.ok_or(GroupError::InconsistentGroupProtocol)?;
         if sync.protocol_type.as_deref().is_some_and(|kind| kind != CONSUMER)
             || sync.protocol.as_ref().is_some_and(|name| *name != protocol.name)
         {
             return Err(GroupError::InconsistentGroupProtocol);
-        }
-        // A member that has to revoke partitions learns which from this response.
-        if progress.epoch < self.group.header.assignment_epoch && progress.state != MemberState::Unrevoked {
-            return Err(GroupError::RebalanceInProgress);
         }
         Ok(Synced {
             protocol_type: Some(CONSUMER.into()),

@@ -88,11 +88,11 @@ pub(crate) fn names(input: &mut PayloadReader) -> Decoded<TopicNames> {
 
 pub(crate) fn put_pattern(out: &mut PayloadWriter, pattern: &Pattern) {
     put_text(out, &pattern.regex);
-    put_text(out, &pattern.principal);
+    put_text(out, &pattern.subscriber);
 }
 
 pub(crate) fn pattern(input: &mut PayloadReader) -> Decoded<Pattern> {
-    Ok(Pattern { regex: text(input)?, principal: text(input)? })
+    Ok(Pattern { regex: text(input)?, subscriber: text(input)? })
 }
 
 fn put_by_topic<'a, T: Copy>(

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::{BufMut as _, Bytes};
 use klamm_model::PartitionId;
 
-use super::{Partitions, Topics};
+use super::{Partitions, TOPICS_MAX, Topics};
 
 /// The newest version of both structures.
 const VERSION_MAX: i16 = 3;
@@ -82,8 +82,13 @@ pub(super) fn subscription<'a>(metadata: &'a [u8], topics: &Topics) -> Option<Su
     let version = input.version()?;
     let mut names = BTreeSet::new();
     input.topics(|name| {
-        names.insert(name);
+        if names.len() <= TOPICS_MAX {
+            names.insert(name);
+        }
     })?;
+    if names.len() > TOPICS_MAX {
+        return None;
+    }
     let mut subscription = Subscription { topics: names, owned: Partitions::new(), rack: None };
     if version >= 1 {
         let _user_data = input.bytes()?;

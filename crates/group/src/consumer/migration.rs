@@ -4,9 +4,13 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, Held, MemberState, Profile, Progress, Topics, draft::Draft, embedded,
+    ClassicMember, ConsumerMember, Held, MemberState, PROTOCOLS_MAX, Profile, Progress, Topics, draft::Draft,
+    embedded,
 };
 use crate::{CONSUMER, Generation, GenerationMember, MemberId, Protocol};
+
+/// Their user data only helps the next leader, and may be dropped. librdkafka's assignments have some.
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 /// Why a classic member can't be part of a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,11 +28,12 @@ pub(crate) fn upgraded(
     generation: i32,
     topics: &Topics,
 ) -> Result<ConsumerMember, Incompatible> {
-    let metadata = protocols.first().ok_or(Incompatible::Malformed)?.metadata.clone();
+    let first = protocols.first().filter(|_| protocols.len() <= PROTOCOLS_MAX);
+    let Protocol { name, metadata } = first.cloned().ok_or(Incompatible::Malformed)?;
     let subscription = embedded::subscription(&metadata, topics).ok_or(Incompatible::Malformed)?;
     let (target, has_user_data) =
         embedded::assignment(&member.assignment, topics).ok_or(Incompatible::Malformed)?;
-    if has_user_data {
+    if has_user_data && !STANDARD_ASSIGNORS.contains(&&*name) {
         return Err(Incompatible::CustomAssignor);
     }
     // A cooperative member may still read partitions that its last assignment lacks.

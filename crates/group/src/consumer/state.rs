@@ -12,6 +12,11 @@ use klamm_model::PartitionId;
 use super::Assignor;
 use crate::{GroupState, InstanceId, MemberId, Protocol};
 
+/// The most topics that a member may subscribe to by name.
+pub const TOPICS_MAX: usize = 100_000;
+/// The most protocols that a classic member may name.
+pub(crate) const PROTOCOLS_MAX: usize = 32;
+
 /// A set of partitions.
 pub type Partitions = BTreeSet<PartitionId>;
 /// Partitions, each with the epoch in which the member got it (KIP-1251).
@@ -19,13 +24,13 @@ pub type Held = BTreeMap<PartitionId, i32>;
 /// Names of topics, which need not exist.
 pub type TopicNames = Arc<BTreeSet<Arc<str>>>;
 
-/// A subscription by regular expression. It matches only topics that its principal may describe.
+/// A subscription by regular expression. Members with equal patterns share what these match.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pattern {
     /// The regular expression.
     pub regex: Arc<str>,
-    /// Who subscribed.
-    pub principal: Arc<str>,
+    /// Who subscribed, if its rights hide some of the matching topics; else empty.
+    pub subscriber: Arc<str>,
 }
 
 /// What a member of the classic protocol has beside the others.
@@ -229,6 +234,13 @@ impl ConsumerGroup {
         } else {
             GroupState::Reconciling
         }
+    }
+
+    /// The change that removes all members, for a repair.
+    pub fn remove_all(&self) -> ConsumerChange {
+        let header = Header { epoch: self.header.epoch.saturating_add(1), ..self.header };
+        let removed = self.members.keys().cloned().collect();
+        ConsumerChange { header, removed, members: Vec::new(), matches: Vec::new() }
     }
 
     /// The topics that a member subscribes to, some perhaps twice.

@@ -107,3 +107,21 @@ fn a_failed_upgrade_leaves_the_classic_group() {
         a beats; look => a lives; Stable 1 a-1"
     ));
 }
+
+#[test]
+fn a_removed_classic_member_does_not_return_with_its_partitions() {
+    check(&format!(
+        "{CLASSIC}
+        n polls; 10s; n polls => n at 2 []; n at 3 [t:0 t:1 t:2 t:3]
+        a joins owns=t:0; a joins anew => a join UnknownMemberId; a joined 4 range []"
+    ));
+}
+
+#[test]
+fn a_sync_behind_a_downgrade_may_name_the_members_own_protocol() {
+    check(
+        "n polls; a joins knows=range,rr => n at 1 [t:0 t:1 t:2 t:3]; a joined 2 range []
+        b joins knows=rr,range; n polls epoch=-1 => b joined 3 rr []; n at -1
+        b syncs knows=rr => b sync RebalanceInProgress",
+    );
+}

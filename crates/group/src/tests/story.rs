@@ -395,8 +395,9 @@ impl Story {
     }
 
     fn sync(&self, asked: &Asked<'_>) -> Sync {
-        let given =
-            asked.options.iter().find(|o| o.contains('=') && !o.contains("gen=") && !o.contains("type="));
+        let given = asked.options.iter().find(|o| {
+            o.contains('=') && !o.contains("gen=") && !o.contains("type=") && !o.contains("knows=")
+        });
         let assignment = |pair: &str| {
             let (to, what) = pair.split_once('=').unwrap();
             let to = self.actors.get(to).map_or(to, |actor| &actor.id);
@@ -408,7 +409,7 @@ impl Story {
             instance: asked.instance(),
             generation: asked.generation,
             protocol_type: asked.option("type").map(Into::into),
-            protocol: None,
+            protocol: asked.option("knows").map(Into::into),
             assignments: given.iter().flat_map(|given| given.split(',')).map(assignment).collect(),
         }
     }

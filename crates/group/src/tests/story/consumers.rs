@@ -70,7 +70,7 @@ impl Asked<'_> {
     pub(super) fn consumer_heartbeat(&self) -> ConsumerHeartbeat {
         let epoch = self.option("epoch").map_or(self.generation, |epoch| epoch.parse().unwrap());
         let is_full = epoch == 0 || self.has("full");
-        let pattern = |regex: &str| Pattern { regex: regex.into(), principal: "User:u".into() };
+        let pattern = |regex: &str| Pattern { regex: regex.into(), subscriber: "".into() };
         let regex = self.option("regex");
         ConsumerHeartbeat {
             group: self.group.into(),
