@@ -3,8 +3,10 @@
 use klamm_broker::{Coordinators, Either};
 use klamm_cluster::{Cluster, Command as ClusterCommand, Reply};
 use klamm_env::Env;
-use klamm_group::{CommittedOffset, GroupRecord};
-use klamm_machine::Machine as _;
+use klamm_group::{
+    CommittedOffset, ConsumerHeartbeat, Coordinator, Event, GroupConfig, GroupRecord, Output, Token,
+};
+use klamm_machine::{Machine as _, Now};
 use klamm_model::{Offset, ProducerId, StorageClass, TopicId};
 use klamm_partition::{Command, Ending, Partition, Partitions, Phase};
 use klamm_transaction::{Participants, Producer, TransactionRecord};
@@ -175,4 +177,36 @@ fn metadata_that_is_behind_adopts_topics_and_skips_producer_ids() {
     assert_eq!(cluster.partition(ORDERS).map(|place| place.shard), Some(RECORDS));
     let reserved = cluster.decide(ClusterCommand::ReserveProducerIds { count: 1 }, OWNER.now()).reply;
     assert!(matches!(reserved, Reply::ProducerIds(next) if next > producer), "{reserved:?}");
+}
+
+#[test]
+fn members_of_consumer_groups_join_again_and_keep_their_offsets() {
+    let (mut groups, now) = (billing_at(0), Now { epoch: OWNER.at().epoch, wall_ms: 0 });
+    let heartbeat = ConsumerHeartbeat {
+        group: "billing".into(),
+        member: "a".into(),
+        epoch: 0,
+        instance: None,
+        rack: None,
+        client_id: "a".into(),
+        client_host: "/127.0.0.1".into(),
+        rebalance_timeout_ms: Some(1000),
+        topics: None,
+        pattern: None,
+        matches: None,
+        assignor: None,
+        owned: None,
+        session_timeout_ms: 1000,
+    };
+    let (mut coordinator, _) =
+        Coordinator::load(now.epoch, GroupConfig::default(), &groups.machine.groups, 0);
+    let outputs = coordinator.step(Event::ConsumerHeartbeat(Token(1), heartbeat), 0);
+    let [Output::Submit(_, join)] = &outputs[..] else { panic!("{outputs:?}") };
+    let record = groups.machine.groups.decide(join.clone(), now).record.unwrap();
+    groups.amend(&Either::Group(record), &OWNER);
+
+    let (shards, report) = reconciled(metadata(), created(), groups);
+    assert!(!shards.groups[&GROUPS].machine.groups.get("billing").unwrap().has_members());
+    assert_eq!(offset_of(&shards, "billing"), Some(0));
+    assert!(report.changes.contains(&"the members of group billing join again".to_owned()));
 }
