@@ -3,7 +3,7 @@
 //! Invariant: a group is in `consumers` or in `groups`, never in both. It enters `consumers` when the request that upgrades it is
 //! submitted, and leaves when a reply to that or a later request shows another kind of group.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     Coordinator,

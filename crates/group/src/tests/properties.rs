@@ -69,7 +69,7 @@ fn invariants(story: &Story) {
         GroupState::Empty => {
             assert!(recorded.is_none_or(|recorded| recorded.members.is_empty() && recorded.id == generation));
         }
-        GroupState::PreparingRebalance | GroupState::CompletingRebalance => {}
+        _ => {}
     }
 }
 
