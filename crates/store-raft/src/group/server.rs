@@ -112,10 +112,13 @@ impl Group {
                 // A change that is broken off half-way would be finished later only.
                 let group = Arc::clone(self);
                 let result = tokio::spawn(async move { group.set_node(disk, info).await }).await;
-                let result = result.unwrap_or_else(|panic| Err(ReplicaError::Task(panic)));
-                Ok(write_routed(Routed::Done(result), |out, result| {
-                    out.bytes(result.err().map(|error| error.to_string()).unwrap_or_default().as_bytes());
-                }))
+                // Only a refusal is final. After any other error, such as a lost lease, the caller tries again.
+                let refusal = match result? {
+                    Ok(()) => String::new(),
+                    Err(ReplicaError::Membership(refusal)) => refusal.to_string(),
+                    Err(error) => return Err(error),
+                };
+                Ok(write_routed(Routed::Done(refusal), |out, refusal| out.bytes(refusal.as_bytes())))
             }
             AWAIT_REPLICAS => self.handle_await_replicas(input).await,
             MEMBERS if !self.is_leader() => Ok(redirect(self.raft.current_leader().await)),

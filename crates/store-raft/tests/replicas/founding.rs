@@ -10,7 +10,7 @@ use crate::Three;
 
 const VOTE: u16 = 17;
 
-async fn disk_of(three: &Three, number: usize) -> u64 {
+pub(crate) async fn disk_of(three: &Three, number: usize) -> u64 {
     let identity = Env::os().disk.read(&three.folders[number].path().join("identity")).await;
     u64::from_be_bytes(identity.expect("it has one")[1..9].try_into().expect("eight bytes"))
 }

@@ -3,6 +3,7 @@
 mod carrier;
 mod early_ack;
 mod founding;
+mod membership;
 mod storage;
 
 use std::{fmt::Display, path::Path, sync::Arc, time::Duration};

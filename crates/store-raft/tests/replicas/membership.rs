@@ -1,0 +1,42 @@
+//! Changes of the membership while the metadata's group has no working leader.
+
+use std::time::Duration;
+
+use klamm_env::Env;
+use klamm_model::ShardId;
+use klamm_store_raft::Operator;
+use tokio::time::{sleep, timeout};
+
+use crate::{DEADLINE, Three, founding::disk_of, retried};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
+    let mut three = Three::new().await;
+    for number in 0..3 {
+        let blobs = three.backend(number).blobs();
+        retried(|| blobs.get("shard-0000/a")).await;
+    }
+    let leads = |number: &usize| {
+        three.backend(*number).replication(ShardId::CLUSTER).is_some_and(|group| group.replicas().is_some())
+    };
+    let find = async {
+        loop {
+            match (0..3).find(&leads) {
+                Some(leader) => return leader,
+                None => sleep(Duration::from_millis(50)).await,
+            }
+        }
+    };
+    let leader = timeout(DEADLINE, find).await.expect("there is a leader");
+    let (lost, away) = ((leader + 1) % 3, (leader + 2) % 3);
+    let disk = disk_of(&three, lost).await;
+    three.stop(lost).await;
+    three.stop(away).await;
+    sleep(Duration::from_secs(2)).await;
+
+    let operator = Operator::new(Env::os(), vec![three.addresses[leader].clone()], "a secret");
+    let error = operator.retire(disk, true).await.expect_err("one of three is no quorum");
+    assert!(error.starts_with("the replicas of shard 0 do not answer"), "{error}");
+    three.restart(away).await;
+    retried(|| operator.retire(disk, true)).await;
+}
