@@ -152,8 +152,7 @@ fn validate(request: &ConsumerGroupHeartbeatRequest<'_>, version: i16) -> Result
 
 fn assignor(config: &ConsumerConfig, name: &str) -> Result<Assignor, Refusal> {
     config.assignors.iter().copied().find(|assignor| assignor.name() == name).ok_or_else(|| {
-        let mut names: Vec<_> = config.assignors.iter().map(|assignor| assignor.name()).collect();
-        names.sort_unstable();
+        let names: Vec<_> = config.assignors.iter().map(|assignor| assignor.name()).collect();
         let why =
             format!("ServerAssignor {name} is not supported. Supported assignors: {}.", names.join(", "));
         (ErrorCode::UNSUPPORTED_ASSIGNOR, Some(why))

@@ -50,7 +50,8 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
     if id.is_empty() {
         return Err((ErrorCode::INVALID_GROUP_ID, None));
     }
-    let image = incoming.broker.groups_of(id).map_err(|code| (code, None))?.image();
+    let shard = incoming.broker.groups_of(id).map_err(|code| (code, None))?;
+    let image = shard.image();
     let not_found = |what: &str| (ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}.")));
     let group = image.groups.get(id).ok_or_else(|| not_found("not found"))?;
     let group: &ConsumerGroup = group.consumer().ok_or_else(|| not_found("is not a consumer group"))?;
@@ -63,11 +64,12 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
         let why = "The group has described topic(s) that the client is not authorized to describe.";
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(why.to_owned())));
     }
+    let default = shard.consumer_config.assignors.first().copied().filter(|_| members.is_empty());
     Ok(DescribedGroup {
         group_state: group.state().name().into(),
         group_epoch: group.epoch(),
         assignment_epoch: group.assignment_epoch(),
-        assignor_name: group.assignor().name().into(),
+        assignor_name: default.unwrap_or(group.assignor()).name().into(),
         members,
         ..Default::default()
     })

@@ -366,6 +366,8 @@ fn rows() -> Vec<Row> {
 #[tokio::test]
 async fn every_api_asks_first() {
     let parts = Stores::default().start().await;
+    let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::CONSUMER_GROUPS);
+    parts.cluster().unwrap().ask(raise).await.unwrap();
     let authorizer = Arc::new(Denies::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
     broker.change(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();
@@ -393,6 +395,8 @@ async fn every_api_asks_first() {
 #[tokio::test]
 async fn one_of_what_it_needs_is_enough() {
     let parts = Stores::default().start().await;
+    let raise = klamm_cluster::Command::RaiseFormatLevel(klamm_model::FormatLevel::CONSUMER_GROUPS);
+    parts.cluster().unwrap().ask(raise).await.unwrap();
     let authorizer = Arc::new(Denies::default());
     let broker = broker(parts.clone(), Arc::clone(&authorizer) as Arc<dyn Authorizer>).await;
     broker.change(ID, new_topic(StorageClass::Disk, 1)).await.unwrap();

@@ -125,3 +125,11 @@ fn a_sync_behind_a_downgrade_may_name_the_members_own_protocol() {
         b syncs knows=rr => b sync RebalanceInProgress",
     );
 }
+
+#[test]
+fn only_standard_assignors_may_lose_their_user_data() {
+    check("a joins; 3s; a syncs a=custom; n polls => a joined 1 range a-1[a-1]; a got []; n at 2 [t:2 t:3]");
+    check(
+        "a joins knows=own; 3s; a syncs a=custom; n polls => a joined 1 own a-1[a-1]; a got []; n GroupIdNotFound",
+    );
+}

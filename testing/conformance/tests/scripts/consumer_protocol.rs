@@ -22,8 +22,9 @@ mod patterns {
     with_each_client! { super::pattern_matches_later_topic, [], confluent Confluent franz_go FranzGo java Java }
 }
 
+/// franz-go leaves without its instance id, which Kafka refuses, too.
 mod statics {
-    with_each_client! { super::static_member_returns, [], confluent Confluent franz_go FranzGo }
+    with_each_client! { super::static_member_returns, [], confluent Confluent }
 }
 
 mod deaths {

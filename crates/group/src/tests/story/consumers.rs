@@ -47,8 +47,11 @@ pub(super) fn show_progress(progress: &ConsumerProgress) -> String {
     format!("at {} {assigned}", progress.epoch).trim_end().to_owned()
 }
 
-/// A classic assignment: of partitions such as `t:0+t:1`, or else the text itself.
+/// A classic assignment: of partitions such as `t:0+t:1`, `custom` for user data alone, or else the text itself.
 pub(super) fn assignment(text: &str, topics: &Topics) -> Bytes {
+    if text == "custom" {
+        return Bytes::from_static(b"\0\0\0\0\0\0\0\0\0\x01x");
+    }
     match text.contains(':') {
         true => embedded::encode_assignment(partitions(text).iter(), &[], topics),
         false => Bytes::copy_from_slice(text.as_bytes()),

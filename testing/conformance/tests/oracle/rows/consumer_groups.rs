@@ -190,9 +190,8 @@ fn joining(run: &mut Run, one: &str, two: &str) {
     a.send(run, "a full heartbeat gets the assignment", full);
     describe(run, "stable", &group);
     a.send(run, "another rack", json!({"rackId": "s"}));
-    a.send(run, "another assignor", json!({"serverAssignor": "uniform"}));
     a.send(run, "a member asks for an unsupported assignor", json!({"serverAssignor": "nonsense"}));
-    describe(run, "another rack and assignor", &group);
+    describe(run, "another rack", &group);
     a.send(run, "it joins again", first.clone());
     let epoch = a.epoch;
     a.leave(run, "it leaves");
@@ -200,6 +199,7 @@ fn joining(run: &mut Run, one: &str, two: &str) {
     a.send(run, "a heartbeat after leaving", json!({"memberEpoch": epoch}));
     describe(run, "empty", &group);
     a.send(run, "it joins the empty group", first);
+    a.send(run, "another assignor", json!({"serverAssignor": "uniform"}));
 }
 
 /// A partition is revoked before another member gets it.

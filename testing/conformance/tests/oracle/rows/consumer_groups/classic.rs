@@ -88,7 +88,6 @@ fn not_convertible(run: &mut Run, topic: &str) {
         ("another protocol type", "connect", subscription(topic), assignment(topic, None)),
         ("a malformed subscription", "consumer", json!("m"), assignment(topic, None)),
         ("a malformed assignment", "consumer", subscription(topic), json!("a")),
-        ("an assignment with user data", "consumer", subscription(topic), assignment(topic, Some(b"data"))),
     ] {
         let group = run.name(&row.replace(' ', "-"));
         let classic = Classic::enter(run, row, &group, protocols(protocol_type, metadata));
@@ -98,6 +97,10 @@ fn not_convertible(run: &mut Run, topic: &str) {
         classic.leave(run, row);
         run.ask(&format!("an empty classic group that had {row}"), HEARTBEAT, 1, join(&group, "b", topic));
     }
+    let (row, group) = ("an assignment with user data", run.name("user-data"));
+    let classic = Classic::enter(run, row, &group, protocols("consumer", subscription(topic)));
+    classic.assign(run, row, assignment(topic, Some(b"data")));
+    run.ask(&format!("a classic group with {row}"), HEARTBEAT, 1, join(&group, "b", topic));
 }
 
 fn in_a_consumer_group(run: &mut Run, one: &str, two: &str) {
