@@ -58,7 +58,7 @@ def parse() -> argparse.Namespace:
     add("--binary", action="append", default=[], metavar="[LABEL=]PATH", help="a Klamm build, instead of building one; may be repeated")
     add("-c", "--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of the Klamm brokers; may be repeated")
     add("--kafka-version", default=KAFKA_VERSION, metavar="VERSION", help="of the broker and the Java client (default: %(default)s)")
-    add("--nisshi", type=Path, metavar="PATH", help="adds this nisshi and klamm-s3, both over MinIO, to the rows of one broker (untried)")
+    add("--nisshi", type=Path, metavar="PATH", help="adds this nisshi and klamm-s3, both over MinIO, to the rows of one broker")
     add("--delay-ms", type=delays, default=[], metavar="MS,…", help="the round trip that a proxy adds between brokers; 0 is the control")
     add("--quick", action="store_true", help=f"three rounds, of a third of the bytes and {QUICK_SECONDS} s at most; not to be quoted")
     add("--megabytes", type=positive, metavar="N", help="the bound on a round's bytes, instead of each row's own")

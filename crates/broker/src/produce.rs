@@ -5,3 +5,4 @@ pub(crate) mod order;
 pub(crate) mod producer_ids;
 pub(crate) mod refusal;
 pub(crate) mod validation;
+pub(crate) mod window;

@@ -4,6 +4,7 @@ mod authorization;
 mod concurrent;
 mod failover;
 mod features;
+mod gathering;
 mod group_configs;
 mod groups;
 mod idle;

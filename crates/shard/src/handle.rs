@@ -64,6 +64,8 @@ pub(crate) struct Request<M: Machine> {
     /// See [`Shard::submit_shared`].
     pub(crate) pinned_bytes: usize,
     pub(crate) ack: Ack,
+    /// See [`Shard::expedite`].
+    pub(crate) expedites: bool,
     pub(crate) reply: oneshot::Sender<Vec<M::Reply>>,
 }
 
@@ -173,7 +175,7 @@ impl<M: Machine> Shard<M> {
     ) -> Result<Vec<M::Reply>, ShardError> {
         const QUEUE_WAIT: Duration = Duration::from_secs(30);
         let (reply, answer) = oneshot::channel();
-        let request = Request { commands, pinned_bytes, ack, reply };
+        let request = Request { commands, pinned_bytes, ack, expedites: false, reply };
         let sent = match self.line.try_read() {
             Ok(_nobody_waits) => self.queue.try_send(request),
             Err(_) => Err(TrySendError::Full(request)),
@@ -194,6 +196,15 @@ impl<M: Machine> Shard<M> {
             }
         }
         answer.await.map_err(|_| ShardError::NotServing)
+    }
+
+    /// Has what was submitted before written as soon as no entry is in flight, without gathering more.
+    pub fn expedite(&self) {
+        let (reply, _) = oneshot::channel();
+        let request =
+            Request { commands: Vec::new(), pinned_bytes: 0, ack: Ack::Written, expedites: true, reply };
+        // A shard whose queue is full has a full entry to write.
+        let _ = self.queue.try_send(request);
     }
 
     /// One command.

@@ -351,6 +351,9 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                     stop = count == 0;
                     let new = &drained[drained.len() - count..];
                     self.gathering.add(new.iter().map(|request| request.pinned_bytes).sum());
+                    if new.iter().any(|request| request.expedites) {
+                        self.gathering.expedite();
+                    }
                 }
             }
         }

@@ -38,7 +38,10 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::nodes::{Hints, Node},
     observability::traffic::Direction,
-    produce::{inflate_budget::InflateBudget, order::Sequenced, refusal::Refused, validation::Admission},
+    produce::{
+        inflate_budget::InflateBudget, order::Sequenced, refusal::Refused, validation::Admission,
+        window::InFlight,
+    },
     request::{
         context::{Incoming, Stop},
         errors,
@@ -153,6 +156,9 @@ pub(crate) async fn handle<'a>(
     // What is kept of the frame keeps the whole of it.
     let pinned_bytes = incoming.frame.len() / groups.len().max(1);
     let copies_max = Duration::from_millis(request.timeout_ms.max(0) as u64);
+    let remote = groups.iter().filter(|(_, group)| ticket.is_some() && group.shard.shard.is_remote());
+    let remote: Vec<ShardId> = remote.map(|(&id, _)| id).collect();
+    let in_flight = (!remote.is_empty()).then(|| incoming.turns.window.enter(incoming.frame.len(), remote));
     let asked = groups.into_values().map(|group| async move {
         let replies = group.shard.shard.submit_shared(group.commands, ack, pinned_bytes).await;
         let copied = match &group.shard.replication {
@@ -165,6 +171,11 @@ pub(crate) async fn handle<'a>(
     });
     let mut asked = pin!(join_all(asked));
     let queued = poll_fn(|context| Poll::Ready(asked.as_mut().poll(context))).await;
+    for id in in_flight.iter().flat_map(InFlight::stalled_on) {
+        if let Some(served) = incoming.broker.parts.shards().get(&id) {
+            served.shard.expedite();
+        }
+    }
     let turn = goes_alone.then_some(turn);
     let answered = match queued {
         Poll::Ready(answered) => answered,
@@ -184,7 +195,7 @@ pub(crate) async fn handle<'a>(
         ticket.due().await;
         conclude(incoming, &idempotent, &mut responses);
     }
-    drop(turn);
+    drop((turn, in_flight));
     incoming.broker.request_log.produced(incoming, &responses);
     incoming.charge(Quota::Produce, incoming.frame.len() as f64);
     if acks == 0 {

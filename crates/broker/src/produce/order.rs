@@ -15,6 +15,8 @@ use klamm_records::{BatchHeader, next_sequence};
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, task::coop::unconstrained};
 
+use super::window::Window;
+
 /// A refused batch that does not come again within this time was sent to another broker, or given up.
 const REFUSAL_MAX: Duration = Duration::from_secs(30);
 /// Refusals that are kept of one sequence. Clients have at most five batches in flight.
@@ -131,6 +133,7 @@ pub(crate) struct ProduceOrder {
     pub(crate) refusals: Mutex<Refusals>,
     /// No request is held for a shard before this time (monotonic).
     pub(crate) holds_from: Mutex<Duration>,
+    pub(crate) window: Window,
 }
 
 /// The right to put batches into queues.

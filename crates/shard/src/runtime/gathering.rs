@@ -43,11 +43,13 @@ pub(super) struct Gathering {
     /// When the last entry was written.
     written: Duration,
     recent: RecentWrites,
+    /// See [`crate::Shard::expedite`].
+    is_expedited: bool,
 }
 
 impl Gathering {
     pub(super) fn new(pace: Pace, recent: RecentWrites) -> Self {
-        Self { pace, bytes: 0, written: Duration::ZERO, recent }
+        Self { pace, bytes: 0, written: Duration::ZERO, recent, is_expedited: false }
     }
 
     /// Whether no more may be taken from the queue before the next entry is written.
@@ -63,10 +65,16 @@ impl Gathering {
         self.bytes += bytes;
     }
 
+    /// What is gathered is written as soon as no entry is in flight.
+    pub(super) fn expedite(&mut self) {
+        self.is_expedited = true;
+    }
+
     /// How long the gathered requests still wait for others.
     pub(super) fn wait(&self, now: Duration, is_idle: bool) -> Duration {
         let interval = self.pace.interval;
-        if interval.is_zero() || self.is_full() || is_idle && self.recent.are_few(now, interval) {
+        let goes_early = || is_idle && (self.is_expedited || self.recent.are_few(now, interval));
+        if interval.is_zero() || self.is_full() || goes_early() {
             return Duration::ZERO;
         }
         interval.saturating_sub(now.saturating_sub(self.written))
@@ -78,7 +86,7 @@ impl Gathering {
         if !self.pace.interval.is_zero() {
             self.recent.add(bytes, now, self.pace.interval);
         }
-        self.written = now;
+        (self.written, self.is_expedited) = (now, false);
     }
 }
 
@@ -130,6 +138,17 @@ mod tests {
         });
         assert_eq!(waits, [ms(0), ms(0), ms(190)]);
         assert_eq!(local.wait(ms(1060), true), ms(0));
+    }
+
+    #[test]
+    fn an_expedited_entry_waits_only_for_the_one_in_flight() {
+        let mut gathering = Gathering::new(Pace::OBJECT, RecentWrites::default());
+        gathering.add(3 << 20);
+        gathering.written(ms(1000));
+        gathering.expedite();
+        assert_eq!([false, true].map(|is_idle| gathering.wait(ms(1060), is_idle)), [ms(190), ms(0)]);
+        gathering.written(ms(1060));
+        assert_eq!(gathering.wait(ms(1100), true), ms(210), "the next one gathers again");
     }
 
     #[test]

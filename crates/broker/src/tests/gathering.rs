@@ -1,0 +1,55 @@
+//! An object store's journal gathers requests, but not at the cost of a producer's throughput.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt as _, stream};
+use klamm_model::{ShardId, StorageClass};
+use klamm_protocol::ProduceRequest;
+use klamm_records::{BatchBuilder, Codec, Compression};
+use klamm_store::{
+    Blobs, Pace,
+    memory::{MemoryBlobs, MemoryStore},
+};
+use klamm_store_blobs::BlockCache;
+use tokio::time::Instant;
+
+use super::{Stores, TOPIC, broker, frame, new_topic, read, two_records};
+use crate::{AllowClients, Answer, Session};
+
+/// The simulated time that an idempotent producer needs for 30 requests, five at a time.
+async fn time_for(request_bytes: usize) -> Duration {
+    let remote = |id| {
+        let (journal, cache) = (Arc::new(MemoryStore::default()), BlockCache::new(1 << 20));
+        let blobs: Arc<dyn Blobs> = Arc::new(MemoryBlobs::default());
+        (id, klamm_store_blobs::open(id, journal, Arc::clone(&blobs), blobs, cache, Pace::OBJECT))
+    };
+    let mut stores = Stores((0..4).map(ShardId).map(remote).collect());
+    let broker = broker(stores.start().await, Arc::new(AllowClients)).await;
+    broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    let end = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let mut session = Session::open(broker, Arc::default(), end(9092), end(50_000));
+    let (began, value) = (Instant::now(), vec![7; request_bytes]);
+    let requests = stream::iter(0..30).map(|sequence| {
+        let mut batch = BatchBuilder::new(Compression::of(Codec::None)).producer(9, 0, sequence);
+        batch.push(0, None, Some(&value), &[]);
+        let mut request = two_records(-1, None);
+        request.topic_data[0].partition_data[0].records = Some(batch.build().unwrap().into());
+        session.call(frame(9, &request)).1
+    });
+    for answer in requests.buffered(5).collect::<Vec<_>>().await {
+        let Answer::Frame(segments) = answer else { panic!("no response") };
+        let frame = segments.concat();
+        assert!(read::<ProduceRequest<'_>>(9, &frame).responses[0].partition_responses[0].error_code.is_ok());
+    }
+    began.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_with_full_requests_does_not_wait_for_the_interval() {
+    assert!(time_for(1_000_000).await <= Pace::OBJECT.interval);
+}
+
+#[tokio::test(start_paused = true)]
+async fn smaller_requests_are_gathered() {
+    assert!(time_for(400_000).await >= 4 * Pace::OBJECT.interval);
+}
