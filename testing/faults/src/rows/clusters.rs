@@ -2,7 +2,7 @@
 //! others or from the store, and comes back. Or all but one end, and four begin. On their own disks, all are killed at once, one
 //! loses its disk, or a disk is full.
 
-use std::{cell::Cell, collections::BTreeMap, fs, mem::swap, path::Path, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, fs, mem::swap, path::Path, thread, time::Duration};
 
 use klamm_testing::{Proxy, Signal, servers::Server};
 
@@ -173,7 +173,14 @@ impl Cluster<'_> {
                     swap(&mut trial.broker, other);
                 }
                 let ballast = small.join("ballast");
-                fill(&ballast)?;
+                // Acknowledgements are timed when they are read, so they are read meanwhile.
+                thread::scope(|scope| {
+                    let filling = scope.spawn(|| fill(&ballast));
+                    while !filling.is_finished() {
+                        trial.live(SETTLES / 100)?;
+                    }
+                    filling.join().expect("filling does not panic")
+                })?;
                 trial.live(away)?;
                 fs::remove_file(&ballast).map_err(Stop::io("remove", &ballast))?;
             }
