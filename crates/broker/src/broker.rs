@@ -24,9 +24,13 @@ use crate::{
     },
     fetch::{read_replicas::ReadReplicas, replica_selector::ReplicaSelector, sessions::FetchSessions},
     groups::patterns::Patterns,
-    observability::{metrics::Requests, request_log::RequestLog, telemetry::Telemetry, traffic::Traffic},
+    observability::{
+        metrics::Requests, request_log::RequestLog, share_counts::ShareCounts, telemetry::Telemetry,
+        traffic::Traffic,
+    },
     produce::producer_ids::ProducerIds,
     request::quotas::Accounts,
+    share::sessions::ShareSessions,
     transactions::CommitGate,
 };
 
@@ -89,6 +93,8 @@ pub struct Broker {
     pub(crate) accounts: Accounts,
     pub(crate) telemetry: Telemetry,
     pub(crate) patterns: Patterns,
+    pub(crate) share_sessions: ShareSessions,
+    pub(crate) share_counts: ShareCounts,
     pub(crate) commit_gate: CommitGate,
     /// Where SQL keeps its tables, if it does; not set while the broker starts.
     pub(crate) table_store: OnceLock<Option<Arc<dyn TableStore>>>,
@@ -129,6 +135,8 @@ impl Broker {
             accounts: Accounts::default(),
             telemetry: Telemetry::default(),
             patterns: Patterns::default(),
+            share_sessions: ShareSessions::new(),
+            share_counts: ShareCounts::default(),
             commit_gate: CommitGate::default(),
             table_store: OnceLock::new(),
             shard_dirs: OnceLock::new(),

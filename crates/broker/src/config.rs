@@ -5,5 +5,7 @@ pub(crate) mod broker_configs;
 pub(crate) mod dynamic;
 pub(crate) mod entries;
 pub(crate) mod group_configs;
+pub(crate) mod group_keys;
 pub(crate) mod log_config;
+pub(crate) mod share_settings;
 pub(crate) mod topic_configs;

@@ -10,6 +10,8 @@ pub(crate) mod alter_client_quotas;
 pub(crate) mod alter_configs;
 #[path = "handlers/45_alter_partition_reassignments.rs"]
 pub(crate) mod alter_partition_reassignments;
+#[path = "handlers/91_alter_share_group_offsets.rs"]
+pub(crate) mod alter_share_group_offsets;
 #[path = "handlers/51_alter_user_scram_credentials.rs"]
 pub(crate) mod alter_user_scram_credentials;
 #[path = "handlers/18_api_versions.rs"]
@@ -32,6 +34,8 @@ pub(crate) mod delete_acls;
 pub(crate) mod delete_groups;
 #[path = "handlers/21_delete_records.rs"]
 pub(crate) mod delete_records;
+#[path = "handlers/92_delete_share_group_offsets.rs"]
+pub(crate) mod delete_share_group_offsets;
 #[path = "handlers/20_delete_topics.rs"]
 pub(crate) mod delete_topics;
 #[path = "handlers/29_describe_acls.rs"]
@@ -52,6 +56,8 @@ pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_producers;
 #[path = "handlers/55_describe_quorum.rs"]
 pub(crate) mod describe_quorum;
+#[path = "handlers/90_describe_share_group_offsets.rs"]
+pub(crate) mod describe_share_group_offsets;
 #[path = "handlers/75_describe_topic_partitions.rs"]
 pub(crate) mod describe_topic_partitions;
 #[path = "handlers/65_describe_transactions.rs"]
@@ -110,6 +116,14 @@ pub(crate) mod renew_delegation_token;
 pub(crate) mod sasl_authenticate;
 #[path = "handlers/17_sasl_handshake.rs"]
 pub(crate) mod sasl_handshake;
+#[path = "handlers/79_share_acknowledge.rs"]
+pub(crate) mod share_acknowledge;
+#[path = "handlers/78_share_fetch.rs"]
+pub(crate) mod share_fetch;
+#[path = "handlers/77_share_group_describe.rs"]
+pub(crate) mod share_group_describe;
+#[path = "handlers/76_share_group_heartbeat.rs"]
+pub(crate) mod share_group_heartbeat;
 #[path = "handlers/14_sync_group.rs"]
 pub(crate) mod sync_group;
 #[path = "handlers/28_txn_offset_commit.rs"]

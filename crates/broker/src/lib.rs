@@ -18,6 +18,7 @@ mod maintenance;
 mod observability;
 mod produce;
 mod request;
+mod share;
 mod transactions;
 
 #[cfg(test)]
@@ -42,6 +43,7 @@ pub use maintenance::tiering::Tiering;
 pub use observability::audit;
 pub use observability::loggers::Loggers;
 pub use observability::metrics::{GroupFigures, PartitionFigures, RequestFigures, TopicFigures};
+pub use observability::share_counts::ShareMetrics;
 pub use observability::telemetry::ClientFigure;
 pub use observability::traffic::TrafficFigures;
 pub use request::apis::{Served, served};

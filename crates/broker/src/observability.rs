@@ -4,5 +4,6 @@ pub mod audit;
 pub(crate) mod loggers;
 pub(crate) mod metrics;
 pub(crate) mod request_log;
+pub(crate) mod share_counts;
 pub(crate) mod telemetry;
 pub(crate) mod traffic;

@@ -15,17 +15,45 @@ pub(crate) fn text<T: From<String>>(input: &mut PayloadReader) -> Result<T, Corr
     input.text().map(T::from)
 }
 
-fn put_option(out: &mut PayloadWriter, text: Option<&str>) {
-    out.u8(u8::from(text.is_some()));
-    text.into_iter().for_each(|text| put_text(out, text));
+pub(crate) type Decoded<T> = Result<T, Corrupt>;
+
+pub(crate) fn flag(input: &mut PayloadReader) -> Decoded<bool> {
+    match input.u8()? {
+        flag @ (0 | 1) => Ok(flag == 1),
+        _ => Err(Corrupt("an invalid flag")),
+    }
 }
 
-fn option<T: From<String>>(input: &mut PayloadReader) -> Result<Option<T>, Corrupt> {
-    match input.u8()? {
-        0 => Ok(None),
-        1 => text(input).map(Some),
-        _ => Err(Corrupt("an invalid presence flag of an option")),
+pub(crate) fn put_option<T>(
+    out: &mut PayloadWriter,
+    value: Option<T>,
+    put: impl FnOnce(&mut PayloadWriter, T),
+) {
+    out.u8(u8::from(value.is_some()));
+    if let Some(value) = value {
+        put(out, value);
     }
+}
+
+pub(crate) fn option<T>(
+    input: &mut PayloadReader,
+    read: impl FnOnce(&mut PayloadReader) -> Decoded<T>,
+) -> Decoded<Option<T>> {
+    flag(input)?.then(|| read(input)).transpose()
+}
+
+pub(crate) fn put_list<T>(out: &mut PayloadWriter, items: &[T], put: impl Fn(&mut PayloadWriter, &T)) {
+    put_count(out, items.len());
+    items.iter().for_each(|item| put(out, item));
+}
+
+/// A counted list, whose items take at least `bytes_min` each.
+pub(crate) fn list<T, C: FromIterator<T>>(
+    input: &mut PayloadReader,
+    bytes_min: usize,
+    read: impl Fn(&mut PayloadReader) -> Decoded<T>,
+) -> Decoded<C> {
+    (0..input.count(bytes_min)?).map(|_| read(input)).collect()
 }
 
 pub(crate) fn put_count(out: &mut PayloadWriter, count: usize) {
@@ -39,12 +67,12 @@ pub(crate) fn topic(input: &mut PayloadReader) -> Result<TopicName, Corrupt> {
 pub(crate) fn put_generation(out: &mut PayloadWriter, generation: &Generation) {
     out.i32(generation.id);
     put_text(out, &generation.protocol_type);
-    put_option(out, generation.protocol.as_deref());
-    put_option(out, generation.leader.as_ref().map(|leader| leader.as_str()));
+    put_option(out, generation.protocol.as_deref(), put_text);
+    put_option(out, generation.leader.as_ref().map(|leader| leader.as_str()), put_text);
     put_count(out, generation.members.len());
     for member in &generation.members {
         put_text(out, member.id.as_str());
-        put_option(out, member.instance.as_ref().map(|instance| instance.as_str()));
+        put_option(out, member.instance.as_ref().map(|instance| instance.as_str()), put_text);
         put_text(out, &member.client_id);
         put_text(out, &member.client_host);
         out.i32(member.rebalance_timeout_ms);
@@ -56,12 +84,12 @@ pub(crate) fn put_generation(out: &mut PayloadWriter, generation: &Generation) {
 
 pub(crate) fn generation(input: &mut PayloadReader) -> Result<Generation, Corrupt> {
     let (id, protocol_type) = (input.i32()?, text::<Arc<str>>(input)?);
-    let (protocol, leader) = (option(input)?, option(input)?);
+    let (protocol, leader) = (option(input, text)?, option(input, text)?);
     let count = input.count(29)?;
     let members = (0..count).map(|_| {
         Ok(GenerationMember {
             id: text(input)?,
-            instance: option(input)?,
+            instance: option(input, text)?,
             client_id: text(input)?,
             client_host: text(input)?,
             rebalance_timeout_ms: input.i32()?,

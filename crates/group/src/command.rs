@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use klamm_model::{Epoch, Offset, TopicId, TopicName};
 
 use crate::{
-    ConsumerCommitter, ConsumerReply, ConsumerRequest, Generation, GroupError, GroupId, Transaction,
+    ConsumerCommitter, ConsumerReply, ConsumerRequest, Delivered, Delivery, Generation, GroupError, GroupId,
+    ShareReply, ShareRequest, Transaction,
 };
 
 /// In whose name offsets are committed.
@@ -68,6 +69,10 @@ pub enum Request {
     },
     /// A request of a consumer group's member, or the end of its session.
     Consumer(Box<ConsumerRequest>),
+    /// A request about a share group's members or start offsets.
+    Share(Box<ShareRequest>),
+    /// A partition leader acquires and acknowledges records of a share group.
+    Deliver(Box<Delivery>),
     /// Commit offsets.
     Commit {
         /// The group.
@@ -144,6 +149,10 @@ pub enum Reply {
     Gone(Vec<GroupId>),
     /// To [`Request::Consumer`].
     Consumer(Box<ConsumerReply>),
+    /// To [`Request::Share`].
+    Share(Box<ShareReply>),
+    /// To [`Request::Deliver`], in the order of its partitions.
+    Delivered(Vec<Delivered>),
     /// The asking coordinator's epoch is over.
     Fenced,
     /// The disk is full, and the command needs space.

@@ -1,6 +1,6 @@
 //! The group coordinator: the state in memory of a shard's owner. It is a pure engine: it takes events and
 //! returns outputs, and the time is an argument. Its rules are those of Kafka's classic group coordinator
-//! (KIP-134, 211, 345, 389, 394, 496, 559, 814). The machine decides about consumer groups (`consumers`).
+//! (KIP-134, 211, 345, 389, 394, 496, 559, 814). The machine decides about consumer groups (`consumers`) and share groups (`shares`).
 //!
 //! Replies of the machine must come in the order of their commands.
 //!
@@ -19,6 +19,7 @@ mod notice;
 mod offsets;
 mod output;
 mod rebalance;
+mod shares;
 mod statics;
 mod sync;
 mod timers;
@@ -29,10 +30,11 @@ use std::collections::BTreeMap;
 
 use klamm_model::Epoch;
 
-use crate::{GroupError, GroupId, Groups, MemberId, Topics, consumer::Operation};
+use crate::{GroupError, GroupId, Groups, MemberId, ShareOperation, Topics, consumer::Operation};
 use consumers::Consumers;
 use context::{Context, Turn};
 use group::Group;
+use shares::Shares;
 use timers::Timer;
 
 pub use config::GroupConfig;
@@ -50,6 +52,7 @@ pub struct Coordinator {
     /// The classic groups.
     groups: BTreeMap<GroupId, Group>,
     consumers: BTreeMap<GroupId, Consumers>,
+    shares: BTreeMap<GroupId, Shares>,
     topics: Topics,
     context: Context,
     /// Where looking for offsets to expire goes on; None between the rounds.
@@ -59,10 +62,11 @@ pub struct Coordinator {
 impl Coordinator {
     /// The coordinator of an epoch, from the groups as of the epoch's beginning. Members get new session timers.
     pub fn load(epoch: Epoch, config: GroupConfig, groups: &Groups, now_ms: u64) -> (Self, Vec<Output>) {
-        let (classic, consumers, topics) = <_>::default();
+        let (classic, consumers, shares, topics) = <_>::default();
         let context = Context::new(epoch, config, now_ms);
-        let mut coordinator = Self { groups: classic, consumers, topics, context, expiring: None };
+        let mut coordinator = Self { groups: classic, consumers, shares, topics, context, expiring: None };
         groups.iter().for_each(|(id, group)| coordinator.follow(id, Some(group)));
+        groups.share_groups().for_each(|(id, group)| coordinator.load_share(id, group));
         // A group whose only offsets are pending must be listed, deleted and expired like any other.
         for id in groups.transactional.open_groups().filter(|id| groups.get(id.as_str()).is_none()) {
             coordinator.groups.entry(id.clone()).or_default();
@@ -98,6 +102,7 @@ impl Coordinator {
         match event {
             Event::Join(token, join) => self.join(token, join),
             Event::ConsumerHeartbeat(token, heartbeat) => self.consumer_heartbeat(token, heartbeat),
+            Event::Share(token, group, operation) => self.share(Some(token), group, operation),
             Event::Sync(token, sync) if self.consumers.contains_key(&sync.group) => {
                 self.forward(&sync.group.clone(), token, Operation::ClassicSync(sync));
             }
@@ -191,6 +196,9 @@ impl Coordinator {
                     }
                 }
                 Timer::Evict(group, member, deadline) => self.deadline_passed(group, member, *deadline),
+                Timer::ShareSession(group, member) => {
+                    self.share(None, group.clone(), ShareOperation::Evict(member.clone()))
+                }
                 Timer::Expire => {
                     self.schedule_expiry();
                     if self.expiring.is_none() {
@@ -218,7 +226,8 @@ impl Coordinator {
     #[cfg(test)]
     pub(crate) fn check(&self) {
         self.groups.values().for_each(Group::check);
-        assert!(self.consumers.keys().all(|id| !self.groups.contains_key(id)), "a group has one type");
+        let mut others = self.consumers.keys().chain(self.shares.keys());
+        assert!(others.all(|id| !self.groups.contains_key(id)), "a group has one type");
     }
 
     /// A group's state, generation and leader.

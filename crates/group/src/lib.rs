@@ -1,7 +1,7 @@
-//! Groups of the classic and of the consumer protocol (KIP-848), and committed offsets. This crate has no I/O. It has two halves:
+//! Classic groups, consumer groups (KIP-848), share groups (KIP-932), and committed offsets. This crate has no I/O. It has two halves:
 //!
 //! - [`Groups`] is the machine. Its state comes from records: the last completed generation of each classic group, all
-//!   of a consumer group, and each group's offsets.
+//!   of a consumer group or share group, and each group's offsets.
 //! - [`Coordinator`] is the state in memory of the shard's owner, such as the members that wait for a
 //!   rebalance. It takes an [`Event`] and returns [`Output`]s. These are answers to clients, and commands for
 //!   the machine. The machine's replies come back as events.
@@ -27,6 +27,7 @@ mod error;
 mod ids;
 mod machine;
 mod record;
+mod share;
 mod snapshot;
 mod state;
 #[cfg(test)]
@@ -48,6 +49,11 @@ pub use coordinator::{
 pub use error::GroupError;
 pub use ids::{GroupId, InstanceId, MemberId};
 pub use record::GroupRecord;
+pub use share::{
+    AcknowledgeError, Acknowledgement, Availability, DeadLetterCause, DeadLetters, Delivered, Delivery,
+    DeliveryRules, Outlook, PartitionDelivery, ShareChange, ShareGroup, ShareHeartbeat, ShareMember,
+    ShareOperation, ShareReply, ShareRequest, ShareTopic, Window,
+};
 pub use state::{CommittedOffset, Generation, GenerationMember, Group, Groups};
 pub use transactional::Transaction;
 

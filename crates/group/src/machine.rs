@@ -154,6 +154,15 @@ impl Groups {
         };
         self.groups.iter().filter_map(of).collect()
     }
+
+    /// The share groups that know a topic.
+    fn sharing(&self, topic: TopicId) -> Vec<GroupId> {
+        self.shares
+            .iter()
+            .filter(|(_, group)| group.topics.contains_key(&topic))
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
 }
 
 impl Machine for Groups {
@@ -176,6 +185,8 @@ impl Machine for Groups {
                 Decision::record(GroupRecord::Completed { group, generation }, Reply::Done)
             }
             Request::Consumer(request) => self.decide_consumer(*request, now.wall_ms),
+            Request::Share(request) => self.decide_share(&request),
+            Request::Deliver(delivery) => self.decide_delivery(&delivery, now.wall_ms),
             Request::Commit { group, committer, retention_ms, transaction, offsets } => {
                 if let Committer::Consumer(committer) = &committer {
                     // A group that has just become classic is asked again.
@@ -203,16 +214,22 @@ impl Machine for Groups {
             }
             Request::DeleteOffsets { group, partitions } => self.delete_offsets(group, partitions),
             Request::DeleteGroup { group } => match self.get(group.as_str()) {
+                None if let Some(share) = self.shares.get(&group) => match share.members.is_empty() {
+                    true => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
+                    false => Decision::reply(Reply::Refused(GroupError::NonEmptyGroup)),
+                },
                 None if !self.transactional.is_open(&group) => Decision::reply(Reply::Done),
                 Some(known) if known.has_members() => {
                     Decision::reply(Reply::Refused(GroupError::NonEmptyGroup))
                 }
                 _ => Decision::record(GroupRecord::GroupDeleted { group }, Reply::Done),
             },
-            Request::ForgetTopic { topic, id } => match self.with_topic(&topic, id).is_empty() {
-                true => Decision::reply(Reply::Done),
-                false => Decision::record(GroupRecord::TopicForgotten { topic, id }, Reply::Done),
-            },
+            Request::ForgetTopic { topic, id } => {
+                match self.with_topic(&topic, id).is_empty() && self.sharing(id).is_empty() {
+                    true => Decision::reply(Reply::Done),
+                    false => Decision::record(GroupRecord::TopicForgotten { topic, id }, Reply::Done),
+                }
+            }
             Request::ForgetPendingOffsets { topic, id } => {
                 match self.transactional.with_topic(&topic, id).is_empty() {
                     true => Decision::reply(Reply::Done),
@@ -250,6 +267,8 @@ impl Machine for Groups {
                 Some(512 + (group.as_str().len() + offsets.iter().map(offset).sum::<usize>()) as u64)
             }
             Request::Consumer(request) => (!request.operation.only_removes()).then_some(AS_ENCODED),
+            Request::Share(request) => (!request.operation.only_removes()).then_some(AS_ENCODED),
+            Request::Deliver(_) => Some(AS_ENCODED),
             // What was begun must come to an end.
             Request::EndTransaction { .. }
             | Request::DeleteOffsets { .. }
@@ -267,6 +286,7 @@ impl Machine for Groups {
         };
         match reply {
             Reply::Consumer(reply) => Reply::Consumer(Box::new(reply.failed(error))),
+            Reply::Share(reply) => Reply::Share(Box::new(reply.failed(error))),
             _ => refusal,
         }
     }
@@ -292,6 +312,7 @@ impl Machine for Groups {
                 consumer.apply(change);
                 group.set_consumer(consumer, at.time_ms);
             }
+            GroupRecord::ShareChanged { group, change } => self.share_mut(group.clone()).apply(change),
             GroupRecord::Downgraded { group, generation } => {
                 self.group_mut(group).downgrade(generation, at.time_ms)
             }
@@ -322,11 +343,15 @@ impl Machine for Groups {
             GroupRecord::GroupDeleted { group } => {
                 self.transactional.forget_group(group);
                 self.groups.remove(group);
+                self.shares.remove(group);
             }
             GroupRecord::PendingOffsetsForgotten { topic, id } => self.transactional.forget_topic(topic, *id),
             GroupRecord::TopicForgotten { topic, id } => {
                 let found = self.with_topic(topic, *id);
                 found.iter().for_each(|(group, partitions)| self.remove_offsets(group, partitions));
+                for group in self.sharing(*id) {
+                    self.share_mut(group).topics.remove(id);
+                }
             }
             GroupRecord::Expired { offsets, groups } => {
                 offsets.iter().for_each(|(group, partitions)| self.remove_offsets(group, partitions));

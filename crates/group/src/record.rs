@@ -3,7 +3,9 @@
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
 use klamm_model::{FormatLevel, ProducerId, TopicId, TopicName, use_format_level};
 
-use crate::{CommittedOffset, ConsumerChange, Generation, GroupId, Transaction, codec, consumer};
+use crate::{
+    CommittedOffset, ConsumerChange, Generation, GroupId, ShareChange, Transaction, codec, consumer, share,
+};
 
 const COMPLETED: u8 = 1;
 const COMMITTED: u8 = 2;
@@ -17,6 +19,7 @@ const TRANSACTION_ENDED: u8 = 8;
 const PENDING_OFFSETS_FORGOTTEN: u8 = 9;
 const CONSUMER_CHANGED: u8 = 10;
 const DOWNGRADED: u8 = 11;
+const SHARE_CHANGED: u8 = 12;
 
 /// A change of the groups' state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,6 +37,13 @@ pub enum GroupRecord {
         group: GroupId,
         /// What changed.
         change: ConsumerChange,
+    },
+    /// A share group changed, or began.
+    ShareChanged {
+        /// The group.
+        group: GroupId,
+        /// What changed.
+        change: ShareChange,
     },
     /// A consumer group became a classic one.
     Downgraded {
@@ -129,6 +139,11 @@ impl Record for GroupRecord {
                 codec::put_text(out, group.as_str());
                 consumer::codec::put_change(out, change);
             }
+            Self::ShareChanged { group, change } => {
+                out.u8(SHARE_CHANGED);
+                codec::put_text(out, group.as_str());
+                share::codec::put_change(out, change);
+            }
             Self::Downgraded { group, generation } => {
                 use_format_level(FormatLevel::CONSUMER_GROUPS);
                 out.u8(DOWNGRADED);
@@ -193,6 +208,9 @@ impl Record for GroupRecord {
             }
             CONSUMER_CHANGED => {
                 Self::ConsumerChanged { group: codec::text(input)?, change: consumer::codec::change(input)? }
+            }
+            SHARE_CHANGED => {
+                Self::ShareChanged { group: codec::text(input)?, change: share::codec::change(input)? }
             }
             DOWNGRADED => {
                 Self::Downgraded { group: codec::text(input)?, generation: codec::generation(input)? }

@@ -1,15 +1,18 @@
 //! The persisted form of the groups in snapshots, version 1: one pair a group, one a group's topic, and one for each
 //! producer that commits a group's offsets in transactions. A consumer group has one more, and one for each member and pattern.
-//! Keys are a kind, the group with its length, and the topic, producer, member or pattern.
+//! A share group has one, and one for each member, topic and partition.
+//! Keys are a kind, the group with its length, and the topic, partition, producer, member or pattern.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Pair, PayloadReader, PayloadWriter};
+use klamm_model::{PartitionId, TopicId};
 
 use crate::{
-    ConsumerGroup, Group, GroupId, Groups, MemberId, codec,
+    ConsumerGroup, Group, GroupId, Groups, MemberId, ShareGroup, codec,
     consumer::{self, MemberChange},
+    share,
     state::TopicOffsets,
 };
 
@@ -17,11 +20,15 @@ const VERSION: u8 = 1;
 const GROUP: u8 = 0;
 const OFFSETS: u8 = 1;
 const TRANSACTIONAL: u8 = 2;
-/// These four since format level 2.
+/// The others since format level 2.
 const CONSUMER: u8 = 3;
 const MEMBER: u8 = 4;
 const MATCHES: u8 = 5;
 const MUST_REBALANCE: u8 = 6;
+const SHARE: u8 = 7;
+const SHARE_MEMBER: u8 = 8;
+const SHARE_TOPIC: u8 = 9;
+const SHARE_WINDOW: u8 = 10;
 
 fn pair(
     kind: u8,
@@ -70,6 +77,7 @@ pub(crate) fn encode(groups: &Groups) -> Vec<Pair> {
             ));
         }
     }
+    groups.share_groups().for_each(|(id, group)| encode_share(id, group, &mut pairs));
     groups.transactional.encode(|group, producer, write| {
         pairs.push(pair(TRANSACTIONAL, group, |key| key.i64(producer), write));
     });
@@ -91,6 +99,26 @@ fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<Pair>) {
     }
     for (pattern, names) in &group.matches {
         pairs.push(pair(MATCHES, id, |key| put_pattern(key, pattern), |out| put_names(out, names)));
+    }
+}
+
+fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<Pair>) {
+    use share::codec::{put_member, put_window};
+    pairs.push(pair(SHARE, id, |_| (), |out| out.i32(group.epoch)));
+    for (name, member) in group.members() {
+        pairs.push(pair(
+            SHARE_MEMBER,
+            id,
+            |key| codec::put_text(key, name.as_str()),
+            |out| put_member(out, member),
+        ));
+    }
+    for (topic, known) in group.topics() {
+        pairs.push(pair(SHARE_TOPIC, id, |key| key.raw(&topic.0), |out| out.i32(known.first_count)));
+        for (index, window) in known.windows() {
+            let partition = PartitionId { topic, index }.to_bytes();
+            pairs.push(pair(SHARE_WINDOW, id, |key| key.raw(&partition), |out| put_window(out, window)));
+        }
     }
 }
 
@@ -130,6 +158,18 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
             consumer_group(groups, id).set_matches(&pattern, &consumer::codec::names(&mut input)?);
         }
         MUST_REBALANCE => group(groups, id).must_rebalance = true,
+        SHARE => groups.share_mut(id).epoch = input.i32()?,
+        SHARE_MEMBER => {
+            groups.share_mut(id).members.insert(codec::text(&mut key)?, share::codec::member(&mut input)?);
+        }
+        SHARE_TOPIC => {
+            groups.share_mut(id).topics.entry(TopicId(key.array()?)).or_default().first_count = input.i32()?
+        }
+        SHARE_WINDOW => {
+            let PartitionId { topic, index } = PartitionId::from_bytes(key.array()?);
+            let window = Arc::new(share::codec::window(&mut input)?);
+            groups.share_mut(id).topics.entry(topic).or_default().windows.insert(index, window);
+        }
         _ => return Err(Corrupt("an unknown kind of group snapshot")),
     }
     key.finish()?;

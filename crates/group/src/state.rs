@@ -6,7 +6,7 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use klamm_model::{Offset, ProducerId, TopicId, TopicName};
 
-use crate::{ConsumerGroup, GroupId, InstanceId, MemberId, transactional::TransactionalOffsets};
+use crate::{ConsumerGroup, GroupId, InstanceId, MemberId, ShareGroup, transactional::TransactionalOffsets};
 
 /// A member as of a completed generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,16 +129,32 @@ impl Group {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Groups {
     pub(crate) groups: OrdMap<GroupId, Arc<Group>>,
+    /// No name is in both maps.
+    pub(crate) shares: OrdMap<GroupId, Arc<ShareGroup>>,
     pub(crate) transactional: TransactionalOffsets,
 }
 
 impl Groups {
-    /// One group.
+    /// One classic group or consumer group.
     pub fn get(&self, id: &str) -> Option<&Arc<Group>> {
         self.groups.get(id)
     }
 
-    /// All groups, by id.
+    /// One share group.
+    pub fn share_group(&self, id: &str) -> Option<&Arc<ShareGroup>> {
+        self.shares.get(id)
+    }
+
+    /// All share groups, by id.
+    pub fn share_groups(&self) -> impl Iterator<Item = (&GroupId, &Arc<ShareGroup>)> {
+        self.shares.iter()
+    }
+
+    pub(crate) fn share_mut(&mut self, id: GroupId) -> &mut ShareGroup {
+        Arc::make_mut(self.shares.entry(id).or_default())
+    }
+
+    /// All classic groups and consumer groups, by id.
     pub fn iter(&self) -> impl Iterator<Item = (&GroupId, &Arc<Group>)> {
         self.groups.iter()
     }

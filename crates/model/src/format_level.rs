@@ -39,6 +39,8 @@ impl FormatLevel {
     pub const MULTIPART_SEGMENTS: Self = Self(2);
     /// Consumer groups (KIP-848), and the configurations of groups.
     pub const CONSUMER_GROUPS: Self = Self(2);
+    /// Share groups (KIP-932), and the calls between partition leaders and their coordinators.
+    pub const SHARE_GROUPS: Self = Self(2);
 
     /// Lets a feature demand a level of a cluster that is at this one.
     ///

@@ -89,6 +89,10 @@ pub enum Bug {
     CommitAbortedOffsets,
     /// A member of a consumer group gets a partition that another has not revoked yet.
     AssignBeforeRevoke,
+    /// A share group delivers a record again that was accepted at its second delivery.
+    ForgetAcceptance,
+    /// A share group never delivers a record again that was released, or whose lock ran out.
+    ReleaseDropsRecord,
 }
 
 impl Bug {
@@ -157,6 +161,9 @@ impl Bug {
     /// Those of consumer groups (KIP-848).
     pub const CONSUMER_GROUPS: [Self; 1] = [Self::AssignBeforeRevoke];
 
+    /// Those of share groups (KIP-932).
+    pub const SHARE_GROUPS: [Self; 2] = [Self::ForgetAcceptance, Self::ReleaseDropsRecord];
+
     /// The bug of that name; the error says which there are.
     pub fn named(name: &str) -> Result<Self, String> {
         let all = [
@@ -166,6 +173,7 @@ impl Bug {
             &Self::DISKS,
             &Self::TRANSACTIONS,
             &Self::CONSUMER_GROUPS,
+            &Self::SHARE_GROUPS,
         ]
         .concat();
         let found = all.iter().find(|bug| format!("{bug:?}") == name).copied();

@@ -20,6 +20,10 @@ const ASK: u16 = 27;
 pub(crate) const FOLLOW: u16 = 48;
 /// To a shard's owner, from a read replica: how far the journal is durable.
 pub(crate) const POLL: u16 = 49;
+/// To the coordinator of a share group: acquisitions and acknowledgements. Since format level 2.
+pub(crate) const DELIVER: u16 = 50;
+/// To a leader: which offsets its partitions have. Since format level 2.
+pub(crate) const LOG_RANGES: u16 = 51;
 /// An effect of the cluster's on a shard.
 const EFFECT: u16 = 17;
 /// A block of producer ids.
@@ -275,6 +279,8 @@ impl Broker {
             APPEND => self.answer_append(body).await,
             FOLLOW => self.answer_follow(body),
             POLL => self.answer_poll(body).await,
+            DELIVER => self.answer_deliver(body).await,
+            LOG_RANGES => Ok(self.answer_log_ranges(&body)),
             JOIN => self.answer_join(body).await,
             END => self.parts.answer_end(body).await,
             PASS_ON => {

@@ -45,7 +45,7 @@ pub(crate) struct Range {
 }
 
 /// A stored batch, in one piece or two.
-struct Stored {
+pub(crate) struct Stored {
     first: Bytes,
     second: Bytes,
 }
@@ -146,12 +146,12 @@ impl Selection {
 }
 
 impl Stored {
-    fn header(&self) -> Option<BatchHeader> {
+    pub(crate) fn header(&self) -> Option<BatchHeader> {
         BatchHeader::parse(self.first.first_chunk()?).ok()
     }
 
     /// What follows the head. Copies nothing if the head is a piece of its own, or if there is one piece.
-    fn payload(&self) -> Bytes {
+    pub(crate) fn payload(&self) -> Bytes {
         match self.first.len() {
             HEAD_BYTES => self.second.clone(),
             _ if self.second.is_empty() => self.first.slice(HEAD_BYTES..),
@@ -159,12 +159,12 @@ impl Stored {
         }
     }
 
-    fn pieces(self) -> Vec<Bytes> {
+    pub(crate) fn pieces(self) -> Vec<Bytes> {
         [self.first, self.second].into_iter().filter(|piece| !piece.is_empty()).collect()
     }
 }
 
-fn batches(pieces: Vec<Bytes>) -> impl Iterator<Item = Stored> {
+pub(crate) fn batches(pieces: Vec<Bytes>) -> impl Iterator<Item = Stored> {
     let mut pieces = pieces.into_iter();
     std::iter::from_fn(move || {
         let mut batch = Stored { first: pieces.next()?, second: Bytes::new() };

@@ -25,7 +25,7 @@ use crate::{
 /// batches in memory until it is sent, so clients that read much old data would otherwise use much memory. Small
 /// responses are also cheaper: data that is sent while it is still in the processor's cache costs half. Kafka's
 /// clients ask for the rest with their next fetch, for other partitions first.
-const STORED_BYTES_MAX: usize = 4 << 20;
+pub(crate) const STORED_BYTES_MAX: usize = 4 << 20;
 
 /// What a fetch looks at most, of records that the client may not want.
 const SCANNED_BYTES_MAX: usize = 32 << 20;

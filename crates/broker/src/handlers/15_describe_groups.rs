@@ -70,9 +70,11 @@ fn bytes(group: &Described) -> usize {
 fn missing<'a>(incoming: &Incoming, group_id: Str<'a>, authorized_operations: i32) -> DescribedGroup<'a> {
     let told = incoming.version >= NOT_FOUND_SINCE;
     let image = incoming.broker.groups_of(&group_id).map(|groups| groups.image());
-    let is_consumer =
-        image.is_ok_and(|image| image.groups.get(&group_id).is_some_and(|group| group.consumer().is_some()));
-    let what = if is_consumer { "is not a classic group" } else { "not found" };
+    let is_other = image.is_ok_and(|image| {
+        image.groups.get(&group_id).is_some_and(|group| group.consumer().is_some())
+            || image.groups.share_group(&group_id).is_some()
+    });
+    let what = if is_other { "is not a classic group" } else { "not found" };
     let why = told.then(|| format!("Group {group_id} {what}.").into());
     DescribedGroup {
         error_code: if told { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::NONE },

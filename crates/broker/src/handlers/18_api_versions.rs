@@ -71,6 +71,7 @@ fn finalized<'a>(broker: &Broker) -> Vec<FinalizedFeatureKey<'a>> {
     let levels = [
         (FormatLevel::FEATURE, format_level.0),
         (GROUP_VERSION.name, broker.group_version()),
+        (SHARE_VERSION.name, broker.share_version()),
         (TRANSACTION_VERSION.name, broker.feature_level(TRANSACTION_VERSION)),
     ];
     let features = levels.into_iter().filter(|(_, level)| *level > 0).map(|(name, level)| {
@@ -92,11 +93,14 @@ pub(crate) struct Feature {
 /// 1: groups may use the consumer protocol.
 const GROUP_VERSION: Feature =
     Feature { name: "group.version", level_max: 1, needs: FormatLevel::CONSUMER_GROUPS };
+/// 1: share groups. 2: their dead-letter topics.
+const SHARE_VERSION: Feature =
+    Feature { name: "share.version", level_max: 2, needs: FormatLevel::SHARE_GROUPS };
 /// 2: the epoch rises with each transaction, and a batch adds its partition. The broker serves all levels at all times.
 const TRANSACTION_VERSION: Feature =
     Feature { name: "transaction.version", level_max: 2, needs: FormatLevel::FIRST };
 /// Those of Kafka's features that Klamm has.
-pub(crate) const FEATURES: [Feature; 2] = [GROUP_VERSION, TRANSACTION_VERSION];
+pub(crate) const FEATURES: [Feature; 3] = [GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION];
 /// The first version whose clients know of level 0 (KIP-1022).
 const LEVEL_0_SINCE: i16 = 4;
 
@@ -114,6 +118,11 @@ impl Broker {
     /// The finalized level of `group.version`: 1 if groups may use the consumer protocol (KIP-848), else 0.
     pub(crate) fn group_version(&self) -> i16 {
         self.feature_level(GROUP_VERSION)
+    }
+
+    /// The finalized level of `share.version`.
+    pub(crate) fn share_version(&self) -> i16 {
+        self.feature_level(SHARE_VERSION)
     }
 }
 

@@ -1,4 +1,4 @@
-//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features Klamm has `group.version` and
+//! UpdateFeatures v0-2 (KIP-584): changes the level of a feature. Of Kafka's features Klamm has `group.version`, `share.version` and
 //! `transaction.version`. Its own, `klamm.format.level`, only rises.
 
 use klamm_cluster::{Command, ConfigChange, ConfigOwner, ConfigsChange, Reply};

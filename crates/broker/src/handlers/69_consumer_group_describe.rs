@@ -53,8 +53,11 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
     let shard = incoming.broker.groups_of(id).map_err(|code| (code, None))?;
     let image = shard.image();
     let not_found = |what: &str| (ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}.")));
-    let group = image.groups.get(id).ok_or_else(|| not_found("not found"))?;
-    let group: &ConsumerGroup = group.consumer().ok_or_else(|| not_found("is not a consumer group"))?;
+    if image.groups.get(id).is_none() && image.groups.share_group(id).is_none() {
+        return Err(not_found("not found"));
+    }
+    let group = image.groups.get(id).and_then(|group| group.consumer());
+    let group: &ConsumerGroup = group.ok_or_else(|| not_found("is not a consumer group"))?;
     let members: Vec<_> = group.members().map(|(id, known)| member(incoming, id, known)).collect();
     if !members
         .iter()

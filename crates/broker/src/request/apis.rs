@@ -67,6 +67,13 @@ macro_rules! with_apis {
             PushTelemetry = push_telemetry, PushTelemetryRequest, overlaps: false;
             ListConfigResources = list_config_resources, ListConfigResourcesRequest, overlaps: false;
             DescribeTopicPartitions = describe_topic_partitions, DescribeTopicPartitionsRequest, overlaps: false;
+            ShareGroupHeartbeat = share_group_heartbeat, ShareGroupHeartbeatRequest, overlaps: false;
+            ShareGroupDescribe = share_group_describe, ShareGroupDescribeRequest, overlaps: false;
+            ShareFetch = share_fetch, ShareFetchRequest, overlaps: false;
+            ShareAcknowledge = share_acknowledge, ShareAcknowledgeRequest, overlaps: false;
+            DescribeShareGroupOffsets = describe_share_group_offsets, DescribeShareGroupOffsetsRequest, overlaps: false;
+            AlterShareGroupOffsets = alter_share_group_offsets, AlterShareGroupOffsetsRequest, overlaps: false;
+            DeleteShareGroupOffsets = delete_share_group_offsets, DeleteShareGroupOffsetsRequest, overlaps: false;
         }
     };
 }

@@ -25,6 +25,7 @@ use crate::{
     produce::inflate_budget::{ExtraMemory, InflateBudget},
     produce::order::ProduceOrder,
     request::{client_id::ClientId, listener::Endpoint, quotas::Muted},
+    share::sessions::ConnectionSessions,
 };
 
 /// The first version of Produce and of Fetch that names topics by id.
@@ -75,6 +76,7 @@ pub(crate) struct Incoming {
     pub(crate) extra_memory: ExtraMemory,
     /// Has the batches of a connection keep their order.
     pub(crate) turns: Arc<ProduceOrder>,
+    pub(crate) share_sessions: Arc<ConnectionSessions>,
     pub(crate) waited_us: AtomicU64,
     /// Whether the client did more than it may.
     pub(crate) muted: Arc<Muted>,

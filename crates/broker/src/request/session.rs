@@ -35,6 +35,7 @@ use crate::{
         quotas::Muted,
         restoring,
     },
+    share::sessions::ConnectionSessions,
 };
 
 /// Requests that only the controller answers. A Metadata request is one if it may create a topic.
@@ -62,7 +63,12 @@ const FOR_CONTROLLER: [ApiKey; 17] = [
 const FRAME_BYTES_BEFORE_LOGIN: usize = 64 << 10;
 
 /// Other requests whose answers come from memory and must not be old.
-const FRESH: [ApiKey; 3] = [ApiKey::ListOffsets, ApiKey::OffsetFetch, ApiKey::DescribeTransactions];
+const FRESH: [ApiKey; 4] = [
+    ApiKey::ListOffsets,
+    ApiKey::OffsetFetch,
+    ApiKey::DescribeTransactions,
+    ApiKey::DescribeShareGroupOffsets,
+];
 
 /// The other brokers, if one of them has to answer.
 fn forwards(incoming: &Incoming) -> Option<Others> {
@@ -149,6 +155,7 @@ pub struct Session {
     extra_memory: ExtraMemory,
     muted: Arc<Muted>,
     turns: Arc<ProduceOrder>,
+    share_sessions: Arc<ConnectionSessions>,
     /// Whether requests come by HTTP or through another broker.
     is_passed_on: bool,
 }
@@ -165,6 +172,7 @@ impl Session {
             extra_memory: ExtraMemory::default(),
             muted: Arc::default(),
             turns: Arc::default(),
+            share_sessions: Arc::default(),
             is_passed_on: false,
         }
     }
@@ -314,6 +322,7 @@ impl Session {
             correlation_id,
             extra_memory: self.extra_memory.clone(),
             turns: Arc::clone(&self.turns),
+            share_sessions: Arc::clone(&self.share_sessions),
             waited_us: AtomicU64::new(0),
             muted: Arc::clone(&self.muted),
             is_passed_on: self.is_passed_on,

@@ -11,37 +11,8 @@ use super::{
 };
 use crate::{
     Protocol,
-    codec::{put_count, put_text, text},
+    codec::{Decoded, list, option, put_count, put_option, put_text, text},
 };
-
-type Decoded<T> = Result<T, Corrupt>;
-
-fn put_option<T>(out: &mut PayloadWriter, value: Option<T>, put: impl FnOnce(&mut PayloadWriter, T)) {
-    out.u8(u8::from(value.is_some()));
-    if let Some(value) = value {
-        put(out, value);
-    }
-}
-
-fn option<T>(
-    input: &mut PayloadReader,
-    read: impl FnOnce(&mut PayloadReader) -> Decoded<T>,
-) -> Decoded<Option<T>> {
-    match input.u8()? {
-        0 => Ok(None),
-        1 => read(input).map(Some),
-        _ => Err(Corrupt("an invalid presence flag of an option")),
-    }
-}
-
-/// A counted list, whose items take at least `bytes_min` each.
-fn list<T, C: FromIterator<T>>(
-    input: &mut PayloadReader,
-    bytes_min: usize,
-    read: impl Fn(&mut PayloadReader) -> Decoded<T>,
-) -> Decoded<C> {
-    (0..input.count(bytes_min)?).map(|_| read(input)).collect()
-}
 
 fn put_assignor(out: &mut PayloadWriter, assignor: Assignor) {
     out.u8(match assignor {
@@ -135,11 +106,11 @@ fn held(input: &mut PayloadReader) -> Decoded<Held> {
     by_topic(input, PayloadReader::i32).map(Held::from_iter)
 }
 
-fn put_target(out: &mut PayloadWriter, target: &Partitions) {
-    put_by_topic(out, target.iter().map(|partition| (partition, ())), |_, ()| ());
+pub(crate) fn put_partitions(out: &mut PayloadWriter, partitions: &Partitions) {
+    put_by_topic(out, partitions.iter().map(|partition| (partition, ())), |_, ()| ());
 }
 
-fn target(input: &mut PayloadReader) -> Decoded<Partitions> {
+pub(crate) fn partitions(input: &mut PayloadReader) -> Decoded<Partitions> {
     Ok(by_topic(input, |_| Ok(()))?.into_iter().map(|(partition, ())| partition).collect())
 }
 
@@ -211,14 +182,14 @@ fn progress(input: &mut PayloadReader) -> Decoded<Progress> {
 pub(crate) fn put_member(out: &mut PayloadWriter, member: &MemberChange) {
     put_option(out, member.profile.as_deref(), put_profile);
     put_option(out, member.progress.as_deref(), put_progress);
-    put_option(out, member.target.as_deref(), put_target);
+    put_option(out, member.target.as_deref(), put_partitions);
 }
 
 pub(crate) fn member(input: &mut PayloadReader) -> Decoded<MemberChange> {
     Ok(MemberChange {
         profile: option(input, profile)?.map(Arc::new),
         progress: option(input, progress)?.map(Arc::new),
-        target: option(input, target)?.map(Arc::new),
+        target: option(input, partitions)?.map(Arc::new),
     })
 }
 

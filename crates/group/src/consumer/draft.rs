@@ -109,11 +109,8 @@ impl<'a> Draft<'a> {
         Err(Refusal::new(GroupError::GroupMaxSizeReached, why))
     }
 
-    /// FNV-1a over the subscribed topics that exist. Records store it, so it must be the same in every build.
     pub(super) fn topics_hash(&self) -> u64 {
-        let topics = self.group.subscribed.keys().filter_map(|name| self.topics.by_name(name));
-        let bytes = topics.flat_map(|(id, count)| id.0.into_iter().chain(count.to_be_bytes()));
-        bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
+        self.topics.hash(self.group.subscribed.keys())
     }
 
     /// Begins a new epoch if members, subscriptions or their topics changed.

@@ -37,6 +37,13 @@ impl Topics {
         self.0.as_ref()?.by_name(name)
     }
 
+    /// FNV-1a over those of these topics that exist. Records store it, so it must be the same in every build.
+    pub(crate) fn hash<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>) -> u64 {
+        let topics = names.filter_map(|name| self.by_name(name));
+        let bytes = topics.flat_map(|(id, count)| id.0.into_iter().chain(count.to_be_bytes()));
+        bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
+    }
+
     pub(crate) fn name_of(&self, id: TopicId) -> Option<TopicName> {
         self.0.as_ref()?.name_of(id)
     }

@@ -57,6 +57,9 @@ impl Coordinator {
             not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}."))
         };
         let group = match (self.groups.get(id), heartbeat.epoch) {
+            _ if self.shares.contains_key(id) => {
+                return Err(not_found(format!("Group {id} is not a consumer group.")));
+            }
             (None, ..0) => return Err(not_found(format!("Group {id} not found."))),
             (None, 1..) => return Err(not_found(format!("Consumer group {id} not found."))),
             (Some(_), ..0 | 1..) => return Err(not_found(format!("Group {id} is not a consumer group."))),

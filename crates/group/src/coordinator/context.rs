@@ -12,7 +12,7 @@ use super::{
     output::{Answer, JoinRefused, Output},
     timers::{Timer, Timers},
 };
-use crate::{GroupError, GroupId, MemberId, Request, consumer::Operation};
+use crate::{GroupError, GroupId, MemberId, Refusal, Request, ShareOperation, consumer::Operation};
 
 /// What goes on once a command is durable.
 #[derive(Debug)]
@@ -31,6 +31,17 @@ pub(crate) enum Pending {
     Expire,
     /// The machine has decided about a consumer group.
     Consumer(Forwarded),
+    /// The machine has decided about a share group.
+    Share(SharePending),
+}
+
+/// A request about a share group, on its way through the machine.
+#[derive(Debug)]
+pub(crate) struct SharePending {
+    pub(crate) group: GroupId,
+    /// None if a timer asks.
+    pub(crate) token: Option<Token>,
+    pub(crate) operation: Arc<ShareOperation>,
 }
 
 /// A request about a consumer group, on its way through the machine.
@@ -89,6 +100,15 @@ impl Context {
         }
     }
 
+    pub(crate) fn abandon_share(&mut self, pending: &SharePending) {
+        if let Some(token) = pending.token {
+            self.answer(
+                token,
+                Answer::Share(Err(Refusal { error: GroupError::NotCoordinator, message: None })),
+            );
+        }
+    }
+
     pub(crate) fn submit(&mut self, request: Request, pending: Pending) -> Ticket {
         let ticket = self.next;
         self.next.0 += 1;
@@ -125,6 +145,7 @@ impl Context {
                     self.answer(token, Answer::DeleteGroup(Err(GroupError::NotCoordinator)))
                 }
                 Pending::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
+                Pending::Share(pending) => self.abandon_share(&pending),
                 // Those who wait for these are parked in their groups.
                 Pending::Emptied { .. } | Pending::Assign { .. } | Pending::Renamed(_) | Pending::Expire => {}
             }

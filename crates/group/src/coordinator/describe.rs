@@ -44,6 +44,8 @@ pub enum GroupType {
     Classic,
     /// ConsumerGroupHeartbeat (KIP-848).
     Consumer,
+    /// ShareGroupHeartbeat (KIP-932).
+    Share,
 }
 
 impl GroupType {
@@ -52,12 +54,15 @@ impl GroupType {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 
     /// Reads a filter of ListGroups (KIP-848); case and space around don't matter.
     pub fn parse(name: &str) -> Option<Self> {
-        [Self::Classic, Self::Consumer].into_iter().find(|kind| kind.name().eq_ignore_ascii_case(name.trim()))
+        [Self::Classic, Self::Consumer, Self::Share]
+            .into_iter()
+            .find(|kind| kind.name().eq_ignore_ascii_case(name.trim()))
     }
 }
 
@@ -144,10 +149,16 @@ impl Coordinator {
             state: known.group.as_ref().map_or(GroupState::Assigning, |group| group.state()),
             group_type: GroupType::Consumer,
         });
+        let shares = self.shares.iter().map(|(id, known)| Listed {
+            group: id.clone(),
+            protocol_type: GroupType::Share.name().into(),
+            state: known.state,
+            group_type: GroupType::Share,
+        });
         let is_wanted = |listed: &Listed| {
             states.is_none_or(|states| states.contains(&listed.state))
                 && types.is_none_or(|types| types.contains(&listed.group_type))
         };
-        classic.chain(consumers).filter(is_wanted).collect()
+        classic.chain(consumers).chain(shares).filter(is_wanted).collect()
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use klamm_model::TopicName;
 
-use crate::{ConsumerHeartbeat, GroupId, InstanceId, MemberId, NewOffset, Reply, Transaction};
+use crate::{
+    ConsumerHeartbeat, GroupId, InstanceId, MemberId, NewOffset, Reply, ShareOperation, Transaction,
+};
 
 /// A request that waits for its one answer. The shell chooses them; none is used twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -152,6 +154,8 @@ pub enum Event {
     Heartbeat(Token, Heartbeat),
     /// A member of a consumer group joins, lives or leaves.
     ConsumerHeartbeat(Token, ConsumerHeartbeat),
+    /// A request about a share group's members or start offsets.
+    Share(Token, GroupId, ShareOperation),
     /// Members leave.
     Leave(Token, Leave),
     /// Offsets are committed.

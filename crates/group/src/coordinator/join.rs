@@ -22,6 +22,9 @@ impl Coordinator {
         if !sessions.contains(&join.session_timeout_ms) {
             return self.context.refuse_join(token, GroupError::InvalidSessionTimeout, &join.member);
         }
+        if self.shares.contains_key(&join.group) {
+            return self.context.refuse_join(token, GroupError::InconsistentGroupProtocol, &join.member);
+        }
         let mut named = std::collections::BTreeSet::<Arc<str>>::new();
         join.protocols.retain(|protocol| named.insert(Arc::clone(&protocol.name)));
         if self.consumers.contains_key(&join.group) {

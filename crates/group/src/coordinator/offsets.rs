@@ -70,6 +70,7 @@ impl Coordinator {
                 knows_epochs: commit.knows_missing_group,
             })),
             Some(group) => group.committer(&commit),
+            None if self.shares.contains_key(&commit.group) => Err(GroupError::GroupIdNotFound),
             None if commit.generation < 0 => Ok(Committer::Simple),
             None if commit.knows_missing_group => Err(GroupError::GroupIdNotFound),
             None => Err(GroupError::IllegalGeneration),
@@ -141,8 +142,9 @@ impl Coordinator {
     /// Forgets a group that nobody is in. It stays until the machine has forgotten it, which a full disk may refuse.
     pub(crate) fn delete_group(&mut self, token: Token, id: GroupId) {
         let refused = match self.groups.get_mut(&id) {
-            // The machine refuses a consumer group with members.
-            None => (!self.consumers.contains_key(&id)).then_some(GroupError::GroupIdNotFound),
+            // The machine refuses one of these with members.
+            None if self.consumers.contains_key(&id) || self.shares.contains_key(&id) => None,
+            None => Some(GroupError::GroupIdNotFound),
             Some(group) if !group.is(GroupState::Empty) => Some(GroupError::NonEmptyGroup),
             Some(group) => {
                 for member in std::mem::take(&mut group.pending_join) {

@@ -70,6 +70,8 @@ pub enum Answer {
     Heartbeat(Result<(), GroupError>),
     /// To [`crate::Event::ConsumerHeartbeat`].
     ConsumerHeartbeat(Result<ConsumerProgress, Refusal>),
+    /// To [`crate::Event::Share`]. Only a heartbeat's progress says something.
+    Share(Result<ConsumerProgress, Refusal>),
     /// To [`crate::Event::Leave`]; one for each that leaves, in order.
     Leave(Result<Vec<Left>, GroupError>),
     /// To [`crate::Event::Commit`] and [`crate::Event::DeleteOffsets`]; one for each offset, in order.

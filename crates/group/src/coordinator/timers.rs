@@ -18,6 +18,8 @@ pub(crate) enum Timer {
     Expire,
     /// A member of a consumer group has missed a deadline.
     Evict(GroupId, MemberId, Deadline),
+    /// A member of a share group was silent.
+    ShareSession(GroupId, MemberId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

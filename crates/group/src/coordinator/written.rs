@@ -8,7 +8,9 @@ use crate::{GroupError, GroupId, Notice, Output, Reply};
 /// A reply as a result. Without one it is not known what took effect, and the epoch is over.
 fn result(reply: Option<&Reply>) -> Result<(), GroupError> {
     match reply {
-        Some(Reply::Done | Reply::Gone(_) | Reply::Consumer(_)) => Ok(()),
+        Some(Reply::Done | Reply::Gone(_) | Reply::Consumer(_) | Reply::Share(_) | Reply::Delivered(_)) => {
+            Ok(())
+        }
         Some(Reply::Refused(error)) => Err(*error),
         Some(Reply::Full) => Err(GroupError::CoordinatorNotAvailable),
         Some(Reply::TooLarge) => Err(GroupError::TooLarge),
@@ -46,16 +48,23 @@ impl Coordinator {
             }
             Pending::DeleteGroup(token, group) => {
                 // Another client may have deleted it first.
-                let known = self.groups.contains_key(&group) || self.consumers.contains_key(&group);
+                let known = self.groups.contains_key(&group)
+                    || self.consumers.contains_key(&group)
+                    || self.shares.contains_key(&group);
                 let result = if known { result } else { Err(GroupError::GroupIdNotFound) };
                 if result.is_ok() {
                     self.forget_if_gone(&group, ticket);
+                    self.forget_share(&group, ticket);
                 }
                 self.context.answer(token, Answer::DeleteGroup(result));
             }
             Pending::Consumer(forwarded) => match reply {
                 Some(Reply::Consumer(reply)) => self.consumer_replied(ticket, forwarded, *reply),
                 _ => self.context.refuse(&forwarded, GroupError::NotCoordinator),
+            },
+            Pending::Share(pending) => match reply {
+                Some(Reply::Share(reply)) => self.share_replied(ticket, pending, *reply),
+                _ => self.context.abandon_share(&pending),
             },
             Pending::Expire => {
                 if let Some(Reply::Gone(gone)) = reply {

@@ -124,7 +124,7 @@ impl Broker {
     }
 
     /// Appends a batch that no producer sent.
-    pub(super) async fn append_own(&self, id: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
+    pub(crate) async fn append_own(&self, id: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
         let Some((others, image, leader)) = self.led_elsewhere(id)? else {
             return self.append_here(id, batch).await;
         };

@@ -1,0 +1,153 @@
+//! What holds for a share group, from its configuration and the broker's.
+
+use klamm_group::DeliveryRules;
+
+use super::group_keys::{
+    DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC, DELIVERY_LIMIT, ISOLATION, LOCK_DURATION, OFFSET_RESET,
+    RECORD_LOCKS, RENEWAL, SHARE_HEARTBEAT, SHARE_MEMBERS_MAX, SHARE_SESSION, SHARE_SESSIONS_MAX, setting,
+};
+use crate::Broker;
+
+/// The first level of `share.version` with dead-letter topics.
+const DEAD_LETTERS_SINCE: i16 = 2;
+
+/// Where a group begins in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OffsetReset {
+    Earliest,
+    Latest,
+    /// At the first record that is at most so old.
+    ByDuration {
+        ms: i64,
+    },
+}
+
+pub(crate) struct DeadLetterTopic {
+    pub(crate) name: String,
+    /// What the broker wants its name to begin with.
+    pub(crate) prefix: String,
+    pub(crate) copies_records: bool,
+}
+
+/// How a share group takes records.
+pub(crate) struct ShareSettings {
+    pub(crate) rules: DeliveryRules,
+    pub(crate) reset: OffsetReset,
+    pub(crate) reads_committed: bool,
+    pub(crate) allows_renewal: bool,
+    pub(crate) dead_letter_topic: Option<DeadLetterTopic>,
+}
+
+/// How a share group keeps its members.
+pub(crate) struct ShareMembership {
+    pub(crate) session_timeout_ms: i32,
+    pub(crate) heartbeat_interval_ms: i32,
+    pub(crate) members_max: usize,
+}
+
+impl OffsetReset {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        match text {
+            "earliest" => Some(Self::Earliest),
+            "latest" => Some(Self::Latest),
+            _ => duration_ms(&text.strip_prefix("by_duration:")?.to_ascii_uppercase())
+                .map(|ms| Self::ByDuration { ms }),
+        }
+    }
+}
+
+/// A duration of ISO 8601 in the form PnDTnHnMn.nS.
+fn duration_ms(text: &str) -> Option<i64> {
+    let text = text.strip_prefix('P').filter(|text| !text.is_empty() && !text.ends_with('T'))?;
+    let (date, time) = text.split_once('T').unwrap_or((text, ""));
+    let (mut rest, mut ms) = ([date, time], 0_i64);
+    for (part, unit, unit_ms) in
+        [(0, 'D', 86_400_000), (1, 'H', 3_600_000), (1, 'M', 60_000), (1, 'S', 1_000)]
+    {
+        let Some((number, after)) = rest[part].split_once(unit) else { continue };
+        let (whole, fraction) = number.split_once(['.', ',']).filter(|_| unit == 'S').unwrap_or((number, ""));
+        if !whole.bytes().chain(fraction.bytes()).all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        let fraction_ms: i64 = format!("{fraction:0<3.3}").parse().ok()?;
+        ms = whole.parse::<i64>().ok()?.checked_mul(unit_ms)?.checked_add(fraction_ms)?.checked_add(ms)?;
+        rest[part] = after;
+    }
+    (rest == ["", ""]).then_some(ms)
+}
+
+impl Broker {
+    pub(crate) fn share_settings(&self, group: &str) -> ShareSettings {
+        let values = self.group_values(group);
+        let name = values.text(&DEAD_LETTER_TOPIC);
+        let dead_letter_topic =
+            (!name.is_empty() && self.share_version() >= DEAD_LETTERS_SINCE).then(|| DeadLetterTopic {
+                name: name.to_owned(),
+                prefix: setting(&values.tunables.settings, "errors.deadletterqueue.topic.name.prefix")
+                    .unwrap_or("dlq.")
+                    .to_owned(),
+                copies_records: values.text(&DEAD_LETTER_COPIES) == "true",
+            });
+        ShareSettings {
+            rules: DeliveryRules {
+                lock_ms: values.number(&LOCK_DURATION),
+                deliveries_max: i16::try_from(values.number(&DELIVERY_LIMIT)).unwrap_or(i16::MAX),
+                locks_max: values.number(&RECORD_LOCKS).unsigned_abs(),
+                has_dead_letter_topic: dead_letter_topic.is_some(),
+            },
+            reset: OffsetReset::parse(values.text(&OFFSET_RESET)).unwrap_or(OffsetReset::Latest),
+            reads_committed: values.text(&ISOLATION) == "read_committed",
+            allows_renewal: values.text(&RENEWAL) == "true",
+            dead_letter_topic,
+        }
+    }
+
+    /// The group's own values may be from before the broker's changed.
+    pub(crate) fn share_membership(&self, group: &str) -> ShareMembership {
+        let values = self.group_values(group);
+        let (session_timeout_ms, interval_ms) =
+            (values.number(&SHARE_SESSION), values.number(&SHARE_HEARTBEAT));
+        ShareMembership {
+            session_timeout_ms,
+            heartbeat_interval_ms: if interval_ms < session_timeout_ms {
+                interval_ms
+            } else {
+                session_timeout_ms / 3
+            },
+            members_max: SHARE_MEMBERS_MAX.value(&values.tunables.settings).unsigned_abs() as usize,
+        }
+    }
+
+    pub(crate) fn share_sessions_max(&self) -> usize {
+        SHARE_SESSIONS_MAX.value(&self.tunables().settings).unsigned_abs() as usize
+    }
+}
+
+#[test]
+fn durations_are_those_of_iso_8601() {
+    for (text, ms) in
+        [("PT1H", 3_600_000), ("P2DT3M", 172_980_000), ("pt1.5s", 1_500), ("PT0,0129S", 12), ("P0D", 0)]
+    {
+        assert_eq!(
+            OffsetReset::parse(&format!("by_duration:{text}")),
+            Some(OffsetReset::ByDuration { ms }),
+            "{text}"
+        );
+    }
+    for text in [
+        "",
+        "P",
+        "PT",
+        "P1DT",
+        "1H",
+        "P1H",
+        "P1M",
+        "PT1S1M",
+        "PT-1H",
+        "PT1.5H",
+        "PT.5S",
+        "P9223372036854775807D",
+    ] {
+        assert_eq!(OffsetReset::parse(&format!("by_duration:{text}")), None, "{text}");
+    }
+}

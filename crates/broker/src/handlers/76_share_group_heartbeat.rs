@@ -1,0 +1,90 @@
+//! ShareGroupHeartbeat v1 (KIP-932). Like all APIs of share groups, it needs format level 2 and the feature `share.version`.
+
+use std::sync::Arc;
+
+use klamm_group::{LEAVE_EPOCH, Partitions, ShareHeartbeat, ShareOperation, TOPICS_MAX};
+use klamm_protocol::{
+    ErrorCode, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, Str, Uuid,
+    share_group_heartbeat::{Assignment, TopicPartitions},
+};
+
+use crate::{
+    auth::authorizer::{Operation, Resource},
+    request::context::{Incoming, Stop},
+    share::requests::{Refusal, admit},
+};
+
+pub(crate) async fn handle<'a>(
+    incoming: &Incoming,
+    request: ShareGroupHeartbeatRequest<'a>,
+) -> Result<ShareGroupHeartbeatResponse<'a>, Stop> {
+    Ok(heartbeat(incoming, request).await.unwrap_or_else(|(error_code, why)| ShareGroupHeartbeatResponse {
+        error_code,
+        error_message: why.map(Into::into),
+        ..Default::default()
+    }))
+}
+
+async fn heartbeat<'a>(
+    incoming: &Incoming,
+    request: ShareGroupHeartbeatRequest<'a>,
+) -> Result<ShareGroupHeartbeatResponse<'a>, Refusal> {
+    admit(incoming, Operation::Read, &request.group_id)?;
+    if !request
+        .subscribed_topic_names
+        .iter()
+        .flatten()
+        .all(|name| incoming.may(Operation::Describe, Resource::Topic(name)))
+    {
+        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
+    }
+    validate(&request).map_err(|why| (ErrorCode::INVALID_REQUEST, Some(why)))?;
+    let limits = incoming.broker.share_membership(&request.group_id);
+    let names = |names: &Vec<Str<'_>>| Arc::new(names.iter().map(|name| Arc::from(&**name)).collect());
+    let heartbeat = ShareHeartbeat {
+        member: (&*request.member_id).into(),
+        epoch: request.member_epoch,
+        rack: request.rack_id.as_deref().map(Into::into),
+        client_id: incoming.client.name.clone(),
+        client_host: format!("/{}", incoming.peer.ip().to_canonical()).into(),
+        topics: request.subscribed_topic_names.as_ref().map(names),
+        session_timeout_ms: limits.session_timeout_ms,
+        members_max: limits.members_max,
+    };
+    let progress =
+        incoming.broker.ask_share_group(&request.group_id, ShareOperation::Heartbeat(heartbeat)).await?;
+    Ok(ShareGroupHeartbeatResponse {
+        member_id: Some(request.member_id),
+        member_epoch: progress.epoch,
+        heartbeat_interval_ms: if progress.epoch == LEAVE_EPOCH { 0 } else { limits.heartbeat_interval_ms },
+        assignment: progress.assigned.as_ref().map(assignment),
+        ..Default::default()
+    })
+}
+
+fn validate(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), String> {
+    let texts = [
+        ("MemberId", Some(&request.member_id)),
+        ("GroupId", Some(&request.group_id)),
+        ("RackId", request.rack_id.as_ref()),
+    ];
+    if let Some((field, _)) = texts.iter().find(|(_, text)| text.is_some_and(|text| text.trim().is_empty())) {
+        return Err(format!("{field} can't be empty."));
+    }
+    let topics = request.subscribed_topic_names.as_ref().map_or(0, Vec::len);
+    match request.member_epoch {
+        _ if topics > TOPICS_MAX => Err(format!("A member can subscribe to {TOPICS_MAX} topics at most.")),
+        0 if topics == 0 => Err("SubscribedTopicNames must be set in first request.".to_owned()),
+        ..LEAVE_EPOCH => Err("MemberEpoch is invalid.".to_owned()),
+        _ => Ok(()),
+    }
+}
+
+fn assignment(partitions: &Partitions) -> Assignment {
+    let partitions: Vec<_> = partitions.iter().collect();
+    let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|topic| TopicPartitions {
+        topic_id: Uuid(topic[0].topic.0),
+        partitions: topic.iter().map(|partition| partition.index).collect(),
+    });
+    Assignment { topic_partitions: topics.collect() }
+}

@@ -1,0 +1,193 @@
+//! ShareFetch v1-2 (KIP-932): acknowledges records, and acquires others. v2: a strict limit on records (KIP-1206), and renewals (KIP-1222).
+//!
+//! Left out: `batch_size`, by which Kafka cuts the acquired ranges. Here neighbours with the same delivery count are one range.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use klamm_model::{PartitionId, TopicId};
+use klamm_protocol::{
+    ErrorCode, Records, ShareFetchRequest, ShareFetchResponse, Uuid,
+    share_fetch::{
+        AcquiredRecords, FetchPartition, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+        ShareFetchableTopicResponse,
+    },
+};
+use klamm_security::Quota;
+
+use crate::{
+    cluster::nodes::{Hints, Node},
+    observability::traffic::Direction,
+    request::{
+        context::{Incoming, Stop},
+        response_budget::Unknown,
+    },
+    share::{
+        exchange::{Bounds, Exchange, Outcome, Outcomes},
+        requests::{Refusal, session_key},
+        sessions::{FINAL_EPOCH, OPENING_EPOCH, ShareSession},
+    },
+};
+
+const BATCH_OPTIMIZED: i8 = 0;
+const RECORD_LIMIT: i8 = 1;
+
+pub(crate) async fn handle<'a>(
+    incoming: &Incoming,
+    request: ShareFetchRequest<'a>,
+) -> Result<ShareFetchResponse<'a>, Stop> {
+    let bounds = bounds(incoming, &request);
+    let session = match session(incoming, &request) {
+        Ok(session) => session,
+        Err((error_code, why)) => {
+            if error_code == ErrorCode::SHARE_SESSION_LIMIT_REACHED {
+                // The client tries again at once.
+                incoming.wait_for(tokio::time::sleep(bounds.wait)).await;
+            }
+            return Ok(ShareFetchResponse {
+                error_code,
+                error_message: why.map(Into::into),
+                ..Default::default()
+            });
+        }
+    };
+    let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
+    });
+    session.change(named(&request).map(|(id, _)| id), forgotten);
+    let (fetched, mut unknown) = (session.fetched(), Unknown::default());
+    let image = incoming.broker.parts.image.load();
+    let all = named(&request).map(|(id, _)| id).chain(fetched.iter().copied());
+    all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.one())?;
+
+    let settings = incoming.broker.share_settings(session.group().as_str());
+    let acknowledged = named(&request).map(|(id, partition)| {
+        let batches = partition.acknowledgement_batches.iter();
+        (
+            id,
+            batches
+                .map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]))
+                .collect(),
+        )
+    });
+    let is_final = request.share_session_epoch == FINAL_EPOCH;
+    let mut exchange =
+        Exchange::new((incoming, &session, &settings), acknowledged, request.is_renew_ack, is_final);
+    if request.share_session_epoch == OPENING_EPOCH {
+        exchange.outcomes.extend(fetched.iter().map(|id| (*id, Outcome::default())));
+    }
+    if !is_final && request.max_records > 0 && request.max_bytes > 0 {
+        (exchange.fetched, exchange.bounds) = (fetched, bounds);
+    }
+    let mut outcomes = exchange.run().await;
+    if request.share_session_epoch != OPENING_EPOCH {
+        outcomes.retain(|_, one| {
+            one.fetch_error.is_some() || one.acknowledged.is_some() || !one.acquired.is_empty()
+        });
+    }
+    charge(incoming, &outcomes);
+    Ok(ShareFetchResponse {
+        acquisition_lock_timeout_ms: settings.rules.lock_ms,
+        ..respond(incoming, outcomes)
+    })
+}
+
+fn named<'r>(request: &'r ShareFetchRequest<'_>) -> impl Iterator<Item = (PartitionId, &'r FetchPartition)> {
+    request.topics.iter().flat_map(|topic| {
+        let id = |partition: &FetchPartition| PartitionId {
+            topic: TopicId(topic.topic_id.0),
+            index: partition.partition_index,
+        };
+        topic.partitions.iter().map(move |partition| (id(partition), partition))
+    })
+}
+
+fn session(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> Result<Arc<ShareSession>, Refusal> {
+    let key = session_key(incoming, request.group_id.as_ref(), request.member_id.as_ref())?;
+    let (broker, epoch) = (&incoming.broker, request.share_session_epoch);
+    let fetches = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records] != [0; 4];
+    let acknowledges = named(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty());
+    if request.is_renew_ack && fetches
+        || epoch == OPENING_EPOCH && acknowledges
+        || ![BATCH_OPTIMIZED, RECORD_LIMIT].contains(&request.share_acquire_mode)
+    {
+        return Err((ErrorCode::INVALID_REQUEST, None));
+    }
+    let session = match epoch {
+        OPENING_EPOCH => {
+            broker.open_share_session(key, (!incoming.is_passed_on).then_some(&*incoming.share_sessions))
+        }
+        _ => broker.share_sessions.resume(&key, epoch, broker.env.clock.monotonic()),
+    };
+    session.map_err(|code| (code, None))
+}
+
+fn bounds(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> Bounds {
+    let number = |value: i32| value.max(0).unsigned_abs();
+    let bytes_max = (number(request.max_bytes) as usize)
+        .min(incoming.broker.tunables().fetch_bytes_max)
+        .min(incoming.fetch_bytes_max());
+    Bounds {
+        wait: Duration::from_millis(number(request.max_wait_ms).into()),
+        bytes_min: u64::from(number(request.min_bytes)).min(bytes_max as u64),
+        bytes_max,
+        records_max: request.max_records.into(),
+        splits_batches: request.share_acquire_mode == RECORD_LIMIT,
+    }
+}
+
+/// The member holds the records already, so a client over its quota gets them, and waits afterwards.
+fn charge(incoming: &Incoming, outcomes: &Outcomes) {
+    let mut total = 0;
+    for (id, outcome) in outcomes.iter().filter(|(_, outcome)| !outcome.acquired.is_empty()) {
+        let bytes = outcome.pieces.iter().map(Bytes::len).sum();
+        let records = outcome.acquired.iter().map(|(offsets, _)| offsets.end - offsets.start).sum();
+        incoming.broker.traffic.count(id.topic, Direction::Out, bytes, records);
+        total += bytes;
+    }
+    incoming.charge(Quota::Fetch, total as f64);
+}
+
+fn respond<'a>(incoming: &Incoming, outcomes: Outcomes) -> ShareFetchResponse<'a> {
+    let (mut responses, mut hints) = (Vec::<ShareFetchableTopicResponse<'a>>::new(), Hints::new(incoming));
+    for (id, outcome) in outcomes {
+        let topic_id = Uuid(id.topic.0);
+        let (error_code, error_message) = outcome.fetch_error.unwrap_or_default();
+        let (acknowledge_error_code, why) = outcome.acknowledged.and_then(Result::err).unwrap_or_default();
+        let leader = [error_code, acknowledge_error_code]
+            .into_iter()
+            .find_map(|code| hints.leader(code, "", topic_id, id.index));
+        let is_lost = [error_code, acknowledge_error_code].contains(&ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        let (leader_id, leader_epoch) = leader.unwrap_or(if is_lost { (-1, -1) } else { (0, 0) });
+        let acquired = outcome.acquired.into_iter().map(|(offsets, delivery_count)| AcquiredRecords {
+            first_offset: offsets.start,
+            last_offset: offsets.end - 1,
+            delivery_count,
+        });
+        let partition = PartitionData {
+            partition_index: id.index,
+            error_code,
+            error_message: error_message.map(Into::into),
+            acknowledge_error_code,
+            acknowledge_error_message: why.map(Into::into),
+            current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
+            records: Records::Segments(outcome.pieces),
+            acquired_records: acquired.collect(),
+        };
+        match responses.last_mut() {
+            Some(topic) if topic.topic_id == topic_id => topic.partitions.push(partition),
+            _ => responses.push(ShareFetchableTopicResponse { topic_id, partitions: vec![partition] }),
+        }
+    }
+    let endpoint = |node: Node| NodeEndpoint {
+        node_id: node.id,
+        host: node.host.into(),
+        port: node.port,
+        rack: node.rack.map(Into::into),
+    };
+    ShareFetchResponse {
+        responses,
+        node_endpoints: hints.nodes().map(endpoint).collect(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,106 @@
+//! ShareAcknowledge v1-2 (KIP-932). v2: renewals (KIP-1222).
+
+use klamm_model::{PartitionId, TopicId};
+use klamm_protocol::{
+    ErrorCode, ShareAcknowledgeRequest, ShareAcknowledgeResponse, Uuid,
+    share_acknowledge::{LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse},
+};
+
+use crate::{
+    cluster::nodes::{Hints, Node},
+    request::{
+        context::{Incoming, Stop},
+        response_budget::Unknown,
+    },
+    share::{
+        exchange::{Exchange, Outcomes},
+        requests::session_key,
+        sessions::{FINAL_EPOCH, OPENING_EPOCH},
+    },
+};
+
+pub(crate) async fn handle<'a>(
+    incoming: &Incoming,
+    request: ShareAcknowledgeRequest<'a>,
+) -> Result<ShareAcknowledgeResponse<'a>, Stop> {
+    let (broker, epoch) = (&incoming.broker, request.share_session_epoch);
+    let session =
+        session_key(incoming, request.group_id.as_ref(), request.member_id.as_ref()).and_then(|key| {
+            match epoch {
+                OPENING_EPOCH => Err((ErrorCode::INVALID_SHARE_SESSION_EPOCH, None)),
+                _ => broker
+                    .share_sessions
+                    .resume(&key, epoch, broker.env.clock.monotonic())
+                    .map_err(|code| (code, None)),
+            }
+        });
+    let session = match session {
+        Ok(session) => session,
+        Err((error_code, why)) => {
+            return Ok(ShareAcknowledgeResponse {
+                error_code,
+                error_message: why.map(Into::into),
+                ..Default::default()
+            });
+        }
+    };
+    let (image, mut unknown, mut named) = (broker.parts.image.load(), Unknown::default(), Vec::new());
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            let id = PartitionId { topic: TopicId(topic.topic_id.0), index: partition.partition_index };
+            if image.partition(id).is_none() {
+                unknown.one()?;
+            }
+            let batches = partition.acknowledgement_batches.iter();
+            named.push((
+                id,
+                batches
+                    .map(|batch| (batch.first_offset, batch.last_offset, &batch.acknowledge_types[..]))
+                    .collect(),
+            ));
+        }
+    }
+    let settings = broker.share_settings(session.group().as_str());
+    let exchange = Exchange::new(
+        (incoming, &session, &settings),
+        named.into_iter(),
+        request.is_renew_ack,
+        epoch == FINAL_EPOCH,
+    );
+    let outcomes = exchange.run().await;
+    Ok(ShareAcknowledgeResponse {
+        acquisition_lock_timeout_ms: settings.rules.lock_ms,
+        ..respond(incoming, outcomes)
+    })
+}
+
+fn respond<'a>(incoming: &Incoming, outcomes: Outcomes) -> ShareAcknowledgeResponse<'a> {
+    let (mut responses, mut hints) = (Vec::<ShareAcknowledgeTopicResponse<'a>>::new(), Hints::new(incoming));
+    for (id, outcome) in outcomes {
+        let Some(acknowledged) = outcome.acknowledged else { continue };
+        let (topic_id, (error_code, why)) = (Uuid(id.topic.0), acknowledged.err().unwrap_or_default());
+        let unknown = if error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER { (-1, -1) } else { (0, 0) };
+        let (leader_id, leader_epoch) = hints.leader(error_code, "", topic_id, id.index).unwrap_or(unknown);
+        let partition = PartitionData {
+            partition_index: id.index,
+            error_code,
+            error_message: why.map(Into::into),
+            current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
+        };
+        match responses.last_mut() {
+            Some(topic) if topic.topic_id == topic_id => topic.partitions.push(partition),
+            _ => responses.push(ShareAcknowledgeTopicResponse { topic_id, partitions: vec![partition] }),
+        }
+    }
+    let endpoint = |node: Node| NodeEndpoint {
+        node_id: node.id,
+        host: node.host.into(),
+        port: node.port,
+        rack: node.rack.map(Into::into),
+    };
+    ShareAcknowledgeResponse {
+        responses,
+        node_endpoints: hints.nodes().map(endpoint).collect(),
+        ..Default::default()
+    }
+}

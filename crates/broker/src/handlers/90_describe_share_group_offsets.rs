@@ -1,0 +1,115 @@
+//! DescribeShareGroupOffsets v0-1 (KIP-932), from the durable image. v1: lag (KIP-1226), for which the partitions' leaders are asked.
+//! As in Kafka, what is not there has the start offset -1, and no error.
+
+use klamm_group::ShareGroup;
+use klamm_model::{PartitionId, TopicId};
+use klamm_protocol::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ErrorCode, Str, Uuid,
+    describe_share_group_offsets::{
+        DescribeShareGroupOffsetsRequestGroup as Asked, DescribeShareGroupOffsetsResponseGroup as Group,
+        DescribeShareGroupOffsetsResponsePartition as Partition,
+        DescribeShareGroupOffsetsResponseTopic as Topic,
+    },
+};
+
+use crate::{
+    auth::authorizer::{Operation, Resource},
+    request::{
+        context::{Incoming, Stop},
+        response_budget::Repeats,
+    },
+    share::requests::{Refusal, admit},
+};
+
+const LAG_SINCE: i16 = 1;
+
+pub(crate) async fn handle<'a>(
+    incoming: &Incoming,
+    request: DescribeShareGroupOffsetsRequest<'a>,
+) -> Result<DescribeShareGroupOffsetsResponse<'a>, Stop> {
+    let mut repeats = Repeats::of(incoming);
+    let mut groups = Vec::with_capacity(request.groups.len());
+    for asked in request.groups {
+        let group_id = asked.group_id.clone();
+        let group = match describe(incoming, asked).await {
+            Ok(topics) => Group { topics, ..Default::default() },
+            Err((error_code, why)) => {
+                Group { error_code, error_message: why.map(Into::into), ..Default::default() }
+            }
+        };
+        let bytes = |topic: &Topic<'_>| {
+            size_of_val(topic) + topic.topic_name.len() + size_of_val(&topic.partitions[..])
+        };
+        repeats
+            .tell(group_id.clone(), size_of_val(&group) + group.topics.iter().map(bytes).sum::<usize>())?;
+        groups.push(Group { group_id, ..group });
+    }
+    Ok(DescribeShareGroupOffsetsResponse { groups, ..Default::default() })
+}
+
+async fn describe<'a>(incoming: &Incoming, asked: Asked<'a>) -> Result<Vec<Topic<'a>>, Refusal> {
+    admit(incoming, Operation::Describe, &asked.group_id)?;
+    let image = incoming.broker.groups_of(&asked.group_id).map_err(|code| (code, None))?.image();
+    let group = image.groups.share_group(&asked.group_id).cloned().unwrap_or_default();
+    let wanted = match asked.topics {
+        Some(topics) => topics.into_iter().map(|topic| (topic.topic_name, topic.partitions)).collect(),
+        None => all(incoming, &group),
+    };
+    let mut topics: Vec<_> =
+        wanted.into_iter().map(|(name, indexes)| topic(incoming, &group, name, &indexes)).collect();
+    if incoming.version >= LAG_SINCE {
+        add_lag(incoming, &group, &mut topics).await;
+    }
+    Ok(topics)
+}
+
+/// The group's topics that the principal may see, with all their partitions.
+fn all<'a>(incoming: &Incoming, group: &ShareGroup) -> Vec<(Str<'a>, Vec<i32>)> {
+    let cluster = incoming.broker.parts.image.load();
+    let topics = group.topics().filter_map(|(id, _)| cluster.topic(id));
+    let visible =
+        topics.filter(|topic| incoming.may(Operation::Describe, Resource::Topic(topic.name.as_str())));
+    visible
+        .map(|topic| (topic.name.to_string().into(), (0..).take(topic.partitions.len()).collect()))
+        .collect()
+}
+
+fn topic<'a>(incoming: &Incoming, group: &ShareGroup, topic_name: Str<'a>, indexes: &[i32]) -> Topic<'a> {
+    let found = incoming.find(Operation::Describe, &topic_name, Uuid::ZERO);
+    let topic = found.as_ref().map_or(TopicId::ZERO, |topic| topic.id);
+    let error_code =
+        found.err().filter(|code| *code == ErrorCode::TOPIC_AUTHORIZATION_FAILED).unwrap_or_default();
+    let partition = |&index: &i32| Partition {
+        partition_index: index,
+        start_offset: group.window(PartitionId { topic, index }).map_or(-1, |window| window.start()),
+        lag: -1,
+        error_code,
+        ..Default::default()
+    };
+    Topic { topic_name, topic_id: Uuid(topic.0), partitions: indexes.iter().map(partition).collect() }
+}
+
+/// The lag stays -1 where a leader does not respond.
+async fn add_lag(incoming: &Incoming, group: &ShareGroup, topics: &mut [Topic<'_>]) {
+    let id = |topic: Uuid, partition: &Partition<'_>| PartitionId {
+        topic: TopicId(topic.0),
+        index: partition.partition_index,
+    };
+    let mut ids = Vec::new();
+    for topic in &*topics {
+        ids.extend(
+            topic.partitions.iter().filter(|one| one.start_offset >= 0).map(|one| id(topic.topic_id, one)),
+        );
+    }
+    ids.sort_unstable();
+    ids.dedup();
+    let logs = incoming.broker.log_ranges(&ids).await;
+    for topic in topics {
+        for partition in &mut topic.partitions {
+            let id = id(topic.topic_id, partition);
+            if let Some((window, log)) = group.window(id).zip(logs.get(&id)) {
+                partition.lag = i64::try_from(window.lag(log.clone())).unwrap_or(i64::MAX);
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! AlterShareGroupOffsets v0 (KIP-932): sets start offsets of a group without members, and forgets its records in flight there. It makes
+//! the group if there is none.
+
+use std::collections::BTreeMap;
+
+use klamm_group::ShareOperation;
+use klamm_model::{PartitionId, TopicId};
+use klamm_protocol::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, ErrorCode, Uuid,
+    alter_share_group_offsets::{
+        AlterShareGroupOffsetsResponsePartition as Partition, AlterShareGroupOffsetsResponseTopic as Topic,
+    },
+};
+
+use crate::{
+    auth::authorizer::Operation,
+    request::context::{Incoming, Stop},
+    share::requests::{Refusal, admit},
+};
+
+pub(crate) async fn handle<'a>(
+    incoming: &Incoming,
+    request: AlterShareGroupOffsetsRequest<'a>,
+) -> Result<AlterShareGroupOffsetsResponse<'a>, Stop> {
+    Ok(match alter(incoming, request).await {
+        Ok(responses) => AlterShareGroupOffsetsResponse { responses, ..Default::default() },
+        Err((error_code, why)) => AlterShareGroupOffsetsResponse {
+            error_code,
+            error_message: why.map(Into::into),
+            ..Default::default()
+        },
+    })
+}
+
+async fn alter<'a>(
+    incoming: &Incoming,
+    request: AlterShareGroupOffsetsRequest<'a>,
+) -> Result<Vec<Topic<'a>>, Refusal> {
+    admit(incoming, Operation::Read, &request.group_id)?;
+    let (mut offsets, mut responses) = (BTreeMap::new(), Vec::with_capacity(request.topics.len()));
+    for asked in request.topics {
+        let found = incoming.find(Operation::Read, &asked.topic_name, Uuid::ZERO);
+        let topic = found.as_ref().map_or(TopicId::ZERO, |topic| topic.id);
+        let partitions = asked.partitions.iter().map(|partition| {
+            let index = partition.partition_index;
+            let error_code = match &found {
+                Err(code) => *code,
+                Ok(known) if !known.has(index) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+                Ok(_) if partition.start_offset < 0 => ErrorCode::OFFSET_OUT_OF_RANGE,
+                Ok(_) => {
+                    offsets.insert(PartitionId { topic, index }, partition.start_offset);
+                    ErrorCode::NONE
+                }
+            };
+            Partition {
+                partition_index: index,
+                error_code,
+                error_message: error_code.is_err().then(|| error_code.text().into()),
+            }
+        });
+        responses.push(Topic {
+            topic_id: Uuid(topic.0),
+            partitions: partitions.collect(),
+            topic_name: asked.topic_name,
+        });
+    }
+    let offsets = offsets.into_iter().map(|(id, start)| (id, start, Vec::new())).collect();
+    incoming.broker.ask_share_group(&request.group_id, ShareOperation::SetOffsets(offsets)).await?;
+    Ok(responses)
+}

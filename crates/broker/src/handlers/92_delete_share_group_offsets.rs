@@ -1,0 +1,61 @@
+//! DeleteShareGroupOffsets v0 (KIP-932): a group without members forgets topics.
+
+use std::collections::BTreeSet;
+
+use klamm_group::ShareOperation;
+use klamm_protocol::{
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, ErrorCode, Uuid,
+    delete_share_group_offsets::DeleteShareGroupOffsetsResponseTopic as Topic,
+};
+
+use crate::{
+    auth::authorizer::Operation,
+    request::context::{Incoming, Stop},
+    share::requests::{Refusal, admit},
+};
+
+pub(crate) async fn handle<'a>(
+    incoming: &Incoming,
+    request: DeleteShareGroupOffsetsRequest<'a>,
+) -> Result<DeleteShareGroupOffsetsResponse<'a>, Stop> {
+    Ok(match delete(incoming, request).await {
+        Ok(responses) => DeleteShareGroupOffsetsResponse { responses, ..Default::default() },
+        Err((error_code, why)) => DeleteShareGroupOffsetsResponse {
+            error_code,
+            error_message: why.map(Into::into),
+            ..Default::default()
+        },
+    })
+}
+
+async fn delete<'a>(
+    incoming: &Incoming,
+    request: DeleteShareGroupOffsetsRequest<'a>,
+) -> Result<Vec<Topic<'a>>, Refusal> {
+    admit(incoming, Operation::Delete, &request.group_id)?;
+    let image = incoming.broker.groups_of(&request.group_id).map_err(|code| (code, None))?.image();
+    let group = image.groups.share_group(&request.group_id);
+    let known: BTreeSet<_> = group.iter().flat_map(|group| group.topics()).map(|(id, _)| id).collect();
+    let (mut deleted, mut responses) = (BTreeSet::new(), Vec::with_capacity(request.topics.len()));
+    for asked in request.topics {
+        let topic_name = asked.topic_name;
+        responses.push(match incoming.find(Operation::Read, &topic_name, Uuid::ZERO) {
+            Ok(topic) if known.contains(&topic.id) => {
+                deleted.insert(topic.id);
+                Topic { topic_name, topic_id: Uuid(topic.id.0), ..Default::default() }
+            }
+            found => {
+                let why = found
+                    .as_ref()
+                    .map_or_else(|code| code.text(), |_| "The group has no offsets of this topic.");
+                let error_code = found.err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+                Topic { topic_name, error_code, error_message: Some(why.into()), ..Default::default() }
+            }
+        });
+    }
+    incoming
+        .broker
+        .ask_share_group(&request.group_id, ShareOperation::DeleteOffsets(deleted.into_iter().collect()))
+        .await?;
+    Ok(responses)
+}

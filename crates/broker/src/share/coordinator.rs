@@ -1,0 +1,123 @@
+//! The calls between partition leaders and the coordinators of share groups, which may be the same broker.
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use klamm_group::{Command, Delivered, Delivery, Reply, Request};
+use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_model::{BrokerId, Offset, PartitionId};
+use klamm_peer::PeerError;
+use klamm_shard::ShardError;
+use tokio::time::timeout;
+
+use crate::{
+    Broker,
+    cluster::peer_rpc::{DELIVER, LOG_RANGES},
+    groups::coordinators::ask_groups,
+};
+
+const CALL_MAX: Duration = Duration::from_secs(8);
+
+/// Why a delivery has no reply. It may have taken effect all the same.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DeliveryError {
+    #[error(transparent)]
+    Shard(#[from] ShardError),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error(transparent)]
+    Damaged(#[from] Corrupt),
+    #[error("the group has no coordinator")]
+    NoCoordinator,
+    #[error("the coordinator does not respond")]
+    Late,
+    #[error("the coordinator's disk is full, or the change is too large")]
+    NoRoom,
+}
+
+impl Broker {
+    /// Has the group's coordinator decide.
+    pub(super) async fn deliver_shares(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
+        let shard = self.parts.shard_of_group(delivery.group.as_str());
+        let coordinator =
+            shard.and_then(|shard| self.coordinator(shard)).ok_or(DeliveryError::NoCoordinator)?;
+        let Some(others) = self.parts.others().filter(|_| coordinator != self.id()) else {
+            return self.deliver_here(delivery).await;
+        };
+        let image = self.parts.image.load();
+        let replies = Delivered::from_bytes(
+            others.call(&image, coordinator, DELIVER, delivery.to_bytes(), CALL_MAX).await?,
+        )?;
+        match replies.len() == delivery.partitions.len() {
+            true => Ok(replies),
+            false => Err(Corrupt("a reply about other partitions").into()),
+        }
+    }
+
+    async fn deliver_here(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
+        let groups = self.groups_of(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
+        let command = Command { epoch: None, request: Request::Deliver(Box::new(delivery)) };
+        match timeout(CALL_MAX, ask_groups(&groups.shard, command))
+            .await
+            .map_err(|_| DeliveryError::Late)??
+        {
+            Reply::Delivered(replies) => Ok(replies),
+            _ => Err(DeliveryError::NoRoom),
+        }
+    }
+
+    /// Responds to [`Self::deliver_shares`] of another broker.
+    pub(crate) async fn answer_deliver(&self, body: Bytes) -> Result<Bytes, String> {
+        let delivered = async { self.deliver_here(Delivery::from_bytes(body)?).await };
+        delivered.await.map(|replies| Delivered::to_bytes(&replies)).map_err(|error| error.to_string())
+    }
+
+    /// The offsets that partitions have. Those whose leaders don't respond are left out.
+    pub(crate) async fn log_ranges(&self, ids: &[PartitionId]) -> BTreeMap<PartitionId, Range<Offset>> {
+        let image = self.parts.image.load();
+        let mut by_leader = BTreeMap::<BrokerId, Vec<PartitionId>>::new();
+        for id in ids {
+            let shard = image.partition(*id).map(|place| place.shard);
+            let leader =
+                shard.filter(|shard| !self.parts.serves(*shard)).and_then(|shard| image.owner(shard));
+            by_leader.entry(leader.map_or(self.id(), |(leader, _)| leader)).or_default().push(*id);
+        }
+        let image = &image;
+        let calls = by_leader.into_iter().map(|(leader, ids)| async move {
+            let Some(others) = self.parts.others().filter(|_| leader != self.id()) else {
+                return Some(self.own_log_ranges(ids).collect());
+            };
+            let body: Vec<u8> = ids.iter().flat_map(|id| id.to_bytes()).collect();
+            read_log_ranges(others.call(image, leader, LOG_RANGES, body.into(), CALL_MAX).await.ok()?).ok()
+        });
+        join_all(calls).await.into_iter().flatten().flatten().collect()
+    }
+
+    fn own_log_ranges(&self, ids: Vec<PartitionId>) -> impl Iterator<Item = (PartitionId, Range<Offset>)> {
+        ids.into_iter().filter_map(|id| {
+            let marks = self.leading(id).ok()?.view.watermarks();
+            Some((id, marks.log_start..marks.high_watermark))
+        })
+    }
+
+    /// Responds to [`Self::log_ranges`] of another broker.
+    pub(crate) fn answer_log_ranges(&self, body: &[u8]) -> Bytes {
+        let ids = body.as_chunks().0.iter().map(|id| PartitionId::from_bytes(*id)).collect();
+        let mut out = PayloadWriter::default();
+        for (id, log) in self.own_log_ranges(ids) {
+            out.raw(&id.to_bytes());
+            out.i64(log.start);
+            out.i64(log.end);
+        }
+        out.finish().concat().into()
+    }
+}
+
+fn read_log_ranges(body: Bytes) -> Result<Vec<(PartitionId, Range<Offset>)>, Corrupt> {
+    let (mut input, mut ranges) = (PayloadReader::new(body), Vec::new());
+    while input.remaining() > 0 {
+        ranges.push((PartitionId::from_bytes(input.array()?), input.i64()?..input.i64()?));
+    }
+    Ok(ranges)
+}

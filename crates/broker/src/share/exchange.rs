@@ -1,0 +1,287 @@
+//! One ShareFetch or ShareAcknowledge at a leader. In each round it reads records for an offer, and sends that with the acknowledgements to
+//! the coordinator: one command, and one record of its journal. It waits and goes another round until the member has records.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::select_all;
+use klamm_group::{AcknowledgeError, Availability, Delivered, Delivery, PartitionDelivery};
+use klamm_model::{Offset, PartitionId};
+use klamm_protocol::{ErrorCode, Uuid};
+use klamm_shard::Waiter;
+use tokio::time::sleep;
+
+use super::{
+    acknowledgements::{Acknowledgements, Refusal},
+    cursor::{Cursor, Reservation},
+    leading::Leading,
+    offer::{Budget, Offer},
+    sessions::ShareSession,
+};
+use crate::{
+    auth::authorizer::Operation,
+    config::share_settings::ShareSettings,
+    fetch::read::STORED_BYTES_MAX,
+    request::{context::Incoming, errors},
+};
+
+/// How long acknowledgements are tried while the group has no coordinator that responds.
+const ACKNOWLEDGING_MAX: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The bounds of a fetch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Bounds {
+    pub(crate) wait: Duration,
+    pub(crate) bytes_min: u64,
+    pub(crate) bytes_max: usize,
+    pub(crate) records_max: i64,
+    pub(crate) splits_batches: bool,
+}
+
+/// What came of a partition.
+#[derive(Default)]
+pub(crate) struct Outcome {
+    pub(crate) fetch_error: Option<Refusal>,
+    /// None if it had no acknowledgements.
+    pub(crate) acknowledged: Option<Result<(), Refusal>>,
+    /// With their delivery counts.
+    pub(crate) acquired: Vec<(Range<Offset>, i16)>,
+    pub(crate) pieces: Vec<Bytes>,
+}
+
+pub(crate) type Outcomes = BTreeMap<PartitionId, Outcome>;
+
+/// A request in its session.
+pub(crate) struct Exchange<'a> {
+    pub(crate) incoming: &'a Incoming,
+    pub(crate) session: &'a ShareSession,
+    pub(crate) settings: &'a ShareSettings,
+    /// Those that have no outcome yet.
+    pub(crate) acknowledgements: BTreeMap<PartitionId, Acknowledgements>,
+    /// The partitions to take records from, the first first; none if the request only acknowledges.
+    pub(crate) fetched: Vec<PartitionId>,
+    pub(crate) bounds: Bounds,
+    pub(crate) is_final: bool,
+    pub(crate) outcomes: Outcomes,
+}
+
+/// A partition of a round.
+struct Part {
+    id: PartitionId,
+    leading: Leading,
+    cursor: Arc<Cursor>,
+    is_fetched: bool,
+}
+
+impl Exchange<'_> {
+    pub(crate) async fn run(mut self) -> Outcomes {
+        let (incoming, clock) = (self.incoming, &self.incoming.broker.env.clock);
+        let began = clock.monotonic();
+        let (deadline, mut is_first) = (began + self.bounds.wait, true);
+        loop {
+            let (parts, has_failed) = self.locate();
+            // Watch first, then look: nothing is missed between the two.
+            let mut waiter = Waiter::default();
+            parts.iter().for_each(|part| waiter.watch(Arc::clone(&part.leading.view)));
+            let changes: Vec<_> = parts.iter().map(|part| Box::pin(part.cursor.changed.notified())).collect();
+            let is_due = has_failed || clock.monotonic() >= deadline;
+            let was_known = parts.iter().all(|part| part.cursor.is_known());
+            let Some(has_response) = self.round(&parts, is_first, is_due).await else {
+                let patience =
+                    if self.acknowledgements.is_empty() { Duration::ZERO } else { ACKNOWLEDGING_MAX };
+                if clock.monotonic() >= deadline.max(began + patience) {
+                    break;
+                }
+                sleep(RETRY_AFTER).await;
+                continue;
+            };
+            // A fetch that does not wait still gets the round in which it can offer something.
+            let has_just_learned = std::mem::take(&mut is_first) && !was_known;
+            if has_response || changes.is_empty() || self.fetched.is_empty() || is_due && !has_just_learned {
+                break;
+            }
+            let wake = parts.iter().filter_map(|part| part.cursor.expiry()).fold(deadline, Ord::min);
+            let next = async {
+                tokio::select! { biased;
+                    _ = select_all(changes) => {}
+                    () = waiter.changed() => {}
+                    () = sleep(wake.saturating_sub(clock.monotonic())) => {}
+                }
+            };
+            incoming.wait_for(next).await;
+        }
+        for id in std::mem::take(&mut self.acknowledgements).into_keys() {
+            self.outcomes.entry(id).or_default().acknowledged =
+                Some(Err((ErrorCode::COORDINATOR_NOT_AVAILABLE, None)));
+        }
+        self.outcomes
+    }
+
+    /// The partitions that are led here, and whether others got an error.
+    fn locate(&mut self) -> (Vec<Part>, bool) {
+        let (incoming, mut others) =
+            (self.incoming, self.acknowledgements.keys().copied().collect::<Vec<_>>());
+        others.extend(self.is_final.then(|| self.session.used()).into_iter().flatten());
+        others.sort_unstable();
+        others.dedup();
+        if !others.is_empty() {
+            let mut fetched = self.fetched.clone();
+            fetched.sort_unstable();
+            others.retain(|id| fetched.binary_search(id).is_err());
+        }
+        let (mut parts, mut has_failed) = (Vec::new(), false);
+        for (id, is_fetched) in
+            self.fetched.iter().map(|id| (*id, true)).chain(others.into_iter().map(|id| (id, false)))
+        {
+            let authorized = match id.topic.is_zero() {
+                true => Err(ErrorCode::UNKNOWN_TOPIC_ID),
+                false => incoming.find(Operation::Read, "", Uuid(id.topic.0)),
+            };
+            match authorized.and_then(|_| incoming.broker.leading(id)) {
+                Ok(leading) => parts.push(Part {
+                    id,
+                    leading,
+                    cursor: self.session.cursor(&incoming.broker, id),
+                    is_fetched,
+                }),
+                Err(code) => {
+                    if self.acknowledgements.remove(&id).is_some() {
+                        self.outcomes.entry(id).or_default().acknowledged = Some(Err((code, None)));
+                    }
+                    if is_fetched {
+                        self.outcomes.entry(id).or_default().fetch_error = Some((code, None));
+                        has_failed = true;
+                    }
+                }
+            }
+        }
+        (parts, has_failed)
+    }
+
+    /// Whether the partitions have `fetch.min.bytes` for the member.
+    fn has_enough(&self, parts: &[Part]) -> bool {
+        let enough = self.bounds.bytes_min;
+        let bytes = |part: &Part| {
+            let log = part.leading.log(self.settings);
+            let first = part.cursor.candidates(&log).ranges.first().map_or(log.end, |first| first.start);
+            part.leading.view.available_bytes(first, log.end, enough)
+        };
+        enough <= 1 || parts.iter().filter(|part| part.is_fetched).map(bytes).sum::<u64>() >= enough
+    }
+
+    /// Returns whether there is something to respond with; None if the coordinator gave no reply.
+    async fn round(&mut self, parts: &[Part], is_first: bool, is_due: bool) -> Option<bool> {
+        let broker = &self.incoming.broker;
+        let Bounds { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
+        let records = if is_due || self.has_enough(parts) { records_max } else { 0 };
+        let mut budget =
+            Budget { records, bytes, stored_bytes: STORED_BYTES_MAX, splits_batches, is_untouched: true };
+        let (mut asked, mut offers, mut has_response) = (Vec::new(), Vec::new(), false);
+        for part in parts {
+            let mut delivery = part.leading.delivery();
+            delivery.acknowledged = self.acknowledgements.get(&part.id).cloned().unwrap_or_default();
+            let offer = match self.prepare(part, &mut delivery, &mut budget).await {
+                Ok(offer) => offer,
+                Err(code) => {
+                    self.outcomes.entry(part.id).or_default().fetch_error = Some((code, None));
+                    has_response = true;
+                    None
+                }
+            };
+            let is_uncertain = part.cursor.is_stale(broker.env.clock.monotonic())
+                || part.cursor.is_unset()
+                || is_first && !part.cursor.is_known();
+            let has_business =
+                offer.is_some() || !delivery.acknowledged.is_empty() || self.session.has_unsent(part.id);
+            if has_business || self.is_final || part.is_fetched && is_uncertain {
+                asked.push(delivery);
+                offers.push((part, offer));
+            }
+        }
+        if asked.is_empty() {
+            return Some(has_response);
+        }
+        let delivery = self.session.delivery(self.settings.rules, asked);
+        match self
+            .session
+            .deliver(broker, Delivery { splits_batches, is_final: self.is_final, ..delivery })
+            .await
+        {
+            Ok(replies) => {
+                for ((part, offer), reply) in offers.into_iter().zip(replies) {
+                    has_response |= self.settle(part, offer.map(|(offer, _)| offer), reply);
+                }
+                Some(has_response)
+            }
+            Err(error) => {
+                if broker.share_sessions.lines.allows(broker.env.clock.monotonic()) {
+                    tracing::warn!(group = %self.session.group(), %error, "a share group can't take or acknowledge records");
+                }
+                None
+            }
+        }
+    }
+
+    /// Adds a start offset or an offer to a partition's delivery.
+    async fn prepare(
+        &self,
+        part: &Part,
+        delivery: &mut PartitionDelivery,
+        budget: &mut Budget,
+    ) -> Result<Option<(Offer, Reservation)>, ErrorCode> {
+        let Part { leading, cursor, .. } = part;
+        if part.is_fetched && !cursor.is_known() {
+            let wall_ms = self.incoming.broker.env.clock.wall_ms();
+            delivery.reset_offset = Some(leading.reset_offset(self.settings, wall_ms).await?);
+        }
+        if !part.is_fetched || budget.records <= 0 {
+            return Ok(None);
+        }
+        let _reading = cursor.reading.lock().await;
+        let log = leading.log(self.settings);
+        let mut candidates = cursor.candidates(&log);
+        let freed = delivery.acknowledged.iter().map(|(offsets, _)| offsets.end - offsets.start);
+        candidates.room = freed.fold(candidates.room, i64::saturating_add);
+        let offer = Offer::read(leading, &candidates, (log.end, self.settings.reads_committed), budget).await;
+        let offer = offer.map_err(|error| errors::of_read(&error))?;
+        if offer.offered.is_empty() && offer.skipped.is_empty() {
+            return Ok(None);
+        }
+        (delivery.offered, delivery.skipped) = (offer.offered.clone(), offer.skipped.clone());
+        Ok(Some((offer, cursor.reserve(&delivery.offered))))
+    }
+
+    /// Notes a partition's reply. Returns whether the member got records.
+    fn settle(&mut self, part: &Part, offer: Option<Offer>, reply: Delivered) -> bool {
+        let Delivered { acknowledged, acquired, availability } = reply;
+        let outcome = self.outcomes.entry(part.id).or_default();
+        if let Some(said) = self.acknowledgements.remove(&part.id) {
+            let refusal = |error| match (error, &availability) {
+                (_, Availability::Unsubscribed | Availability::Unset) => {
+                    (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None)
+                }
+                (AcknowledgeError::NotAcquired, _) => (
+                    ErrorCode::INVALID_RECORD_STATE,
+                    Some("The member does not hold these records, or its lock has run out."),
+                ),
+                (AcknowledgeError::PastAcquired, _) => {
+                    (ErrorCode::INVALID_REQUEST, Some("The offsets reach past the acquired records."))
+                }
+            };
+            outcome.acknowledged = Some(acknowledged.map_err(refusal));
+            if acknowledged.is_ok() {
+                self.incoming.broker.share_counts.acknowledged(&said);
+            }
+        }
+        if part.is_fetched && availability == Availability::Unsubscribed {
+            // Kafka's code. Java's consumer fails on those that would say more.
+            let why = "No member of a share group of this name has subscribed to the topic.";
+            outcome.fetch_error = Some((ErrorCode::UNKNOWN_SERVER_ERROR, Some(why)));
+        }
+        let Some(offer) = offer.filter(|_| !acquired.is_empty()) else { return false };
+        self.incoming.broker.share_counts.acquired(&acquired);
+        (outcome.pieces, outcome.acquired) = (offer.pieces(&acquired), acquired);
+        true
+    }
+}

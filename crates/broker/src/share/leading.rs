@@ -1,0 +1,66 @@
+//! A partition that this broker leads, as a share group sees it.
+
+use std::{ops::Range, sync::Arc};
+
+use klamm_group::PartitionDelivery;
+use klamm_model::{Offset, PartitionId};
+use klamm_protocol::{ErrorCode, Uuid};
+use klamm_records::DecompressCap;
+use klamm_shard::{PartitionView, Partitions, TimestampQuery};
+
+use crate::{
+    Broker,
+    config::share_settings::{OffsetReset, ShareSettings},
+    request::errors,
+};
+
+pub(super) struct Leading {
+    pub(super) partitions: Arc<Partitions>,
+    pub(super) view: Arc<PartitionView>,
+    epoch: i32,
+}
+
+impl Broker {
+    pub(super) fn leading(&self, id: PartitionId) -> Result<Leading, ErrorCode> {
+        if id.topic.is_zero() {
+            return Err(ErrorCode::UNKNOWN_TOPIC_ID);
+        }
+        let located = self.locate(self.topic("", Uuid(id.topic.0))?, id.index)?;
+        let (view, epoch) = located.view(-1)?;
+        Ok(Leading { partitions: located.shard.view, view, epoch: epoch.leader_epoch() })
+    }
+}
+
+impl Leading {
+    /// The offsets that the group may read.
+    pub(super) fn log(&self, settings: &ShareSettings) -> Range<Offset> {
+        let marks = self.view.watermarks();
+        marks.log_start..if settings.reads_committed {
+            marks.last_stable_offset
+        } else {
+            marks.high_watermark
+        }
+    }
+
+    pub(super) fn delivery(&self) -> PartitionDelivery {
+        PartitionDelivery::new(self.view.id, self.epoch, self.view.watermarks().log_start)
+    }
+
+    /// Where a group begins that has no start offset.
+    pub(super) async fn reset_offset(
+        &self,
+        settings: &ShareSettings,
+        wall_ms: i64,
+    ) -> Result<Offset, ErrorCode> {
+        let log = self.log(settings);
+        let query = match settings.reset {
+            OffsetReset::Earliest => return Ok(log.start),
+            OffsetReset::Latest => return Ok(log.end),
+            OffsetReset::ByDuration { ms } => TimestampQuery::AtOrAfter(wall_ms.saturating_sub(ms).max(0)),
+        };
+        let found = self.partitions.find_by_time(&self.view, query, DecompressCap::default()).await;
+        Ok(found
+            .map_err(|error| errors::of_read(&error))?
+            .map_or(log.end, |(found, _)| found.offset.min(log.end)))
+    }
+}

@@ -1,0 +1,147 @@
+//! Reads the records that a leader offers to a member, and finds the offsets among them that are not for consumers.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use klamm_model::Offset;
+use klamm_partition::AbortedTransaction;
+use klamm_records::BatchHeader;
+use klamm_shard::{Fetched, ReadError, Room};
+
+use super::{cursor::Candidates, leading::Leading};
+use crate::fetch::filtered::batches;
+
+/// How often a partition is read for one offer. Its available records may be scattered.
+const READS_MAX: usize = 64;
+
+/// What a response has room for.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Budget {
+    pub(super) records: i64,
+    pub(super) bytes: usize,
+    pub(super) stored_bytes: usize,
+    /// Whether the records may end inside a batch (KIP-1206). Otherwise the last batch counts whole.
+    pub(super) splits_batches: bool,
+    /// The first batch comes whatever its size.
+    pub(super) is_untouched: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Offer {
+    pub(super) offered: Vec<Range<Offset>>,
+    pub(super) skipped: Vec<Range<Offset>>,
+    /// The batches that have the offered records.
+    batches: Vec<(Range<Offset>, Vec<Bytes>)>,
+}
+
+fn common(ranges: &[Range<Offset>], with: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
+    let first = ranges.partition_point(|offsets| offsets.end <= with.start);
+    let parts =
+        ranges[first..].iter().map(move |offsets| offsets.start.max(with.start)..offsets.end.min(with.end));
+    parts.take_while(|part| !part.is_empty())
+}
+
+fn is_for_consumers(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
+    let is_of = |transaction: &AbortedTransaction| {
+        transaction.producer == header.producer_id
+            && (transaction.first_offset..transaction.last_offset).contains(&header.base_offset)
+    };
+    let is_aborted = header.attributes.is_transactional() && aborted.iter().any(is_of);
+    header.record_count > 0 && !header.attributes.is_control() && !is_aborted
+}
+
+/// Batches from an offset on, for about so many records.
+async fn read(
+    leading: &Leading,
+    offsets: Range<Offset>,
+    log_end: Offset,
+    budget: &Budget,
+) -> Result<Fetched, ReadError> {
+    let Leading { partitions, view, .. } = leading;
+    let room = Room { bytes: budget.bytes, stored_bytes: budget.stored_bytes, end: offsets.end };
+    let fetched = partitions.read(view, offsets.start, room, budget.is_untouched).await?;
+    if fetched.bytes > 0 || !budget.is_untouched {
+        return Ok(fetched);
+    }
+    // Compaction has removed all of them. The next batch says where the gap ends.
+    partitions.read(view, offsets.start, Room { end: log_end, ..Room::from(0) }, true).await
+}
+
+impl Offer {
+    pub(super) async fn read(
+        leading: &Leading,
+        candidates: &Candidates,
+        (log_end, reads_committed): (Offset, bool),
+        budget: &mut Budget,
+    ) -> Result<Self, ReadError> {
+        let transactions = reads_committed.then(|| leading.view.transactions());
+        let (mut offer, mut at, mut left) = (Self::default(), 0, budget.records.min(candidates.room));
+        for _ in 0..READS_MAX {
+            let Some(next) = common(&candidates.ranges, at..log_end).next().filter(|_| left > 0) else {
+                break;
+            };
+            at = next.start;
+            let fetched =
+                match read(leading, at..next.end.min(at.saturating_add(left)), log_end, budget).await {
+                    Ok(fetched) if fetched.bytes > 0 => fetched,
+                    // Retention has moved the log's start, or the partition has left. The next look shows which.
+                    Ok(_) | Err(ReadError::OutOfRange) => break,
+                    Err(error) if offer.offered.is_empty() && offer.skipped.is_empty() => return Err(error),
+                    Err(_) => break,
+                };
+            budget.bytes = budget.bytes.saturating_sub(fetched.bytes);
+            budget.stored_bytes = budget.stored_bytes.saturating_sub(fetched.stored_bytes);
+            let aborted = transactions.as_ref().map(|all| all.aborted(at, fetched.end)).unwrap_or_default();
+            for batch in batches(fetched.pieces) {
+                let Some(header) = batch.header().filter(|_| left > 0) else { break };
+                let offsets = header.base_offset.max(at)..header.next_offset();
+                let is_wanted = is_for_consumers(&header, &aborted);
+                offer.skip(common(
+                    &candidates.ranges,
+                    at..if is_wanted { offsets.start } else { offsets.end },
+                ));
+                at = offsets.end;
+                if is_wanted {
+                    let count =
+                        offer.add(common(&candidates.ranges, offsets.clone()), left, budget.splits_batches);
+                    offer.batches.extend((count > 0).then(|| (offsets, batch.pieces())));
+                    (left, budget.records) = (left - count, budget.records - count);
+                    budget.is_untouched &= count == 0;
+                }
+            }
+        }
+        Ok(offer)
+    }
+
+    fn skip(&mut self, ranges: impl Iterator<Item = Range<Offset>>) {
+        for offsets in ranges {
+            match self.skipped.last_mut() {
+                Some(last) if last.end == offsets.start => last.end = offsets.end,
+                _ => self.skipped.push(offsets),
+            }
+        }
+    }
+
+    /// Offers parts of a batch. Returns how many offsets that are.
+    fn add(&mut self, parts: impl Iterator<Item = Range<Offset>>, left: i64, splits_batches: bool) -> i64 {
+        let mut count = 0;
+        for mut part in parts {
+            if splits_batches {
+                part.end = part.end.min(part.start.saturating_add(left - count));
+            }
+            count += part.end - part.start;
+            self.offered.extend(Some(part).filter(|part| !part.is_empty()));
+        }
+        count
+    }
+
+    /// The batches that have some of the acquired records.
+    pub(super) fn pieces(self, acquired: &[(Range<Offset>, i16)]) -> Vec<Bytes> {
+        let acquired: Vec<_> = acquired.iter().map(|(offsets, _)| offsets.clone()).collect();
+        let wanted = self
+            .batches
+            .into_iter()
+            .filter(|(offsets, _)| common(&acquired, offsets.clone()).next().is_some());
+        wanted.flat_map(|(_, pieces)| pieces).collect()
+    }
+}

@@ -1,0 +1,124 @@
+//! What the handlers of share groups' APIs have in common.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use klamm_group::{Answer, ConsumerProgress, Event, GroupId, MemberId, ShareOperation};
+use klamm_model::{FormatLevel, Offset, PartitionId};
+use klamm_protocol::{ErrorCode, Str};
+
+use super::{
+    acknowledgements::{self, Renewal},
+    exchange::{Bounds, Exchange, Outcomes},
+    sessions::ShareSession,
+};
+use crate::{
+    Broker,
+    auth::authorizer::{Operation, Resource},
+    config::share_settings::ShareSettings,
+    groups,
+    request::context::Incoming,
+};
+
+/// The longest member id of a share session: a UUID's.
+const MEMBER_ID_MAX: usize = 36;
+
+/// An error, and what a person needs to know beside it.
+pub(crate) type Refusal = (ErrorCode, Option<String>);
+
+/// Refuses a request in a cluster without share groups, or of a principal that may not do this with the group.
+pub(crate) fn admit(incoming: &Incoming, operation: Operation, group: &str) -> Result<(), Refusal> {
+    let level = incoming.broker.parts.image.load().format_level();
+    let unsupported = |why: String| (ErrorCode::UNSUPPORTED_VERSION, Some(why));
+    level
+        .require(FormatLevel::SHARE_GROUPS, "a share group")
+        .map_err(|error| unsupported(error.to_string()))?;
+    if incoming.broker.share_version() == 0 {
+        return Err(unsupported("a share group needs share.version 1".to_owned()));
+    }
+    match incoming.may(operation, Resource::Group(group)) {
+        true => Ok(()),
+        false => Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None)),
+    }
+}
+
+/// The group and the member of a ShareFetch or ShareAcknowledge.
+pub(crate) fn session_key(
+    incoming: &Incoming,
+    group: Option<&Str<'_>>,
+    member: Option<&Str<'_>>,
+) -> Result<(GroupId, MemberId), Refusal> {
+    let group: &str = group.ok_or((ErrorCode::INVALID_REQUEST, None))?;
+    admit(incoming, Operation::Read, group)?;
+    let member = member.filter(|member| (1..=MEMBER_ID_MAX).contains(&member.len()));
+    let member: &str = member.ok_or((ErrorCode::INVALID_REQUEST, None))?;
+    Ok((group.into(), member.into()))
+}
+
+impl Broker {
+    /// Asks a share group's coordinator about its members or offsets.
+    pub(crate) async fn ask_share_group(
+        &self,
+        group: &str,
+        operation: ShareOperation,
+    ) -> Result<ConsumerProgress, Refusal> {
+        if group.is_empty() {
+            return Err((ErrorCode::INVALID_GROUP_ID, Some("The group id is invalid.".to_owned())));
+        }
+        let id = GroupId::from(group);
+        match self
+            .ask_group(group, move |token| Event::Share(token, id, operation))
+            .await
+            .map_err(|code| (code, None))?
+        {
+            Answer::Share(result) => result.map_err(|refusal| (groups::code(refusal.error), refusal.message)),
+            _ => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
+        }
+    }
+}
+
+/// A partition's acknowledgements on the wire: first offset, last offset and types.
+pub(crate) type Batches<'a> = Vec<(Offset, Offset, &'a [i8])>;
+
+impl<'a> Exchange<'a> {
+    /// An exchange that only acknowledges. A partition that is named twice has the acknowledgements of both.
+    pub(crate) fn new<'b>(
+        (incoming, session, settings): (&'a Incoming, &'a ShareSession, &'a ShareSettings),
+        named: impl Iterator<Item = (PartitionId, Batches<'b>)>,
+        announces_renewal: bool,
+        is_final: bool,
+    ) -> Self {
+        let renewal = match (announces_renewal, settings.allows_renewal) {
+            (false, _) => Renewal::Unannounced,
+            (true, false) => Renewal::Disabled,
+            (true, true) => Renewal::Allowed,
+        };
+        let mut merged = BTreeMap::<PartitionId, Batches<'b>>::new();
+        named
+            .filter(|(_, batches)| !batches.is_empty())
+            .for_each(|(id, batches)| merged.entry(id).or_default().extend(batches));
+        let (mut acknowledgements, mut outcomes) = (BTreeMap::new(), Outcomes::new());
+        for (id, batches) in merged {
+            match acknowledgements::read(batches.into_iter(), renewal) {
+                Ok(read) => drop(acknowledgements.insert(id, read)),
+                Err(refusal) => outcomes.entry(id).or_default().acknowledged = Some(Err(refusal)),
+            }
+        }
+        let bounds = Bounds {
+            wait: Duration::ZERO,
+            bytes_min: 0,
+            bytes_max: 0,
+            records_max: 0,
+            splits_batches: false,
+        };
+        Self {
+            incoming,
+            session,
+            settings,
+            acknowledgements,
+            fetched: Vec::new(),
+            bounds,
+            is_final,
+            outcomes,
+        }
+    }
+}

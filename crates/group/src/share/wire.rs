@@ -1,0 +1,160 @@
+//! A [`Delivery`] and its reply on their way between a leader and a coordinator (format level 2).
+
+use bytes::Bytes;
+use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_model::{FormatLevel, PartitionId, use_format_level};
+
+use super::{
+    AcknowledgeError, Acknowledgement, Availability, DeadLetters, Delivered, Delivery, DeliveryRules,
+    Outlook, PartitionDelivery,
+    codec::{cause, deliveries, put_cause, put_range, range},
+};
+use crate::codec::{Decoded, flag, list, option, put_list, put_option, put_text, text};
+
+const RESULTS: [Result<(), AcknowledgeError>; 3] =
+    [Ok(()), Err(AcknowledgeError::NotAcquired), Err(AcknowledgeError::PastAcquired)];
+
+const UNSUBSCRIBED: u8 = 0;
+const UNSET: u8 = 1;
+const KNOWN: u8 = 2;
+
+fn put_one_of<T: PartialEq>(out: &mut PayloadWriter, all: &[T], one: &T) {
+    out.u8((0..)
+        .zip(all)
+        .find_map(|(number, known)| (known == one).then_some(number))
+        .expect("all are listed"));
+}
+
+fn one_of<T: Copy>(input: &mut PayloadReader, all: &[T]) -> Decoded<T> {
+    all.get(usize::from(input.u8()?)).copied().ok_or(Corrupt("an unknown choice in a share group's call"))
+}
+
+fn put_partition(out: &mut PayloadWriter, asked: &PartitionDelivery) {
+    out.raw(&asked.id.to_bytes());
+    out.i32(asked.leader_epoch);
+    out.i64(asked.log_start);
+    put_option(out, asked.reset_offset, PayloadWriter::i64);
+    put_list(out, &asked.acknowledged, |out, (offsets, said)| {
+        put_range(out, offsets);
+        put_one_of(out, &Acknowledgement::ALL, said);
+    });
+    for ranges in [&asked.unsent, &asked.archived, &asked.skipped, &asked.offered] {
+        put_list(out, ranges, put_range);
+    }
+}
+
+fn partition(input: &mut PayloadReader) -> Decoded<PartitionDelivery> {
+    Ok(PartitionDelivery {
+        id: PartitionId::from_bytes(input.array()?),
+        leader_epoch: input.i32()?,
+        log_start: input.i64()?,
+        reset_offset: option(input, PayloadReader::i64)?,
+        acknowledged: list(input, 17, |input| Ok((range(input)?, one_of(input, &Acknowledgement::ALL)?)))?,
+        unsent: list(input, 16, range)?,
+        archived: list(input, 16, range)?,
+        skipped: list(input, 16, range)?,
+        offered: list(input, 16, range)?,
+    })
+}
+
+impl Delivery {
+    /// The body of the call.
+    pub fn to_bytes(&self) -> Bytes {
+        use_format_level(FormatLevel::SHARE_GROUPS);
+        let mut out = PayloadWriter::default();
+        put_text(&mut out, self.group.as_str());
+        put_text(&mut out, self.member.as_str());
+        out.u64(self.session);
+        out.i32(self.rules.lock_ms);
+        out.i32(self.rules.deliveries_max.into());
+        out.u32(self.rules.locks_max);
+        for flag in [self.rules.has_dead_letter_topic, self.splits_batches, self.is_final] {
+            out.u8(flag.into());
+        }
+        put_list(&mut out, &self.partitions, put_partition);
+        out.finish().concat().into()
+    }
+
+    /// Reads [`Self::to_bytes`].
+    pub fn from_bytes(bytes: Bytes) -> Result<Self, Corrupt> {
+        let input = &mut PayloadReader::new(bytes);
+        Ok(Self {
+            group: text(input)?,
+            member: text(input)?,
+            session: input.u64()?,
+            rules: DeliveryRules {
+                lock_ms: input.i32()?,
+                deliveries_max: deliveries(input)?,
+                locks_max: input.u32()?,
+                has_dead_letter_topic: flag(input)?,
+            },
+            splits_batches: flag(input)?,
+            is_final: flag(input)?,
+            partitions: list(input, 53, partition)?,
+        })
+    }
+}
+
+fn put_outlook(out: &mut PayloadWriter, outlook: &Outlook) {
+    out.u64(outlook.version);
+    put_list(out, &outlook.available, put_range);
+    out.u32(outlook.room);
+    put_option(out, outlook.expires_in_ms, PayloadWriter::u64);
+    put_list(out, &outlook.dead_letters, |out, letters| {
+        put_range(out, &letters.offsets);
+        out.i32(letters.deliveries.into());
+        put_cause(out, letters.cause);
+    });
+}
+
+fn outlook(input: &mut PayloadReader) -> Decoded<Outlook> {
+    let letters = |input: &mut PayloadReader| {
+        Ok(DeadLetters { offsets: range(input)?, deliveries: deliveries(input)?, cause: cause(input)? })
+    };
+    Ok(Outlook {
+        version: input.u64()?,
+        available: list(input, 16, range)?,
+        room: input.u32()?,
+        expires_in_ms: option(input, PayloadReader::u64)?,
+        dead_letters: list(input, 21, letters)?,
+    })
+}
+
+impl Delivered {
+    /// The body of the reply.
+    pub fn to_bytes(all: &[Self]) -> Bytes {
+        let mut out = PayloadWriter::default();
+        put_list(&mut out, all, |out, one| {
+            put_one_of(out, &RESULTS, &one.acknowledged);
+            put_list(out, &one.acquired, |out, (offsets, deliveries)| {
+                put_range(out, offsets);
+                out.i32((*deliveries).into());
+            });
+            match &one.availability {
+                Availability::Unsubscribed => out.u8(UNSUBSCRIBED),
+                Availability::Unset => out.u8(UNSET),
+                Availability::Known(outlook) => {
+                    out.u8(KNOWN);
+                    put_outlook(out, outlook);
+                }
+            }
+        });
+        out.finish().concat().into()
+    }
+
+    /// Reads [`Self::to_bytes`].
+    pub fn from_bytes(bytes: Bytes) -> Result<Vec<Self>, Corrupt> {
+        list(&mut PayloadReader::new(bytes), 6, |input| {
+            Ok(Self {
+                acknowledged: one_of(input, &RESULTS)?,
+                acquired: list(input, 20, |input| Ok((range(input)?, deliveries(input)?)))?,
+                availability: match input.u8()? {
+                    UNSUBSCRIBED => Availability::Unsubscribed,
+                    UNSET => Availability::Unset,
+                    KNOWN => Availability::Known(outlook(input)?),
+                    _ => return Err(Corrupt("an unknown state of a share partition")),
+                },
+            })
+        })
+    }
+}
