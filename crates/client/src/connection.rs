@@ -136,6 +136,7 @@ impl Connection {
             let request = ApiVersionsRequest {
                 client_software_name: "klamm".into(),
                 client_software_version: env!("CARGO_PKG_VERSION").into(),
+                ..Default::default()
             };
             let mut answer = self.call(&request, version, wait_max).await?;
             let code = answer.frame.get(4..6).map_or(0, |code| i16::from_be_bytes([code[0], code[1]]));

@@ -1,4 +1,4 @@
-//! Kafka's error codes, those of 4.2: number, name, whether a retry may help (as Kafka's own clients see it), and what
+//! Kafka's error codes, those of 4.4: number, name, whether a retry may help (as Kafka's own clients see it), and what
 //! it means in our words. Codes of newer brokers are carried unchanged.
 
 use std::fmt;
@@ -19,7 +19,7 @@ macro_rules! errors {
         impl ErrorCode {
             $(#[doc = $text] pub const $name: Self = Self($code);)*
 
-            /// Every code that Kafka 4.2 knows, ascending.
+            /// Every code that Kafka 4.4 knows, ascending.
             pub const ALL: &[Self] = &[$(Self::$name),*];
         }
 
@@ -46,7 +46,7 @@ impl ErrorCode {
         self.0 != 0
     }
 
-    /// Kafka's name; `UNKNOWN` for a code that 4.2 does not know.
+    /// Kafka's name; `UNKNOWN` for a code that 4.4 does not know.
     pub fn name(self) -> &'static str {
         self.row().map_or("UNKNOWN", |row| row.name)
     }
@@ -217,6 +217,9 @@ errors! {
     131 STREAMS_INVALID_TOPOLOGY_EPOCH         fail  "the topology epoch is invalid"
     132 STREAMS_TOPOLOGY_FENCED                fail  "the topology epoch is old"
     133 SHARE_SESSION_LIMIT_REACHED            retry "there are too many share sessions"
+    134 GROUP_DELETION_FAILED                  fail  "the group could not be deleted"
+    135 STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED fail "the topology's description could not be updated"
+    136 CONTROLLER_ID_NOT_REGISTERED           fail  "the controller id is not registered"
 }
 
 #[cfg(test)]
@@ -225,9 +228,9 @@ mod tests {
 
     #[test]
     fn codes_have_no_gaps() {
-        assert!(ROWS.iter().map(|row| row.code).eq(-1..=133));
+        assert!(ROWS.iter().map(|row| row.code).eq(-1..=136));
         assert_eq!(ErrorCode(6), ErrorCode::NOT_LEADER_OR_FOLLOWER);
         assert!(ErrorCode(6).is_retriable() && !ErrorCode(1).is_retriable());
-        assert_eq!((ErrorCode(134).name(), ErrorCode(i16::MIN).name()), ("UNKNOWN", "UNKNOWN"));
+        assert_eq!((ErrorCode(137).name(), ErrorCode(i16::MIN).name()), ("UNKNOWN", "UNKNOWN"));
     }
 }

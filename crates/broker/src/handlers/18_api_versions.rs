@@ -1,10 +1,11 @@
-//! ApiVersions v0-4 (KIP-35, KIP-511, KIP-584). Anyone may ask. Of Kafka's
+//! ApiVersions v0-5 (KIP-35, KIP-511, KIP-584). Anyone may ask. Of Kafka's
 //! features Klamm has `group.version` (KIP-848) and `transaction.version` (KIP-890). Its own is `klamm.format.level`.
+//! v5: a client that expects another cluster or broker at this address gets REBOOTSTRAP_REQUIRED (KIP-1242).
 
 use klamm_cluster::ConfigOwner;
 use klamm_model::FormatLevel;
 use klamm_protocol::{
-    ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode,
+    ApiKey, ApiVersionsRequest, ApiVersionsResponse, ErrorCode, Uuid,
     api_versions::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey},
 };
 
@@ -15,6 +16,9 @@ use crate::{
         context::{Incoming, Stop},
     },
 };
+
+/// The node id of a client that expects no particular broker.
+const ANY_NODE: i32 = -1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -30,6 +34,10 @@ pub(crate) async fn handle<'a>(
     {
         return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
     }
+    if let Err(error_code) = check_identity(&incoming.broker, request.cluster_id.as_deref(), request.node_id)
+    {
+        return Ok(ApiVersionsResponse { error_code, ..Default::default() });
+    }
     incoming.login.set_software(&request.client_software_name, &request.client_software_version);
     let mut api_keys: Vec<_> = served().iter().map(|served| row(served.key)).collect();
     if &*incoming.client.name == klamm_backup_api::CLIENT_ID {
@@ -43,6 +51,19 @@ pub(crate) async fn handle<'a>(
         finalized_features: finalized(&incoming.broker),
         ..Default::default()
     })
+}
+
+/// Checks that this is the broker that the client expects. A client names both ids, or neither.
+fn check_identity(broker: &Broker, cluster_id: Option<&str>, node_id: i32) -> Result<(), ErrorCode> {
+    match (cluster_id, node_id) {
+        (None, ANY_NODE) => Ok(()),
+        (None, _) | (Some(_), ANY_NODE) => Err(ErrorCode::INVALID_REQUEST),
+        (Some(_), _) => {
+            let own = broker.parts.image.load().id().map(|id| Uuid(id).to_string());
+            let is_expected = own.as_deref() == cluster_id && node_id == broker.id();
+            if is_expected { Ok(()) } else { Err(ErrorCode::REBOOTSTRAP_REQUIRED) }
+        }
+    }
 }
 
 fn supported<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {

@@ -1,5 +1,6 @@
-//! TxnOffsetCommit v0-5 (KIP-98, KIP-447): a group's offsets take effect with the end of a transaction. v3: with the member, so that one
+//! TxnOffsetCommit v0-6 (KIP-98, KIP-447): a group's offsets take effect with the end of a transaction. v3: with the member, so that one
 //! that has left commits nothing. v5: the group takes part from now on (KIP-890); before, AddOffsetsToTxn had added it.
+//! v6: topics by id, and the errors GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 
 use indexmap::IndexMap;
 use klamm_group::{Commit, NewOffset, Transaction};
@@ -20,6 +21,8 @@ use crate::{
 const ABORTABLE_SINCE: i16 = 4;
 /// The first version that adds its group.
 const ADDS_SINCE: i16 = 5;
+/// The first version that names topics by id, and knows of missing groups and of member epochs.
+const TOPIC_IDS_SINCE: i16 = 6;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -33,9 +36,18 @@ pub(crate) async fn handle<'a>(
     } else {
         None
     };
+    let by_id = incoming.version >= TOPIC_IDS_SINCE;
     let (mut topics, mut offsets, mut places) = (Vec::new(), IndexMap::new(), Vec::new());
     for asked in request.topics {
-        let topic = incoming.find(Operation::Read, &asked.name, Uuid::ZERO);
+        // Kafka leaves out a topic without partitions.
+        if asked.partitions.is_empty() {
+            continue;
+        }
+        let topic = if by_id && asked.topic_id == Uuid::ZERO {
+            Err(ErrorCode::UNKNOWN_TOPIC_ID)
+        } else {
+            incoming.find(Operation::Read, &asked.name, asked.topic_id)
+        };
         let mut partitions = Vec::with_capacity(asked.partitions.len());
         for partition in asked.partitions {
             let partition_index = partition.partition_index;
@@ -58,7 +70,7 @@ pub(crate) async fn handle<'a>(
             };
             partitions.push(TxnOffsetCommitResponsePartition { partition_index, error_code });
         }
-        topics.push(TxnOffsetCommitResponseTopic { name: asked.name, partitions });
+        topics.push(TxnOffsetCommitResponseTopic { name: asked.name, topic_id: asked.topic_id, partitions });
     }
     if !offsets.is_empty() {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
@@ -71,7 +83,7 @@ pub(crate) async fn handle<'a>(
                     instance: request.group_instance_id.as_deref().map(Into::into),
                     generation: request.generation_id,
                     retention_ms: None,
-                    knows_missing_group: false,
+                    knows_missing_group: by_id,
                     transaction: Some(Transaction { producer: producer.id, number }),
                     offsets: offsets.into_values().collect(),
                 };

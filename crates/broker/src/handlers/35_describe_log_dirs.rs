@@ -1,5 +1,5 @@
-//! DescribeLogDirs v1-4: each store of records as a log directory, with the size of each partition in it. What moves to
-//! another class is a future replica there, with its lag. v4: the size of the disk (KIP-827).
+//! DescribeLogDirs v1-5: each store of records as a log directory, with the size of each partition in it. What moves to
+//! another class is a future replica there, with its lag. v4: the size of the disk (KIP-827). v5: no directory is cordoned.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -57,9 +57,22 @@ pub(crate) async fn handle<'a>(
             topics,
             total_bytes: space.map_or(UNKNOWN, |space| told(space.total)),
             usable_bytes: space.map_or(UNKNOWN, |space| told(space.usable)),
+            is_cordoned: false,
         });
     }
     Ok(DescribeLogDirsResponse { results, ..Default::default() })
+}
+
+/// Whether the log directory `name`, a store of `class`, keeps a shard.
+pub(crate) fn has_shard(
+    broker: &Broker,
+    image: &Cluster,
+    class: StorageClass,
+    name: &str,
+    shard: ShardId,
+) -> bool {
+    let dir = broker.shard_dirs.get().and_then(|dirs| dirs.get(&shard));
+    image.class_of(shard) == Some(class) && (class != StorageClass::Disk || dir.is_none_or(|dir| dir == name))
 }
 
 /// The partitions that are in a store, or move there.
@@ -70,11 +83,7 @@ fn topics<'a>(
     name: &str,
     asked: Option<&BTreeMap<String, BTreeSet<i32>>>,
 ) -> Vec<DescribeLogDirsTopic<'a>> {
-    let is_here = |shard: ShardId| {
-        let dir = broker.shard_dirs.get().and_then(|dirs| dirs.get(&shard));
-        image.class_of(shard) == Some(class)
-            && (class != StorageClass::Disk || dir.is_none_or(|dir| dir == name))
-    };
+    let is_here = |shard: ShardId| has_shard(broker, image, class, name, shard);
     let mut topics = Vec::new();
     for topic in image.topics() {
         let wanted = asked.map(|asked| asked.get(topic.name.as_str()));

@@ -1,4 +1,4 @@
-//! DeleteGroups v0-2 (KIP-229).
+//! DeleteGroups v0-3 (KIP-229). v3: the error message is null, as Kafka's is for these errors.
 
 use std::collections::HashSet;
 
@@ -26,7 +26,7 @@ pub(crate) async fn handle<'a>(
             continue;
         }
         let error_code = delete(incoming, &group_id).await.err().unwrap_or_default();
-        results.push(DeletableGroupResult { group_id, error_code });
+        results.push(DeletableGroupResult { group_id, error_code, error_message: None });
     }
     Ok(DeleteGroupsResponse { results, ..Default::default() })
 }

@@ -32,8 +32,11 @@ async fn update(broker: &Arc<Broker>, updates: &[(&'static str, i16, i8)]) -> Re
 
 /// The level that ApiVersions names, if any.
 async fn finalized(broker: &Arc<Broker>) -> Option<i16> {
-    let request =
-        ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
+    let request = ApiVersionsRequest {
+        client_software_name: "test".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
     let response = ask(broker, 4, &request).await.unwrap();
     let supported = response.supported_features.iter().find(|one| one.name == "group.version").unwrap();
     assert_eq!((supported.min_version, supported.max_version), (0, 1));

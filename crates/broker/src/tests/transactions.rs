@@ -77,6 +77,7 @@ impl Client {
         let topic = txn_offset_commit::TxnOffsetCommitRequestTopic {
             name: "secret".into(),
             partitions: vec![partition],
+            ..Default::default()
         };
         let request = kafka::TxnOffsetCommitRequest {
             transactional_id: "t".into(),

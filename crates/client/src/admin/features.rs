@@ -93,6 +93,7 @@ impl Client {
         let request = ApiVersionsRequest {
             client_software_name: "klamm".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
         };
         let answer = connection.ask(&request, i16::MAX, self.timeout()).await?;
         let told = answer.get()?;

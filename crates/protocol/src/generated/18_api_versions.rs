@@ -3,6 +3,7 @@
 //! ApiVersions: which APIs and versions the broker serves.
 //! The answer's header is always version 0. An unknown version is answered in version 0 with UNSUPPORTED_VERSION.
 //! 3: flexible; client software; features. 4: features with minimum version 0 are listed.
+//! 5: the cluster and the node that the client expects; REBOOTSTRAP_REQUIRED.
 
 #[cfg(feature = "json")]
 use crate::json::{Object, ToJson, Value};
@@ -12,13 +13,28 @@ use crate::{
     ApiKey, Decode, DecodeError, Decoder, Encode, EncodeError, Encoder, ErrorCode, Message, Request, Str,
 };
 
-/// The request, versions 0-4.
-#[derive(Debug, Clone, PartialEq, Default)]
+/// The request, versions 0-5.
+#[derive(Debug, Clone, PartialEq)]
 pub struct ApiVersionsRequest<'a> {
-    /// Versions 3-4, ignorable.
+    /// Versions 3-5, ignorable.
     pub client_software_name: Str<'a>,
-    /// Versions 3-4, ignorable.
+    /// Versions 3-5, ignorable.
     pub client_software_version: Str<'a>,
+    /// Version 5, ignorable.
+    pub cluster_id: Option<Str<'a>>,
+    /// Version 5, ignorable.
+    pub node_id: i32,
+}
+
+impl Default for ApiVersionsRequest<'_> {
+    fn default() -> Self {
+        Self {
+            client_software_name: Default::default(),
+            client_software_version: Default::default(),
+            cluster_id: None,
+            node_id: -1,
+        }
+    }
 }
 
 impl Message for ApiVersionsRequest<'_> {
@@ -40,6 +56,12 @@ impl<'a> Decode<'a> for ApiVersionsRequest<'a> {
         if version >= 3 {
             m.client_software_version = d.string(true)?;
         }
+        if version >= 5 {
+            m.cluster_id = d.string_opt(true)?;
+        }
+        if version >= 5 {
+            m.node_id = d.i32()?;
+        }
         if flex {
             d.tags(|_, _| Ok(false))?;
         }
@@ -49,7 +71,8 @@ impl<'a> Decode<'a> for ApiVersionsRequest<'a> {
     fn size_min(version: i16) -> usize {
         match version {
             0..=2 => 0,
-            _ => 3,
+            3..=4 => 3,
+            _ => 8,
         }
     }
 }
@@ -63,6 +86,12 @@ impl Encode for ApiVersionsRequest<'_> {
         }
         if version >= 3 {
             e.string(true, &self.client_software_version, "ApiVersionsRequest.clientSoftwareVersion")?;
+        }
+        if version >= 5 {
+            e.string_opt(true, true, self.cluster_id.as_deref(), "ApiVersionsRequest.clusterId")?;
+        }
+        if version >= 5 {
+            e.i32(self.node_id);
         }
         if flex {
             e.uvarint(0);
@@ -81,6 +110,12 @@ impl ToJson for ApiVersionsRequest<'_> {
         if version >= 3 {
             o.put("clientSoftwareVersion", &self.client_software_version, version);
         }
+        if version >= 5 {
+            o.put("clusterId", &self.cluster_id, version);
+        }
+        if version >= 5 {
+            o.put("nodeId", &self.node_id, version);
+        }
         o.done()
     }
 }
@@ -95,26 +130,32 @@ impl Sample for ApiVersionsRequest<'_> {
         if version >= 3 {
             m.client_software_version = Sample::sample(g, version);
         }
+        if version >= 5 {
+            m.cluster_id = Sample::sample(g, version);
+        }
+        if version >= 5 {
+            m.node_id = Sample::sample(g, version);
+        }
         m
     }
 }
 
-/// The response, versions 0-4.
+/// The response, versions 0-5.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ApiVersionsResponse<'a> {
-    /// Versions 0-4.
+    /// Versions 0-5.
     pub error_code: ErrorCode,
-    /// Versions 0-4.
+    /// Versions 0-5.
     pub api_keys: Vec<ApiVersion>,
-    /// Versions 1-4, ignorable.
+    /// Versions 1-5, ignorable.
     pub throttle_time_ms: i32,
-    /// Versions 3-4, tag 0, ignorable.
+    /// Versions 3-5, tag 0, ignorable.
     pub supported_features: Vec<SupportedFeatureKey<'a>>,
-    /// Versions 3-4, tag 1, ignorable.
+    /// Versions 3-5, tag 1, ignorable.
     pub finalized_features_epoch: i64,
-    /// Versions 3-4, tag 2, ignorable.
+    /// Versions 3-5, tag 2, ignorable.
     pub finalized_features: Vec<FinalizedFeatureKey<'a>>,
-    /// Versions 3-4, tag 3, ignorable.
+    /// Versions 3-5, tag 3, ignorable.
     pub zk_migration_ready: bool,
 }
 
@@ -289,14 +330,14 @@ impl Sample for ApiVersionsResponse<'_> {
     }
 }
 
-/// Part of it, versions 0-4.
+/// Part of it, versions 0-5.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct ApiVersion {
-    /// Versions 0-4.
+    /// Versions 0-5.
     pub api_key: i16,
-    /// Versions 0-4.
+    /// Versions 0-5.
     pub min_version: i16,
-    /// Versions 0-4.
+    /// Versions 0-5.
     pub max_version: i16,
 }
 
@@ -356,14 +397,14 @@ impl Sample for ApiVersion {
     }
 }
 
-/// Part of it, versions 3-4.
+/// Part of it, versions 3-5.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct SupportedFeatureKey<'a> {
-    /// Versions 3-4.
+    /// Versions 3-5.
     pub name: Str<'a>,
-    /// Versions 3-4.
+    /// Versions 3-5.
     pub min_version: i16,
-    /// Versions 3-4.
+    /// Versions 3-5.
     pub max_version: i16,
 }
 
@@ -414,14 +455,14 @@ impl Sample for SupportedFeatureKey<'_> {
     }
 }
 
-/// Part of it, versions 3-4.
+/// Part of it, versions 3-5.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct FinalizedFeatureKey<'a> {
-    /// Versions 3-4.
+    /// Versions 3-5.
     pub name: Str<'a>,
-    /// Versions 3-4.
+    /// Versions 3-5.
     pub max_version_level: i16,
-    /// Versions 3-4.
+    /// Versions 3-5.
     pub min_version_level: i16,
 }
 

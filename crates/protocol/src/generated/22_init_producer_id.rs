@@ -2,7 +2,7 @@
 //!
 //! InitProducerId: a producer id and epoch, and the end of what an earlier incarnation left open.
 //! 2: flexible. 3: the client tells its id and epoch. 4: PRODUCER_FENCED. 5: transactions version 2.
-//! Left out: 6 (two-phase commit), which is unstable in Kafka 4.2.
+//! Left out: 6 (two-phase commit), which is unstable in Kafka 4.4.
 
 #[cfg(feature = "json")]
 use crate::json::{Object, ToJson, Value};

@@ -2,6 +2,8 @@
 //!
 //! TxnOffsetCommit: store a group's offsets within a transaction. 2: leader epochs. 3: flexible; member id and generation.
 //! 4: TRANSACTION_ABORTABLE. 5: adds the offsets partition to the transaction by itself.
+//! 6: topics by id; GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
+//! Kafka 4.4 calls `generationId` `generationIdOrMemberEpoch`; the released name stays.
 
 #[cfg(feature = "json")]
 use crate::json::{Object, ToJson, Value};
@@ -9,26 +11,27 @@ use crate::json::{Object, ToJson, Value};
 use crate::sample::{Gen, Sample};
 use crate::{
     ApiKey, Decode, DecodeError, Decoder, Encode, EncodeError, Encoder, ErrorCode, Message, Request, Str,
+    Uuid,
 };
 
-/// The request, versions 0-5.
+/// The request, versions 0-6.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TxnOffsetCommitRequest<'a> {
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub transactional_id: Str<'a>,
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub group_id: Str<'a>,
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub producer_id: i64,
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub producer_epoch: i16,
-    /// Versions 3-5.
+    /// Versions 3-6.
     pub generation_id: i32,
-    /// Versions 3-5.
+    /// Versions 3-6.
     pub member_id: Str<'a>,
-    /// Versions 3-5.
+    /// Versions 3-6.
     pub group_instance_id: Option<Str<'a>>,
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub topics: Vec<TxnOffsetCommitRequestTopic<'a>>,
 }
 
@@ -173,12 +176,14 @@ impl Sample for TxnOffsetCommitRequest<'_> {
     }
 }
 
-/// Part of it, versions 0-5.
+/// Part of it, versions 0-6.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TxnOffsetCommitRequestTopic<'a> {
-    /// Versions 0-5.
+    /// Versions 0-5, ignorable.
     pub name: Str<'a>,
-    /// Versions 0-5.
+    /// Version 6, ignorable.
+    pub topic_id: Uuid,
+    /// Versions 0-6.
     pub partitions: Vec<TxnOffsetCommitRequestPartition<'a>>,
 }
 
@@ -186,7 +191,12 @@ impl<'a> Decode<'a> for TxnOffsetCommitRequestTopic<'a> {
     fn decode(d: &mut Decoder<'a>, version: i16) -> Result<Self, DecodeError> {
         let flex = version >= 3;
         let mut m = Self::default();
-        m.name = d.string(flex)?;
+        if version <= 5 {
+            m.name = d.string(flex)?;
+        }
+        if version >= 6 {
+            m.topic_id = d.uuid()?;
+        }
         m.partitions = d.array(flex, TxnOffsetCommitRequestPartition::size_min(version), |d| {
             TxnOffsetCommitRequestPartition::decode(d, version)
         })?;
@@ -199,7 +209,8 @@ impl<'a> Decode<'a> for TxnOffsetCommitRequestTopic<'a> {
     fn size_min(version: i16) -> usize {
         match version {
             0..=2 => 6,
-            _ => 3,
+            3..=5 => 3,
+            _ => 18,
         }
     }
 }
@@ -207,7 +218,12 @@ impl<'a> Decode<'a> for TxnOffsetCommitRequestTopic<'a> {
 impl Encode for TxnOffsetCommitRequestTopic<'_> {
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
         let flex = version >= 3;
-        e.string(flex, &self.name, "TxnOffsetCommitRequestTopic.name")?;
+        if version <= 5 {
+            e.string(flex, &self.name, "TxnOffsetCommitRequestTopic.name")?;
+        }
+        if version >= 6 {
+            e.uuid(self.topic_id);
+        }
         e.count(flex, self.partitions.len(), "TxnOffsetCommitRequestTopic.partitions")?;
         for v in &self.partitions {
             v.encode(e, version)?;
@@ -223,7 +239,12 @@ impl Encode for TxnOffsetCommitRequestTopic<'_> {
 impl ToJson for TxnOffsetCommitRequestTopic<'_> {
     fn to_json(&self, version: i16) -> Value {
         let mut o = Object::default();
-        o.put("name", &self.name, version);
+        if version <= 5 {
+            o.put("name", &self.name, version);
+        }
+        if version >= 6 {
+            o.put("topicId", &self.topic_id, version);
+        }
         o.put("partitions", &self.partitions, version);
         o.done()
     }
@@ -233,22 +254,27 @@ impl ToJson for TxnOffsetCommitRequestTopic<'_> {
 impl Sample for TxnOffsetCommitRequestTopic<'_> {
     fn sample(g: &mut Gen, version: i16) -> Self {
         let mut m = Self::default();
-        m.name = Sample::sample(g, version);
+        if version <= 5 {
+            m.name = Sample::sample(g, version);
+        }
+        if version >= 6 {
+            m.topic_id = Sample::sample(g, version);
+        }
         m.partitions = Sample::sample(g, version);
         m
     }
 }
 
-/// Part of it, versions 0-5.
+/// Part of it, versions 0-6.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TxnOffsetCommitRequestPartition<'a> {
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub partition_index: i32,
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub committed_offset: i64,
-    /// Versions 2-5, ignorable.
+    /// Versions 2-6, ignorable.
     pub committed_leader_epoch: i32,
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub committed_metadata: Option<Str<'a>>,
 }
 
@@ -336,12 +362,12 @@ impl Sample for TxnOffsetCommitRequestPartition<'_> {
     }
 }
 
-/// The response, versions 0-5.
+/// The response, versions 0-6.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TxnOffsetCommitResponse<'a> {
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub throttle_time_ms: i32,
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub topics: Vec<TxnOffsetCommitResponseTopic<'a>>,
 }
 
@@ -416,12 +442,14 @@ impl Sample for TxnOffsetCommitResponse<'_> {
     }
 }
 
-/// Part of it, versions 0-5.
+/// Part of it, versions 0-6.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TxnOffsetCommitResponseTopic<'a> {
-    /// Versions 0-5.
+    /// Versions 0-5, ignorable.
     pub name: Str<'a>,
-    /// Versions 0-5.
+    /// Version 6, ignorable.
+    pub topic_id: Uuid,
+    /// Versions 0-6.
     pub partitions: Vec<TxnOffsetCommitResponsePartition>,
 }
 
@@ -429,7 +457,12 @@ impl<'a> Decode<'a> for TxnOffsetCommitResponseTopic<'a> {
     fn decode(d: &mut Decoder<'a>, version: i16) -> Result<Self, DecodeError> {
         let flex = version >= 3;
         let mut m = Self::default();
-        m.name = d.string(flex)?;
+        if version <= 5 {
+            m.name = d.string(flex)?;
+        }
+        if version >= 6 {
+            m.topic_id = d.uuid()?;
+        }
         m.partitions = d.array(flex, TxnOffsetCommitResponsePartition::size_min(version), |d| {
             TxnOffsetCommitResponsePartition::decode(d, version)
         })?;
@@ -442,7 +475,8 @@ impl<'a> Decode<'a> for TxnOffsetCommitResponseTopic<'a> {
     fn size_min(version: i16) -> usize {
         match version {
             0..=2 => 6,
-            _ => 3,
+            3..=5 => 3,
+            _ => 18,
         }
     }
 }
@@ -450,7 +484,12 @@ impl<'a> Decode<'a> for TxnOffsetCommitResponseTopic<'a> {
 impl Encode for TxnOffsetCommitResponseTopic<'_> {
     fn encode(&self, e: &mut Encoder, version: i16) -> Result<(), EncodeError> {
         let flex = version >= 3;
-        e.string(flex, &self.name, "TxnOffsetCommitResponseTopic.name")?;
+        if version <= 5 {
+            e.string(flex, &self.name, "TxnOffsetCommitResponseTopic.name")?;
+        }
+        if version >= 6 {
+            e.uuid(self.topic_id);
+        }
         e.count(flex, self.partitions.len(), "TxnOffsetCommitResponseTopic.partitions")?;
         for v in &self.partitions {
             v.encode(e, version)?;
@@ -466,7 +505,12 @@ impl Encode for TxnOffsetCommitResponseTopic<'_> {
 impl ToJson for TxnOffsetCommitResponseTopic<'_> {
     fn to_json(&self, version: i16) -> Value {
         let mut o = Object::default();
-        o.put("name", &self.name, version);
+        if version <= 5 {
+            o.put("name", &self.name, version);
+        }
+        if version >= 6 {
+            o.put("topicId", &self.topic_id, version);
+        }
         o.put("partitions", &self.partitions, version);
         o.done()
     }
@@ -476,18 +520,23 @@ impl ToJson for TxnOffsetCommitResponseTopic<'_> {
 impl Sample for TxnOffsetCommitResponseTopic<'_> {
     fn sample(g: &mut Gen, version: i16) -> Self {
         let mut m = Self::default();
-        m.name = Sample::sample(g, version);
+        if version <= 5 {
+            m.name = Sample::sample(g, version);
+        }
+        if version >= 6 {
+            m.topic_id = Sample::sample(g, version);
+        }
         m.partitions = Sample::sample(g, version);
         m
     }
 }
 
-/// Part of it, versions 0-5.
+/// Part of it, versions 0-6.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct TxnOffsetCommitResponsePartition {
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub partition_index: i32,
-    /// Versions 0-5.
+    /// Versions 0-6.
     pub error_code: ErrorCode,
 }
 

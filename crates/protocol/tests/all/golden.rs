@@ -8,8 +8,20 @@ use std::io::Read;
 
 const GOLDEN: &[u8] = include_bytes!("../../../../testing/conformance/golden/data/messages.tsv.gz");
 
-/// What the library has and we do not serve: unstable in Kafka 4.2.
-const UNSERVED: [(&str, i16); 2] = [("InitProducerIdRequest", 6), ("InitProducerIdResponse", 6)];
+/// The versions of APIs that the library has and the codec leaves out. The README gives the reasons.
+const UNSERVED: [(&str, i16); 5] = [
+    ("InitProducerId", 6),
+    ("StreamsGroupHeartbeat", 1),
+    ("StreamsGroupDescribe", 1),
+    ("StreamsGroupTopologyDescriptionUpdate", 0),
+    ("UnregisterController", 0),
+];
+
+/// Fields that Kafka renamed after we had released them: the message, Kafka's name, and ours.
+const RENAMED: [(&str, &str, &str); 2] = [
+    ("TxnOffsetCommitRequest", "generationIdOrMemberEpoch", "generationId"),
+    ("StreamsGroupHeartbeatResponse", "acceptableRecoveryLagLegacy", "acceptableRecoveryLag"),
+];
 
 #[test]
 fn golden_bytes() {
@@ -30,7 +42,10 @@ fn golden_bytes() {
                     wrong.push(format!("{name} v{version} {case}: {difference}"));
                 }
             }
-            None => assert!(UNSERVED.contains(&(name, version)), "{name} v{version} is not served"),
+            None => {
+                let api = name.trim_end_matches("Request").trim_end_matches("Response");
+                assert!(UNSERVED.contains(&(api, version)), "{name} v{version} is not served");
+            }
         }
     }
     assert!(
@@ -45,7 +60,9 @@ fn golden_bytes() {
 
 fn compare(codec: &Codec, version: i16, bytes: &[u8], json: &str) -> Result<(), String> {
     let (again, found) = (codec.again)(bytes, version).map_err(|e| e.to_string())?;
-    let expected: Value = serde_json::from_str(json).map_err(|e| e.to_string())?;
+    let renamed = RENAMED.iter().filter(|(message, ..)| *message == codec.name);
+    let json = renamed.fold(json.to_owned(), |json, &(_, kafkas, ours)| json.replace(kafkas, ours));
+    let expected: Value = serde_json::from_str(&json).map_err(|e| e.to_string())?;
     if let Some(difference) = difference("", &expected, &found) {
         return Err(difference);
     }

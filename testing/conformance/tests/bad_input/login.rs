@@ -34,7 +34,11 @@ fn say(raw: &mut Raw, token: &[u8]) -> (ErrorCode, Vec<u8>) {
 fn nothing_is_answered_before_a_login() {
     let server = start();
     let mut raw = Raw::connect(server.addr());
-    let known = ApiVersionsRequest { client_software_name: "t".into(), client_software_version: "1".into() };
+    let known = ApiVersionsRequest {
+        client_software_name: "t".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
     assert!(raw.ask(4, &known).error_code.is_ok());
     assert!(raw.try_ask(9, &MetadataRequest::default()).is_none(), "the connection is closed");
 

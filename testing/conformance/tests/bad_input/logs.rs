@@ -15,7 +15,11 @@ fn control_characters_are_escaped() {
     raw.client_id = FORGED.into();
     raw.ask(
         3,
-        &ApiVersionsRequest { client_software_name: FORGED.into(), client_software_version: FORGED.into() },
+        &ApiVersionsRequest {
+            client_software_name: FORGED.into(),
+            client_software_version: FORGED.into(),
+            ..Default::default()
+        },
     );
     let topic = MetadataRequestTopic { name: Some(FORGED.into()), ..Default::default() };
     raw.ask(9, &MetadataRequest { topics: Some(vec![topic]), ..Default::default() });

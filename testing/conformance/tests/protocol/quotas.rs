@@ -30,7 +30,11 @@ fn producers_wait() {
     klamm(&server, &format!("quota set --client greedy --produce {RATE}"));
     let value = "v".repeat(22 * RATE);
     let produce = to_produce("limited", 0, batch(&[&value]));
-    let ask = || ApiVersionsRequest { client_software_name: "t".into(), client_software_version: "1".into() };
+    let ask = || ApiVersionsRequest {
+        client_software_name: "t".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
 
     let (mut modest, mut greedy) = (connect(&server, "modest"), connect(&server, "greedy"));
     modest.create("limited", 1, &[]);

@@ -16,12 +16,14 @@ use klamm_protocol::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopi
 use klamm_protocol::{
     AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, ApiKey, DescribeTransactionsRequest, EndTxnRequest,
     ErrorCode, FindCoordinatorRequest, InitProducerIdRequest, ListTransactionsRequest, OffsetCommitRequest,
-    ProduceRequest, TxnOffsetCommitRequest, WriteTxnMarkersRequest,
+    ProduceRequest, TxnOffsetCommitRequest, Uuid, WriteTxnMarkersRequest,
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
 
 /// The first version in which the broker adds partitions and groups to a transaction by itself.
 const ADDS_BY_ITSELF: i16 = 5;
+/// The first version of TxnOffsetCommit that names topics by id.
+const OFFSETS_BY_ID: i16 = 6;
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// A producer with a transactional id, and the topic that it writes to.
@@ -257,6 +259,7 @@ fn offsets(raw: &mut Raw, topic: &str, version: i16, what: &str) {
         assert_eq!(me.add_group(raw, 3, &group), ErrorCode::NONE, "{what}");
     }
     let partition = TxnOffsetCommitRequestPartition { committed_offset: 5, ..Default::default() };
+    let topic_id = raw.topic_id(topic);
     let request = TxnOffsetCommitRequest {
         transactional_id: me.id.clone().into(),
         group_id: group.into(),
@@ -265,11 +268,28 @@ fn offsets(raw: &mut Raw, topic: &str, version: i16, what: &str) {
         generation_id: -1,
         topics: vec![TxnOffsetCommitRequestTopic {
             name: topic.to_owned().into(),
+            topic_id,
             partitions: vec![partition],
         }],
         ..Default::default()
     };
+    let by_id = version >= OFFSETS_BY_ID;
+    if version >= 3 {
+        let of_member = TxnOffsetCommitRequest { generation_id: 3, member_id: "m".into(), ..request.clone() };
+        let expected = if by_id { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::ILLEGAL_GENERATION };
+        assert_eq!(raw.ask(version, &of_member).topics[0].partitions[0].error_code, expected, "{what}");
+    }
+    if by_id {
+        for id in [Uuid::ZERO, Uuid([7; 16])] {
+            let mut unknown = request.clone();
+            unknown.topics[0].topic_id = id;
+            let code = raw.ask(version, &unknown).topics[0].partitions[0].error_code;
+            assert_eq!(code, ErrorCode::UNKNOWN_TOPIC_ID, "{what}: {id}");
+        }
+    }
     let answer = raw.ask(version, &request);
+    let named = (&*answer.topics[0].name, answer.topics[0].topic_id);
+    assert_eq!(named, if by_id { ("", topic_id) } else { (topic, Uuid::ZERO) }, "{what}");
     assert_eq!(answer.topics[0].partitions[0].error_code, ErrorCode::NONE, "{what}");
     assert_eq!(me.end(raw, 4, true), ErrorCode::NONE, "{what}");
 }

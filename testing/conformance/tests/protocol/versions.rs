@@ -67,12 +67,12 @@ fn versions_beside_those_told_close_the_connection() {
 #[test]
 fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     let (_broker, mut raw) = pair();
-    for version in [5, 99, i16::MAX] {
+    for version in [6, 99, i16::MAX] {
         raw.write(&bare_request(ApiKey::ApiVersions.key(), version));
         let frame = raw.frame().expect("an answer");
         assert_eq!(frame[..4], 77i32.to_be_bytes(), "v{version}: the correlation id");
         assert_eq!(frame[4..6], ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes(), "v{version}: the code");
-        assert_eq!(frame[6..], [0, 0, 0, 1, 0, 18, 0, 0, 0, 4], "v{version}: the versions to choose from");
+        assert_eq!(frame[6..], [0, 0, 0, 1, 0, 18, 0, 0, 0, 5], "v{version}: the versions to choose from");
     }
     assert!(api_versions(&mut raw, 3).error_code.is_ok(), "the connection lives on");
 }
@@ -87,10 +87,38 @@ fn software_names_of_api_versions_are_checked() {
         ("k\n", "1", false),
         ("k", "1 2", false),
     ] {
-        let request =
-            ApiVersionsRequest { client_software_name: name.into(), client_software_version: version.into() };
+        let request = ApiVersionsRequest {
+            client_software_name: name.into(),
+            client_software_version: version.into(),
+            ..Default::default()
+        };
         let code = raw.ask(3, &request).error_code;
         assert_eq!(code == ErrorCode::NONE, fits, "{name:?} {version:?}: {code:?}");
+    }
+}
+
+#[test]
+fn a_client_that_expects_another_broker_must_bootstrap_again() {
+    let (_broker, mut raw) = pair();
+    let metadata = raw.ask(12, &MetadataRequest { topics: Some(vec![]), ..Default::default() });
+    let (cluster, node) = (metadata.cluster_id.as_deref(), metadata.brokers[0].node_id);
+    for (cluster_id, node_id, expected) in [
+        (cluster, node + 1, ErrorCode::REBOOTSTRAP_REQUIRED),
+        (Some("another"), node, ErrorCode::REBOOTSTRAP_REQUIRED),
+        (cluster, -1, ErrorCode::INVALID_REQUEST),
+        (None, node, ErrorCode::INVALID_REQUEST),
+        (cluster, node, ErrorCode::NONE),
+        (None, -1, ErrorCode::NONE),
+    ] {
+        let request = ApiVersionsRequest {
+            client_software_name: "klamm".into(),
+            client_software_version: "1".into(),
+            cluster_id: cluster_id.map(Into::into),
+            node_id,
+        };
+        let answer = raw.ask(5, &request);
+        assert_eq!(answer.error_code, expected, "{cluster_id:?}, node {node_id}");
+        assert_eq!(answer.api_keys.is_empty(), expected.is_err(), "{cluster_id:?}, node {node_id}");
     }
 }
 
@@ -105,8 +133,11 @@ fn bare_request(key: i16, version: i16) -> Vec<u8> {
 }
 
 fn api_versions(raw: &mut Raw, version: i16) -> ApiVersionsResponse<'static> {
-    let request =
-        ApiVersionsRequest { client_software_name: "klamm".into(), client_software_version: "1".into() };
+    let request = ApiVersionsRequest {
+        client_software_name: "klamm".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
     raw.ask(version, &request)
 }
 

@@ -273,7 +273,11 @@ impl Transactor {
         }
         let partition =
             TxnOffsetCommitRequestPartition { committed_offset: number.into(), ..Default::default() };
-        let topic = TxnOffsetCommitRequestTopic { name: TOPIC.into(), partitions: vec![partition] };
+        let topic = TxnOffsetCommitRequestTopic {
+            name: TOPIC.into(),
+            partitions: vec![partition],
+            ..Default::default()
+        };
         let request = TxnOffsetCommitRequest {
             transactional_id: self.id().into(),
             group_id: group(self.worker).into(),

@@ -21,7 +21,7 @@ fn pending(raw: &mut Raw, committed_offset: i64) -> Transaction {
         producer_id: me.producer_id,
         producer_epoch: me.epoch,
         generation_id: -1,
-        topics: vec![TxnOffsetCommitRequestTopic { name: TOPIC.into(), partitions }],
+        topics: vec![TxnOffsetCommitRequestTopic { name: TOPIC.into(), partitions, ..Default::default() }],
         ..Default::default()
     };
     assert_eq!(raw.ask(3, &request).topics[0].partitions[0].error_code, ErrorCode::NONE);
