@@ -10,6 +10,8 @@ pub(crate) mod alter_client_quotas;
 pub(crate) mod alter_configs;
 #[path = "handlers/45_alter_partition_reassignments.rs"]
 pub(crate) mod alter_partition_reassignments;
+#[path = "handlers/34_alter_replica_log_dirs.rs"]
+pub(crate) mod alter_replica_log_dirs;
 #[path = "handlers/51_alter_user_scram_credentials.rs"]
 pub(crate) mod alter_user_scram_credentials;
 #[path = "handlers/18_api_versions.rs"]

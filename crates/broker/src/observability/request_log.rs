@@ -135,6 +135,7 @@ fn is_refusal(api: ApiKey, error: ErrorCode) -> bool {
             | ApiKey::DeleteRecords
             | ApiKey::AlterConfigs
             | ApiKey::IncrementalAlterConfigs
+            | ApiKey::AlterReplicaLogDirs
             | ApiKey::CreatePartitions
             | ApiKey::DeleteGroups
             | ApiKey::OffsetDelete

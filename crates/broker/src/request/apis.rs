@@ -37,6 +37,7 @@ macro_rules! with_apis {
             DeleteAcls = delete_acls, DeleteAclsRequest, overlaps: false;
             DescribeConfigs = describe_configs, DescribeConfigsRequest, overlaps: false;
             AlterConfigs = alter_configs, AlterConfigsRequest, overlaps: false;
+            AlterReplicaLogDirs = alter_replica_log_dirs, AlterReplicaLogDirsRequest, overlaps: false;
             DescribeLogDirs = describe_log_dirs, DescribeLogDirsRequest, overlaps: false;
             SaslAuthenticate = sasl_authenticate, SaslAuthenticateRequest, overlaps: false;
             CreatePartitions = create_partitions, CreatePartitionsRequest, overlaps: false;

@@ -93,10 +93,20 @@ fn add_partitions() -> kafka::AddPartitionsToTxnRequest<'static> {
     }
 }
 
+fn alter_log_dirs() -> kafka::AlterReplicaLogDirsRequest<'static> {
+    let topics =
+        vec![kafka::alter_replica_log_dirs::AlterReplicaLogDirTopic { name: NAME, partitions: vec![0] }];
+    let dirs = vec![kafka::alter_replica_log_dirs::AlterReplicaLogDir { path: "/data".into(), topics }];
+    kafka::AlterReplicaLogDirsRequest { dirs }
+}
+
 fn commit_in_transaction() -> kafka::TxnOffsetCommitRequest<'static> {
     let partition = kafka::txn_offset_commit::TxnOffsetCommitRequestPartition::default();
-    let topic =
-        kafka::txn_offset_commit::TxnOffsetCommitRequestTopic { name: NAME, partitions: vec![partition] };
+    let topic = kafka::txn_offset_commit::TxnOffsetCommitRequestTopic {
+        name: NAME,
+        topic_id: Uuid(ID.0),
+        partitions: vec![partition],
+    };
     kafka::TxnOffsetCommitRequest {
         transactional_id: NAME,
         group_id: NAME,
@@ -260,7 +270,7 @@ fn rows() -> Vec<Row> {
         row(1, &[(Describe, TOPIC)], join_readers("b"), |a| a.error_code == NO_TOPIC),
         row(1, &[(Describe, READERS)], describe_readers(), |a| a.groups[0].error_code == NO_GROUP),
         row(1, &[(Describe, TOPIC)], describe_readers(), |a| a.groups[0].error_code == NO_TOPIC && a.groups[0].members.is_empty()),
-        row(4, &[], kafka::ApiVersionsRequest { client_software_name: NAME, client_software_version: "1".into() }, |_| false),
+        row(4, &[], kafka::ApiVersionsRequest { client_software_name: NAME, client_software_version: "1".into(), ..Default::default() }, |_| false),
         row(7, &[(Create, CLUSTER), (Create, TOPIC)], create("secret", false), |a| a.topics[0].error_code == NO_TOPIC),
         row(7, &[(DescribeConfigs, fresh)], create("fresh", true), |a| a.topics[0].topic_config_error_code == NO_TOPIC),
         row(5, &[(Delete, CLUSTER), (Describe, fresh)], delete("fresh"), |a| a.responses[0].error_code == NO_TOPIC),
@@ -291,6 +301,7 @@ fn rows() -> Vec<Row> {
         row(5, &[(Write, TRANSACTION)], commit_in_transaction(), |a| a.topics[0].partitions[0].error_code == NO_TRANSACTION),
         row(5, &[(Read, GROUP)], commit_in_transaction(), |a| a.topics[0].partitions[0].error_code == NO_GROUP),
         row(5, &[(Read, TOPIC)], commit_in_transaction(), |a| a.topics[0].partitions[0].error_code == NO_TOPIC),
+        row(6, &[(Read, TOPIC)], commit_in_transaction(), |a| a.topics[0].partitions[0].error_code == NO_TOPIC),
         row(1, &[], kafka::SaslHandshakeRequest { mechanism: NAME }, |_| false),
         row(2, &[], kafka::SaslAuthenticateRequest { auth_bytes: b"x".as_slice().into() }, |_| false),
         row(3, &[(Describe, CLUSTER)], kafka::DescribeAclsRequest { resource_type_filter: 1, pattern_type_filter: 1, operation: 1,
@@ -326,6 +337,7 @@ fn rows() -> Vec<Row> {
         row(2, &[(AlterConfigs, TOPIC)], alter_configs(entries::TOPIC, "secret"), |a| a.responses[0].error_code == NO_TOPIC),
         row(2, &[(AlterConfigs, CLUSTER)], alter_configs(entries::BROKER, "1"), |a| a.responses[0].error_code == NO_CLUSTER),
         row(2, &[(AlterConfigs, GROUP)], alter_configs(entries::GROUP, "secret"), |a| a.responses[0].error_code == NO_GROUP),
+        row(2, &[(Alter, CLUSTER)], alter_log_dirs(), |a| a.results[0].partitions[0].error_code == NO_CLUSTER),
         row(4, &[(Describe, CLUSTER)], kafka::DescribeLogDirsRequest { topics: None }, |a| a.error_code == NO_CLUSTER),
         row(3, &[(Alter, TOPIC)], kafka::CreatePartitionsRequest { timeout_ms: 1000,
             topics: vec![kafka::create_partitions::CreatePartitionsTopic { name: NAME, count: 2, ..Default::default() }],

@@ -20,7 +20,7 @@ use klamm_protocol::{
     ListPartitionReassignmentsRequest, OffsetForLeaderEpochRequest, UnregisterBrokerRequest,
 };
 
-use crate::{configs, delete_records, pair};
+use crate::{configs, delete_records, log_dirs, pair};
 
 /// Asks for what every version can, judges the answer. False for an API that it has no row for.
 pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, what: &str) -> bool {
@@ -30,6 +30,7 @@ pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, wh
         ApiKey::DescribeConfigs => configs::describe_every_version(raw, topic, version, what),
         ApiKey::AlterConfigs => configs::alter_every_version(raw, version, what),
         ApiKey::IncrementalAlterConfigs => configs::change_every_version(raw, version, what),
+        ApiKey::AlterReplicaLogDirs => log_dirs::every_version(raw, topic, version, what),
         ApiKey::DescribeLogDirs => sizes(raw, topic, version, what),
         ApiKey::DescribeQuorum => quorum(raw, version, what),
         ApiKey::CreatePartitions => grows(raw, version, what),
@@ -82,6 +83,7 @@ fn sizes(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     assert!(folder.error_code.is_ok() && of.partitions[0].partition_size > 0, "{what}: {of:?}");
     let known = folder.total_bytes > 0 && folder.total_bytes >= folder.usable_bytes;
     assert_eq!(known, version >= 4, "{what}: {folder:?}");
+    assert!(!folder.is_cordoned, "{what}");
 }
 
 fn quorum(raw: &mut Raw, version: i16, what: &str) {

@@ -15,6 +15,7 @@ mod fetching;
 mod groups;
 mod listeners;
 mod listing;
+mod log_dirs;
 mod memory;
 mod obeyed;
 mod pipelining;

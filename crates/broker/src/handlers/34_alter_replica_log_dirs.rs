@@ -1,0 +1,59 @@
+//! AlterReplicaLogDirs v1-2 (KIP-113). It moves nothing: a log directory has whole shards (ADR 0034), and a topic's
+//! configuration chooses its store. It succeeds for the directory that a partition is in or is moving to, and answers
+//! POLICY_VIOLATION for any other that DescribeLogDirs may name. If a request names a partition twice, the last counts.
+
+use indexmap::IndexMap;
+use klamm_model::StorageClass;
+use klamm_protocol::{
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, ErrorCode, Str, Uuid,
+    alter_replica_log_dirs::{AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult},
+};
+
+use crate::{
+    Broker,
+    auth::authorizer::{Operation, Resource},
+    handlers::describe_log_dirs::has_shard,
+    request::context::{Incoming, Stop},
+};
+
+pub(crate) async fn handle<'a>(
+    incoming: &Incoming,
+    request: AlterReplicaLogDirsRequest<'a>,
+) -> Result<AlterReplicaLogDirsResponse<'a>, Stop> {
+    let broker = &incoming.broker;
+    let may = incoming.may(Operation::Alter, Resource::Cluster);
+    let mut topics = IndexMap::<Str<'a>, IndexMap<i32, ErrorCode>>::new();
+    for dir in request.dirs {
+        let known = broker.config.log_dirs.iter().find(|(_, name)| name.as_str() == &*dir.path);
+        for topic in dir.topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
+            let codes = topics.entry(topic.name.clone()).or_default();
+            for index in topic.partitions {
+                let result = match known {
+                    _ if !may => Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
+                    None => Err(ErrorCode::LOG_DIR_NOT_FOUND),
+                    Some((class, name)) => check(broker, &topic.name, index, *class, name),
+                };
+                codes.insert(index, result.err().unwrap_or_default());
+            }
+        }
+    }
+    let results = topics.into_iter().map(|(topic_name, codes)| {
+        let partitions = codes.into_iter().map(|(partition_index, error_code)| {
+            AlterReplicaLogDirPartitionResult { partition_index, error_code }
+        });
+        AlterReplicaLogDirTopicResult { topic_name, partitions: partitions.collect() }
+    });
+    Ok(AlterReplicaLogDirsResponse { results: results.collect(), ..Default::default() })
+}
+
+/// Succeeds if the partition ends up in the log directory `dir` without any change.
+fn check(broker: &Broker, topic: &str, index: i32, class: StorageClass, dir: &str) -> Result<(), ErrorCode> {
+    // As in DescribeLogDirs, only the leader has a partition in its directories.
+    let located = broker.locate(broker.topic(topic, Uuid::ZERO)?, index).map_err(|code| match code {
+        ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::REPLICA_NOT_AVAILABLE,
+        other => other,
+    })?;
+    let image = broker.parts.image.load();
+    let shard = image.move_of(located.id).map_or(located.shard_id, |moving| moving.to);
+    if has_shard(broker, &image, class, dir, shard) { Ok(()) } else { Err(ErrorCode::POLICY_VIOLATION) }
+}
