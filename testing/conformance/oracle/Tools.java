@@ -13,7 +13,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import org.apache.kafka.common.utils.Exit;
+import org.apache.kafka.common.utils.internals.Exit;
 
 /**
  * Kafka's own tools, many runs in one JVM, as a client that takes commands: {"do": "tool", "tool": NAME, "args": [...], "input": TEXT}
@@ -25,7 +25,7 @@ public final class Tools {
     private static final String PACKAGE = "org.apache.kafka.tools.";
     private static final Map<String, String> TOOLS = Map.ofEntries(
         Map.entry("topics", PACKAGE + "TopicCommand"),
-        Map.entry("configs", "kafka.admin.ConfigCommand"),
+        Map.entry("configs", PACKAGE + "ConfigCommand"),
         Map.entry("groups", PACKAGE + "consumer.group.ConsumerGroupCommand"),
         Map.entry("get-offsets", PACKAGE + "GetOffsetShell"),
         Map.entry("delete-records", PACKAGE + "DeleteRecordsCommand"),
@@ -52,7 +52,7 @@ public final class Tools {
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in));
         ByteArrayOutputStream printed = new ByteArrayOutputStream();
         PrintStream caught = new PrintStream(printed, true);
-        // Set once: Scala's println keeps the stream that it finds first.
+        // Set once: a class may keep the stream that it finds first.
         System.setOut(caught);
         System.setErr(caught);
         List<Runnable> hooks = new ArrayList<>();

@@ -8,7 +8,7 @@
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <maven.compiler.release>17</maven.compiler.release>
-    <kafka.version>4.2.0</kafka.version>
+    <kafka.version>4.4.0</kafka.version>
     <klamm.build>target</klamm.build>
   </properties>
   <dependencies>
@@ -35,7 +35,7 @@
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
-      <version>2.19.2</version>
+      <version>2.21.7</version>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

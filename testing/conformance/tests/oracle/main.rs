@@ -1,4 +1,4 @@
-//! The oracle's table: the same requests to Apache Kafka 4.2 and to Klamm, the decoded answers compared field by field.
+//! The oracle's table: the same requests to Apache Kafka 4.4 and to Klamm, the decoded answers compared field by field.
 //! What differs must stand in `docs/differences.md`; what stands there must differ. The areas need Apache Kafka:
 //! `testing/conformance/oracle/kafka with cargo test -p klamm-conformance --test oracle -- --include-ignored`.
 #![allow(clippy::disallowed_methods)] // Drives real processes from outside; nothing here is simulated.

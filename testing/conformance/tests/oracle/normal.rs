@@ -21,6 +21,8 @@ const UNORDERED: &[(&str, &str)] = &[
     ("DescribeConfigs", "configs"),
     ("AlterConfigs", "responses"),
     ("IncrementalAlterConfigs", "responses"),
+    ("AlterReplicaLogDirs", "results"),
+    ("AlterReplicaLogDirs", "partitions"),
     ("DescribeLogDirs", "topics"),
     ("DescribeLogDirs", "partitions"),
     ("Fetch", "responses"),

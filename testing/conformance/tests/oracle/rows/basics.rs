@@ -1,6 +1,6 @@
 //! Versions, metadata, the cluster.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::UNKNOWN_ID;
 use crate::run::Run;
@@ -8,6 +8,7 @@ use crate::run::Run;
 /// Asks all of them.
 pub(crate) fn rows(run: &mut Run) {
     versions(run);
+    expected_broker(run);
     metadata(run);
     automatic(run);
     quorum(run);
@@ -17,17 +18,38 @@ pub(crate) fn rows(run: &mut Run) {
 fn versions(run: &mut Run) {
     let client =
         |name: &str, version: &str| json!({"clientSoftwareName": name, "clientSoftwareVersion": version});
-    run.ask("a bad name", "ApiVersions", 3..=4, client("a b", "1"));
-    run.ask("an empty name", "ApiVersions", 3..=4, client("", "1"));
-    run.ask("an empty version", "ApiVersions", 3..=4, client("a", ""));
+    run.ask("a bad name", "ApiVersions", 3..=5, client("a b", "1"));
+    run.ask("an empty name", "ApiVersions", 3..=5, client("", "1"));
+    run.ask("an empty version", "ApiVersions", 3..=5, client("a", ""));
     run.ask("a version of letters", "ApiVersions", 3, client("a", "one.two-three"));
     run.ask("a version with a space", "ApiVersions", 3, client("a", "1 2"));
-    for version in [5, 99, i16::MAX, -1] {
+    for version in [6, 99, i16::MAX, -1] {
         run.ask("an unknown version", "ApiVersions", version, client("a", "1"));
     }
     run.ask("an unknown version", "Metadata", 99, json!({}));
     run.ask("an old version", "Fetch", 3, json!({}));
     run.ask("a name that ends in a dash", "ApiVersions", 3, client("a-", "1"));
+}
+
+/// KIP-1242. Only the error is compared: other rows compare the list of APIs.
+fn expected_broker(run: &mut Run) {
+    let cluster = run.prepare("DescribeCluster", 1, json!({}))["clusterId"].clone();
+    for (row, cluster_id, node_id) in [
+        ("no broker is expected", Value::Null, -1),
+        ("this broker", cluster.clone(), 1),
+        ("another broker", cluster.clone(), 2),
+        ("a negative broker", cluster.clone(), -2),
+        ("another cluster", json!("another"), 1),
+        ("an empty cluster id", json!(""), 1),
+        ("a cluster without a broker", cluster, -1),
+        ("a broker without a cluster", Value::Null, 1),
+    ] {
+        let request = json!({
+            "clientSoftwareName": "a", "clientSoftwareVersion": "1", "clusterId": cluster_id, "nodeId": node_id,
+        });
+        let code = run.prepare("ApiVersions", 5, request.clone())["errorCode"].clone();
+        run.keep(format!("ApiVersions v5: {row}"), request, "ApiVersions", json!({"errorCode": code}));
+    }
 }
 
 fn metadata(run: &mut Run) {

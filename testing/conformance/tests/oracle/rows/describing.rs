@@ -7,6 +7,7 @@ use crate::run::Run;
 /// Asks all of them.
 pub(crate) fn rows(run: &mut Run) {
     folders(run);
+    altered_folders(run);
     quotas(run);
     altered_quotas(run);
     reassignments(run);
@@ -50,6 +51,27 @@ fn folders(run: &mut Run) {
     run.ask("no partitions", "DescribeLogDirs", 4, of(&topic, json!([])));
     run.ask("an unknown topic", "DescribeLogDirs", .., of(&absent, json!([0])));
     run.ask("no topics", "DescribeLogDirs", .., json!({"topics": []}));
+}
+
+fn altered_folders(run: &mut Run) {
+    let (topic, absent) = (run.topic("altered-folders", 2), run.name("absent"));
+    let described = run.prepare("DescribeLogDirs", 4, json!({"topics": null}));
+    let own = described["results"][0]["logDir"].as_str().expect("a folder");
+    let to = |path: &str, name: &str, partitions: &[i32]| json!({"path": path, "topics": [{"name": name, "partitions": partitions}]});
+    for (row, dirs) in [
+        ("its own folder", vec![to(own, &topic, &[0, 1])]),
+        ("an unknown folder", vec![to("/absent", &topic, &[0])]),
+        ("an empty path", vec![to("", &topic, &[0])]),
+        ("an unknown topic", vec![to(own, &absent, &[0])]),
+        ("an unknown topic and folder", vec![to("/absent", &absent, &[0])]),
+        ("partitions out of range", vec![to(own, &topic, &[7, -1])]),
+        ("a partition twice", vec![to(own, &topic, &[0, 0])]),
+        ("a partition in two folders", vec![to("/absent", &topic, &[0, 1]), to(own, &topic, &[0])]),
+        ("no partitions", vec![to(own, &topic, &[])]),
+        ("no folders", vec![]),
+    ] {
+        run.ask(row, "AlterReplicaLogDirs", .., json!({"dirs": dirs}));
+    }
 }
 
 fn quotas(run: &mut Run) {

@@ -410,7 +410,7 @@ fn deleting(run: &mut Run) {
     run.ask("an unknown one", "DeleteGroups", .., names(json!([absent])));
     run.ask("none", "DeleteGroups", .., names(json!([])));
     run.ask("an empty one and others", "DeleteGroups", 2, names(json!([empty, group, absent])));
-    run.ask("a deleted one", "DeleteGroups", 2, names(json!([empty])));
+    run.ask("a deleted one", "DeleteGroups", 2..=3, names(json!([empty])));
     run.ask("an unknown one twice", "DeleteGroups", 2, names(json!([absent, absent])));
     run.ask("a deleted one", "DescribeGroups", 5..=6, json!({"groups": [empty]}));
     run.ask("a deleted one", "Heartbeat", 4, beat(&empty, &id, 1));

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use klamm_records::{BatchBuilder, Codec, Compression};
 use serde_json::{Value, json};
 
+use super::UNKNOWN_ID;
 use crate::run::Run;
 
 /// Asks all of them.
@@ -13,6 +14,7 @@ pub(crate) fn rows(run: &mut Run) {
     refused(run);
     old_client(run);
     new_client(run);
+    offsets_by_id(run);
     beginning_again(run);
     by_hand(run);
 }
@@ -221,6 +223,36 @@ fn new_client(run: &mut Run) {
     run.ask("an abort", "EndTxn", 5, next.end(false));
     settle(run, &me);
     look(run, "after the second", &topic);
+}
+
+/// KIP-1319, beside the last version that names topics.
+fn offsets_by_id(run: &mut Run) {
+    let (topic, group) = (run.topic("by-id", 1), run.name("by-id"));
+    let (me, id) = (begin(run, "by-id"), run.id(&topic));
+    run.prepare("FindCoordinator", 4, json!({"keyType": 0, "coordinatorKeys": [group]}));
+    let of = |topic_id: &str, indexes: &[i32]| {
+        let partitions: Vec<_> =
+            indexes.iter().map(|index| json!({"partitionIndex": index, "committedOffset": 5})).collect();
+        let topics = json!([{"name": topic, "topicId": topic_id, "partitions": partitions}]);
+        me.commit(&group, &topic, 5, json!({"topics": topics}))
+    };
+    let mut of_member = of(&id, &[0]);
+    of_member["generationId"] = json!(3);
+    of_member["memberId"] = json!("m");
+    for (row, request) in [
+        ("a member of an unknown group", of_member),
+        ("an unknown topic id", of(UNKNOWN_ID, &[0])),
+        ("no topic id", of("AAAAAAAAAAAAAAAAAAAAAA", &[0])),
+        ("a partition out of range", of(&id, &[7])),
+        ("no partitions", of(&id, &[])),
+        ("a topic with its id", of(&id, &[0])),
+    ] {
+        run.ask(row, "TxnOffsetCommit", 5..=6, request);
+    }
+    run.ask("a commit of offsets by id", "EndTxn", 5, me.end(true));
+    settle(run, &me);
+    let committed = json!({"groupId": group, "topics": [{"name": topic, "partitionIndexes": [0]}]});
+    run.ask("offsets that were committed by id", "OffsetFetch", 7, committed);
 }
 
 fn beginning_again(run: &mut Run) {

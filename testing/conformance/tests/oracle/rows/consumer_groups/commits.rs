@@ -50,9 +50,9 @@ fn in_transaction(run: &mut Run, group: &str, topic: &str, senders: &[(&str, &st
     let added = run.prepare("AddOffsetsToTxn", 3, with(producer.clone(), json!({"groupId": group})));
     assert_eq!(added["errorCode"], "NONE", "{added}");
     for &(row, member, epoch) in senders {
-        let topics = json!([{"name": topic, "partitions": [{"partitionIndex": 0, "committedOffset": 9}]}]);
+        let topics = json!([{"name": topic, "topicId": run.id(topic), "partitions": [{"partitionIndex": 0, "committedOffset": 9}]}]);
         let more = json!({"groupId": group, "memberId": member, "generationId": epoch, "topics": topics});
-        run.ask(row, "TxnOffsetCommit", 3..=4, with(producer.clone(), more));
+        run.ask(row, "TxnOffsetCommit", 3..=6, with(producer.clone(), more));
     }
     run.prepare("EndTxn", 3, with(producer, json!({"committed": false})));
 }
