@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
 use klamm_cluster::Topic;
 use klamm_env::{Env, LogLimit};
 use klamm_group::{Answer as GroupAnswer, Described, Event, Token};
@@ -66,7 +66,6 @@ pub(crate) struct Duties {
 /// One broker.
 pub struct Broker {
     pub(crate) config: BrokerConfig,
-    pub(crate) tunables: ArcSwap<Tunables>,
     /// How much is logged.
     pub loggers: Loggers,
     /// The configuration is to be read again.
@@ -116,8 +115,8 @@ impl Broker {
         authorizer: Arc<dyn Authorizer>,
         parts: Parts,
     ) -> Self {
+        parts.set_tunables(tunables);
         Self {
-            tunables: ArcSwap::from_pointee(tunables),
             loggers: Loggers::default(),
             reload_asked: Notify::new(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),

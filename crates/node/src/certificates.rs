@@ -11,7 +11,7 @@ use std::{
 };
 
 use klamm_env::Env;
-use klamm_tls::{Acceptor, BadPem, Clients, Connector, Identity, SecuredNet, Trust};
+use klamm_tls::{Acceptor, BadPem, CipherSuites, Clients, Connector, Identity, SecuredNet, Trust};
 use tokio::{sync::Mutex, task::JoinHandle};
 
 use crate::{Config, config::Door};
@@ -31,6 +31,8 @@ struct Files {
     key: String,
     roots: String,
     client_auth: String,
+    protocols: String,
+    cipher_suites: String,
 }
 
 /// The files' contents.
@@ -166,10 +168,17 @@ impl Watched {
 impl Certificate {
     async fn load(env: &Env, files: Files, is_for_peers: bool) -> Result<Self, CertificateError> {
         let known = files.read(env).await?;
-        let acceptor =
-            Acceptor::new(known.identity(), known.clients(&files)).map_err(|error| files.unfit(&error))?;
-        let peers =
-            is_for_peers.then(|| known.peers(env)).transpose().map_err(|error| files.unfit(&error))?;
+        let suites = CipherSuites::select(&files.protocols, &files.cipher_suites).ok_or_else(|| {
+            CertificateError(
+                "ssl.cipher.suites has no suite of a version in ssl.enabled.protocols".to_owned(),
+            )
+        })?;
+        let acceptor = Acceptor::with_suites(known.identity(), known.clients(&files), suites.clone())
+            .map_err(|error| files.unfit(&error))?;
+        let peers = is_for_peers
+            .then(|| known.peers(env, suites))
+            .transpose()
+            .map_err(|error| files.unfit(&error))?;
         Ok(Self { files, acceptor: Arc::new(acceptor), peers: peers.map(Arc::new), known: Mutex::new(known) })
     }
 
@@ -197,8 +206,8 @@ impl Pem {
     }
 
     /// Brokers show certificates when they are called. They know each other by the cluster's secret.
-    fn peers(&self, env: &Env) -> Result<SecuredNet, BadPem> {
-        let acceptor = Arc::new(Acceptor::new(self.identity(), Clients::Anyone)?);
+    fn peers(&self, env: &Env, suites: CipherSuites) -> Result<SecuredNet, BadPem> {
+        let acceptor = Arc::new(Acceptor::with_suites(self.identity(), Clients::Anyone, suites)?);
         let connector = Connector::new(Trust::Only(&self.roots), None)?;
         Ok(SecuredNet::new(Arc::clone(&env.net), acceptor, connector))
     }
@@ -223,6 +232,8 @@ impl Files {
             key: config.ssl_key_location.clone(),
             roots: config.ssl_ca_location.clone(),
             client_auth: config.ssl_client_auth.clone(),
+            protocols: config.ssl_enabled_protocols.clone(),
+            cipher_suites: config.ssl_cipher_suites.clone(),
         }
     }
 

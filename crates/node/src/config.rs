@@ -7,6 +7,7 @@
 
 mod address;
 mod changing;
+mod cleaner;
 mod consumer_groups;
 mod environment;
 mod error;
@@ -26,6 +27,7 @@ use std::{
 };
 
 pub(crate) use address::is_loopback;
+pub(crate) use cleaner::CLEANABLE_RATIO;
 pub use environment::variable_of;
 pub use error::ConfigError;
 pub use keys::{Config, KEYS, Key};
@@ -148,9 +150,7 @@ impl Config {
             return self.overrides.set(listener, key, text, source);
         }
         let Some(key) = Key::named(&name) else {
-            let known = KEYS.iter().map(|key| key.name.to_owned());
-            let nearest = overrides::nearest_key(&name).or_else(|| nearest(&name, known));
-            return Err(ConfigError::UnknownKey { key: name, source, nearest });
+            return Err(unknown(name, source));
         };
         let value = key.kind.read(&text);
         if !value.is_some_and(|value| (key.set)(self, value)) {
@@ -174,9 +174,13 @@ impl Config {
             return Err(ConfigError::BadValue { key, value: "0".to_owned(), expected, source });
         }
         for door in self.listeners()? {
-            self.of_listener(&door.name).names()?;
+            let of_listener = self.of_listener(&door.name);
+            of_listener.names()?;
+            of_listener.cipher_suites()?;
         }
         self.names()?;
+        self.cipher_suites()?;
+        self.check_cleaner()?;
         self.check_consumer_groups()?;
         if self
             .klamm_format_level_initial
@@ -213,6 +217,21 @@ impl ConfigError {
     /// The configuration file could not be read.
     pub fn unreadable(path: &Path, problem: impl fmt::Display) -> Self {
         Self::Unreadable { path: path.to_owned(), problem: problem.to_string() }
+    }
+}
+
+/// The error for a key that Klamm does not have. For one of Kafka's, it says why.
+fn unknown(key: String, source: Source) -> ConfigError {
+    let known = KEYS.iter().map(|known| known.name.to_owned());
+    let renamed = kafka::renamed(&key).map(str::to_owned);
+    let nearest = renamed.or_else(|| overrides::nearest_key(&key)).or_else(|| nearest(&key, known));
+    let is_typo = nearest.as_ref().is_some_and(|nearest| strsim::damerau_levenshtein(nearest, &key) <= 2);
+    match kafka::why_ignored(&key) {
+        Some(why) if !is_typo => {
+            let (key, why) = (key.escape_debug().to_string(), format!("{why}; remove it"));
+            ConfigError::WithoutEffect { key, source, why }
+        }
+        _ => ConfigError::UnknownKey { key, source, nearest },
     }
 }
 

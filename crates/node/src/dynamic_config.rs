@@ -13,7 +13,7 @@ use klamm_net::Server;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use crate::config::{Config, KEYS, Key, Kind};
+use crate::config::{CLEANABLE_RATIO, Config, KEYS, Key, Kind};
 
 /// What Kafka's tools know by another name: Kafka's name, ours, what stands before the value there, and what it is there.
 const KAFKA_NAMES: [(&str, &str, &str, ConfigType); 4] = [
@@ -150,10 +150,13 @@ fn tunables(started: &Config, config: &Config, id: BrokerId, by_clients: &ByClie
     }
     Tunables {
         auto_create_topics: config.auto_create_topics_enable,
+        delete_topics: config.delete_topic_enable,
         partitions_default: config.num_partitions,
         replication_factor_default: config.default_replication_factor,
         log: LogConfig::of_broker(&settings),
         producer_expiration_ms: i64::try_from(config.producer_id_expiration_ms).unwrap_or(i64::MAX),
+        transaction_timeout_max_ms: config.transaction_max_timeout_ms,
+        transactional_id_expiration_ms: config.transactional_id_expiration_ms,
         fetch_bytes_max: config.fetch_max_bytes,
         balancing: Policy {
             is_enabled: config.auto_leader_rebalance_enable,
@@ -178,7 +181,7 @@ fn setting(key: &Key, started: &Config, by_clients: &ByClients) -> Setting {
         set: by_clients.set(key.name).chain(at_start).collect(),
         default: told(Cow::Owned(Config::default())),
         is_dynamic: key.is_dynamic(),
-        kind: config_type(&key.kind),
+        kind: if key.name == CLEANABLE_RATIO { ConfigType::Double } else { config_type(&key.kind) },
         doc: key.doc(),
         sensitive: matches!(key.kind, Kind::Stores | Kind::Secret),
     }

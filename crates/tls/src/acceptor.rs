@@ -9,7 +9,7 @@ use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;
 
 use crate::{
-    BadPem, connection::Secured, pem, provider::provider, refusal::RefusalLog, trust_store::TrustStore,
+    BadPem, CipherSuites, connection::Secured, pem, refusal::RefusalLog, trust_store::TrustStore,
     verifier::ClientVerifier,
 };
 
@@ -36,6 +36,7 @@ pub enum Clients<'a> {
 /// Makes TLS connections of those that come in.
 pub struct Acceptor {
     config: ArcSwap<ServerConfig>,
+    suites: CipherSuites,
     refusals: Arc<RefusalLog>,
 }
 
@@ -45,7 +46,20 @@ impl Acceptor {
     /// # Errors
     /// If the text has no certificate or key, or they don't belong together.
     pub fn new(identity: Identity<'_>, clients: Clients<'_>) -> Result<Self, BadPem> {
-        Ok(Self { config: ArcSwap::new(config(identity, clients)?), refusals: Arc::new(RefusalLog::new()) })
+        Self::with_suites(identity, clients, CipherSuites::default())
+    }
+
+    /// An acceptor that agrees only to these cipher suites, also after [`Self::replace`].
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn with_suites(
+        identity: Identity<'_>,
+        clients: Clients<'_>,
+        suites: CipherSuites,
+    ) -> Result<Self, BadPem> {
+        let config = ArcSwap::new(config(identity, clients, &suites)?);
+        Ok(Self { config, suites, refusals: Arc::new(RefusalLog::new()) })
     }
 
     /// Has new connections get another certificate. Open ones go on as they are.
@@ -53,7 +67,7 @@ impl Acceptor {
     /// # Errors
     /// As [`Self::new`]; then everything stays as it was.
     pub fn replace(&self, identity: Identity<'_>, clients: Clients<'_>) -> Result<(), BadPem> {
-        self.config.store(config(identity, clients)?);
+        self.config.store(config(identity, clients, &self.suites)?);
         Ok(())
     }
 
@@ -86,8 +100,12 @@ impl Acceptor {
     }
 }
 
-fn config(identity: Identity<'_>, clients: Clients<'_>) -> Result<Arc<ServerConfig>, BadPem> {
-    let builder = ServerConfig::builder_with_provider(provider());
+fn config(
+    identity: Identity<'_>,
+    clients: Clients<'_>,
+    suites: &CipherSuites,
+) -> Result<Arc<ServerConfig>, BadPem> {
+    let builder = ServerConfig::builder_with_provider(Arc::clone(&suites.0));
     let builder = builder.with_safe_default_protocol_versions().map_err(BadPem::unfit)?;
     let builder = match clients {
         Clients::Anyone => builder.with_no_client_auth(),

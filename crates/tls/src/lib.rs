@@ -4,6 +4,7 @@
 //! [`SecuredNet`] has both.
 
 mod acceptor;
+mod cipher_suites;
 mod connection;
 mod connector;
 mod leaf;
@@ -18,6 +19,7 @@ mod trust_store;
 mod verifier;
 
 pub use acceptor::{Acceptor, Clients, Identity};
+pub use cipher_suites::CipherSuites;
 pub use connector::{Connector, Trust};
 pub use names::expires;
 pub use net::SecuredNet;

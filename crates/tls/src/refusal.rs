@@ -111,7 +111,8 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
         }
         Some(Error::NoApplicationProtocol) => "the client wants another protocol: check its port",
         Some(_) => {
-            "the peer needs TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20, and must support the key's type"
+            "the peer needs TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20, and must support the key's type; \
+             ssl.enabled.protocols and ssl.cipher.suites may narrow that"
         }
     };
     io::Error::new(error.kind(), format!("{error}; {remedy}"))

@@ -12,7 +12,7 @@ use rustls::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_rustls::TlsConnector;
 
-use crate::{Acceptor, Clients, Connector, Identity, Trust, pem, provider, server_verifier};
+use crate::{Acceptor, CipherSuites, Clients, Connector, Identity, Trust, pem, provider, server_verifier};
 
 /// Without extensions, OpenSSL before 3.2 writes version 1.
 const V1: &str = "";
@@ -206,4 +206,45 @@ async fn verifies_brokers() {
         pki.check_broker(name, issuer, expected).await;
     }
     pki.check_broker("localhost", "root", Err("no trusted issuer")).await;
+}
+
+#[tokio::test]
+async fn only_the_selected_versions_and_suites_are_agreed() {
+    const AES: &str = "TLS_AES_128_GCM_SHA256";
+    const ECDHE: &str = "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384";
+    let pki = Pki::new();
+    let (certificates, key) = (pki.read("broker", "pem"), pki.read("broker", "key"));
+    let identity = Identity { certificates: &certificates, key: &key };
+    let select = |(protocols, names): (&str, &str)| CipherSuites::select(protocols, names).unwrap();
+    for (of_broker, of_client, connects) in [
+        (("TLSv1.3", ""), ("TLSv1.2", ""), false),
+        (("TLSv1.3", ""), ("", ""), true),
+        (("TLSv1.2", ""), ("TLSv1.3", ""), false),
+        (("TLSv1.2", ""), ("", ""), true),
+        (("", AES), ("", "TLS_AES_256_GCM_SHA384"), false),
+        (("", AES), ("", AES), true),
+        (("TLSv1.2, TLSv1.3", ECDHE), ("", ""), true),
+    ] {
+        let acceptor = Acceptor::with_suites(identity, Clients::Anyone, select(of_broker)).unwrap();
+        acceptor.replace(identity, Clients::Anyone).unwrap();
+        let verifier =
+            server_verifier(Some(pem::certificates(&pki.read("root", "pem")).unwrap()), true).unwrap();
+        let config = ClientConfig::builder_with_provider(select(of_client).0)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+            .with_no_client_auth();
+        let net = Env::os().net;
+        let listener = net.listen("127.0.0.1:0").await.unwrap();
+        let socket = net.connect(&listener.local_address().unwrap().to_string()).await.unwrap();
+        let served = acceptor.accept(listener.accept().await.unwrap(), None).unwrap();
+        let client = async {
+            let connector = TlsConnector::from(Arc::new(config));
+            connector.connect("localhost".try_into().unwrap(), socket).await?.read_u8().await
+        };
+        let (_, greeted) = tokio::join!(greet(served), client);
+        assert_eq!(greeted.is_ok(), connects, "{of_broker:?} with {of_client:?}: {greeted:?}");
+    }
+    assert!(CipherSuites::select("TLSv1.3", ECDHE).is_none());
 }

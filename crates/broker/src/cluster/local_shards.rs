@@ -15,7 +15,7 @@ use klamm_partition::Partitions as PartitionMachine;
 use klamm_records::crc32c;
 use klamm_shard::{Image, Partitions, Replication, Shard, ShardError};
 
-use crate::{GroupShard, Others};
+use crate::{GroupShard, Others, Tunables};
 
 /// No broker has this id.
 const NOBODY: BrokerId = -1;
@@ -47,6 +47,7 @@ struct Served {
     /// Shards whose replica on this broker has not caught up since the start.
     catching_up: ArcSwap<BTreeMap<ShardId, ()>>,
     others: ArcSwapOption<Others>,
+    tunables: ArcSwapOption<Tunables>,
     /// Whether this broker has not heard of the controller for so long that others may have its shards.
     is_cut_off: AtomicBool,
     /// A broker that has ended, though the cluster's state does not say so yet; -1 for none.
@@ -83,6 +84,15 @@ impl Parts {
     /// Shard 0 is served here from now on, or not any more.
     pub fn set_cluster(&self, shard: Option<Shard<Cluster>>) {
         self.served.cluster.store(shard.map(Arc::new));
+    }
+
+    /// The broker's configuration; None while it starts. The tasks of its shards run before that.
+    pub(crate) fn tunables(&self) -> Option<Arc<Tunables>> {
+        self.served.tunables.load_full()
+    }
+
+    pub(crate) fn set_tunables(&self, tunables: Tunables) {
+        self.served.tunables.store(Some(Arc::new(tunables)));
     }
 
     /// The other brokers; None if there can't be any.

@@ -1,4 +1,4 @@
-//! The part of the configuration that can change while the broker runs.
+//! The configuration that handlers and tasks look up each time they need it, so that it can change while the broker runs.
 
 use std::sync::Arc;
 
@@ -11,6 +11,8 @@ use crate::{Broker, LogConfig, Setting};
 pub struct Tunables {
     /// Whether a Metadata request for a topic that is not there makes it.
     pub auto_create_topics: bool,
+    /// Whether topics can be deleted.
+    pub delete_topics: bool,
     /// Partitions of a topic that does not say.
     pub partitions_default: i32,
     /// Replicas of a topic that does not say.
@@ -19,6 +21,10 @@ pub struct Tunables {
     pub log: LogConfig,
     /// How long a silent producer is remembered, in milliseconds.
     pub producer_expiration_ms: i64,
+    /// The longest timeout that a transaction may have, in milliseconds.
+    pub transaction_timeout_max_ms: i32,
+    /// How long an unused transactional id is remembered, in milliseconds.
+    pub transactional_id_expiration_ms: i64,
     /// The largest fetch, in bytes.
     pub fetch_bytes_max: usize,
     /// How shards move for load, while this broker is the controller.
@@ -32,10 +38,13 @@ impl Default for Tunables {
     fn default() -> Self {
         Self {
             auto_create_topics: true,
+            delete_topics: true,
             partitions_default: 1,
             replication_factor_default: 1,
             log: LogConfig::default(),
             producer_expiration_ms: 86_400_000,
+            transaction_timeout_max_ms: 900_000,
+            transactional_id_expiration_ms: 7 * 86_400_000,
             fetch_bytes_max: 55 << 20,
             balancing: Policy::default(),
             settings: Vec::new(),
@@ -46,11 +55,11 @@ impl Default for Tunables {
 impl Broker {
     /// What holds now.
     pub fn tunables(&self) -> Arc<Tunables> {
-        self.tunables.load_full()
+        self.parts.tunables().unwrap_or_default()
     }
 
     /// Something else holds from now on.
     pub fn tune(&self, tunables: Tunables) {
-        self.tunables.store(Arc::new(tunables));
+        self.parts.set_tunables(tunables);
     }
 }

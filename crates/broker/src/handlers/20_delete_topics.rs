@@ -16,6 +16,9 @@ use crate::{
     },
 };
 
+/// The first version that knows TOPIC_DELETION_DISABLED (KIP-322).
+const DISABLED_SINCE: i16 = 3;
+
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DeleteTopicsRequest<'a>,
@@ -25,6 +28,10 @@ pub(crate) async fn handle<'a>(
         .into_iter()
         .map(|name| DeleteTopicState { name: Some(name), ..Default::default() });
     let mut all: Vec<_> = request.topics.into_iter().chain(named).collect();
+    if !incoming.broker.tunables().delete_topics {
+        let responses = all.into_iter().map(|wanted| disabled(wanted, incoming.version)).collect();
+        return Ok(DeleteTopicsResponse { responses, ..Default::default() });
+    }
     // Names first: a topic that is named by its id too must not be deleted by that before.
     all.sort_by_key(|wanted| wanted.name.is_none());
     let mut names =
@@ -59,6 +66,14 @@ fn refused(wanted: DeleteTopicState<'_>, why: String) -> DeletableTopicResult<'_
         error_code: ErrorCode::INVALID_REQUEST,
         error_message: Some(why.into()),
     }
+}
+
+fn disabled(wanted: DeleteTopicState<'_>, version: i16) -> DeletableTopicResult<'_> {
+    let mut result = refused(wanted, "The brokers have delete.topic.enable=false.".to_owned());
+    if version >= DISABLED_SINCE {
+        result.error_code = ErrorCode::TOPIC_DELETION_DISABLED;
+    }
+    result
 }
 
 async fn delete<'a>(

@@ -12,8 +12,6 @@ use crate::{
 
 /// The first version that knows PRODUCER_FENCED (KIP-588).
 const FENCED_SINCE: i16 = 4;
-/// The longest time that a transaction may take (Kafka's default of `transaction.max.timeout.ms`).
-const TIMEOUT_MS_MAX: i32 = 900_000;
 
 pub(crate) async fn handle(
     incoming: &Incoming,
@@ -62,7 +60,7 @@ async fn begin(
         return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
     }
     let timeout_ms = request.transaction_timeout_ms;
-    if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
+    if !(1..=incoming.broker.tunables().transaction_timeout_max_ms).contains(&timeout_ms) {
         return Err(ErrorCode::INVALID_TRANSACTION_TIMEOUT);
     }
     let was = Producer { id: request.producer_id, epoch: request.producer_epoch };

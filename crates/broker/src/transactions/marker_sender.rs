@@ -28,12 +28,10 @@ use crate::{
 
 /// How often transactions are looked at that may have taken too long.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often unused ids are looked for.
+/// How often unused ids are looked for, unless they expire sooner.
 const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 /// So many are aborted or forgotten with one look.
 const AT_ONCE_MAX: usize = 1000;
-/// How long an unused id is kept (Kafka's default of `transactional.id.expiration.ms`).
-const KEPT_MS: i64 = 7 * 86_400_000;
 /// A participant that can't be told is told again after this time, which doubles each time up to the second.
 const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 
@@ -70,7 +68,7 @@ impl MarkerSender {
     async fn serve(&self, image: &Image<Coordinators>) {
         let mut changes = image.changes();
         let (mut told, mut on_their_way) = (FuturesUnordered::new(), BTreeSet::new());
-        let mut expires_at = self.env.clock.monotonic() + EXPIRE_EVERY;
+        let (mut expired_at, mut has_backlog) = (self.env.clock.monotonic(), false);
         let (mut look_at, mut looks) = (self.env.clock.monotonic() + LOOK_EVERY, FuturesUnordered::new());
         while self.shard.state() == ShardState::Serving(self.epoch) {
             drop(changes.borrow_and_see());
@@ -82,12 +80,13 @@ impl MarkerSender {
             }
             let has_open = state.transactions.open().next().is_some();
             let now = self.env.clock.monotonic();
+            let expires_at = expired_at + if has_backlog { LOOK_EVERY } else { self.expire_every() };
             // By the clock, and not after a rest: a busy shard changes all the time.
             let (expires, is_late) = (now >= expires_at, has_open && now >= look_at);
             if looks.is_empty() && (expires || is_late) {
                 look_at = now + LOOK_EVERY;
                 if expires {
-                    expires_at = now + EXPIRE_EVERY;
+                    (expired_at, has_backlog) = (now, false);
                 }
                 looks.push(self.look(Arc::clone(&state), expires));
             }
@@ -104,11 +103,21 @@ impl MarkerSender {
                     return;
                 },
                 Some(has_more) = looks.next(), if !looks.is_empty() => if has_more {
-                    expires_at = self.env.clock.monotonic() + LOOK_EVERY;
+                    (expired_at, has_backlog) = (self.env.clock.monotonic(), true);
                 },
                 () = tokio::time::sleep(wait) => {}
             }
         }
+    }
+
+    /// `transactional.id.expiration.ms`; None while the broker starts.
+    fn kept_ms(&self) -> Option<i64> {
+        self.parts.tunables().map(|tunables| tunables.transactional_id_expiration_ms)
+    }
+
+    fn expire_every(&self) -> Duration {
+        let kept = self.kept_ms().map(|ms| Duration::from_millis(ms.unsigned_abs()));
+        kept.unwrap_or(EXPIRE_EVERY).clamp(LOOK_EVERY, EXPIRE_EVERY)
     }
 
     async fn ask(&self, id: &TransactionalId, request: Request) -> Result<(), ShardError> {
@@ -138,8 +147,12 @@ impl MarkerSender {
     }
 
     async fn expire(&self, state: &Coordinators) -> bool {
-        let unchanged_since_ms = self.env.clock.wall_ms() - KEPT_MS;
-        let old = state.transactions.iter().filter(|(_, known)| known.changed_ms < unchanged_since_ms);
+        let Some(kept_ms) = self.kept_ms() else { return false };
+        let unchanged_since_ms = self.env.clock.wall_ms().saturating_sub(kept_ms);
+        let old = state
+            .transactions
+            .iter()
+            .filter(|(_, known)| known.changed_ms < unchanged_since_ms && known.stage != Stage::Ongoing);
         let forget = |(id, _): (&TransactionalId, &Arc<Transaction>)| {
             let id = id.clone();
             async move { self.ask(&id, Request::Expire { unchanged_since_ms }).await }

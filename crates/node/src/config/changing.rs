@@ -3,7 +3,7 @@
 use super::{Config, KEYS, Key, Setting, Source, overrides};
 
 /// The keys that take effect at once when a client sets them or when the configuration is read again. All others need a restart.
-const DYNAMIC: [&str; 27] = [
+const DYNAMIC: &[&str] = &[
     "auto.leader.rebalance.enable",
     "klamm.balance.interval.ms",
     "klamm.balance.min.bytes",
@@ -26,6 +26,10 @@ const DYNAMIC: [&str; 27] = [
     "log.message.timestamp.before.max.ms",
     "log.message.timestamp.after.max.ms",
     "min.insync.replicas",
+    "log.cleaner.delete.retention.ms",
+    "log.cleaner.min.cleanable.ratio",
+    "log.cleaner.min.compaction.lag.ms",
+    "log.cleaner.max.compaction.lag.ms",
     "producer.id.expiration.ms",
     "fetch.max.bytes",
     "max.connections",

@@ -44,7 +44,12 @@ impl Config {
         Ok(())
     }
 
-    fn conflict(&self, key: &'static str, problem: &'static str, other: &'static str) -> ConfigError {
+    pub(super) fn conflict(
+        &self,
+        key: &'static str,
+        problem: &'static str,
+        other: &'static str,
+    ) -> ConfigError {
         let (source, other_source) = (self.sources.of(key).clone(), self.sources.of(other).clone());
         ConfigError::Conflict { key, source, problem, other, other_source }
     }

@@ -23,7 +23,7 @@ pub enum ConfigError {
         /// The known one that is most like it.
         nearest: Option<String>,
     },
-    /// A key for a listener that is not there, or that can't use it.
+    /// A key of Kafka's that does not apply, or a key for a listener that is not there or can't use it.
     WithoutEffect {
         /// The key.
         key: String,

@@ -2,12 +2,14 @@
 //! A security setting that does not apply is refused; others are reported.
 
 mod container;
+mod ignored;
 mod properties;
 mod security;
 
 use std::{fmt, path::Path};
 
 pub use container::Container;
+use klamm_tls::CipherSuites;
 
 use super::{Key, Setting, Source, address::entries, overrides};
 
@@ -41,6 +43,9 @@ pub struct Translated {
     pub fate: Fate,
 }
 
+/// The reason for a key that is neither Klamm's nor Kafka's.
+const UNKNOWN: &str = "Klamm has no such setting";
+
 /// Keys that have another name in Klamm.
 const RENAMED: [(&str, &str); 5] = [
     ("listeners", "listen"),
@@ -50,36 +55,16 @@ const RENAMED: [(&str, &str); 5] = [
     ("broker.id", "node.id"),
 ];
 
-/// What keys begin with that have no effect, and why. Everything else is unknown.
-const IGNORED: [(&str, &str); 24] = [
-    ("process.roles", "each broker can be the controller"),
-    (
-        "controller.quorum.",
-        "brokers form a cluster by cluster.brokers or by a shared store: docs/clusters.md",
-    ),
-    ("controller.", "each broker can be the controller"),
-    ("metadata.log.", "metadata needs no care"),
-    ("zookeeper.", "there is no ZooKeeper"),
-    ("num.network.threads", "Klamm uses all processors"),
-    ("num.io.threads", "Klamm uses all processors"),
-    ("num.replica", "Klamm uses all processors"),
-    ("num.recovery.threads", "Klamm uses all processors"),
-    ("background.threads", "Klamm uses all processors"),
-    ("queued.max", "memory is limited by connection"),
-    ("socket.send.buffer", "the system sizes its buffers"),
-    ("socket.receive.buffer", "the system sizes its buffers"),
-    ("replica.", "see docs/clusters.md"),
-    ("offsets.topic.", "offsets are kept with the metadata of groups"),
-    ("transaction.state.log.", "transactions are kept with the metadata of groups"),
-    ("log.flush.", "each answer to acks=all waits for a sync"),
-    ("log.segment.", "segments need no care"),
-    ("log.roll.", "segments need no care"),
-    ("log.index.", "segments need no care"),
-    ("delete.topic.enable", "topics can always be deleted"),
-    ("unclean.leader.election", "only a broker that has all records can lead"),
-    ("inter.broker.", "brokers have a port of their own: peer.listen"),
-    ("confluent.", "it is Confluent's own"),
-];
+/// Klamm's name of a key that Kafka calls otherwise.
+pub(super) fn renamed(key: &str) -> Option<&'static str> {
+    RENAMED.into_iter().find(|(theirs, _)| *theirs == key).map(|(_, ours)| ours)
+}
+
+/// Why a key of Kafka's has no effect, if that is known.
+pub(super) fn why_ignored(key: &str) -> Option<&'static str> {
+    let has_key = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+    ignored::REASONS.iter().find(|(prefixes, _)| has_key(prefixes)).map(|(_, why)| *why)
+}
 
 /// What becomes of each setting of a file.
 pub fn translate(text: &str) -> Vec<Translated> {
@@ -112,6 +97,9 @@ fn translate_settings(all: &[Setting]) -> Vec<(Translated, Source)> {
             vec![fate(&format!("{prefix}ca.location"), value)]
         } else if matches!(key.as_str(), "listeners" | "advertised.listeners") {
             vec![fate(key, &addresses(value, &controllers, key != "listeners"))]
+        } else if let Some(offered) = offered_part(key, value) {
+            let why = "Klamm lacks some of its entries; only the others apply: docs/security.md";
+            vec![fate(key, &offered), Fate::Ignored(why)]
         } else {
             vec![fate(key, value)]
         };
@@ -124,6 +112,19 @@ fn translate_settings(all: &[Setting]) -> Vec<(Translated, Source)> {
     translated
 }
 
+/// The versions of TLS or the cipher suites of a list that Klamm has, if it has some and not all. To accept fewer than an operator
+/// allows is safe.
+fn offered_part(key: &str, value: &str) -> Option<String> {
+    let offered = match overrides::split(key).map_or(key, |(_, key)| key) {
+        "ssl.enabled.protocols" => CipherSuites::PROTOCOLS,
+        "ssl.cipher.suites" => CipherSuites::NAMES,
+        _ => return None,
+    };
+    let (kept, lacking): (Vec<&str>, Vec<&str>) =
+        value.split(',').map(str::trim).partition(|entry| offered.contains(entry));
+    (!kept.is_empty() && !lacking.is_empty()).then(|| kept.join(","))
+}
+
 /// The entries of `log.dirs` after the first. They are not applied, because a cluster and format level 1 refuse several directories.
 fn further_log_dirs(value: &str) -> Option<Translated> {
     let further: Vec<_> = value.split(',').skip(1).map(str::trim).filter(|dir| !dir.is_empty()).collect();
@@ -133,8 +134,7 @@ fn further_log_dirs(value: &str) -> Option<Translated> {
 }
 
 fn fate(name: &str, value: &str) -> Fate {
-    let renamed = RENAMED.iter().find(|(theirs, _)| *theirs == name);
-    let ours = renamed.map_or(name, |(_, ours)| ours);
+    let ours = renamed(name).unwrap_or(name);
     let value = match name {
         _ if value.contains(properties::MALFORMED) => {
             return Fate::Unfit { expected: "four hexadecimal digits of a character after \\u".to_owned() };
@@ -161,10 +161,7 @@ fn fate(name: &str, value: &str) -> Fate {
         Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: ours.to_owned(), value },
         Some(key) => Fate::Unfit { expected: key.kind.to_string() },
         None if security::is_security(name) => security::fate(name, &value),
-        None => {
-            let known = IGNORED.iter().find(|(begin, _)| name.starts_with(begin));
-            Fate::Ignored(known.map_or("Klamm has no such setting", |(_, why)| why))
-        }
+        None => Fate::Ignored(why_ignored(name).unwrap_or(UNKNOWN)),
     }
 }
 

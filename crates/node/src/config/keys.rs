@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use klamm_model::{FormatLevel, StorageClass};
+use klamm_tls::CipherSuites;
 
 use super::{
     Overrides, Sources,
@@ -101,6 +102,10 @@ keys! {
     ssl_client_auth: String, "ssl.client.auth" = "none", Kind::Word(&["none", "requested", "required"]);
     /// How certificate subjects map to principals: DEFAULT, or RULE:PATTERN/REPLACEMENT/, as in Kafka.
     ssl_principal_mapping_rules: String, "ssl.principal.mapping.rules" = "DEFAULT", Kind::Text;
+    /// The versions of TLS that the broker accepts. Empty: all.
+    ssl_enabled_protocols: String, "ssl.enabled.protocols" = "TLSv1.2,TLSv1.3", Kind::Words(CipherSuites::PROTOCOLS);
+    /// The cipher suites that the broker accepts. Empty: all.
+    ssl_cipher_suites: String, "ssl.cipher.suites" = "", Kind::Words(CipherSuites::NAMES);
     /// The SASL mechanisms that clients may use.
     sasl_enabled_mechanisms: String, "sasl.enabled.mechanisms" = "SCRAM-SHA-256,SCRAM-SHA-512,PLAIN,OAUTHBEARER",
         Kind::Words(&["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"]);
@@ -192,6 +197,8 @@ keys! {
     klamm_balance_min_bytes: u64, "klamm.balance.min.bytes" = "4MiB", Kind::Bytes { min: 1, max: i64::MAX };
     /// Whether a topic is created when a client asks for one that does not exist.
     auto_create_topics_enable: bool, "auto.create.topics.enable" = "true", Kind::Bool;
+    /// Whether topics can be deleted.
+    delete_topic_enable: bool, "delete.topic.enable" = "true", Kind::Bool;
     /// The default number of partitions of a new topic.
     num_partitions: i32, "num.partitions" = "1", Kind::Int { min: 1, max: 10_000 };
     /// The default replication factor of a new topic.
@@ -223,6 +230,15 @@ keys! {
     log_cleaner_backoff_ms: u64, "log.cleaner.backoff.ms" = "15000", Kind::Millis { min: 1, max: MILLIS_MAX };
     /// Memory for the keys of partitions that are compacted; about 48 bytes each.
     log_cleaner_dedupe_buffer_size: usize, "log.cleaner.dedupe.buffer.size" = "134217728", Kind::Bytes { min: MIB, max: i64::MAX };
+    /// How long compaction keeps a tombstone.
+    log_cleaner_delete_retention_ms: i64, "log.cleaner.delete.retention.ms" = "86400000", Kind::Millis { min: 0, max: i64::MAX };
+    /// The share of a partition that must be new before it is compacted: a number from 0 to 1.
+    log_cleaner_min_cleanable_ratio: String, "log.cleaner.min.cleanable.ratio" = "0.5", Kind::Text;
+    /// Records younger than this are not compacted.
+    log_cleaner_min_compaction_lag_ms: i64, "log.cleaner.min.compaction.lag.ms" = "0", Kind::Millis { min: 0, max: i64::MAX };
+    /// Records older than this are compacted, however few there are.
+    log_cleaner_max_compaction_lag_ms: i64, "log.cleaner.max.compaction.lag.ms" = "9223372036854775807",
+        Kind::Millis { min: 1, max: i64::MAX };
     /// How often the bytes of deleted records are removed from the stores; 0 for never.
     klamm_erase_interval_ms: u64, "klamm.erase.interval.ms" = "86400000", Kind::Millis { min: 0, max: MILLIS_MAX };
     /// In the storage class tiered, how long records stay on the brokers' disks; -2 for their whole retention.
@@ -255,6 +271,10 @@ keys! {
     connections_max_idle_ms: u64, "connections.max.idle.ms" = "600000", Kind::Millis { min: 1000, max: MILLIS_MAX };
     /// After this time without a write, an idempotent producer's state expires.
     producer_id_expiration_ms: u64, "producer.id.expiration.ms" = "86400000", Kind::Millis { min: 1, max: INT_MAX };
+    /// The longest transaction.timeout.ms that a producer may ask for.
+    transaction_max_timeout_ms: i32, "transaction.max.timeout.ms" = "900000", Kind::Millis { min: 1, max: INT_MAX };
+    /// After this time without a transaction, a transactional id is forgotten.
+    transactional_id_expiration_ms: i64, "transactional.id.expiration.ms" = "604800000", Kind::Millis { min: 1, max: INT_MAX };
     /// The largest fetch response.
     fetch_max_bytes: usize, "fetch.max.bytes" = "57671680", Kind::Bytes { min: 1024, max: INT_MAX };
     /// The maximum number of incremental fetch sessions.

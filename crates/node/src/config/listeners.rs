@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, iter};
 
 use klamm_security::Names;
+use klamm_tls::CipherSuites;
 
 use super::{
     Config, ConfigError,
@@ -174,6 +175,17 @@ impl Config {
             value: self.ssl_principal_mapping_rules.clone(),
             expected: error.to_string(),
             source: self.sources.of(KEY).clone(),
+        })
+    }
+
+    /// The cipher suites that the broker accepts.
+    ///
+    /// # Errors
+    /// If none of them is of an enabled version of TLS.
+    pub(crate) fn cipher_suites(&self) -> Result<CipherSuites, ConfigError> {
+        CipherSuites::select(&self.ssl_enabled_protocols, &self.ssl_cipher_suites).ok_or_else(|| {
+            let problem = "no client could connect: it needs a suite of a version in";
+            self.conflict("ssl.cipher.suites", problem, "ssl.enabled.protocols")
         })
     }
 

@@ -7,12 +7,14 @@ use super::{Config, ConfigError, Door, Setting, Source, nearest, variable_of};
 const PREFIX: &str = "listener.name.";
 
 /// The keys that a listener can override.
-pub const LISTENER_KEYS: [&str; 7] = [
+pub const LISTENER_KEYS: [&str; 9] = [
     "ssl.certificate.location",
     "ssl.key.location",
     "ssl.ca.location",
     "ssl.client.auth",
     "ssl.principal.mapping.rules",
+    "ssl.enabled.protocols",
+    "ssl.cipher.suites",
     "sasl.enabled.mechanisms",
     "connections.max.reauth.ms",
 ];

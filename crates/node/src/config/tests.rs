@@ -105,6 +105,37 @@ fn the_keys_of_consumer_groups_fit_together() {
 }
 
 #[test]
+fn the_keys_of_compaction_and_of_tls_fit_together() {
+    let config = load("log.cleaner.min.cleanable.ratio = 0.01", &[], &[]).unwrap();
+    assert_eq!(config.log_cleaner_min_cleanable_ratio, "0.01");
+    for (file, told) in [
+        ("log.cleaner.min.cleanable.ratio = 1.5", "expected a number from 0 to 1"),
+        ("log.cleaner.min.cleanable.ratio = nan", "expected a number from 0 to 1"),
+        ("[log.cleaner]\nmin.compaction.lag.ms = 6\nmax.compaction.lag.ms = 5", "must not be above"),
+        ("ssl.enabled.protocols = 'TLSv1.1'", "list of TLSv1.2, TLSv1.3"),
+        (
+            "[ssl]\nenabled.protocols = 'TLSv1.2'\ncipher.suites = 'TLS_AES_128_GCM_SHA256'",
+            "no client could connect",
+        ),
+    ] {
+        let why = refusal(file, &[], &[]);
+        assert!(why.contains(told), "{why}");
+    }
+}
+
+#[test]
+fn a_key_of_kafka_is_refused_with_its_reason() {
+    for (key, told) in [
+        ("num.io.threads", "would have no effect: Klamm uses all processors; remove it"),
+        ("log.dirs", "did you mean data?"),
+        ("replica.selector.clas", "did you mean replica.selector.class?"),
+    ] {
+        let why = refusal("", &[], &[(key, "1")]);
+        assert!(why.ends_with(told), "{why}");
+    }
+}
+
+#[test]
 fn toml_in_all_its_forms() {
     for file in [
         "num.partitions = 3",

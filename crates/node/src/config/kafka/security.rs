@@ -46,13 +46,21 @@ const OUTGOING: &[&str] = &[
     "controller.",
     "inter.broker.",
     "rest.",
+    "sasl.client.",
     "sasl.login.",
     "sasl.mechanism.controller.",
     "sasl.mechanism.inter.broker.",
+    "sasl.oauthbearer.assertion.",
+    "sasl.oauthbearer.client.credentials.",
+    "sasl.oauthbearer.jwt.retriever.",
+    "sasl.oauthbearer.token.endpoint.",
     "security.inter.broker.",
     "ssl.endpoint.identification.",
     "zookeeper.",
 ];
+
+/// What is expected instead of a setting of which nothing is known.
+pub(super) const UNKNOWN: &str = "one of the settings of docs/security.md instead";
 
 /// Whether a key decides who may connect, or what they may do.
 pub(super) fn is_security(key: &str) -> bool {
@@ -83,6 +91,13 @@ pub(super) fn fate(key: &str, value: &str) -> Fate {
         return Fate::Ignored("Klamm needs no setting for this");
     }
     let instead = match key {
+        _ if key.contains("manager.algorithm")
+            || key.contains("ssl.provider")
+            || key.contains("ssl.secure.random.")
+            || key == "security.providers" =>
+        {
+            "no value, because Klamm does not use Java's security providers"
+        }
         _ if key.contains("ssl.key") => {
             "PEM files without a password, in ssl.certificate.location and ssl.key.location"
         }
@@ -91,7 +106,21 @@ pub(super) fn fate(key: &str, value: &str) -> Fate {
             "users from sasl.first.user and `klamm user`, because JAAS is not read"
         }
         _ if key.contains(".class") => "no Java class, which Klamm can't load",
-        _ => "one of the settings of docs/security.md instead",
+        _ if key.contains("ssl.allow.") => "no value, because any valid certificate may replace the broker's",
+        _ if key.contains("ssl.protocol") => "TLS, whose versions ssl.enabled.protocols chooses",
+        _ if key.contains("sasl.kerberos.") => "SCRAM, PLAIN or OAUTHBEARER, because Klamm has no Kerberos",
+        _ if key.contains("sasl.oauthbearer.allow.") => {
+            "sasl.oauthbearer.expected.issuer and sasl.oauthbearer.expected.audience instead"
+        }
+        _ if key.contains("sasl.oauthbearer.scope") => "ACLs, because the scopes of a token are not read",
+        _ if key.starts_with("delegation.token.")
+            || key.contains("sasl.oauthbearer.jwks.endpoint.retry.")
+            || key.contains("sasl.server.max.")
+            || key.ends_with("authentication.delay.ms") =>
+        {
+            "no value, because this is fixed in Klamm"
+        }
+        _ => UNKNOWN,
     };
     Fate::Unfit { expected: instead.to_owned() }
 }

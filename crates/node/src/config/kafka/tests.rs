@@ -86,13 +86,46 @@ fn usual_environments_apply() {
 }
 
 #[test]
+fn each_key_of_kafka_applies_or_has_a_reason() {
+    let of_share_groups = ["group.share.", "share.", "errors.deadletterqueue."];
+    let keys = include_str!("keys.txt").lines().filter(|line| !line.starts_with('#'));
+    for key in keys.filter(|key| !of_share_groups.iter().any(|prefix| key.starts_with(prefix))) {
+        match fate(key, "1") {
+            Fate::Applies { .. } => {}
+            Fate::Unfit { expected } => assert_ne!(expected, security::UNKNOWN, "{key}"),
+            Fate::Ignored(_) if security::is_security(key) => {}
+            Fate::Ignored(why) => {
+                assert_ne!(why, UNKNOWN, "{key}");
+                let refusal = Config::check_change(key, "1").expect_err(key);
+                assert!(refusal.contains(why), "Klamm's own layers give the reason too: {refusal}");
+            }
+        }
+    }
+}
+
+#[test]
+fn lists_of_tls_apply_as_far_as_klamm_has_their_entries() {
+    let suites = "TLS_RSA_WITH_AES_128_CBC_SHA, TLS_AES_128_GCM_SHA256";
+    for (key, given, applied, is_reported) in [
+        ("ssl.enabled.protocols", "TLSv1.3", "TLSv1.3", false),
+        ("ssl.enabled.protocols", "TLSv1.2,TLSv1.1,TLSv1", "TLSv1.2", true),
+        ("listener.name.ssl.ssl.cipher.suites", suites, "TLS_AES_128_GCM_SHA256", true),
+    ] {
+        let all = translate(&format!("{key}={given}"));
+        assert_eq!(all[0].fate, Fate::Applies { key: key.to_owned(), value: applied.to_owned() });
+        assert_eq!(all.iter().any(|one| matches!(one.fate, Fate::Ignored(_))), is_reported, "{given}");
+    }
+}
+
+#[test]
 fn security_variables_are_never_dropped() {
     for variables in [
         "KAFKA_OPTS=-Djava.security.auth.login.config=/hunter2",
         "KAFKA_LISTENER_NAME_A_PLAIN_SASL_JAAS_CONFIG=org.apache.kafka.common.security.plain.PlainLoginModule\nrequired\nuser_a=hunter2;",
         "KAFKA_CLIENT_PASSWORDS=hunter2",
         "KAFKA_SSL_KEYSTORE_FILENAME=broker.jks",
-        "KAFKA_SSL_ENABLED_PROTOCOLS=TLSv1.3",
+        "KAFKA_SSL_ENABLED_PROTOCOLS=TLSv1.1",
+        "KAFKA_SSL_CIPHER_SUITES=TLS_RSA_WITH_AES_128_CBC_SHA",
         "KAFKA_SSL_CLIENT_AUTH=true",
         "KAFKA_SASL_ENABLED_MECHANISMS=GSSAPI",
         "KAFKA_LISTENER_NAME_A_OAUTHBEARER_SASL_OAUTHBEARER_EXPECTED_AUDIENCE=us",

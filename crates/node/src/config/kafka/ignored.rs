@@ -1,0 +1,116 @@
+//! Why keys of Kafka's have no effect. `security.rs` has those about security.
+//!
+//! Invariant: each broker key of Kafka's that Klamm lacks has a reason here. A test compares the table with `keys.txt`.
+
+/// What keys begin with, and why they have no effect. The first match holds.
+pub(super) const REASONS: &[(&[&str], &str)] = &[
+    (&["process.roles"], "each broker can be the controller"),
+    (
+        &["controller.quorum."],
+        "brokers form a cluster by cluster.brokers or by a shared store: docs/clusters.md",
+    ),
+    (
+        &["controller.quota.", "quota.window.", "replication.quota.", "alter.log.dirs.replication.quota."],
+        "the windows of quotas and throttles are fixed",
+    ),
+    (&["controller."], "each broker can be the controller"),
+    (&["metadata.", "internal.metadata."], "metadata is kept in a journal, which trims itself"),
+    (&["zookeeper."], "there is no ZooKeeper"),
+    (
+        &[
+            "num.network.threads",
+            "num.io.threads",
+            "num.replica",
+            "num.recovery.threads",
+            "background.threads",
+        ],
+        "Klamm uses all processors",
+    ),
+    (&["queued.max"], "memory is limited by connection"),
+    (&["socket.send.buffer", "socket.receive.buffer"], "the system sizes its buffers"),
+    (&["socket.listen.backlog."], "the backlog of a listener is fixed"),
+    (
+        &["max.connection.creation.rate", "max.connections.per.ip.overrides"],
+        "only max.connections and max.connections.per.ip limit connections",
+    ),
+    (&["early.start.listeners"], "all listeners serve as soon as the broker is ready"),
+    (
+        &[
+            "broker.heartbeat.",
+            "broker.session.",
+            "initial.broker.registration.",
+            "request.timeout.ms",
+            "server.max.startup.",
+            "socket.connection.setup.",
+        ],
+        "the timeouts between brokers are fixed: docs/clusters.md",
+    ),
+    (&["controlled.shutdown."], "a broker that shuts down always hands its shards over"),
+    (&["inter.broker."], "brokers have a port of their own: peer.listen"),
+    (&["replica.", "follower.fetch."], "replicas are kept by Raft or by a shared store: docs/clusters.md"),
+    (&["unclean.leader.election"], "only a broker that has all records can lead"),
+    (&["leader.imbalance."], "klamm.balance.interval.ms sets the pace of balancing"),
+    (
+        &["cordoned.log.dirs"],
+        "a directory can't be cordoned; `klamm cluster drain` takes the partitions off a broker",
+    ),
+    (&["log.dir.failure."], "the failure of a disk has no timeout"),
+    (&["log.flush."], "each answer to acks=all waits for a sync"),
+    (
+        &["log.segment.", "log.roll.", "log.index.", "log.preallocate"],
+        "partitions share files, whose size is klamm.journal.file.bytes",
+    ),
+    (&["log.initial.task.delay."], "retention and compaction follow their own intervals"),
+    (&["log.cleaner.enable"], "topics with cleanup.policy=compact are always compacted"),
+    (
+        &["log.cleaner.threads", "log.cleaner.io."],
+        "only log.cleaner.backoff.ms and log.cleaner.dedupe.buffer.size limit compaction",
+    ),
+    (
+        &["log.remote.copy.lag."],
+        "partitions share segments, which the storage class tiered copies once they are complete",
+    ),
+    (&["remote."], "the storage class tiered is built in and needs no plugin: docs/stores.md"),
+    (
+        &["delete.records.purgatory.", "fetch.purgatory.", "producer.purgatory."],
+        "requests that wait need no purging",
+    ),
+    (&["max.request.partition.size.limit"], "the largest page of DescribeTopicPartitions is fixed"),
+    (
+        &["group.coordinator.rebalance.protocols"],
+        "the feature group.version turns the consumer protocol on and off: docs/groups.md",
+    ),
+    (
+        &["group.coordinator.", "offsets.commit.", "offsets.load."],
+        "coordinators write to the journals of their shards, and have no buffers, timeouts or threads to tune",
+    ),
+    (
+        &[
+            "group.consumer.assignment.interval.",
+            "group.consumer.min.assignment.",
+            "group.consumer.max.assignment.",
+            "group.consumer.assignor.offload.",
+            "group.consumer.regex.",
+        ],
+        "the coordinator chooses when it assigns partitions and matches patterns: docs/groups.md",
+    ),
+    (&["group.streams."], "streams groups (KIP-1071) are not served; Kafka Streams uses classic groups"),
+    (&["offsets.topic."], "offsets are kept with the metadata of groups"),
+    (&["transaction.state.log."], "transactions are kept with the metadata of groups"),
+    (&["transaction.abort.timed.out."], "open transactions are checked every second"),
+    (
+        &["transaction.remove.expired."],
+        "ids are checked every transactional.id.expiration.ms, and at least every ten minutes",
+    ),
+    (&["transaction.partition.verification."], "the partitions of a transaction are always verified"),
+    (&["transaction.two.phase."], "two-phase commits (KIP-939) are not served"),
+    (&["add.partitions.to.txn.", "producer.id.expiration.check."], "this interval is fixed"),
+    (
+        &["metric.reporters", "metrics.", "kafka.metrics."],
+        "metrics are served at /metrics: docs/monitoring.md",
+    ),
+    (&["telemetry.max.bytes"], "a push of client metrics may have 1 MiB"),
+    (&["client.quota.callback.", "config.providers"], "Klamm can't load Java classes"),
+    (&["unstable."], "unstable APIs and features are not served"),
+    (&["confluent."], "it is Confluent's own"),
+];
