@@ -15,8 +15,13 @@ const LEVELS: &str = "+levels.";
 /// An error names so many brokers at most.
 const NAMED_MAX: usize = 20;
 /// Topic configurations that a controller of a lower level refuses, along with every later change of their topic.
-const TOPIC_CONFIGS: [(&str, FormatLevel); 1] =
-    [("klamm.validate.compressed", FormatLevel::VALIDATE_COMPRESSED)];
+const TOPIC_CONFIGS: [(&str, FormatLevel); 5] = [
+    ("klamm.validate.compressed", FormatLevel::VALIDATE_COMPRESSED),
+    ("errors.deadletterqueue.group.enable", FormatLevel::KAFKA_4_4_TOPIC_CONFIGS),
+    ("max.decompressed.message.bytes", FormatLevel::KAFKA_4_4_TOPIC_CONFIGS),
+    ("remote.copy.lag.bytes", FormatLevel::KAFKA_4_4_TOPIC_CONFIGS),
+    ("remote.copy.lag.ms", FormatLevel::KAFKA_4_4_TOPIC_CONFIGS),
+];
 
 /// The [`Registration::version`] of a broker that supports these levels.
 pub fn version_with_levels(version: &str, levels: RangeInclusive<FormatLevel>) -> String {

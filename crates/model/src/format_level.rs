@@ -33,6 +33,8 @@ impl FormatLevel {
     pub const SCALE_OUT: Self = Self(2);
     /// The topic configuration `klamm.validate.compressed`.
     pub const VALIDATE_COMPRESSED: Self = Self(2);
+    /// The topic configurations that Kafka 4.3 and 4.4 added.
+    pub const KAFKA_4_4_TOPIC_CONFIGS: Self = Self(2);
     /// The calls between a shard's owner and its read replicas.
     pub const FOLLOWER_FETCH: Self = Self(2);
     /// Segments of several stored values with one index (`docs/adr/0036`).

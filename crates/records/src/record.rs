@@ -77,6 +77,11 @@ impl<'a> RecordIter<'a> {
     pub fn new(payload: &'a [u8], record_count: i32) -> RecordIter<'a> {
         RecordIter { rest: Reader(payload), next: 0, count: u32::try_from(record_count).unwrap_or(0) }
     }
+
+    /// The [`record_length`] of the next record.
+    pub(crate) fn next_length(&self) -> usize {
+        record_length(self.rest)
+    }
 }
 
 impl<'a> Iterator for RecordIter<'a> {
@@ -100,6 +105,12 @@ impl<'a> Iterator for RecordIter<'a> {
 }
 
 impl std::iter::FusedIterator for RecordIter<'_> {}
+
+/// The length that the record at the start of a payload announces, in bytes; 0 if it has none.
+#[inline]
+pub(crate) fn record_length(mut payload: Reader<'_>) -> usize {
+    payload.varint().map_or(0, |length| usize::try_from(length).unwrap_or(0))
+}
 
 pub(crate) fn record<'a>(payload: &mut Reader<'a>) -> Result<Record<'a>, RecordFault> {
     let length = usize::try_from(payload.varint()?).map_err(|_| RecordFault::Length)?;

@@ -8,7 +8,7 @@ use std::mem;
 use crate::{
     BatchError, BatchHeader, HEAD_BYTES, RecordFault, RecordsInfo, ValidBatch,
     codec::{self, Fault},
-    record::record,
+    record::{record, record_length},
     varint::Reader,
     walk::Summary,
 };
@@ -53,7 +53,12 @@ impl<'a> Parser<'a> {
         while !chunk.is_empty() {
             if let Some(partial) = &mut self.partial {
                 if partial.advance(&mut chunk)? {
-                    self.summary.add(partial.offset_delta, partial.timestamp_delta, partial.has_key)?;
+                    self.summary.add(
+                        partial.length,
+                        partial.offset_delta,
+                        partial.timestamp_delta,
+                        partial.has_key,
+                    )?;
                     self.partial = None;
                 }
                 continue;
@@ -64,7 +69,13 @@ impl<'a> Parser<'a> {
             let mut rest = Reader(chunk);
             match record(&mut rest) {
                 Ok(whole) => {
-                    self.summary.add(whole.offset_delta, whole.timestamp_delta, whole.key.is_some())?;
+                    let length = record_length(Reader(chunk));
+                    self.summary.add(
+                        length,
+                        whole.offset_delta,
+                        whole.timestamp_delta,
+                        whole.key.is_some(),
+                    )?;
                     chunk = rest.0;
                 }
                 Err(RecordFault::Truncated) => self.partial = Some(PartialRecord::default()),
@@ -100,6 +111,8 @@ enum Field {
 #[derive(Default)]
 struct PartialRecord {
     next: Field,
+    /// The length that it announces, in bytes.
+    length: usize,
     /// Bytes to pass over before the next varint: the attributes, a key or a value.
     skip_bytes: usize,
     /// Bytes of the record behind those.
@@ -144,7 +157,8 @@ impl PartialRecord {
     fn read_field(&mut self, mut varint: Reader<'_>) -> Result<Field, RecordFault> {
         Ok(match self.next {
             Field::Length => {
-                self.left_bytes = usize::try_from(varint.varint()?).map_err(|_| RecordFault::Length)?;
+                self.length = usize::try_from(varint.varint()?).map_err(|_| RecordFault::Length)?;
+                self.left_bytes = self.length;
                 self.skip(1, RecordFault::Length)?;
                 Field::TimestampDelta
             }

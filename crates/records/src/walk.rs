@@ -24,6 +24,8 @@ pub struct RecordsInfo {
     pub has_keyless: bool,
     /// Size of the records, uncompressed.
     pub bytes: usize,
+    /// Size of the largest record, uncompressed, without the varint of its length.
+    pub record_bytes_max: usize,
 }
 
 /// Checks the records of a valid batch. Compressed records are checked only if `inflate` is set; otherwise
@@ -47,15 +49,16 @@ pub fn validate_records(
 /// Errors: `Record`.
 pub fn walk(header: &BatchHeader, payload: &Bytes) -> Result<RecordsInfo, BatchError> {
     let mut summary = Summary::new(header);
-    for record in RecordIter::new(payload, header.record_count) {
+    let mut records = RecordIter::new(payload, header.record_count);
+    while let (length, Some(record)) = (records.next_length(), records.next()) {
         let record = record?;
-        let added = summary.add(record.offset_delta, record.timestamp_delta, record.key.is_some());
+        let added = summary.add(length, record.offset_delta, record.timestamp_delta, record.key.is_some());
         added.map_err(|fault| BatchError::Record { index: summary.count, fault })?;
     }
     Ok(RecordsInfo { bytes: payload.len(), ..summary.info })
 }
 
-/// Checks the offsets of a batch's records, one by one, and collects their [`RecordsInfo`], except for the size.
+/// Checks the offsets of a batch's records, one by one, and collects their [`RecordsInfo`], except for their total size.
 pub(crate) struct Summary<'a> {
     header: &'a BatchHeader,
     last_delta: i32,
@@ -70,6 +73,7 @@ impl<'a> Summary<'a> {
             min_timestamp: NO_TIMESTAMP,
             has_keyless: false,
             bytes: 0,
+            record_bytes_max: 0,
         };
         Self { header, last_delta: -1, count: 0, info }
     }
@@ -82,6 +86,7 @@ impl<'a> Summary<'a> {
     #[inline]
     pub(crate) fn add(
         &mut self,
+        length: usize,
         offset_delta: i32,
         timestamp_delta: i64,
         has_key: bool,
@@ -94,6 +99,7 @@ impl<'a> Summary<'a> {
         info.max_timestamp = info.max_timestamp.max(timestamp);
         info.min_timestamp = if self.count == 0 { timestamp } else { info.min_timestamp.min(timestamp) };
         info.has_keyless |= !has_key;
+        info.record_bytes_max = info.record_bytes_max.max(length);
         self.count += 1;
         Ok(())
     }

@@ -7,6 +7,9 @@ use klamm_records::{Codec, TimestampType};
 
 use crate::{Setting, config::entries::synonyms};
 
+/// Kafka's default of `max.decompressed.message.bytes`, the size of the largest array in Java. It stands for no limit.
+const RECORD_BYTES_UNLIMITED: usize = 2_147_483_639;
+
 /// How a partition's records are taken in and kept. The broker's is that of topics that say nothing.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogConfig {
@@ -26,6 +29,9 @@ pub struct LogConfig {
     pub validate_compressed: bool,
     /// The largest batch, in bytes (`max.message.bytes`).
     pub message_bytes_max: usize,
+    /// The largest record of a compressed batch, in bytes after decompression; None for no limit
+    /// (`max.decompressed.message.bytes`).
+    pub record_bytes_max: Option<usize>,
     /// Whose time records have (`message.timestamp.type`).
     pub timestamp_type: TimestampType,
     /// How far a record's time may be behind the broker's, in milliseconds (`message.timestamp.before.max.ms`).
@@ -51,6 +57,8 @@ pub struct LogConfig {
     pub local_retention_ms: Option<i64>,
     /// How many bytes of a partition they keep then; None for all (`local.retention.bytes`).
     pub local_retention_bytes: Option<u64>,
+    /// Whether share groups may use the topic as their dead-letter queue (`errors.deadletterqueue.group.enable`).
+    pub accepts_dead_letters: bool,
 }
 
 impl Default for LogConfig {
@@ -65,6 +73,7 @@ impl Default for LogConfig {
             zstd_level: 3,
             validate_compressed: true,
             message_bytes_max: 0,
+            record_bytes_max: None,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_max_ms: 0,
             timestamp_after_max_ms: 0,
@@ -77,6 +86,7 @@ impl Default for LogConfig {
             retention_bytes: None,
             local_retention_ms: None,
             local_retention_bytes: None,
+            accepts_dead_letters: false,
         };
         CONFIGS.iter().for_each(|config| log.set(config.name, config.default));
         log
@@ -144,6 +154,11 @@ impl LogConfig {
             "compression.zstd.level" => read(&mut self.zstd_level, int()),
             "klamm.validate.compressed" => read(&mut self.validate_compressed, value.parse().ok()),
             "max.message.bytes" => read(&mut self.message_bytes_max, value.parse().ok()),
+            "max.decompressed.message.bytes" => {
+                let limit = |bytes: usize| (bytes < RECORD_BYTES_UNLIMITED).then_some(bytes);
+                read(&mut self.record_bytes_max, value.parse::<usize>().ok().map(limit));
+            }
+            "errors.deadletterqueue.group.enable" => read(&mut self.accepts_dead_letters, value.parse().ok()),
             "message.timestamp.type" => {
                 self.timestamp_type = match value {
                     "LogAppendTime" => TimestampType::LogAppendTime,
@@ -188,6 +203,11 @@ mod tests {
             log.with(&own(&[("compression.type", "uncompressed"), ("cleanup.policy", "")])).into_owned();
         assert_eq!((log.compression, log.cleanup_delete), (Some(Codec::None), false));
         assert_eq!(log.with(&own(&[("compression.type", "producer")])).compression, None);
+        assert_eq!((log.record_bytes_max, log.accepts_dead_letters), (None, false));
+        let told =
+            own(&[("max.decompressed.message.bytes", "9"), ("errors.deadletterqueue.group.enable", "true")]);
+        let log = log.with(&told).into_owned();
+        assert_eq!((log.record_bytes_max, log.accepts_dead_letters), (Some(9), true));
     }
 
     #[test]

@@ -4,7 +4,8 @@
 //! All records are validated, those of a compressed batch as a stream. A batch is decompressed into memory only to change
 //! its codec or to report bad records one by one. With `klamm.validate.compressed=false`, the header of a compressed
 //! batch is trusted, unless its timestamps are out of bounds or implausible, or the topic's configuration depends on
-//! the records (a different `compression.type`, `cleanup.policy=compact`, `message.timestamp.before.max.ms`).
+//! the records (a different `compression.type`, `cleanup.policy=compact`, `message.timestamp.before.max.ms`,
+//! `max.decompressed.message.bytes`).
 
 use bytes::Bytes;
 use klamm_env::busy;
@@ -49,12 +50,15 @@ impl Admission<'_> {
             return self.look_inside(batch, to, budget);
         }
         if to == batch.codec() {
-            let must_validate =
-                self.log.validate_compressed || self.log.cleanup_compact || self.checks_early_times();
+            let must_validate = self.log.validate_compressed
+                || self.log.cleanup_compact
+                || self.checks_early_times()
+                || self.log.record_bytes_max.is_some();
             if !must_validate && self.believes(&batch) {
                 return Ok(batch);
             }
             let info = budget.streaming.scan(&batch)?;
+            self.check_record_sizes(&batch, &info)?;
             // Compaction decompresses batches into memory.
             let bytes = batch.bytes().len() - HEAD_BYTES;
             let bytes_max = DecompressCap::default().limit_bytes(bytes);
@@ -76,12 +80,27 @@ impl Admission<'_> {
     ) -> Result<ValidBatch, Refused> {
         let plain = budget.decompress(batch.codec(), &batch.payload())?;
         let info = walk(batch.header(), &plain)?;
+        self.check_record_sizes(&batch, &info)?;
         if self.may_be_bad(&info) {
             self.judge(batch.header(), &plain, budget)?;
         }
         let limits = Limits::client(self.log.message_bytes_max);
         let batch = recompress(&batch, &plain, self.compression(to)?, &limits)?;
         self.correct_max_timestamp(batch, &info)
+    }
+
+    /// As in Kafka, the limit is for compressed batches only: `max.message.bytes` bounds the records of the others.
+    fn check_record_sizes(&self, batch: &ValidBatch, info: &RecordsInfo) -> Result<(), Refused> {
+        match self.log.record_bytes_max {
+            Some(bytes_max) if batch.codec() != Codec::None && info.record_bytes_max > bytes_max => {
+                let why = format!(
+                    "a record has {} bytes after decompression, and max.decompressed.message.bytes allows {bytes_max}",
+                    info.record_bytes_max
+                );
+                Err(Refused { code: ErrorCode::INVALID_RECORD, why, records: Vec::new() })
+            }
+            _ => Ok(()),
+        }
     }
 
     fn correct_max_timestamp(&self, batch: ValidBatch, info: &RecordsInfo) -> Result<ValidBatch, Refused> {
@@ -249,6 +268,27 @@ mod tests {
         assert!(admit(&log, &broken(Codec::Snappy)).is_ok());
         assert_eq!(admit(&compact, &broken(Codec::Snappy)).unwrap_err().code, ErrorCode::INVALID_RECORD);
         assert_eq!(admit(&log, &broken(Codec::None)).unwrap_err().code, ErrorCode::INVALID_RECORD);
+    }
+
+    /// Kafka 4.4 draws the line at the same sizes: a value of 993 bytes makes a record of 1000.
+    #[test]
+    fn each_record_of_a_compressed_batch_is_limited() {
+        let limited = LogConfig { record_bytes_max: Some(1000), ..LogConfig::default() };
+        let trusting = LogConfig { validate_compressed: false, ..limited.clone() };
+        let converting = LogConfig { compression: Some(Codec::Gzip), ..limited.clone() };
+        for log in [&limited, &trusting, &converting] {
+            for codec in Codec::ALL {
+                let refusal = |sizes: &[usize]| {
+                    let mut builder = BatchBuilder::new(Compression::of(codec));
+                    sizes.iter().for_each(|bytes| builder.push(1, None, Some(&vec![0; *bytes]), &[]));
+                    admit(log, &builder.build().unwrap()).err().map(|refused| refused.code)
+                };
+                let too_large = (codec != Codec::None).then_some(ErrorCode::INVALID_RECORD);
+                assert_eq!(refusal(&[993, 993, 993]), None, "{codec}");
+                assert_eq!(refusal(&[994]), too_large, "{codec}");
+                assert_eq!(refusal(&[5, 500_000, 5]), too_large, "{codec}: a record that spans chunks");
+            }
+        }
     }
 
     #[test]

@@ -135,3 +135,24 @@ fn a_topic_configuration_demands_its_level() {
     raise(&mut story, TWO).unwrap();
     assert_eq!(story.tell(alter()), Reply::Configured(Ok(())));
 }
+
+#[test]
+fn the_topic_configurations_of_kafka_4_4_demand_their_level() {
+    for (name, value) in [
+        ("errors.deadletterqueue.group.enable", "true"),
+        ("max.decompressed.message.bytes", "1000"),
+        ("remote.copy.lag.bytes", "5"),
+        ("remote.copy.lag.ms", "-1"),
+    ] {
+        let mut story = Story::begin();
+        story.create("a", 1, 1, StorageClass::Disk);
+        let alter = || {
+            let change = (name.to_owned(), ConfigChange::Set(value.to_owned()));
+            Command::AlterConfigs { topic: TopicId([1; 16]), change: ConfigsChange::Each(vec![change]) }
+        };
+        let refused = format!("{:?}", story.tell(alter()));
+        assert!(refused.contains("needs format level 2"), "{refused}");
+        raise(&mut story, TWO).unwrap();
+        assert_eq!(story.tell(alter()), Reply::Configured(Ok(())), "{name}");
+    }
+}

@@ -13,7 +13,7 @@ pub enum Form {
     Long(i64),
     /// A number from 0 to 1.
     Ratio,
-    /// A compression level, from and to.
+    /// A whole number of 32 bits within bounds, such as a compression level.
     Level(i64, i64),
     /// A level of gzip: 1 to 9, or -1.
     Gzip,
@@ -129,7 +129,7 @@ impl Form {
 mod tests {
     use crate::topic_config::find;
 
-    /// What Apache Kafka 4.2 answered to the same values.
+    /// What Apache Kafka answered to the same values.
     #[test]
     fn values_are_canonical() {
         let check = |name: &str, raw: &str, expected: Option<&str>| {
@@ -177,6 +177,9 @@ mod tests {
         ] {
             check("leader.replication.throttled.replicas", raw, expected);
         }
+        check("max.decompressed.message.bytes", "0", None);
+        check("max.decompressed.message.bytes", "2147483640", None);
+        check("remote.copy.lag.ms", "-2", None);
         check("klamm.storage.class", "memory", Some("memory"));
         check("klamm.storage.class", "tape", None);
     }

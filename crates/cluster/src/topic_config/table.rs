@@ -49,6 +49,8 @@ configs! {
     "compression.zstd.level" = "3", Level(-131_072, 22), Some("compression.zstd.level");
     /// How long compaction keeps the marker of a deleted key, in milliseconds.
     "delete.retention.ms" = "86400000", Long(0), Some("log.cleaner.delete.retention.ms");
+    /// Whether share groups may use the topic as their dead-letter queue.
+    "errors.deadletterqueue.group.enable" = "false", Bool, None;
     /// How long a file stays after its records went, in milliseconds.
     "file.delete.delay.ms" = "60000", Long(0), Some("log.segment.delete.delay.ms");
     /// After how many records the disk is synced.
@@ -75,6 +77,8 @@ configs! {
     "local.retention.ms" = "-2", Long(-2), Some("log.local.retention.ms");
     /// How long a record may wait for compaction, in milliseconds.
     "max.compaction.lag.ms" = "9223372036854775807", Long(1), Some("log.cleaner.max.compaction.lag.ms");
+    /// The largest record of a compressed batch, in bytes after decompression.
+    "max.decompressed.message.bytes" = "2147483639", Level(1, 2_147_483_639), Some("max.decompressed.message.bytes");
     /// The largest record batch, in bytes as it is sent.
     "max.message.bytes" = "1048588", Int(0), Some("message.max.bytes");
     /// How far a record's time may be ahead of the broker's, in milliseconds.
@@ -91,6 +95,10 @@ configs! {
     "min.insync.replicas" = "1", Int(1), Some("min.insync.replicas");
     /// Whether files get their whole size at once.
     "preallocate" = "false", Bool, Some("log.preallocate");
+    /// With tiered storage, how many newer bytes a segment waits for before it is copied. Without effect here.
+    "remote.copy.lag.bytes" = "-1", Long(-1), Some("log.remote.copy.lag.bytes");
+    /// With tiered storage, how long a segment waits before it is copied, in milliseconds. Without effect here.
+    "remote.copy.lag.ms" = "0", Long(-1), Some("log.remote.copy.lag.ms");
     /// With tiered storage, whether nothing more is copied to the remote tier.
     "remote.log.copy.disable" = "false", Bool, None;
     /// Whether remote data is deleted when tiered storage is switched off.

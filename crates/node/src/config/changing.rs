@@ -30,6 +30,7 @@ const DYNAMIC: &[&str] = &[
     "log.cleaner.min.cleanable.ratio",
     "log.cleaner.min.compaction.lag.ms",
     "log.cleaner.max.compaction.lag.ms",
+    "max.decompressed.message.bytes",
     "producer.id.expiration.ms",
     "fetch.max.bytes",
     "max.connections",

@@ -205,6 +205,9 @@ keys! {
     default_replication_factor: i16, "default.replication.factor" = "1", Kind::Int { min: 1, max: i16::MAX as i64 };
     /// The largest record batch.
     message_max_bytes: usize, "message.max.bytes" = "1048588", Kind::Bytes { min: 1024, max: INT_MAX };
+    /// The largest record of a compressed batch, after decompression.
+    max_decompressed_message_bytes: usize, "max.decompressed.message.bytes" = "2147483639",
+        Kind::Bytes { min: 1, max: INT_MAX - 8 };
     /// How records are compressed; producer keeps the producer's codec.
     compression_type: String, "compression.type" = "producer",
         Kind::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);

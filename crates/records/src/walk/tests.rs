@@ -42,6 +42,7 @@ fn what_it_learns() {
         min_timestamp: 100,
         has_keyless: true,
         bytes: bytes.len() - HEAD_BYTES,
+        record_bytes_max: 8,
     };
     assert_eq!(info(bytes), Ok(expected));
 }
