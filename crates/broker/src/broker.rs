@@ -49,8 +49,6 @@ pub struct BrokerConfig {
     pub fetch_sessions_max: usize,
     /// A request that takes longer is logged (`klamm.log.slow.request.ms`).
     pub slow_request: Duration,
-    /// How many bytes a second are copied at most for partitions that move (`follower.replication.throttled.rate`).
-    pub copy_rate: u64,
     /// The stores of each storage class, as DescribeLogDirs names it.
     pub log_dirs: Vec<(StorageClass, String)>,
     /// Why a key can't get a value while the broker runs.
@@ -150,7 +148,7 @@ impl Broker {
         let (parts, ids, clock) =
             (self.parts.clone(), Arc::clone(&self.producer_ids), Arc::clone(&self.env.clock));
         let outbox = Outbox::start(parts.clone(), ids, clock).await;
-        let mover = Mover::start(parts, self.env.clone(), outbox.waker(), self.config.copy_rate);
+        let mover = Mover::start(parts, self.env.clone(), outbox.waker(), self.config.id);
         self.duties.store(Some(Arc::new(Duties { outbox, mover })));
     }
 

@@ -30,7 +30,7 @@ pub use broker::{Broker, BrokerConfig};
 pub use cluster::followers::Followers;
 pub use cluster::local_shards::{PartitionShard, Parts};
 pub use cluster::peer_rpc::{KINDS_FROM, Others};
-pub use config::dynamic::Tunables;
+pub use config::dynamic::{CopyRate, CopyRates, Tunables};
 pub use config::entries::{ConfigType, SetBy, Setting};
 pub use config::log_config::LogConfig;
 pub use fetch::read_replicas::ReplicaStores;

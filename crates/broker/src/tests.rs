@@ -102,7 +102,6 @@ async fn broker(parts: Parts, authorizer: Arc<dyn Authorizer>) -> Arc<Broker> {
         request_bytes_max: 100 << 20,
         fetch_sessions_max: 16,
         slow_request: Duration::from_secs(1),
-        copy_rate: u64::MAX,
         log_dirs: Vec::new(),
         check_change: |_, _| Ok(()),
     };

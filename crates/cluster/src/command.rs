@@ -137,6 +137,8 @@ pub enum Command {
     },
     /// Keep shards on these brokers, or bring them there. It has no effect on a shard that can't be pinned there.
     PinShards(Vec<(ShardId, BrokerId)>),
+    /// List the replicas of partitions in these orders. It has no effect below format level 2.
+    OrderReplicas(Vec<(PartitionId, Vec<BrokerId>)>),
     /// Forget the pins that [have lapsed](crate::Cluster::has_lapsed_pins).
     EndPins,
     /// A broker tries to move a partition: the move gets a new number, so that the shards refuse what is late of earlier tries.

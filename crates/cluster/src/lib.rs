@@ -19,6 +19,7 @@ mod owners;
 mod pins;
 mod placement;
 mod record;
+mod replica_order;
 mod restore;
 mod security;
 mod snapshot;

@@ -10,7 +10,7 @@ use crate::{
     Cluster, ClusterRecord, Command, CreateError, Effect, EffectKind, GrowError, NewTopic, Reply,
     SecurityChange, Shard, ShardRole, Topic, TopicPartition,
     moving::PLACED_AT_ONCE,
-    snapshot,
+    replica_order, snapshot,
     topic_config::{CONFIGS_BYTES_MAX, configs_bytes},
 };
 
@@ -123,6 +123,7 @@ impl Cluster {
         let topic = self.topics.remove(&id).expect("only a topic that is there is deleted");
         self.free_name(&topic.name);
         self.misplaced.remove(&id);
+        self.forget_replica_orders(id);
         let all = PartitionId { topic: id, index: 0 }..=PartitionId { topic: id, index: i32::MAX };
         let moves: Vec<_> =
             self.moves.range(all.clone()).map(|(partition, one)| (*partition, one.to)).collect();
@@ -209,6 +210,7 @@ impl Machine for Cluster {
             Command::Place(topic) => self.decide_places(topic),
             Command::Reassign { topic, places } => self.decide_reassignment(topic, places),
             Command::PinShards(pins) => self.decide_pins(pins),
+            Command::OrderReplicas(orders) => self.decide_replica_orders(orders),
             Command::EndPins => self.decide_end_of_pins(),
             Command::TryMove(id) if self.moves.contains_key(&id) => {
                 Decision::record(ClusterRecord::MoveTried(id), Reply::Done)
@@ -257,6 +259,7 @@ impl Machine for Cluster {
             Command::SetStanding { .. } | Command::Lead { .. } => None,
             Command::SetReplicas(_) | Command::EndPins => None,
             Command::PinShards(pins) => Some(64 + 8 * pins.len() as u64),
+            Command::OrderReplicas(orders) => Some(replica_order::space_bytes(orders)),
             Command::Secure(changes) if changes.iter().all(SecurityChange::removes) => None,
             Command::Secure(changes) | Command::AddFirstUser(changes) => {
                 let mut out = PayloadWriter::default();
@@ -336,6 +339,7 @@ impl Machine for Cluster {
             ClusterRecord::TopicForked { topic, source, ends } => self.replay_fork(topic, *source, ends),
             ClusterRecord::Placed { topic, places } => self.replay_places(*topic, places),
             ClusterRecord::Pinned(pins) => self.replay_pins(pins),
+            ClusterRecord::ReplicasOrdered(orders) => self.replay_replica_orders(orders),
             ClusterRecord::MoveTried(id) => self.replay_try(*id),
             ClusterRecord::Moved { partition, reserved_end, leader_epoch } => {
                 self.replay_moved(*partition, *reserved_end, *leader_epoch);

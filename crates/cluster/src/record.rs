@@ -10,7 +10,7 @@ use klamm_model::{
 
 use crate::{
     ConfigOwner, Registration, SecurityChange, ShardRole, Standing, Topic, TopicPartition, brokers,
-    format_level, pins,
+    format_level, pins, replica_order,
 };
 
 const BEGUN: u8 = 1;
@@ -42,6 +42,8 @@ const CONFIGURED: u8 = 25;
 const FORMAT_LEVEL_RAISED: u8 = 26;
 /// Since format level 2.
 const PINNED: u8 = 27;
+/// Since format level 2.
+const REPLICAS_ORDERED: u8 = 28;
 
 /// The role of a shard of groups; the others are the tags of their storage classes.
 const GROUPS: u8 = 3;
@@ -112,6 +114,8 @@ pub enum ClusterRecord {
     },
     /// Shards are pinned to these brokers; None ends a pin.
     Pinned(Vec<(ShardId, Option<BrokerId>)>),
+    /// A reassignment named the replicas of partitions in these orders.
+    ReplicasOrdered(Vec<(PartitionId, Vec<BrokerId>)>),
     /// The move of a partition is tried, under a new number.
     MoveTried(PartitionId),
     /// A partition has moved.
@@ -375,6 +379,10 @@ impl Record for ClusterRecord {
                 out.u8(PINNED);
                 pins::encode(out, shards);
             }
+            Self::ReplicasOrdered(orders) => {
+                out.u8(REPLICAS_ORDERED);
+                replica_order::encode(out, orders);
+            }
             Self::MoveTried(partition) => {
                 out.u8(MOVE_TRIED);
                 out.raw(&partition.to_bytes());
@@ -465,6 +473,7 @@ impl Record for ClusterRecord {
                 Ok(Self::Placed { topic, places: (0..count).map(place).collect::<Result<_, Corrupt>>()? })
             }
             PINNED => pins::decode(input).map(Self::Pinned),
+            REPLICAS_ORDERED => replica_order::decode(input).map(Self::ReplicasOrdered),
             MOVE_TRIED => Ok(Self::MoveTried(PartitionId::from_bytes(input.array()?))),
             MOVED => Ok(Self::Moved {
                 partition: PartitionId::from_bytes(input.array()?),

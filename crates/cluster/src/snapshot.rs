@@ -10,7 +10,7 @@ use klamm_model::{Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, Top
 
 use crate::{
     Broker, Cluster, ConfigOwner, Effect, EffectKind, PartitionMove, Registration, SecurityChange, Shard,
-    brokers, format_level, pins, record, security,
+    brokers, format_level, pins, record, replica_order, security,
 };
 
 const VERSION: u8 = 1;
@@ -36,6 +36,8 @@ const TOKEN: u8 = 17;
 const FORMAT_LEVEL: u8 = 18;
 /// Since format level 2.
 const PINS: u8 = 19;
+/// Since format level 2.
+const REPLICA_ORDER: u8 = 20;
 
 fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> Pair {
     let mut out = PayloadWriter::default();
@@ -141,6 +143,11 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
         let all: Vec<_> = cluster.pins.iter().map(|(shard, broker)| (*shard, Some(*broker))).collect();
         pairs.push(pair(PINS, &[], |out| pins::encode(out, &all)));
     }
+    for (partition, brokers) in &cluster.replica_orders {
+        pairs.push(pair(REPLICA_ORDER, &partition.to_bytes(), |out| {
+            replica_order::encode_brokers(out, brokers)
+        }));
+    }
     for (partition, lead) in &cluster.leads {
         pairs.push(pair(LEAD, &partition.to_bytes(), |out| out.u32(*lead)));
     }
@@ -225,6 +232,10 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             cluster.replicas.insert(shard, replicas.into());
         }
         PINS => cluster.replay_pins(&pins::decode(&mut input)?),
+        REPLICA_ORDER => {
+            let partition = PartitionId::from_bytes(key.array()?);
+            cluster.replica_orders.insert(partition, replica_order::decode_brokers(&mut input)?.into());
+        }
         LAST_ID => cluster.last_id = input.i32()?,
         FORGOTTEN => cluster.forgotten_below = input.i64()?,
         EFFECT => {

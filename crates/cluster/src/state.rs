@@ -163,6 +163,8 @@ pub struct Cluster {
     pub(crate) replicas: OrdMap<ShardId, Arc<[Replica]>>,
     /// The brokers that reassignments have chosen for shards.
     pub(crate) pins: OrdMap<ShardId, BrokerId>,
+    /// The brokers that reassignments have named for partitions, in their order.
+    pub(crate) replica_orders: OrdMap<PartitionId, Arc<[BrokerId]>>,
     pub(crate) acls: Acls,
     pub(crate) users: Users,
     pub(crate) quotas: Quotas,

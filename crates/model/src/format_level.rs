@@ -31,6 +31,8 @@ impl FormatLevel {
     pub const PIECE_TABLES: Self = Self(2);
     /// Spare shards, pinned shards, and copies that bypass the controller (`docs/adr/0030`).
     pub const SCALE_OUT: Self = Self(2);
+    /// The order in which a reassignment named a partition's replicas.
+    pub const REPLICA_ORDER: Self = Self(2);
     /// The topic configuration `klamm.validate.compressed`.
     pub const VALIDATE_COMPRESSED: Self = Self(2);
     /// The topic configurations that Kafka 4.3 and 4.4 added.

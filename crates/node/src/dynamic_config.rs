@@ -2,18 +2,22 @@
 
 use std::{
     borrow::Cow,
+    collections::BTreeMap,
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use klamm_broker::{Broker, ConfigType, LogConfig, Parts, SetBy, Setting, Tunables};
+use klamm_broker::{Broker, ConfigType, CopyRate, CopyRates, LogConfig, Parts, SetBy, Setting, Tunables};
 use klamm_cluster::{ConfigOwner, balancing::Policy, topic_config::Configs};
 use klamm_model::BrokerId;
 use klamm_net::Server;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use crate::config::{CLEANABLE_RATIO, Config, KEYS, Key, Kind};
+use crate::{
+    config::{CLEANABLE_RATIO, Config, KEYS, Key, Kind, Value},
+    stores::Stores,
+};
 
 /// What Kafka's tools know by another name: Kafka's name, ours, what stands before the value there, and what it is there.
 const KAFKA_NAMES: [(&str, &str, &str, ConfigType); 4] = [
@@ -36,15 +40,25 @@ struct Tuned {
     parts: Parts,
     broker: Weak<Broker>,
     server: Weak<Server>,
+    stores: Weak<Stores>,
 }
 
-/// What clients set: for all brokers, and for this one.
-struct ByClients(Arc<Configs>, Arc<Configs>);
+/// What clients set.
+#[derive(PartialEq)]
+struct ByClients {
+    for_all: Arc<Configs>,
+    for_this: Arc<Configs>,
+    /// For each broker that has something, this one too. The controller throttles their copies.
+    by_broker: BTreeMap<BrokerId, Arc<Configs>>,
+}
 
 impl ByClients {
     fn of(parts: &Parts, id: BrokerId) -> Self {
         let image = parts.image.load();
-        Self(image.configs_of(&ConfigOwner::Brokers), image.configs_of(&ConfigOwner::Broker(id)))
+        let of = |id: BrokerId| image.configs_of(&ConfigOwner::Broker(id));
+        let ids = image.brokers().map(|broker| broker.registration.id).chain([id]);
+        let by_broker = ids.map(|id| (id, of(id))).filter(|(_, configs)| !configs.is_empty()).collect();
+        Self { for_all: image.configs_of(&ConfigOwner::Brokers), for_this: of(id), by_broker }
     }
 
     /// The configuration with it, and what of it has an effect: what does not fit, any more or yet, is left out. Values are in the form of
@@ -63,13 +77,28 @@ impl ByClients {
             }
             Arc::new(fitting)
         };
-        let fitting = Self(fitting(&self.0), fitting(&self.1));
-        (config, fitting)
+        let (for_all, for_this) = (fitting(&self.for_all), fitting(&self.for_this));
+        (config, Self { for_all, for_this, by_broker: self.by_broker.clone() })
+    }
+
+    /// The limits for copies. What other brokers were started with is not known here, so this one's stands in for it.
+    fn copy_rates(&self, started: &Config) -> CopyRates {
+        let start = CopyRate {
+            follower: started.follower_replication_throttled_rate,
+            leader: started.leader_replication_throttled_rate,
+            local: started.replica_alter_log_dirs_io_max_bytes_per_second,
+        };
+        let default = copy_rate(&self.for_all, start);
+        let by_broker =
+            self.by_broker.iter().map(|(id, configs)| (*id, copy_rate(configs, default))).collect();
+        CopyRates { default, by_broker }
     }
 
     fn set(&self, name: &str) -> impl Iterator<Item = (SetBy, Option<String>)> {
         let set = |configs: &Configs, by| configs.get(name).map(|value| (by, Some(value.clone())));
-        [set(&self.1, SetBy::ClientForBroker), set(&self.0, SetBy::ClientForAll)].into_iter().flatten()
+        [set(&self.for_this, SetBy::ClientForBroker), set(&self.for_all, SetBy::ClientForAll)]
+            .into_iter()
+            .flatten()
     }
 }
 
@@ -87,9 +116,11 @@ impl Tuning {
         parts: Parts,
         broker: &Arc<Broker>,
         server: &Arc<Server>,
+        stores: &Arc<Stores>,
     ) -> Self {
-        let (broker, server) = (Arc::downgrade(broker), Arc::downgrade(server));
-        let tuned = Arc::new(Tuned { id, started: Mutex::new(started), parts, broker, server });
+        let (broker, server, stores) =
+            (Arc::downgrade(broker), Arc::downgrade(server), Arc::downgrade(stores));
+        let tuned = Arc::new(Tuned { id, started: Mutex::new(started), parts, broker, server, stores });
         let mut changes = tuned.parts.image.changes();
         let mut known = ByClients::of(&tuned.parts, id);
         tuned.apply(&known);
@@ -97,7 +128,7 @@ impl Tuning {
         let task = tokio::spawn(async move {
             while changes.changed().await.is_ok() {
                 let now = ByClients::of(&watched.parts, watched.id);
-                if (&now.0, &now.1) != (&known.0, &known.1) {
+                if now != known {
                     watched.apply(&now);
                     known = now;
                 }
@@ -130,6 +161,9 @@ impl Tuned {
         let (config, by_clients) = by_clients.over(&started);
         server.set_connections_max(config.max_connections, config.max_connections_per_ip);
         broker.loggers.configure(&config.klamm_log);
+        if let Some(stores) = self.stores.upgrade() {
+            stores.set_copy_rate(config.follower_replication_throttled_rate);
+        }
         broker.tune(tunables(&started, &config, self.id, &by_clients));
     }
 }
@@ -163,7 +197,21 @@ fn tunables(started: &Config, config: &Config, id: BrokerId, by_clients: &ByClie
             interval: Duration::from_millis(config.klamm_balance_interval_ms),
             bytes_per_s_min: config.klamm_balance_min_bytes,
         },
+        copy_rates: by_clients.copy_rates(started),
         settings,
+    }
+}
+
+/// The limits that these configurations set, and those of `below` for the rest.
+fn copy_rate(configs: &Configs, below: CopyRate) -> CopyRate {
+    let read = |name: &str| match Key::named(name)?.kind.read(configs.get(name)?)? {
+        Value::Int(rate) => u64::try_from(rate).ok(),
+        Value::Bool(_) | Value::Text(_) => None,
+    };
+    CopyRate {
+        follower: read("follower.replication.throttled.rate").unwrap_or(below.follower),
+        leader: read("leader.replication.throttled.rate").unwrap_or(below.leader),
+        local: read("replica.alter.log.dirs.io.max.bytes.per.second").unwrap_or(below.local),
     }
 }
 
@@ -208,4 +256,23 @@ fn config_type(kind: &Kind) -> ConfigType {
         | Kind::LogFilter => ConfigType::String,
         Kind::Optional(kind) => config_type(kind),
     }
+}
+
+#[cfg(test)]
+#[test]
+fn the_strongest_throttle_of_each_broker_holds() {
+    let configs = |name: &str, value: &str| Arc::new(Configs::from([(name.to_owned(), value.to_owned())]));
+    let (follower, leader) = ("follower.replication.throttled.rate", "leader.replication.throttled.rate");
+    assert_eq!([follower, leader].map(|name| Config::check_change(name, "1")), [Ok(()), Ok(())]);
+    let own = configs(leader, "7");
+    let by_clients = ByClients {
+        for_all: configs(follower, "1MiB"),
+        for_this: Arc::clone(&own),
+        by_broker: [(1, own), (2, configs(follower, "5"))].into(),
+    };
+    let started = Config { leader_replication_throttled_rate: 9, ..Config::default() };
+    let rates = by_clients.copy_rates(&started);
+    let all = [rates.default, rates.by_broker[&1], rates.by_broker[&2]];
+    assert_eq!(all.map(|rate| (rate.follower, rate.leader)), [(1 << 20, 9), (1 << 20, 7), (5, 9)]);
+    assert_eq!(rates.default.local, CopyRate::default().local);
 }

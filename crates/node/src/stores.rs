@@ -359,6 +359,13 @@ impl Stores {
         self.replicas.as_ref().filter(|_| is_replicated)
     }
 
+    /// Limits the copying of replicas to this broker, in bytes a second.
+    pub(crate) fn set_copy_rate(&self, rate: u64) {
+        if let Some(replicas) = &self.replicas {
+            replicas.set_copy_rate(rate);
+        }
+    }
+
     /// Records the cluster's format level in this broker's data folders.
     pub(crate) async fn raise_folders(&self, level: FormatLevel) -> Result<(), FolderError> {
         for folder in self.folders.values() {

@@ -207,6 +207,11 @@ impl Replicas {
         cluster.nodes.get(&self.node.disk).map(|info| info.broker)
     }
 
+    /// Changes [`Settings::copy_rate`] for the replicas that this broker gets.
+    pub fn set_copy_rate(&self, rate: u64) {
+        self.node.throttle.set_rate(rate);
+    }
+
     /// A network like `net`, in which listening on `address` shares the replicas' port: the listener gets the calls for a broker's id.
     pub fn share_port(&self, address: String, net: Arc<dyn Net>) -> Arc<dyn Net> {
         self.port.clone().bound_at(address, net)

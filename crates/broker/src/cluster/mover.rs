@@ -4,6 +4,7 @@
 mod error;
 mod partition;
 mod site;
+mod throttles;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,12 +14,12 @@ use std::{
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use klamm_cluster::{Cluster, Command, Reply};
-use klamm_env::{Env, LogLimit, Throttle};
-use klamm_model::{PartitionId, TopicId};
+use klamm_env::{Env, LogLimit};
+use klamm_model::{BrokerId, PartitionId, TopicId};
 use klamm_shard::{Image, Shard, ShardError};
 use tokio::{sync::Notify, task::JoinHandle};
 
-use self::{error::MoveError, partition::move_partition};
+use self::{error::MoveError, partition::move_partition, throttles::Throttles};
 use crate::Parts;
 
 /// Partitions that are copied at the same time.
@@ -35,11 +36,11 @@ pub(crate) struct Mover {
 
 impl Mover {
     /// Starts the task. It calls `settled` whenever a partition has moved, so that its old shard forgets it.
-    pub(crate) fn start(parts: Parts, env: Env, settled: Arc<Notify>, rate: u64) -> Self {
+    pub(crate) fn start(parts: Parts, env: Env, settled: Arc<Notify>, controller: BrokerId) -> Self {
         let wake = Arc::new(Notify::new());
         let mover = Running {
+            throttles: Arc::new(Throttles::new(parts.clone(), Arc::clone(&env.clock), controller)),
             parts,
-            throttle: Arc::new(Throttle::new(Arc::clone(&env.clock), rate)),
             env,
             settled,
             under_way: BTreeSet::new(),
@@ -88,7 +89,7 @@ struct Progress {
 
 struct Running {
     parts: Parts,
-    throttle: Arc<Throttle>,
+    throttles: Arc<Throttles>,
     env: Env,
     settled: Arc<Notify>,
     under_way: BTreeSet<PartitionId>,
@@ -136,8 +137,8 @@ impl Running {
             }
             self.announce(&image, id.topic);
             self.under_way.insert(id);
-            let (parts, env, throttle) = (self.parts.clone(), self.env.clone(), Arc::clone(&self.throttle));
-            moves.push(async move { (id, move_partition(&parts, &env, &throttle, id).await) }.boxed());
+            let (parts, env, throttles) = (self.parts.clone(), self.env.clone(), Arc::clone(&self.throttles));
+            moves.push(async move { (id, move_partition(&parts, &env, &throttles, id).await) }.boxed());
         }
     }
 

@@ -211,6 +211,7 @@ impl Broker {
         // A leader without a replica counts for neither list.
         let first = first.filter(|first| copies.is_empty() || replicas.contains(first));
         for all in [&mut replicas, &mut in_sync] {
+            image.order_replicas(id, all);
             if let Some(first) = first {
                 all.retain(|id| *id != first);
                 all.insert(0, first);

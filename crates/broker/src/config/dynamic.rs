@@ -1,8 +1,9 @@
 //! The configuration that handlers and tasks look up each time they need it, so that it can change while the broker runs.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use klamm_cluster::balancing::Policy;
+use klamm_model::BrokerId;
 
 use crate::{Broker, LogConfig, Setting};
 
@@ -29,6 +30,8 @@ pub struct Tunables {
     pub fetch_bytes_max: usize,
     /// How shards move for load, while this broker is the controller.
     pub balancing: Policy,
+    /// How fast partitions are copied, while this broker is the controller.
+    pub copy_rates: CopyRates,
     /// The whole configuration, as DescribeConfigs tells it.
     pub settings: Vec<Setting>,
 }
@@ -47,8 +50,40 @@ impl Default for Tunables {
             transactional_id_expiration_ms: 7 * 86_400_000,
             fetch_bytes_max: 55 << 20,
             balancing: Policy::default(),
+            copy_rates: CopyRates::default(),
             settings: Vec::new(),
         }
+    }
+}
+
+/// The limits for copying partitions, of all brokers: the controller drives every copy.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CopyRates {
+    /// Those of brokers that have none of their own.
+    pub default: CopyRate,
+    /// Those that were set for single brokers.
+    pub by_broker: BTreeMap<BrokerId, CopyRate>,
+}
+
+/// A broker's limits for copying partitions, in bytes a second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CopyRate {
+    /// To it (`follower.replication.throttled.rate`).
+    pub follower: u64,
+    /// From it to other brokers (`leader.replication.throttled.rate`).
+    pub leader: u64,
+    /// Between its own stores (`replica.alter.log.dirs.io.max.bytes.per.second`).
+    pub local: u64,
+}
+
+impl CopyRate {
+    /// Kafka's value for no limit.
+    pub(crate) const UNLIMITED: u64 = i64::MAX.unsigned_abs();
+}
+
+impl Default for CopyRate {
+    fn default() -> Self {
+        Self { follower: Self::UNLIMITED, leader: Self::UNLIMITED, local: Self::UNLIMITED }
     }
 }
 

@@ -1,7 +1,7 @@
 //! AlterPartitionReassignments v0-1 (KIP-455). All brokers are replicas of every partition. So only the first broker of a list counts:
 //! the partition moves into a shard of that broker, which leads it from then on. The others of the list have to be live.
 //! If all partitions of a shard go to one broker, the shard goes there instead, and nothing is copied. Either way the shard is pinned, so
-//! that the controller does not undo the reassignment.
+//! that the controller does not undo the reassignment. Metadata lists the replicas in the order of the list.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -133,15 +133,16 @@ async fn reassign<'a>(
     };
     let mut places: Vec<_> = asked.partitions.iter().map(place).collect();
     let changes: Vec<_> = places.iter().flatten().copied().collect();
-    let mut pins = BTreeMap::new();
+    let (mut pins, mut orders) = (BTreeMap::new(), Vec::new());
     for (partition, place) in asked.partitions.iter().zip(&places) {
         // A cancellation chooses no broker.
-        if let (Some(replicas), Ok((_, shard))) = (&partition.replicas, place) {
+        if let (Some(replicas), Ok((index, shard)), Ok(topic)) = (&partition.replicas, place, &topic) {
             pins.insert(*shard, replicas[0]);
+            orders.push((PartitionId { topic: topic.id, index: *index }, replicas.clone()));
         }
     }
     if let (Ok(topic), false) = (&topic, changes.is_empty())
-        && let Err(error) = apply(incoming, topic, changes, pins).await
+        && let Err(error) = apply(incoming, topic, changes, pins, orders).await
     {
         places.iter_mut().filter(|place| place.is_ok()).for_each(|place| *place = Err(error.clone()));
     }
@@ -190,6 +191,7 @@ async fn apply(
     topic: &Topic,
     places: Vec<(i32, ShardId)>,
     pins: BTreeMap<ShardId, BrokerId>,
+    orders: Vec<(PartitionId, Vec<BrokerId>)>,
 ) -> Result<(), TopicError> {
     let broker = &incoming.broker;
     let partitions = places.len();
@@ -197,6 +199,7 @@ async fn apply(
     if broker.parts.others().is_some() {
         // After the moves have begun: an empty shard can't be pinned.
         commands.push(Command::PinShards(pins.into_iter().collect()));
+        commands.push(Command::OrderReplicas(orders));
     }
     let asked = async { broker.parts.cluster()?.submit(commands, Ack::Durable).await };
     match asked.await {

@@ -1,13 +1,13 @@
-//! Topics that change their storage class.
+//! Topics that change their storage class, and partitions that are reassigned.
 
 use std::{sync::Arc, time::Duration};
 
 use klamm_cluster::{Command, ConfigChange, ConfigsChange};
-use klamm_model::{Offset, PartitionId, StorageClass};
+use klamm_model::{FormatLevel, Offset, PartitionId, Replica, StorageClass};
 use klamm_partition::Command as PartitionCommand;
 
 use super::{Stores, TOPIC, append, broker, new_topic};
-use crate::{AllowClients, Parts, cluster::mover};
+use crate::{AllowClients, CopyRate, CopyRates, Parts, Tunables, cluster::mover};
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
@@ -47,4 +47,43 @@ async fn a_log_that_starts_within_a_batch_moves() {
     relocate(&parts, StorageClass::Memory).await;
     broker.deliver();
     assert_eq!(arrived(&parts, StorageClass::Memory).await, (1, 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
+    for rate in
+        [CopyRate { follower: 1, ..CopyRate::default() }, CopyRate { local: 1, ..CopyRate::default() }]
+    {
+        let parts = Stores::default().start().await;
+        let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+        let copy_rates = CopyRates { by_broker: [(1, rate)].into(), ..CopyRates::default() };
+        broker.tune(Tunables { copy_rates, ..Tunables::default() });
+        broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+        assert!(append(&broker, -1, None).await.is_ok());
+        relocate(&parts, StorageClass::Memory).await;
+        broker.deliver();
+        // The batch has over 80 bytes, so it takes longer than this and the wait in `arrived` together.
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert!(parts.image.load().move_of(PARTITION).is_some(), "{rate:?}");
+        assert!(append(&broker, -1, None).await.is_ok(), "producers go on");
+        broker.tune(Tunables::default());
+        assert_eq!(arrived(&parts, StorageClass::Memory).await, (0, 4));
+    }
+}
+
+#[tokio::test]
+async fn replicas_are_listed_in_the_order_of_their_reassignment() {
+    let parts = Stores::default().start().await;
+    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
+    let place = parts.image.load().partition(PARTITION).unwrap();
+    let replicas = [1, 2, 3].map(|broker| Replica { broker, is_in_sync: true }).to_vec();
+    for command in [
+        Command::RaiseFormatLevel(FormatLevel::REPLICA_ORDER),
+        Command::SetReplicas(vec![(place.shard, replicas)]),
+        Command::OrderReplicas(vec![(PARTITION, vec![1, 3, 2])]),
+    ] {
+        parts.cluster().unwrap().ask(command).await.unwrap();
+    }
+    assert_eq!(broker.led(PARTITION, &place).replicas, [1, 3, 2]);
 }

@@ -1,4 +1,4 @@
-//! Reassignments pin shards, and transfer whole ones.
+//! Reassignments pin shards, transfer whole ones, and order replicas.
 
 use std::collections::BTreeMap;
 
@@ -65,4 +65,29 @@ fn nothing_is_pinned_at_the_first_format_level() {
     let before = story.0.clone();
     story.tell(Command::PinShards(vec![(ShardId(1), 1)]));
     assert_eq!(story.0, before);
+}
+
+#[test]
+fn replicas_keep_the_order_of_their_reassignment() {
+    let partition = PartitionId { topic: TopicId([1; 16]), index: 0 };
+    let ordered = |cluster: &Cluster| {
+        let mut brokers = [1, 2, 3, 4];
+        cluster.order_replicas(partition, &mut brokers);
+        brokers
+    };
+    let order = || Command::OrderReplicas(vec![(partition, vec![2, 9, 4])]);
+    let mut story = spread();
+    story.tell(order());
+    assert_eq!(ordered(&story.0), [2, 4, 1, 3]);
+    let mut restored = Cluster::default();
+    story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    assert_eq!(restored, story.0);
+    story.tell(Command::DeleteTopic(partition.topic));
+    story.tell(order());
+    assert_eq!(ordered(&story.0), [1, 2, 3, 4], "the topic is gone");
+
+    let mut story = Story::begin();
+    story.create("a", 1, 1, StorageClass::Disk);
+    story.tell(order());
+    assert_eq!(ordered(&story.0), [1, 2, 3, 4], "the first format level has no such record");
 }

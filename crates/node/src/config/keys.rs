@@ -263,7 +263,13 @@ keys! {
     min_insync_replicas: i32, "min.insync.replicas" = "1", Kind::Int { min: 1, max: INT_MAX };
     /// The limit, in bytes per second, for copying replicas and partitions to this broker.
     follower_replication_throttled_rate: u64, "follower.replication.throttled.rate" = "9223372036854775807",
-        Kind::Bytes { min: 1024, max: i64::MAX };
+        Kind::Bytes { min: 0, max: i64::MAX };
+    /// The limit, in bytes per second, for copying partitions from this broker to others.
+    leader_replication_throttled_rate: u64, "leader.replication.throttled.rate" = "9223372036854775807",
+        Kind::Bytes { min: 0, max: i64::MAX };
+    /// The limit, in bytes per second, for copying partitions between the stores of this broker.
+    replica_alter_log_dirs_io_max_bytes_per_second: u64, "replica.alter.log.dirs.io.max.bytes.per.second" = "9223372036854775807",
+        Kind::Bytes { min: 0, max: i64::MAX };
     /// The largest request. A connection that announces a larger one is closed.
     socket_request_max_bytes: usize, "socket.request.max.bytes" = "104857600", Kind::Bytes { min: 1024, max: INT_MAX };
     /// The connection limit; the default is capped by the open file limit. Further connections are closed.

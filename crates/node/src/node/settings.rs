@@ -121,7 +121,6 @@ impl Starting<'_> {
             storage_class: config.klamm_storage_class.unwrap_or(self.stores.plan.classes()[0]),
             request_bytes_max: config.socket_request_max_bytes,
             fetch_sessions_max: config.max_incremental_fetch_session_cache_slots,
-            copy_rate: config.follower_replication_throttled_rate,
             slow_request: Duration::from_millis(config.klamm_log_slow_request_ms),
             log_dirs: self.stores.plan.log_dirs(),
             check_change: Config::check_change,

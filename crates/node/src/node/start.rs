@@ -154,7 +154,7 @@ impl Klamm {
         if http.is_some() || !config.grpc.is_empty() {
             readiness::start(&stores, &parts, &mut tasks);
         }
-        let tuning = Tuning::start(config.clone(), id, parts, &broker, &server);
+        let tuning = Tuning::start(config.clone(), id, parts, &broker, &server, &stores);
         let seen = Seen::default();
         let below = Arc::new(OfBroker {
             stores: Arc::clone(&stores),

@@ -8,14 +8,15 @@
 use std::time::Duration;
 
 use klamm_cluster::{Command, OFFSETS_RESERVED};
-use klamm_env::{Env, Throttle};
-use klamm_model::{Bug, Offset, PartitionId, StorageClass, TopicId, planted};
+use klamm_env::Env;
+use klamm_model::{Bug, Offset, PartitionId, ShardId, StorageClass, TopicId, planted};
 use klamm_partition::{Move, Standing, Step};
 use klamm_shard::ShardError;
 
 use super::{
     error::MoveError,
     site::{Cursor, PIECE_BYTES, Site},
+    throttles::Throttles,
 };
 use crate::Parts;
 
@@ -26,7 +27,7 @@ const LEAVING_MAX: Duration = Duration::from_secs(10);
 pub(super) async fn move_partition(
     parts: &Parts,
     env: &Env,
-    throttle: &Throttle,
+    throttles: &Throttles,
     id: PartitionId,
 ) -> Result<u64, MoveError> {
     let cluster = parts.cluster()?;
@@ -37,7 +38,7 @@ pub(super) async fn move_partition(
     let in_memory = image.class_of(one.to) == Some(StorageClass::Memory);
     let mut moving = Moving { id, number: one.number, from, to, in_memory, is_relayed: false, bytes: 0 };
     let stored = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
-    let result = moving.until_served(stored, throttle).await;
+    let result = moving.until_served(stored, one.to, throttles).await;
     let Ok((reserved_end, served)) = result else {
         // Producers wait. If this is not heard, the next try says it again.
         moving.step(&moving.from, Step::Stay).await?;
@@ -85,19 +86,27 @@ impl Moving {
     async fn until_served(
         &mut self,
         stored: PartitionId,
-        throttle: &Throttle,
+        shard: ShardId,
+        throttles: &Throttles,
     ) -> Result<(Offset, Standing), MoveError> {
         // An earlier try may have left the partition without a shard that takes records.
         self.step(&self.from, Step::Stay).await?;
         let mut next = self.arrive(stored).await?;
+        let mut was_small = false;
         loop {
             let (after, bytes) = self.copy(next).await?;
             next = after;
-            // What comes while a small piece is copied is little.
-            if bytes < PIECE_BYTES {
+            // What comes while a small piece is copied is little. A throttle holds back the first of them, which may be the whole
+            // partition; the second is what came meanwhile.
+            let is_small = bytes < PIECE_BYTES;
+            if is_small && was_small {
                 break;
             }
-            throttle.pass(bytes).await;
+            let is_limited = throttles.pass(self.id, shard, bytes).await?;
+            if is_small && !is_limited {
+                break;
+            }
+            was_small = is_small;
         }
         let finish = tokio::time::timeout(LEAVING_MAX, async {
             let left = self.step(&self.from, Step::Leave).await?.ok_or(MoveError::Changed)?;

@@ -1,0 +1,76 @@
+//! The order in which a reassignment named the replicas of a partition. It decides nothing. Metadata lists replicas in it, because
+//! `kafka-reassign-partitions --verify` compares that list with the one that it asked for.
+
+use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
+use klamm_model::{BrokerId, FormatLevel, PartitionId, TopicId, use_format_level};
+
+use crate::{Cluster, ClusterRecord, Reply};
+
+/// Partitions with the brokers that were named for each.
+pub(crate) type Orders = Vec<(PartitionId, Vec<BrokerId>)>;
+
+/// The bytes that [`encode`] writes for one partition, without its brokers.
+const PARTITION_BYTES: usize = 24;
+
+pub(crate) fn space_bytes(orders: &[(PartitionId, Vec<BrokerId>)]) -> u64 {
+    64 + orders.iter().map(|(_, brokers)| (PARTITION_BYTES + 4 * brokers.len()) as u64).sum::<u64>()
+}
+
+pub(crate) fn encode(out: &mut PayloadWriter, orders: &[(PartitionId, Vec<BrokerId>)]) {
+    out.u32(orders.len() as u32);
+    for (partition, brokers) in orders {
+        out.raw(&partition.to_bytes());
+        encode_brokers(out, brokers);
+    }
+}
+
+pub(crate) fn decode(input: &mut PayloadReader) -> Result<Orders, Corrupt> {
+    let count = input.count(PARTITION_BYTES)?;
+    (0..count).map(|_| Ok((PartitionId::from_bytes(input.array()?), decode_brokers(input)?))).collect()
+}
+
+pub(crate) fn encode_brokers(out: &mut PayloadWriter, brokers: &[BrokerId]) {
+    use_format_level(FormatLevel::REPLICA_ORDER);
+    out.u32(brokers.len() as u32);
+    brokers.iter().for_each(|broker| out.i32(*broker));
+}
+
+pub(crate) fn decode_brokers(input: &mut PayloadReader) -> Result<Vec<BrokerId>, Corrupt> {
+    let count = input.count(4)?;
+    (0..count).map(|_| input.i32()).collect()
+}
+
+impl Cluster {
+    /// Sorts brokers as the last reassignment of a partition named them. The others follow, in the order that they had.
+    pub fn order_replicas(&self, partition: PartitionId, brokers: &mut [BrokerId]) {
+        if let Some(order) = self.replica_orders.get(&partition) {
+            brokers
+                .sort_by_key(|broker| order.iter().position(|named| named == broker).unwrap_or(usize::MAX));
+        }
+    }
+
+    pub(crate) fn decide_replica_orders(&self, mut orders: Orders) -> Decision<ClusterRecord, Reply> {
+        orders.retain(|(partition, brokers)| {
+            self.partition(*partition).is_some()
+                && self.replica_orders.get(partition).is_none_or(|known| known[..] != brokers[..])
+        });
+        if orders.is_empty() || self.format_level < FormatLevel::REPLICA_ORDER {
+            return Decision::reply(Reply::Done);
+        }
+        Decision::record(ClusterRecord::ReplicasOrdered(orders), Reply::Done)
+    }
+
+    pub(crate) fn replay_replica_orders(&mut self, orders: &[(PartitionId, Vec<BrokerId>)]) {
+        for (partition, brokers) in orders {
+            self.replica_orders.insert(*partition, brokers.as_slice().into());
+        }
+    }
+
+    pub(crate) fn forget_replica_orders(&mut self, topic: TopicId) {
+        let all = PartitionId { topic, index: 0 }..=PartitionId { topic, index: i32::MAX };
+        let ordered: Vec<_> = self.replica_orders.range(all).map(|(partition, _)| *partition).collect();
+        for partition in ordered {
+            self.replica_orders.remove(&partition);
+        }
+    }
+}
