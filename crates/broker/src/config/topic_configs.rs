@@ -19,11 +19,16 @@ fn kind(form: &Form) -> ConfigType {
     }
 }
 
+fn is_klamms(config: &Config) -> bool {
+    config.name.starts_with("klamm.")
+}
+
 /// All configurations of a topic, by name. Klamm's own mean nothing to Kafka's tools, so all but the storage class are
-/// shown only where they are set.
+/// shown only where they are set. They are marked read-only, although they can be changed: MirrorMaker leaves out only those, and
+/// Kafka refuses a topic's whole configuration for one key that it does not know.
 pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> impl Iterator<Item = Row> {
     let is_shown = |config: &&Config| {
-        !config.name.starts_with("klamm.") || config.name == STORAGE_CLASS || own.contains_key(config.name)
+        !is_klamms(config) || config.name == STORAGE_CLASS || own.contains_key(config.name)
     };
     CONFIGS.iter().filter(is_shown).map(move |config| {
         let own = own.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
@@ -47,7 +52,7 @@ pub(crate) fn rows(own: &Configs, class: StorageClass, broker: &Tunables) -> imp
             // The broker's default may have changed since.
             value: if is_class { Some(class.name().to_owned()) } else { value },
             source,
-            read_only: false,
+            read_only: is_klamms(config),
             sensitive: false,
             synonyms,
             kind: kind(&config.form),

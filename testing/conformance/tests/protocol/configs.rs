@@ -225,10 +225,33 @@ fn a_topic_has_what_its_broker_was_given() {
     let expected = [("message.max.bytes", Some("3000"), 4), ("message.max.bytes", Some("1048588"), 5)];
     assert_eq!(synonyms, expected);
     let class = row(&mut raw, &name, "klamm.storage.class");
-    assert_eq!((class.value.as_deref(), class.read_only), (Some("disk"), false));
+    assert_eq!((class.value.as_deref(), class.read_only), (Some("disk"), true));
     let told = change(&mut raw, &name, &[("klamm.storage.class", SET, Some("object"))]);
     assert_eq!(told.0, ErrorCode::INVALID_CONFIG, "there is no such store: {told:?}");
     assert_eq!(change(&mut raw, &name, &[("klamm.storage.class", SET, Some("disk"))]).0, ErrorCode::NONE);
+}
+
+/// MirrorMaker copies every configuration that is neither read-only nor sensitive nor from the broker's start.
+#[test]
+fn mirror_maker_copies_only_configurations_that_kafka_knows() {
+    let server = Server::start(&[]);
+    let mut raw = Raw::connect(server.addr());
+    let name = unique("mirrored");
+    raw.create(
+        &name,
+        1,
+        &[("klamm.storage.class", "memory"), ("klamm.sql.format", "json"), ("retention.ms", "77")],
+    );
+    let all = describe(&mut raw, 4, TOPIC, &name, None).configs;
+    let copied: Vec<&str> = all.iter().filter(|row| !row.read_only).map(|row| &*row.name).collect();
+    assert!(
+        copied.contains(&"retention.ms") && !copied.iter().any(|key| key.starts_with("klamm.")),
+        "{copied:?}"
+    );
+    // Klamm's own are still reported as the topic's, and can be changed.
+    assert_eq!(row(&mut raw, &name, "klamm.storage.class").config_source, 1);
+    assert_eq!(change(&mut raw, &name, &[("klamm.sql.format", SET, Some("csv"))]).0, ErrorCode::NONE);
+    until(|| value(&mut raw, &name, "klamm.sql.format") == "csv");
 }
 
 #[test]
