@@ -1,4 +1,7 @@
 //! GetTelemetrySubscriptions v0 (KIP-714): which figures a client should push, and how often.
+//!
+//! librdkafka logs a line when it gets its instance id, so it gets none until there is something to push. Kafka without a plugin for
+//! client metrics does not advertise this API instead, but then a client that runs never learns of the first subscription.
 
 use klamm_protocol::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, Uuid};
 
@@ -19,9 +22,11 @@ pub(crate) async fn handle<'a>(
         Uuid::ZERO => Uuid(broker.env.entropy.bytes16()),
         known => known,
     };
-    let subscription = Subscription::of(&broker.parts.image.load(), &client(incoming, instance));
+    let client = client(incoming, instance);
+    let subscription = Subscription::of(&broker.parts.image.load(), &client);
+    let needs_id = !subscription.metrics.is_empty() || !is_librdkafka(&client.software.0, &client.software.1);
     Ok(GetTelemetrySubscriptionsResponse {
-        client_instance_id: instance,
+        client_instance_id: if needs_id { instance } else { request.client_instance_id },
         subscription_id: subscription.id,
         accepted_compression_types: CODECS.to_vec(),
         push_interval_ms: subscription.interval_ms,
@@ -30,6 +35,11 @@ pub(crate) async fn handle<'a>(
         requested_metrics: subscription.metrics.into_iter().map(Into::into).collect(),
         ..Default::default()
     })
+}
+
+/// Wrappers of librdkafka report a name of their own, and most of them its version too.
+fn is_librdkafka(name: &str, version: &str) -> bool {
+    name.contains("rdkafka") || version.contains("rdkafka") || name.starts_with("confluent-kafka-")
 }
 
 /// The client that asks.

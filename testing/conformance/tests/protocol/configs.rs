@@ -7,7 +7,8 @@ use klamm_protocol::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult,
 };
 use klamm_protocol::{
-    AlterConfigsRequest, DescribeConfigsRequest, ErrorCode, IncrementalAlterConfigsRequest, alter_configs,
+    AlterConfigsRequest, ApiVersionsRequest, DescribeConfigsRequest, ErrorCode,
+    GetTelemetrySubscriptionsRequest, IncrementalAlterConfigsRequest, Uuid, alter_configs,
     incremental_alter_configs as incremental,
 };
 
@@ -211,6 +212,24 @@ fn groups_and_subscriptions_are_described() {
         assert_eq!(describe(&mut raw, 4, kind, "somebody", None).error_code, ErrorCode::NONE, "{kind}");
         assert_eq!(describe(&mut raw, 4, kind, "", None).error_code, ErrorCode::INVALID_REQUEST, "{kind}");
     }
+}
+
+/// It logs a line when it gets one.
+#[test]
+fn librdkafka_gets_no_instance_id_until_it_is_asked_for_metrics() {
+    let server = Server::start(&[]);
+    let gets_id = |name: &str, version: &str| {
+        let mut raw = Raw::connect(server.addr());
+        let mut hello = ApiVersionsRequest::default();
+        (hello.client_software_name, hello.client_software_version) = (name.into(), version.into());
+        assert_eq!(raw.ask(3, &hello).error_code, ErrorCode::NONE);
+        raw.ask(0, &GetTelemetrySubscriptionsRequest::default()).client_instance_id != Uuid::ZERO
+    };
+    assert!(gets_id("apache-kafka-java", "4.4.0"));
+    assert!(!gets_id("librdkafka", "2.16.0") && !gets_id("confluent-kafka-python", "2.16.1-rdkafka-2.16.0"));
+    let mut raw = Raw::connect(server.addr());
+    assert_eq!(change_as(&mut raw, 1, (16, "all"), &[("metrics", SET, Some("*"))], false).0, ErrorCode::NONE);
+    until(|| gets_id("librdkafka", "2.16.0"));
 }
 
 #[test]
