@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use arc_swap::{ArcSwap, ArcSwapOption};
+use arc_swap::ArcSwapOption;
 use klamm_cluster::Topic;
 use klamm_env::{Env, LogLimit};
 use klamm_group::{Answer as GroupAnswer, Described, Event, Token};
@@ -53,8 +53,6 @@ pub struct BrokerConfig {
     pub fetch_sessions_max: usize,
     /// A request that takes longer is logged (`klamm.log.slow.request.ms`).
     pub slow_request: Duration,
-    /// How many bytes a second are copied at most for partitions that move (`follower.replication.throttled.rate`).
-    pub copy_rate: u64,
     /// The stores of each storage class, as DescribeLogDirs names it.
     pub log_dirs: Vec<(StorageClass, String)>,
     /// Why a key can't get a value while the broker runs.
@@ -70,7 +68,6 @@ pub(crate) struct Duties {
 /// One broker.
 pub struct Broker {
     pub(crate) config: BrokerConfig,
-    pub(crate) tunables: ArcSwap<Tunables>,
     /// How much is logged.
     pub loggers: Loggers,
     /// The configuration is to be read again.
@@ -122,8 +119,8 @@ impl Broker {
         authorizer: Arc<dyn Authorizer>,
         parts: Parts,
     ) -> Self {
+        parts.set_tunables(tunables);
         Self {
-            tunables: ArcSwap::from_pointee(tunables),
             loggers: Loggers::default(),
             reload_asked: Notify::new(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
@@ -159,7 +156,7 @@ impl Broker {
         let (parts, ids, clock) =
             (self.parts.clone(), Arc::clone(&self.producer_ids), Arc::clone(&self.env.clock));
         let outbox = Outbox::start(parts.clone(), ids, clock).await;
-        let mover = Mover::start(parts, self.env.clone(), outbox.waker(), self.config.copy_rate);
+        let mover = Mover::start(parts, self.env.clone(), outbox.waker(), self.config.id);
         self.duties.store(Some(Arc::new(Duties { outbox, mover })));
     }
 

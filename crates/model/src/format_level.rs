@@ -31,8 +31,12 @@ impl FormatLevel {
     pub const PIECE_TABLES: Self = Self(2);
     /// Spare shards, pinned shards, and copies that bypass the controller (`docs/adr/0030`).
     pub const SCALE_OUT: Self = Self(2);
+    /// The order in which a reassignment named a partition's replicas.
+    pub const REPLICA_ORDER: Self = Self(2);
     /// The topic configuration `klamm.validate.compressed`.
     pub const VALIDATE_COMPRESSED: Self = Self(2);
+    /// The topic configurations that Kafka 4.3 and 4.4 added.
+    pub const KAFKA_4_4_TOPIC_CONFIGS: Self = Self(2);
     /// The calls between a shard's owner and its read replicas.
     pub const FOLLOWER_FETCH: Self = Self(2);
     /// Segments of several stored values with one index (`docs/adr/0036`).

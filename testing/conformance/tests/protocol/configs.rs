@@ -7,7 +7,8 @@ use klamm_protocol::describe_configs::{
     DescribeConfigsResource, DescribeConfigsResourceResult, DescribeConfigsResult,
 };
 use klamm_protocol::{
-    AlterConfigsRequest, DescribeConfigsRequest, ErrorCode, IncrementalAlterConfigsRequest, alter_configs,
+    AlterConfigsRequest, ApiVersionsRequest, DescribeConfigsRequest, ErrorCode,
+    GetTelemetrySubscriptionsRequest, IncrementalAlterConfigsRequest, Uuid, alter_configs,
     incremental_alter_configs as incremental,
 };
 
@@ -213,6 +214,24 @@ fn groups_and_subscriptions_are_described() {
     }
 }
 
+/// It logs a line when it gets one.
+#[test]
+fn librdkafka_gets_no_instance_id_until_it_is_asked_for_metrics() {
+    let server = Server::start(&[]);
+    let gets_id = |name: &str, version: &str| {
+        let mut raw = Raw::connect(server.addr());
+        let mut hello = ApiVersionsRequest::default();
+        (hello.client_software_name, hello.client_software_version) = (name.into(), version.into());
+        assert_eq!(raw.ask(3, &hello).error_code, ErrorCode::NONE);
+        raw.ask(0, &GetTelemetrySubscriptionsRequest::default()).client_instance_id != Uuid::ZERO
+    };
+    assert!(gets_id("apache-kafka-java", "4.4.0"));
+    assert!(!gets_id("librdkafka", "2.16.0") && !gets_id("confluent-kafka-python", "2.16.1-rdkafka-2.16.0"));
+    let mut raw = Raw::connect(server.addr());
+    assert_eq!(change_as(&mut raw, 1, (16, "all"), &[("metrics", SET, Some("*"))], false).0, ErrorCode::NONE);
+    until(|| gets_id("librdkafka", "2.16.0"));
+}
+
 #[test]
 fn a_topic_has_what_its_broker_was_given() {
     let server = Server::start(&["-c", "message.max.bytes=3000"]);
@@ -225,10 +244,33 @@ fn a_topic_has_what_its_broker_was_given() {
     let expected = [("message.max.bytes", Some("3000"), 4), ("message.max.bytes", Some("1048588"), 5)];
     assert_eq!(synonyms, expected);
     let class = row(&mut raw, &name, "klamm.storage.class");
-    assert_eq!((class.value.as_deref(), class.read_only), (Some("disk"), false));
+    assert_eq!((class.value.as_deref(), class.read_only), (Some("disk"), true));
     let told = change(&mut raw, &name, &[("klamm.storage.class", SET, Some("object"))]);
     assert_eq!(told.0, ErrorCode::INVALID_CONFIG, "there is no such store: {told:?}");
     assert_eq!(change(&mut raw, &name, &[("klamm.storage.class", SET, Some("disk"))]).0, ErrorCode::NONE);
+}
+
+/// MirrorMaker copies every configuration that is neither read-only nor sensitive nor from the broker's start.
+#[test]
+fn mirror_maker_copies_only_configurations_that_kafka_knows() {
+    let server = Server::start(&[]);
+    let mut raw = Raw::connect(server.addr());
+    let name = unique("mirrored");
+    raw.create(
+        &name,
+        1,
+        &[("klamm.storage.class", "memory"), ("klamm.sql.format", "json"), ("retention.ms", "77")],
+    );
+    let all = describe(&mut raw, 4, TOPIC, &name, None).configs;
+    let copied: Vec<&str> = all.iter().filter(|row| !row.read_only).map(|row| &*row.name).collect();
+    assert!(
+        copied.contains(&"retention.ms") && !copied.iter().any(|key| key.starts_with("klamm.")),
+        "{copied:?}"
+    );
+    // Klamm's own are still reported as the topic's, and can be changed.
+    assert_eq!(row(&mut raw, &name, "klamm.storage.class").config_source, 1);
+    assert_eq!(change(&mut raw, &name, &[("klamm.sql.format", SET, Some("csv"))]).0, ErrorCode::NONE);
+    until(|| value(&mut raw, &name, "klamm.sql.format") == "csv");
 }
 
 #[test]
