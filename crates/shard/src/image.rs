@@ -1,27 +1,43 @@
 //! An image: the machine's state as of the last durable entry, shared with readers as an immutable value. Invariant:
 //! an image never goes back to an earlier state. While a shard loads again, readers keep the image that they had.
 
-use std::{ops::Range, sync::Arc};
+use std::{
+    ops::Range,
+    sync::{Arc, Weak},
+};
 
 use arc_swap::ArcSwap;
 use klamm_env::watch;
 use klamm_machine::Machine;
 use klamm_model::{PartitionId, Slot};
 use klamm_store::{BatchAt, CompressedSegment, SegmentId, SegmentInfo};
+use parking_lot::Mutex;
 
 use crate::{Published, View};
+
+/// Sees each state of an image, also those between the records of one entry.
+pub trait Observer<M>: Send + Sync {
+    /// Called by the shard's task after each durable record, before the record's reply is released. Records that are replayed while
+    /// the shard loads are left out.
+    fn observe(&self, state: &M);
+}
 
 /// The readers' side.
 pub struct Image<M> {
     state: ArcSwap<M>,
     changes: watch::Sender<()>,
+    /// Locked while an entry is published, so that a new observer begins between two entries.
+    observers: Mutex<Vec<Weak<dyn Observer<M>>>>,
 }
 
 impl<M: Machine> Image<M> {
     /// An empty image and the view that fills it.
     pub fn new() -> (Arc<Self>, ImageView<M>) {
-        let image =
-            Arc::new(Self { state: ArcSwap::from_pointee(M::default()), changes: watch::Sender::new(()) });
+        let image = Arc::new(Self {
+            state: ArcSwap::from_pointee(M::default()),
+            changes: watch::Sender::new(()),
+            observers: Mutex::new(Vec::new()),
+        });
         let view = image.view();
         (image, view)
     }
@@ -40,6 +56,15 @@ impl<M: Machine> Image<M> {
     /// Tells of every change from now on.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
+    }
+
+    /// Shows an observer the present state, and each later one until the observer is dropped.
+    pub fn add_observer<O: Observer<M> + 'static>(&self, observer: &Arc<O>) {
+        let mut observers = self.observers.lock();
+        observers.retain(|known| known.strong_count() > 0);
+        observer.observe(&self.load());
+        let weak: Weak<O> = Arc::downgrade(observer);
+        observers.push(weak);
     }
 
     /// The state as of the last durable entry.
@@ -71,7 +96,13 @@ impl<M: Machine> View<M> for ImageView<M> {
     }
 
     fn publish(&mut self, entry: Published<'_, M::Record>) {
-        entry.records.iter().for_each(|placed| self.state.replay(&placed.record, entry.at));
+        let observers = self.image.observers.lock();
+        for placed in entry.records {
+            self.state.replay(&placed.record, entry.at);
+            if !self.loading {
+                observers.iter().filter_map(Weak::upgrade).for_each(|observer| observer.observe(&self.state));
+            }
+        }
         if !self.loading {
             self.image.publish(Arc::new(self.state.clone()));
         }

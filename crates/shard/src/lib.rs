@@ -30,7 +30,7 @@ mod view;
 pub use checkpoint::{Checkpoint, restore_chunk};
 pub use following::{FollowError, Follower};
 pub use handle::{Ack, Progress, Shard, ShardError, ShardState};
-pub use image::{Image, ImageView};
+pub use image::{Image, ImageView, Observer};
 pub use inspection::{Inspected, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication, ShardStore};
 pub use partitions::{
