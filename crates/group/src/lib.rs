@@ -19,6 +19,7 @@
 //! Invariants: the generation of a group only rises. The leader of a group is a member. Each request gets one
 //! answer. The machine refuses the commands of an ended epoch.
 
+mod changes;
 mod codec;
 mod command;
 mod consumer;
@@ -33,6 +34,7 @@ mod state;
 mod tests;
 mod transactional;
 
+pub use changes::GroupChange;
 pub use command::{Command, Committer, Expiry, NewOffset, Reply, Request};
 pub use consumer::{
     Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,

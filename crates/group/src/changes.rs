@@ -1,0 +1,97 @@
+//! The difference between two states of the groups, in committed offsets and classic generations. States that descend from each
+//! other share most of their memory, so this takes time in proportion to what changed.
+
+use imbl::{OrdMap, ordmap::DiffItem};
+use klamm_model::TopicName;
+
+use crate::{CommittedOffset, Generation, GroupId, Groups};
+
+/// One difference.
+#[derive(Debug, Clone, Copy)]
+pub enum GroupChange<'a> {
+    /// A group has another offset for a partition. Offsets of open transactions don't count.
+    Offset {
+        /// The group.
+        group: &'a GroupId,
+        /// The topic.
+        topic: &'a TopicName,
+        /// The partition.
+        partition: i32,
+        /// The offset; None if it was deleted.
+        committed: Option<&'a CommittedOffset>,
+    },
+    /// A classic group has another generation.
+    Generation {
+        /// The group.
+        group: &'a GroupId,
+        /// The generation.
+        generation: &'a Generation,
+        /// When it was recorded, wall clock.
+        since_ms: i64,
+    },
+    /// A group of any type is gone, or a classic one became a consumer group.
+    Ended {
+        /// The group.
+        group: &'a GroupId,
+    },
+}
+
+impl GroupChange<'_> {
+    /// When it happened, wall clock; None for deletions, of which the state keeps nothing.
+    pub fn time_ms(&self) -> Option<i64> {
+        match self {
+            Self::Offset { committed, .. } => committed.map(|committed| committed.committed_ms),
+            Self::Generation { since_ms, .. } => Some(*since_ms),
+            Self::Ended { .. } => None,
+        }
+    }
+}
+
+/// A key, with its values before and after.
+type Difference<'a, K, V> = (&'a K, Option<&'a V>, Option<&'a V>);
+
+fn differences<'a, K: Ord + Clone, V: PartialEq + Clone>(
+    before: Option<&'a OrdMap<K, V>>,
+    after: Option<&'a OrdMap<K, V>>,
+) -> Vec<Difference<'a, K, V>> {
+    match (before, after) {
+        (Some(before), Some(after)) => before
+            .diff(after)
+            .map(|item| match item {
+                DiffItem::Add(key, new) => (key, None, Some(new)),
+                DiffItem::Update { old, new } => (new.0, Some(old.1), Some(new.1)),
+                DiffItem::Remove(key, old) => (key, Some(old), None),
+            })
+            .collect(),
+        (Some(before), None) => before.iter().map(|(key, old)| (key, Some(old), None)).collect(),
+        (None, Some(after)) => after.iter().map(|(key, new)| (key, None, Some(new))).collect(),
+        (None, None) => Vec::new(),
+    }
+}
+
+impl Groups {
+    /// What changed since an earlier state, by group. A group's offsets come before its generation or its end.
+    pub fn changes_since<'a>(&'a self, earlier: &'a Self) -> Vec<GroupChange<'a>> {
+        let mut changes = Vec::new();
+        for (group, before, after) in differences(Some(&earlier.groups), Some(&self.groups)) {
+            let topics = differences(before.map(|known| &known.offsets), after.map(|known| &known.offsets));
+            for (topic, old, new) in topics {
+                for (&partition, _, committed) in differences(old, new) {
+                    let committed = committed.map(|committed| &**committed);
+                    changes.push(GroupChange::Offset { group, topic, partition, committed });
+                }
+            }
+            match after {
+                Some(after) if after.generation() == before.and_then(|before| before.generation()) => {}
+                Some(after) => changes.push(match after.generation.as_deref() {
+                    Some(generation) => {
+                        GroupChange::Generation { group, generation, since_ms: after.since_ms }
+                    }
+                    None => GroupChange::Ended { group },
+                }),
+                None => changes.push(GroupChange::Ended { group }),
+            }
+        }
+        changes
+    }
+}
