@@ -43,8 +43,9 @@ def results(futures: Mapping[Any, Any]) -> list[Any]:
 
 
 def topics(cluster: Cluster) -> dict[str, int]:
-    """The number of partitions of each topic."""
-    return {name: len(topic.partitions) for name, topic in cluster.admin.list_topics(timeout=DEADLINE_S).topics.items()}
+    """The number of partitions of each stored topic."""
+    listed = cluster.admin.list_topics(timeout=DEADLINE_S).topics
+    return {name: len(topic.partitions) for name, topic in listed.items() if name != "__consumer_offsets"}
 
 
 def create_topic(cluster: Cluster, name: str, partitions: int = 1, config: dict[str, str] | None = None) -> None:

@@ -29,9 +29,10 @@ async fn partitions_stay_led_and_metadata_stays_small() {
         let mut decoder = Decoder::trusting(&frame[4..]);
         decode_response_header(&mut decoder, ApiKey::Metadata, METADATA_VERSION).unwrap();
         let response = MetadataResponse::decode_all(decoder, METADATA_VERSION).unwrap();
-        assert_eq!((response.brokers.len(), response.topics.len()), (12, 48));
+        let stored: Vec<_> = response.topics.iter().filter(|topic| !topic.is_internal).collect();
+        assert_eq!((response.brokers.len(), stored.len()), (12, 48));
         let mut leaders = BTreeSet::<BrokerId>::new();
-        for partition in response.topics.iter().flat_map(|topic| &topic.partitions) {
+        for partition in stored.iter().flat_map(|topic| &topic.partitions) {
             assert_eq!(partition.replica_nodes.len(), 3);
             assert_eq!(partition.replica_nodes[0], partition.leader_id);
             leaders.insert(partition.leader_id);

@@ -8,7 +8,8 @@ use tonic::Status;
 use crate::{status::status, v1};
 
 pub(crate) async fn get(client: &Client) -> Result<v1::GetMetricsResponse, Status> {
-    let topics = client.topics().await.map_err(status)?;
+    let mut topics = client.topics().await.map_err(status)?;
+    topics.retain(|topic| !topic.internal);
     let known = client.known();
     let partitions = |topic: &klamm_client::Topic| -> Vec<_> {
         topic.partitions.iter().map(|one| TopicPartition::new(&topic.name, one.index)).collect()

@@ -20,7 +20,14 @@ pub(crate) async fn list(client: &Client) -> Result<v1::ListTopicsResponse, Stat
         name: topic.name,
         partitions: topic.partitions.len() as i32,
     };
-    let topics = client.topics().await.map_err(status)?.into_iter().map(topic).collect();
+    let topics = client
+        .topics()
+        .await
+        .map_err(status)?
+        .into_iter()
+        .filter(|listed| !listed.internal)
+        .map(topic)
+        .collect();
     Ok(v1::ListTopicsResponse { topics })
 }
 

@@ -357,6 +357,7 @@ impl Reader {
         let told: BTreeSet<(String, usize)> = response
             .topics
             .iter()
+            .filter(|topic| !topic.is_internal)
             .map(|topic| (topic.name.as_deref().unwrap_or_default().to_owned(), topic.partitions.len()))
             .collect();
         let expected: BTreeSet<(String, usize)> = {

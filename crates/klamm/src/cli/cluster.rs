@@ -122,7 +122,8 @@ pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), 
 }
 
 async fn status(client: &Client, args: &ListArgs) -> Result<(), Stop> {
-    let topics = client.topics().await?;
+    let mut topics = client.topics().await?;
+    topics.retain(|topic| !topic.internal);
     let known = client.refresh(Some(&[]), false).await?;
     let partitions: Vec<_> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     let columns = ["cluster", "controller", "brokers", "topics", "partitions", "leaderless", "moving"];
@@ -140,7 +141,8 @@ async fn status(client: &Client, args: &ListArgs) -> Result<(), Stop> {
 }
 
 async fn brokers(client: &Client, args: &ListArgs) -> Result<(), Stop> {
-    let topics = client.topics().await?;
+    let mut topics = client.topics().await?;
+    topics.retain(|topic| !topic.internal);
     let known = client.refresh(Some(&[]), false).await?;
     let mut listing = Listing::new(&["broker", "address", "rack", "controller", "leads", "shards"]);
     for broker in known.brokers.values() {

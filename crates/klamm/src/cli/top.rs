@@ -69,7 +69,8 @@ pub(super) async fn run(args: &TopArgs, remote: &Remote) -> Result<(), Stop> {
 
 impl Look {
     async fn take(client: &Client) -> Result<Self, Stop> {
-        let topics = client.topics().await?;
+        let mut topics = client.topics().await?;
+        topics.retain(|topic| !topic.internal);
         let known = client.known();
         let partitions = topics.iter().flat_map(|topic| {
             // Those that nobody leads have no end to tell.

@@ -53,12 +53,20 @@ impl MessageBroker {
         })
     }
 
-    /// The names of all topics, in order.
+    /// The names of all topics but Kafka's internal ones, in order.
     ///
     /// # Errors
     /// [`Error::NotRunning`].
     pub async fn list_topics(&self) -> Result<Vec<String>, Error> {
-        Ok(self.client().await?.topics().await?.into_iter().map(|topic| topic.name).collect())
+        Ok(self
+            .client()
+            .await?
+            .topics()
+            .await?
+            .into_iter()
+            .filter(|topic| !topic.internal)
+            .map(|topic| topic.name)
+            .collect())
     }
 
     /// Deletes a topic with its messages.
@@ -80,7 +88,8 @@ impl MessageBroker {
     /// # Errors
     /// [`Error::NotRunning`].
     pub async fn get_stats(&self) -> Result<Stats, Error> {
-        let topics = self.client().await?.topics().await?;
+        let mut topics = self.client().await?.topics().await?;
+        topics.retain(|topic| !topic.internal);
         let running = self.running.read().await;
         let running = running.as_ref().ok_or(Error::NotRunning)?;
         let now = self.env.clock.monotonic();

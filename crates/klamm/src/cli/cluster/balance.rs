@@ -82,7 +82,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), Stop>
         }
     }
     let (mut leaders, mut replicas) = (BTreeMap::<String, Leaders>::new(), BTreeMap::new());
-    for topic in client.topics().await? {
+    for topic in client.topics().await?.into_iter().filter(|topic| !topic.internal) {
         let configs = client.configs(&ConfigOwner::Topic(topic.name.clone())).await?;
         let class = configs.into_iter().find(|config| config.name == "klamm.storage.class");
         // Only Klamm has storage classes.
