@@ -25,6 +25,7 @@ use crate::{
     fetch::{read_replicas::ReadReplicas, replica_selector::ReplicaSelector, sessions::FetchSessions},
     groups::patterns::Patterns,
     observability::{metrics::Requests, request_log::RequestLog, telemetry::Telemetry, traffic::Traffic},
+    offsets_topic::{self, partitions::DerivedLogs},
     produce::producer_ids::ProducerIds,
     request::quotas::Accounts,
     transactions::CommitGate,
@@ -76,6 +77,7 @@ pub struct Broker {
     pub(crate) parts: Parts,
     pub(crate) producer_ids: Arc<ProducerIds>,
     pub(crate) fetch_sessions: FetchSessions,
+    pub(crate) derived_logs: DerivedLogs,
     pub(crate) read_replicas: ReadReplicas,
     pub(crate) replica_selector: ReplicaSelector,
     duties: ArcSwapOption<Duties>,
@@ -121,6 +123,7 @@ impl Broker {
             loggers: Loggers::default(),
             reload_asked: Notify::new(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
+            derived_logs: DerivedLogs::default(),
             read_replicas: ReadReplicas::default(),
             replica_selector: ReplicaSelector::new(),
             request_log: RequestLog::new(config.slow_request),
@@ -255,17 +258,20 @@ impl Broker {
         all
     }
 
-    /// A topic by its id if it has one on the wire, else by its name.
+    /// A stored or derived topic, by its id if it has one on the wire, else by its name.
     pub(crate) fn topic(&self, name: &str, id: Uuid) -> Result<Arc<Topic>, ErrorCode> {
         let image = self.parts.image.load();
         if id == Uuid::ZERO {
-            return image.topic_named(name).cloned().ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            return offsets_topic::topic_named(&image, name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         }
-        image.topic(TopicId(id.0)).cloned().ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
+        offsets_topic::topic(&image, TopicId(id.0)).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)
     }
 
-    /// A partition of a topic.
+    /// A partition of a stored topic. The derived one gets the error with which Kafka refuses writes to internal topics.
     pub(crate) fn locate(&self, topic: Arc<Topic>, index: i32) -> Result<Located, ErrorCode> {
+        if topic.id == offsets_topic::ID {
+            return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+        }
         let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
         let shard_id = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.shard;
         let shard = self.parts.shard(shard_id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;

@@ -1,5 +1,6 @@
 //! Reading partitions for a fetch: long polling, fetch sessions, filters, and fetching from followers.
 
+pub(crate) mod derived;
 pub(crate) mod filtered;
 pub(crate) mod racks;
 pub(crate) mod read;

@@ -37,7 +37,7 @@ enum Asked {
 pub struct GroupShard {
     /// Takes records.
     pub shard: Shard<Coordinators>,
-    image: Arc<Image<Coordinators>>,
+    pub(crate) image: Arc<Image<Coordinators>>,
     /// Tells that a transaction has come to its end.
     pub(crate) ended: Arc<Notify>,
     /// The settings of its consumer groups.

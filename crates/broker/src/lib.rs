@@ -16,6 +16,7 @@ mod groups;
 mod handlers;
 mod maintenance;
 mod observability;
+mod offsets_topic;
 mod produce;
 mod request;
 mod transactions;

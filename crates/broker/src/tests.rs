@@ -10,6 +10,7 @@ mod groups;
 mod idle;
 mod moving;
 mod naming;
+mod offsets_topic;
 mod outbox;
 mod retention;
 mod transactions;

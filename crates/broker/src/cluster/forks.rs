@@ -16,6 +16,7 @@ use crate::{
     Broker,
     auth::authorizer::Operation,
     cluster::topics::{TopicError, created},
+    offsets_topic,
     request::{context::Incoming, errors},
 };
 
@@ -55,6 +56,7 @@ impl Fork {
         let (name, until) = parse(&value).map_err(|why| (ErrorCode::INVALID_CONFIG, why))?;
         let source = incoming.find(Operation::Read, name, klamm_protocol::Uuid::ZERO);
         let source = source.map_err(|code| (code, format!("can't fork topic '{name}': {}", code.text())))?;
+        offsets_topic::require_stored(source.id, "forked")?;
         for (name, value) in &source.configs {
             configs.entry(name.clone()).or_insert_with(|| value.clone());
         }

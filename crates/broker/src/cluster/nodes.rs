@@ -190,12 +190,16 @@ impl Broker {
             }
             _ => None,
         });
+        let coordinated = || match self.parts.groups().get(&place.shard)?.shard.state() {
+            ShardState::Serving(epoch) => Some((self.config.id, epoch)),
+            _ => None,
+        };
         let elsewhere = || {
             let (owner, epoch) = image.owner(place.shard)?;
             let is_there = owner != self.config.id && !self.parts.is_lost(owner);
             is_there.then(|| (owner, Epoch(epoch.0 + image.epoch_lead(id))))
         };
-        let leader = here.or_else(elsewhere);
+        let leader = here.or_else(coordinated).or_else(elsewhere);
         let is_live = |id: &BrokerId| image.broker(*id).is_some_and(|broker| broker.is_live());
         let copies = image.replicas(place.shard);
         let [mut replicas, mut in_sync] = if !copies.is_empty() {

@@ -9,7 +9,7 @@ use klamm_cluster::{
 use klamm_model::{BrokerId, StorageClass, TopicId, TopicName};
 use klamm_protocol::ErrorCode;
 
-use crate::{Broker, config::topic_configs, request::errors};
+use crate::{Broker, config::topic_configs, offsets_topic, request::errors};
 
 /// Why a topic was not made or deleted: Kafka's code and a text for a person.
 pub(crate) type TopicError = (ErrorCode, String);
@@ -114,6 +114,17 @@ impl Broker {
         }
     }
 
+    /// Refuses the names of Kafka's internal topics. A restore does not ask: its archive may have a stored topic of such a name.
+    pub(crate) fn check_unreserved(&self, name: &TopicName) -> Result<(), TopicError> {
+        if !offsets_topic::is_reserved(name.as_str()) {
+            return Ok(());
+        }
+        Err(match offsets_topic::topic_named(&self.parts.image.load(), name.as_str()) {
+            Some(_) => not_created(name, &CreateError::Exists),
+            None => (ErrorCode::INVALID_REQUEST, format!("Creation of internal topic {name} is prohibited.")),
+        })
+    }
+
     /// Whether the name is free now. Another client may take it before this one creates the topic.
     pub(crate) fn check_name(&self, name: &TopicName) -> Result<(), TopicError> {
         self.parts.image.load().check_name(name).map_err(|error| not_created(name, &error))
@@ -128,6 +139,7 @@ impl Broker {
 
     /// Deletes a topic and its data.
     pub(crate) async fn delete_topic(self: &Arc<Self>, id: TopicId) -> Result<(), TopicError> {
+        offsets_topic::require_stored(id, "deleted")?;
         let failed = |_| errors::unfinished("the topic may have been deleted");
         match self.change(id, Command::DeleteTopic(id)).await.map_err(failed)? {
             Reply::Deleted(true) => Ok(()),

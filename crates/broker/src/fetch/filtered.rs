@@ -111,6 +111,21 @@ impl Selection {
         Ok(Selected { fetched: selected, has_records })
     }
 
+    /// The pieces that the client gets of a batch that is not stored: its records, or a marker at its end.
+    pub(crate) fn of_batch(&self, batch: Bytes) -> Vec<Bytes> {
+        let batch = Stored { first: batch, second: Bytes::new() };
+        let Some(header) = batch.header() else { return Vec::new() };
+        let mut pieces = self.pick(&header, batch, header.base_offset, &mut 0);
+        if pieces.is_empty() {
+            pieces.push(nothing_in(
+                header.last_offset(),
+                header.next_offset(),
+                header.partition_leader_epoch,
+            ));
+        }
+        pieces
+    }
+
     /// The pieces that the client gets of a batch, for records from `from` on.
     fn pick(&self, header: &BatchHeader, batch: Stored, from: Offset, budget: &mut usize) -> Vec<Bytes> {
         let payload = batch.payload();

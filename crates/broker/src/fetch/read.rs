@@ -59,7 +59,7 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    fn error(place: usize, error: ErrorCode) -> Self {
+    pub(crate) fn error(place: usize, error: ErrorCode) -> Self {
         Self {
             place,
             error,

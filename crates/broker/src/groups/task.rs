@@ -18,7 +18,10 @@ use klamm_shard::{Image, Shard};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Asked, notices::Notices};
-use crate::groups::coordinators::{Coordinators, ask_groups};
+use crate::{
+    groups::coordinators::{Coordinators, ask_groups},
+    offsets_topic,
+};
 
 type Write = BoxFuture<'static, (Ticket, Option<Reply>)>;
 
@@ -26,12 +29,12 @@ struct ClusterTopics(Arc<Cluster>);
 
 impl TopicLookup for ClusterTopics {
     fn by_name(&self, name: &str) -> Option<(TopicId, i32)> {
-        let topic = self.0.topic_named(name)?;
+        let topic = offsets_topic::topic_named(&self.0, name)?;
         Some((topic.id, i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX)))
     }
 
     fn name_of(&self, id: TopicId) -> Option<TopicName> {
-        self.0.topic(id).map(|topic| topic.name.clone())
+        offsets_topic::topic(&self.0, id).map(|topic| topic.name.clone())
     }
 }
 

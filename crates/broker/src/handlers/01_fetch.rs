@@ -20,7 +20,8 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::nodes::{Hints, Node},
     fetch::{
-        racks::{self, Preferred},
+        derived,
+        racks::Preferred,
         read::{Bounds, Outcome},
         sessions::{FetchSession, PartitionKey, Wanted, WantedPartitions},
     },
@@ -79,7 +80,7 @@ pub(crate) async fn handle<'a>(
     request.topics = Vec::new();
     match mode {
         Mode::Full { begin } => {
-            let (outcomes, preferred) = racks::fetch(incoming, &request.rack_id, &named, &bounds).await;
+            let (outcomes, preferred) = derived::fetch(incoming, &request.rack_id, &named, &bounds).await;
             tell(&mut named, &outcomes);
             let mut response = respond(incoming, &request, &named, outcomes, &preferred);
             if begin {
@@ -94,7 +95,7 @@ pub(crate) async fn handle<'a>(
             let mut borrowed = Borrowed { incoming, session: Some(session) };
             let session = borrowed.session.as_mut().expect("put back below");
             let (mut outcomes, preferred) =
-                racks::fetch(incoming, &request.rack_id, &session.partitions, &bounds).await;
+                derived::fetch(incoming, &request.rack_id, &session.partitions, &bounds).await;
             outcomes.retain(|outcome| {
                 let known = session.partitions[outcome.place].told;
                 if planted(Bug::SessionForgetsChange)

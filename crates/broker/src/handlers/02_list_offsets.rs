@@ -24,6 +24,7 @@ use klamm_shard::TimestampQuery;
 use crate::{
     auth::authorizer::{Operation, Resource},
     handlers::fetch::READ_COMMITTED,
+    offsets_topic,
     request::{
         context::{Incoming, Stop},
         errors,
@@ -108,6 +109,38 @@ fn nothing(partition_index: i32) -> ListOffsetsPartitionResponse {
     }
 }
 
+fn check_version(incoming: &Incoming, asked: &ListOffsetsPartition) -> Result<(), ErrorCode> {
+    let is_too_old = SINCE.iter().any(|&(time, first)| asked.timestamp == time && incoming.version < first);
+    if is_too_old { Err(ErrorCode::UNSUPPORTED_VERSION) } else { Ok(()) }
+}
+
+/// In `__consumer_offsets`, which begins at offset 0 and has no open transactions.
+async fn find_derived(
+    incoming: &Incoming,
+    topic: &Topic,
+    asked: &ListOffsetsPartition,
+) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
+    let broker = &incoming.broker;
+    let partition = broker.locate_derived(topic, asked.partition_index, asked.current_leader_epoch)?;
+    check_version(incoming, asked)?;
+    let found = match asked.timestamp {
+        EARLIEST | EARLIEST_LOCAL => Some((0, -1)),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => None,
+        LATEST => Some((broker.derived_log(&partition).await?.end(), -1)),
+        MAX_TIMESTAMP => broker.derived_log(&partition).await?.find_by_time(None),
+        time if time >= 0 => broker.derived_log(&partition).await?.find_by_time(Some(time)),
+        _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
+    };
+    let answer = nothing(asked.partition_index);
+    let Some((offset, timestamp)) = found else { return Ok(answer) };
+    Ok(ListOffsetsPartitionResponse {
+        offset,
+        timestamp,
+        leader_epoch: partition.epoch.leader_epoch(),
+        ..answer
+    })
+}
+
 async fn find(
     incoming: &Incoming,
     topic: &Arc<Topic>,
@@ -115,10 +148,11 @@ async fn find(
     committed: bool,
     settled: &mut BTreeSet<ShardId>,
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
-    let located = incoming.broker.locate(Arc::clone(topic), asked.partition_index)?;
-    if SINCE.iter().any(|&(time, first)| asked.timestamp == time && incoming.version < first) {
-        return Err(ErrorCode::UNSUPPORTED_VERSION);
+    if topic.id == offsets_topic::ID {
+        return find_derived(incoming, topic, asked).await;
     }
+    let located = incoming.broker.locate(Arc::clone(topic), asked.partition_index)?;
+    check_version(incoming, asked)?;
     if incoming.broker.parts.is_cut_off() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }

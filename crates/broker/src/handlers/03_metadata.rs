@@ -17,6 +17,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::nodes::Node,
     observability::audit,
+    offsets_topic,
     request::context::{Incoming, Stop},
 };
 
@@ -41,7 +42,8 @@ pub(crate) async fn handle<'a>(
             let image = broker.parts.image.load();
             let may =
                 |topic: &&Arc<Topic>| incoming.may(Operation::Describe, Resource::Topic(topic.name.as_str()));
-            image.topics().filter(may).map(describe).collect()
+            let derived = offsets_topic::derived(&image);
+            image.topics().chain(&derived).filter(may).map(describe).collect()
         }
         Some(wanted) => {
             let mut topics = Vec::with_capacity(wanted.len());
@@ -110,6 +112,7 @@ async fn find(
     }
     match broker.topic(name, Uuid::ZERO) {
         Ok(topic) => return Ok(topic),
+        Err(error) if offsets_topic::is_reserved(name) => return Err(error),
         Err(error) if !(may_create && broker.tunables().auto_create_topics) => {
             // A name that no topic can have is told apart, so that clients do not wait for it.
             return Err(
@@ -154,7 +157,7 @@ fn describe<'a>(incoming: &Incoming, topic: &Arc<Topic>, operations: i32) -> Met
         error_code: ErrorCode::NONE,
         name: Some(topic.name.as_str().to_owned().into()),
         topic_id: Uuid(topic.id.0),
-        is_internal: false,
+        is_internal: topic.id == offsets_topic::ID,
         partitions: (0..).zip(&topic.partitions).map(partition).collect(),
         topic_authorized_operations: operations,
     }

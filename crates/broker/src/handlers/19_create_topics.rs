@@ -66,6 +66,7 @@ async fn create(
     }
     let class = fork.as_ref().map_or(broker.config.storage_class, Fork::class);
     let plan = broker.plan_topic(&topic.name, partitions, configs.clone(), class)?;
+    broker.check_unreserved(&plan.name)?;
     if validate_only {
         broker.check_name(&plan.name)?;
     } else {

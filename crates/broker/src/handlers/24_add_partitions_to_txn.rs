@@ -15,6 +15,7 @@ use klamm_transaction::Producer;
 
 use crate::{
     auth::authorizer::{Operation, Resource},
+    offsets_topic,
     request::{
         context::{Incoming, Stop},
         response_budget::Unknown,
@@ -73,6 +74,7 @@ async fn add<'a>(
             let partition_error_code = match &topic {
                 _ if !may => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
                 Err(code) => *code,
+                Ok(topic) if topic.id == offsets_topic::ID => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
                 Ok(topic) if !topic.has(partition_index) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
                 Ok(topic) => {
                     partitions.insert(PartitionId { topic: topic.id, index: partition_index });

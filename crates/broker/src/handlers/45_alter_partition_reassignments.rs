@@ -20,6 +20,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::topics::TopicError,
     observability::audit,
+    offsets_topic,
     request::{
         context::{Incoming, Stop},
         errors,
@@ -173,6 +174,7 @@ fn place(
         let code = ErrorCode::NO_REASSIGNMENT_IN_PROGRESS;
         return if moves { Ok((index, now)) } else { Err((code, code.text().to_owned())) };
     };
+    offsets_topic::require_stored(topic.id, "reassigned")?;
     broker.check_assignment(replicas)?;
     let (leader, class) = (replicas[0], topic.class);
     if broker.parts.others().is_none() || seats.owner(now) == Some(leader) {

@@ -12,6 +12,7 @@ use klamm_protocol::{
 
 use crate::{
     auth::authorizer::{Operation, Resource},
+    offsets_topic,
     request::{
         context::{Incoming, Stop},
         errors,
@@ -73,6 +74,9 @@ async fn producers(
     topic: &Arc<Topic>,
     index: i32,
 ) -> Result<(PartitionId, Vec<ProducerState>), ErrorCode> {
+    if topic.id == offsets_topic::ID && topic.has(index) {
+        return Ok((PartitionId { topic: topic.id, index }, Vec::new()));
+    }
     let located = incoming.broker.locate(Arc::clone(topic), index)?;
     let asked = located.shard.shard.ask(Command::DescribeProducers { partition: located.id }).await;
     let Reply::Producers(Some(producers)) = asked.map_err(|error| errors::of_shard(&error))? else {

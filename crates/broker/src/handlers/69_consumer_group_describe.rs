@@ -10,6 +10,7 @@ use klamm_protocol::{
 use super::{consumer_group_heartbeat::check_enabled, metadata::NOT_ASKED};
 use crate::{
     auth::authorizer::{Operation, Resource},
+    offsets_topic,
     request::{
         context::{Incoming, Stop},
         response_budget::Repeats,
@@ -99,7 +100,7 @@ fn assignment<'a>(incoming: &Incoming, partitions: Vec<&PartitionId>) -> Assignm
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic).filter_map(|topic| {
         Some(TopicPartitions {
             topic_id: Uuid(topic[0].topic.0),
-            topic_name: cluster.topic(topic[0].topic)?.name.as_str().to_owned().into(),
+            topic_name: offsets_topic::topic(&cluster, topic[0].topic)?.name.as_str().to_owned().into(),
             partitions: topic.iter().map(|partition| partition.index).collect(),
         })
     });

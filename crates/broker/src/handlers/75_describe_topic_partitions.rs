@@ -15,6 +15,7 @@ use super::metadata::NOT_ASKED;
 use crate::{
     Broker,
     auth::authorizer::{Operation, Resource},
+    offsets_topic,
     request::context::{Incoming, Stop},
 };
 
@@ -40,7 +41,8 @@ pub(crate) async fn handle<'a>(
     if all {
         // The cursor names the next one, too.
         let may = |name: &String| incoming.may(Operation::Describe, Resource::Topic(name));
-        names = image.topics().map(|topic| topic.name.to_string()).filter(may).collect();
+        let derived = offsets_topic::derived(&image);
+        names = image.topics().chain(&derived).map(|topic| topic.name.to_string()).filter(may).collect();
     }
     let mut left = request.response_partition_limit.clamp(1, PARTITIONS_MAX) as usize;
     let (mut topics, mut next_cursor) = (Vec::new(), None);
@@ -50,7 +52,7 @@ pub(crate) async fn handle<'a>(
             break;
         }
         let may = incoming.may(Operation::Describe, Resource::Topic(name));
-        let topic = match image.topic_named(name) {
+        let topic = match offsets_topic::topic_named(&image, name) {
             Some(topic) if may => topic,
             _ if all => continue,
             _ => {
@@ -67,6 +69,7 @@ pub(crate) async fn handle<'a>(
         topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(name.clone().into()),
             topic_id: Uuid(topic.id.0),
+            is_internal: topic.id == offsets_topic::ID,
             partitions,
             topic_authorized_operations: incoming.operations(Resource::Topic(name)),
             ..Default::default()

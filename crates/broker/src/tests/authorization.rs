@@ -236,7 +236,7 @@ fn rows() -> Vec<Row> {
             ..Default::default() }, |a| a.topics[0].partitions[0].error_code == NO_TOPIC),
         row(9, &[(Describe, TOPIC)], metadata(Some("secret"), None), |a| a.topics[0].error_code == NO_TOPIC),
         row(12, &[(Describe, TOPIC)], metadata(None, Some(ID.0)), |a| a.topics[0].error_code == NO_TOPIC),
-        row(9, &[(Describe, TOPIC)], kafka::MetadataRequest { topics: None, ..Default::default() }, |a| a.topics.is_empty()),
+        row(9, &[(Describe, TOPIC)], kafka::MetadataRequest { topics: None, ..Default::default() }, |a| a.topics.iter().all(|topic| topic.is_internal)),
         row(9, &[(Create, CLUSTER), (Create, fresh)], metadata(Some("fresh"), None), |a| a.topics[0].error_code == NO_TOPIC),
         row(8, &[(Read, GROUP)], commit(), |a| a.topics[0].partitions[0].error_code == NO_GROUP),
         row(8, &[(Read, TOPIC)], commit(), |a| a.topics[0].partitions[0].error_code == NO_TOPIC),

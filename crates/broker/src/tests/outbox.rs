@@ -199,7 +199,7 @@ async fn a_partition_has_no_leader_until_its_shard_has_it() {
         let partition = &told.topics[0].partitions[0];
         let seen = (partition.error_code, partition.leader_id);
         let told = ask(&broker, 0, &DescribeTopicPartitionsRequest::default()).await.unwrap();
-        let partition = &told.topics[0].partitions[0];
+        let partition = &told.topics.iter().find(|topic| !topic.is_internal).unwrap().partitions[0];
         assert_eq!((partition.error_code, partition.leader_id), seen, "both APIs say the same");
         seen
     };

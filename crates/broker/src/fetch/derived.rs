@@ -1,0 +1,161 @@
+//! A fetch that may name partitions of the derived `__consumer_offsets`. These are read from their logs, and only from the leader.
+//!
+//! Stored partitions of the same fetch go the usual way, with half of its bytes so that they can't starve the derived ones. The fetch
+//! ends when either kind has `min_bytes`.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::select_all};
+use klamm_model::Offset;
+use klamm_protocol::ErrorCode;
+use tokio::time::timeout;
+
+use crate::{
+    GroupShard,
+    auth::authorizer::Operation,
+    fetch::{
+        racks::{self, Preferred},
+        read::{Bounds, Outcome},
+        sessions::{PartitionKey, Wanted, WantedPartitions},
+    },
+    offsets_topic::{self, partitions::DerivedLog},
+    request::{context::Incoming, errors},
+};
+
+/// A derived partition, and what is asked of it.
+struct Reader {
+    place: usize,
+    shard: GroupShard,
+    log: Arc<DerivedLog>,
+    offset: Offset,
+    bytes_max: u32,
+}
+
+/// [`racks::fetch`] for stored and derived partitions.
+pub(crate) async fn fetch(
+    incoming: &Incoming,
+    rack: &str,
+    wanted: &WantedPartitions,
+    bounds: &Bounds,
+) -> (Vec<Outcome>, Preferred) {
+    // The usual way refuses all partitions to a client whose condition is invalid.
+    if wanted.keys().any(|key| is_derived(incoming, key)) && incoming.client.selection().is_ok() {
+        Box::pin(fetch_both(incoming, rack, wanted, bounds)).await
+    } else {
+        racks::fetch(incoming, rack, wanted, bounds).await
+    }
+}
+
+fn is_derived(incoming: &Incoming, key: &PartitionKey) -> bool {
+    (key.id.0 == offsets_topic::ID.0 || &*key.name == offsets_topic::NAME)
+        && incoming.broker.topic(&key.name, key.id).is_ok_and(|topic| topic.id == offsets_topic::ID)
+}
+
+async fn fetch_both(
+    incoming: &Incoming,
+    rack: &str,
+    wanted: &WantedPartitions,
+    bounds: &Bounds,
+) -> (Vec<Outcome>, Preferred) {
+    let (mut readers, mut outcomes) = (Vec::new(), Vec::new());
+    let (mut places, mut stored) = (Vec::new(), WantedPartitions::new());
+    for (place, (key, wanted)) in wanted.iter().enumerate() {
+        if is_derived(incoming, key) {
+            match open(incoming, place, key, wanted).await {
+                Ok(reader) => readers.push(reader),
+                Err(error) => outcomes.push(Outcome::error(place, error)),
+            }
+        } else {
+            places.push(place);
+            stored.insert(key.clone(), wanted.clone());
+        }
+    }
+    let wait = if outcomes.is_empty() { bounds.wait } else { Duration::ZERO };
+    let waited = incoming.wait_for(timeout(wait, await_records(&readers, bounds.bytes_min)));
+    let half = Bounds { bytes_max: bounds.bytes_max / 2, ..*bounds };
+    let at_once = Bounds { wait: Duration::ZERO, ..half };
+    let fetched = tokio::select! { biased;
+        _ = waited => None,
+        fetched = racks::fetch(incoming, rack, &stored, &half), if !stored.is_empty() => Some(fetched),
+    };
+    let (of_stored, preferred) = match fetched {
+        Some(fetched) => fetched,
+        None => racks::fetch(incoming, rack, &stored, &at_once).await,
+    };
+    let stored_bytes = of_stored.iter().flat_map(|outcome| &outcome.pieces).map(Bytes::len).sum();
+    outcomes.extend(read(incoming, &readers, bounds.bytes_max, stored_bytes));
+    outcomes.extend(of_stored.into_iter().map(|outcome| Outcome { place: places[outcome.place], ..outcome }));
+    outcomes.sort_unstable_by_key(|outcome| outcome.place);
+    (outcomes, preferred.into_iter().map(|(place, broker)| (places[place], broker)).collect())
+}
+
+async fn open(
+    incoming: &Incoming,
+    place: usize,
+    key: &PartitionKey,
+    wanted: &Wanted,
+) -> Result<Reader, ErrorCode> {
+    let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
+    let partition = incoming.broker.locate_derived(&topic, key.index, wanted.leader_epoch)?;
+    let log = incoming.broker.derived_log(&partition).await?;
+    if !(0..=log.end()).contains(&wanted.offset) {
+        // The offset may be a successor's, and the client resets its position for this error.
+        partition.shard.shard.proven().await.map_err(|error| errors::of_shard(&error))?;
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    let bytes_max = wanted.bytes_max.max(0).unsigned_abs();
+    Ok(Reader { place, shard: partition.shard, log, offset: wanted.offset, bytes_max })
+}
+
+/// Waits until the logs have `bytes_min` bytes for their readers, or a shard has ended.
+async fn await_records(readers: &[Reader], bytes_min: u64) {
+    while !readers.is_empty() {
+        let (mut available, mut events) = (0, Vec::with_capacity(readers.len()));
+        for reader in readers {
+            // Watch first, then look: nothing is missed between the two.
+            let mut appends = reader.log.appends();
+            available +=
+                reader.log.available_bytes(reader.offset, bytes_min.min(u64::from(reader.bytes_max)));
+            let has_ended = async move {
+                tokio::select! { biased;
+                    () = reader.shard.shard.ended() => true,
+                    _ = appends.changed() => false,
+                }
+            };
+            events.push(has_ended.boxed());
+        }
+        if available >= bytes_min || select_all(events).await.0 {
+            return;
+        }
+    }
+}
+
+/// Fills a response of at most `bytes_max` bytes, which has `stored_bytes` already.
+fn read(incoming: &Incoming, readers: &[Reader], bytes_max: usize, stored_bytes: usize) -> Vec<Outcome> {
+    let selection = incoming.client.selection().ok().flatten();
+    let (mut outcomes, mut bytes) = (Vec::with_capacity(readers.len()), stored_bytes);
+    for reader in readers {
+        let room = bytes_max.saturating_sub(bytes).min(reader.bytes_max as usize);
+        let pieces = match (reader.log.read(reader.offset, room, bytes == 0), selection) {
+            (Some(batch), Some(selection)) => selection.of_batch(batch),
+            (batch, _) => batch.into_iter().collect(),
+        };
+        bytes += pieces.iter().map(Bytes::len).sum::<usize>();
+        // From after the read, so that no record lies beyond it.
+        let end = reader.log.end();
+        outcomes.push(Outcome {
+            place: reader.place,
+            error: ErrorCode::NONE,
+            high_watermark: end,
+            last_stable_offset: end,
+            log_start: 0,
+            aborted: Box::default(),
+            pieces,
+        });
+    }
+    if !incoming.admit_fetched(bytes - stored_bytes) {
+        outcomes.iter_mut().for_each(|outcome| outcome.pieces.clear());
+    }
+    outcomes
+}
