@@ -59,6 +59,7 @@ mod kcat;
 mod monitoring;
 mod moving;
 mod offsets;
+mod offsets_topic;
 mod racks;
 mod restart;
 mod round_trip;
