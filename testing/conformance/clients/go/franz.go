@@ -26,10 +26,10 @@ type transactor struct {
 
 func franz(bootstrap string) Commands {
 	f := Franz{bootstrap, map[string]*transactor{}}
-	return grouped(Commands{
+	return f.withShareGroups(grouped(Commands{
 		"produce": f.produce, "consume": f.consume, "offsets": f.offsets,
 		"create": f.create, "delete": f.delete, "metadata": f.metadata, "wake": f.wake, "committed": f.committed, "transact": f.transact,
-	}, f.enter)
+	}, f.enter))
 }
 
 func (f Franz) client(more ...kgo.Opt) (*kgo.Client, error) {

@@ -43,6 +43,9 @@ type Command struct {
 	Offset     int64       `json:"offset"`
 	Offsets    []Committed `json:"offsets"`
 
+	RecordLimit      int32             `json:"record_limit"`
+	Acknowledgements []Acknowledgement `json:"acknowledgements"`
+
 	TransactionalID string `json:"transactional_id"`
 	End             string `json:"end"`
 	Committed       bool   `json:"committed"`

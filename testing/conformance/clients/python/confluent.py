@@ -4,6 +4,7 @@ import time
 
 import driver
 import groups
+import share
 from confluent_kafka import (
     OFFSET_BEGINNING,
     OFFSET_END,
@@ -16,7 +17,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, NewTopic
 
 
-class Client(groups.Groups):
+class Client(groups.Groups, share.ShareGroups):
     partition = staticmethod(TopicPartition)
 
     def __init__(self, bootstrap):
@@ -27,6 +28,7 @@ class Client(groups.Groups):
         )
         if token := driver.LOGIN.get("token"):
             self.broker |= {"oauth_cb": lambda _: (token, time.time() + 600)}
+        self.share_members = {}
         self.transactional = driver.Transactional()
         # With acks=0, flush() returns when the records are in the socket's buffer. Closing that socket while a
         # response is unread resets it, and the kernel drops what it has not sent. So these producers stay open.

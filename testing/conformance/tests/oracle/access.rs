@@ -140,6 +140,11 @@ pub(crate) fn ask(address: &str, suffix: &str, answers: Answers) {
     }
     run.prepare("OffsetFetch", 8, json!({"groups": [{"groupId": id, "topics": null}]}));
     run.prepare("InitProducerId", 4, json!({"transactionalId": id, "transactionTimeoutMs": 60000}));
+    let start = json!([{"topicName": topic, "partitions": [{"partitionIndex": 0, "startOffset": 0}]}]);
+    let create = json!({"groupId": run.name("secret-share"), "topics": start});
+    run.until("AlterShareGroupOffsets", 0, create, |answer| {
+        answer["responses"][0]["partitions"][0]["errorCode"] == "NONE"
+    });
     for grant in grants() {
         // Again for each user, so that no session expires.
         run.log_in("admin");
@@ -218,6 +223,11 @@ fn requests(run: &Run, topic: &str) -> Vec<(&'static str, i16, Value)> {
         request.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
         request
     };
+    let share = run.name("secret-share");
+    let session = |epoch: i32, batches: Value| json!({"groupId": share, "memberId": "m", "shareSessionEpoch": epoch,
+        "topics": [{"topicId": topic_id, "partitions": [{"partitionIndex": 0, "acknowledgementBatches": batches}]}]});
+    let mut share_fetch = session(0, json!([]));
+    share_fetch["maxRecords"] = json!(1);
     let begin = |transactional_id: Value| json!({"transactionalId": transactional_id, "transactionTimeoutMs": 60000});
     let marker = json!({"producerId": 999_999, "producerEpoch": 0, "transactionResult": false, "coordinatorEpoch": 0,
         "topics": [{"name": topic, "partitionIndexes": [7]}]});
@@ -249,6 +259,15 @@ fn requests(run: &Run, topic: &str) -> Vec<(&'static str, i16, Value)> {
         ("ConsumerGroupDescribe", 1, json!({"groupIds": [id], "includeAuthorizedOperations": true})),
         ("ConsumerGroupDescribe", 1, json!({"groupIds": [run.name("secret-idle")], "includeAuthorizedOperations": true})),
         ("ConsumerGroupDescribe", 1, json!({"groupIds": [run.name("secret-reading")], "includeAuthorizedOperations": true})),
+        ("ShareGroupHeartbeat", 1, json!({"groupId": share, "memberId": "m", "memberEpoch": 1})),
+        ("ShareGroupHeartbeat", 1, json!({"groupId": share, "memberId": "m", "memberEpoch": 1, "subscribedTopicNames": [topic]})),
+        ("ShareGroupDescribe", 1, json!({"groupIds": [share], "includeAuthorizedOperations": true})),
+        ("ShareFetch", 2, share_fetch),
+        ("ShareAcknowledge", 2, session(-1, json!([{"firstOffset": 0, "lastOffset": 0, "acknowledgeTypes": [1]}]))),
+        ("DescribeShareGroupOffsets", 1, json!({"groups": [{"groupId": share, "topics": [{"topicName": topic, "partitions": [0]}]}]})),
+        ("DescribeShareGroupOffsets", 1, json!({"groups": [{"groupId": share, "topics": null}]})),
+        ("AlterShareGroupOffsets", 0, json!({"groupId": share, "topics": [{"topicName": topic, "partitions": [{"partitionIndex": 0, "startOffset": 0}]}]})),
+        ("DeleteShareGroupOffsets", 0, json!({"groupId": share, "topics": [{"topicName": topic}]})),
         ("ListGroups", 5, json!({})),
         ("DeleteGroups", 2, json!({"groupsNames": [absent]})),
         ("OffsetDelete", 0, json!({"groupId": absent, "topics": [{"name": topic, "partitions": [{"partitionIndex": 0}]}]})),

@@ -34,7 +34,7 @@ macro_rules! areas {
     };
 }
 
-areas! { basics topics records groups consumer_groups offsets describing configs transactions }
+areas! { basics topics records groups consumer_groups share_groups offsets describing configs transactions }
 
 /// Each API, as users who may do one thing each.
 #[test]

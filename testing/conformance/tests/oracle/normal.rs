@@ -31,6 +31,7 @@ const UNORDERED: &[(&str, &str)] = &[
     ("ConsumerGroupDescribe", "members"),
     ("ConsumerGroupDescribe", "subscribedTopicNames"),
     ("ConsumerGroupDescribe", "topicPartitions"),
+    ("ShareGroupDescribe", "members"),
     ("ListGroups", "groups"),
     ("ListConfigResources", "configResources"),
     ("AlterClientQuotas", "entity"),
@@ -74,6 +75,14 @@ impl Known {
     /// The answer of an API without what differs by nature.
     pub(crate) fn normal(&self, api: &str, field: &str, value: Value) -> Value {
         match value {
+            // Where it names no leader, Kafka sends zeros, which is also the epoch of its new topics.
+            Value::Object(fields)
+                if field == "currentLeader"
+                    && api.starts_with("Share")
+                    && fields["leaderId"].as_i64() < Some(1) =>
+            {
+                json!("no leader")
+            }
             Value::Object(fields) => {
                 let each = |(name, value): (String, Value)| {
                     let value = self.normal(api, &name, value);
@@ -83,7 +92,10 @@ impl Known {
             }
             Value::Array(items) if field == "apiKeys" => Self::by_key(&items),
             // Which partitions a member gets is the assignor's choice.
-            Value::Array(items) if field == "partitions" && api.starts_with("ConsumerGroup") => {
+            Value::Array(items)
+                if field == "partitions"
+                    && (api.starts_with("ConsumerGroup") || api.starts_with("ShareGroup")) =>
+            {
                 json!(format!("{} of them", items.len()))
             }
             Value::Array(items) => {
@@ -120,6 +132,8 @@ impl Known {
             "highWatermark" | "logEndOffset" if api == "DescribeQuorum" && number > 0 => json!("an offset"),
             "leaderEpoch" if api == "DescribeQuorum" && number > 0 => json!("an epoch"),
             "leaderEpoch" if api == "DescribeQuorum" => json!(number),
+            // Kafka sends 0 for every partition that has had one leader, and for unknown ones.
+            "leaderEpoch" if api == "DescribeShareGroupOffsets" => json!("any"),
             "port" if number == i64::from(self.port) => json!("its port"),
             "leaderEpoch" | "currentLeaderEpoch" if Some(number) == self.epoch => json!("the epoch"),
             "producerId" if number >= 0 => json!("a producer id"),

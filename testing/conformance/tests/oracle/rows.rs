@@ -8,6 +8,7 @@ pub(crate) mod describing;
 pub(crate) mod groups;
 pub(crate) mod offsets;
 pub(crate) mod records;
+pub(crate) mod share_groups;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 

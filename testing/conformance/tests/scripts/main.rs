@@ -35,6 +35,7 @@ mod deaths;
 mod members;
 mod pausing;
 mod seeking;
+mod share_groups;
 mod statics;
 mod tools;
 mod transactional_offsets;

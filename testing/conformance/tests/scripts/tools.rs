@@ -36,6 +36,12 @@ fn consumer_protocol() {
 
 #[test]
 #[ignore = "needs Apache Kafka: testing/conformance/oracle/kafka with cargo test ... -- --include-ignored"]
+fn share_groups() {
+    agree(runs::SHARE_GROUPS);
+}
+
+#[test]
+#[ignore = "needs Apache Kafka: testing/conformance/oracle/kafka with cargo test ... -- --include-ignored"]
 fn transactions() {
     agree(runs::TRANSACTIONS);
 }

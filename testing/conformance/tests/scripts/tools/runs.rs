@@ -162,6 +162,37 @@ pub(super) const CONSUMER_PROTOCOL: &[&str] = &[
     "groups --group {g} --delete",
 ];
 
+/// The offsets are described only after a reset: after an acknowledgement, Kafka reports the start offset from before it.
+pub(super) const SHARE_GROUPS: &[&str] = &[
+    "topics --create --topic {t}",
+    "console-producer --topic {t} << a\nb\nc\nd\ne\nf\n",
+    "share-groups --describe --group {g}",
+    "share-groups --group {g} --reset-offsets --topic {t} --to-latest --dry-run",
+    "share-groups --group {g} --reset-offsets --topic {t} --to-earliest --execute",
+    "share-groups --describe --group {g}",
+    "share-groups --describe --group {g} --state",
+    "share-groups --describe --group {g} --members",
+    "own share-groups --list",
+    "own share-groups --list --state",
+    "own groups --list",
+    "groups --describe --group {g}",
+    "configs --entity-type groups --entity-name {g} --alter --add-config share.delivery.count.limit=4,share.isolation.level=read_committed",
+    "configs --entity-type groups --entity-name {g} --alter --add-config share.delivery.count.limit=11",
+    "configs --entity-type groups --entity-name {g} --describe",
+    "console-share-consumer --topic {t} --group {g} --max-messages 6 --timeout-ms 20000 --release --formatter-property print.offset=true",
+    "console-share-consumer --topic {t} --group {g} --max-messages 6 --timeout-ms 20000 --formatter-property print.delivery=true",
+    "share-groups --group {g} --reset-offsets --topic {t} --to-latest --execute",
+    "share-groups --describe --group {g} --offsets",
+    "share-groups --group {g} --reset-offsets --all-topics --to-datetime 2020-01-01T00:00:00.000 --execute",
+    "share-groups --describe --group {g} --offsets",
+    "share-groups --group {g} --delete-offsets --topic {t}no",
+    "share-groups --group {g} --delete-offsets --topic {t}",
+    "share-groups --describe --group {g}",
+    "share-groups --group {g}no --delete",
+    "share-groups --group {g} --delete",
+    "own share-groups --list",
+];
+
 /// `transact TOPIC ID END` writes one record in a transaction, and ends it so. The copier leaves a producer open that the runs after it wait
 /// for: it is one of the last.
 pub(super) const TRANSACTIONS: &[&str] = &[

@@ -51,6 +51,7 @@ public final class Client {
 
     private final Map<String, Object> broker;
     private final Map<String, Member> members = new HashMap<>();
+    private final Map<String, ShareMember> shareMembers = new HashMap<>();
     /** Producers with transactional ids, by name, and those whose transaction is open. */
     private final Map<String, KafkaProducer<byte[], byte[]>> transactional = new HashMap<>();
     private final Set<String> open = new HashSet<>();
@@ -109,6 +110,10 @@ public final class Client {
             case "seek" -> member(command).seek(partition(command), command.get("offset").asLong());
             case "commit" -> member(command).commit(command.get("offsets"));
             case "committed" -> committed(command, answer);
+            case "share_join" -> shareMembers.put(command.get("member").asText(), new ShareMember(broker, command));
+            case "share_poll" -> shareMembers.get(command.get("member").asText()).poll(answer);
+            case "share_acknowledge" -> shareMembers.get(command.get("member").asText()).acknowledge(command.get("acknowledgements"));
+            case "share_leave" -> shareMembers.remove(command.get("member").asText()).leave();
             default -> throw new IllegalArgumentException("unknown command: " + name);
         }
     }
