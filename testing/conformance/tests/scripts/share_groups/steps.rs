@@ -1,6 +1,6 @@
 //! Carries out the steps of a case. The header of `cases.rs` lists them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use klamm_conformance::{Raw, Record, records, unique};
@@ -92,17 +92,13 @@ impl Case {
         until("the marker is written", || raw.end(&self.topic, 0) == number(end_offset));
     }
 
+    /// Fetches from every offset, because a response ends with its segment.
     fn stored_offsets(&self, raw: &mut Raw) -> Vec<i64> {
-        let mut stored: Vec<i64> = vec![];
-        loop {
-            let next = stored.last().map_or(0, |last| last + 1);
-            let fetched = records(&raw.fetch(&self.topic, 0, next));
-            let known = stored.len();
-            stored.extend(fetched.iter().map(|(offset, _)| *offset).filter(|offset| *offset >= next));
-            if stored.len() == known {
-                return stored;
-            }
+        let mut stored: BTreeSet<i64> = BTreeSet::new();
+        for from in 0..raw.end(&self.topic, 0) {
+            stored.extend(records(&raw.fetch(&self.topic, 0, from)).into_iter().map(|(offset, _)| offset));
         }
+        stored.into_iter().collect()
     }
 
     fn trim(&self, raw: &mut Raw, offset: i64) {
