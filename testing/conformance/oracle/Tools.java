@@ -27,6 +27,8 @@ public final class Tools {
         Map.entry("topics", PACKAGE + "TopicCommand"),
         Map.entry("configs", PACKAGE + "ConfigCommand"),
         Map.entry("groups", PACKAGE + "consumer.group.ConsumerGroupCommand"),
+        Map.entry("share-groups", PACKAGE + "consumer.group.ShareGroupCommand"),
+        Map.entry("console-share-consumer", PACKAGE + "consumer.ConsoleShareConsumer"),
         Map.entry("get-offsets", PACKAGE + "GetOffsetShell"),
         Map.entry("delete-records", PACKAGE + "DeleteRecordsCommand"),
         Map.entry("log-dirs", PACKAGE + "LogDirsCommand"),

@@ -39,7 +39,8 @@ impl Server {
 
     /// [`Server::start`] with the timings of groups that `oracle/kafka` gives Apache Kafka.
     pub fn start_like_oracle(arguments: &[&str]) -> Server {
-        const TIMINGS: [&str; 6] = [
+        const TIMINGS: [&str; 7] = [
+            "group.consumer.assignment.interval.ms=0",
             "group.initial.rebalance.delay.ms=0",
             "group.consumer.heartbeat.interval.ms=300",
             "group.consumer.min.heartbeat.interval.ms=300",

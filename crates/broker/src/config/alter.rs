@@ -222,6 +222,7 @@ async fn apply(
     change: ConfigsChange,
     validate_only: bool,
 ) -> Result<(), Refusal> {
+    crate::offsets_topic::require_stored(topic.id, "configured")?;
     let broker = &incoming.broker;
     let result = if validate_only {
         broker.parts.image.load().configured(topic.id, &change).map(drop)

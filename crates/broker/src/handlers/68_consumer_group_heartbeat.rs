@@ -17,6 +17,7 @@ use klamm_protocol::{
 use crate::{
     GroupShard,
     auth::authorizer::{Operation, Resource},
+    config::group_keys::CONSUMER_ASSIGNMENT,
     groups,
     request::context::{Incoming, Stop},
 };
@@ -72,6 +73,7 @@ async fn heartbeat<'a>(
         assignor,
         owned: request.topic_partitions.as_deref().map(owned),
         session_timeout_ms,
+        assignment_interval_ms: broker.group_values(&request.group_id).number(&CONSUMER_ASSIGNMENT),
     };
     let is_leaving = request.member_epoch < 0;
     if !is_leaving {

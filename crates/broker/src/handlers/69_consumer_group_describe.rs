@@ -81,7 +81,9 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
 
 fn member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMember) -> Member<'a> {
     let text = |text: &str| -> Str<'a> { text.to_owned().into() };
-    let profile = &member.profile;
+    let (profile, progress) = (&member.profile, &member.progress);
+    let mut held: Vec<_> = progress.assigned.keys().chain(progress.revoking.keys()).collect();
+    held.sort_unstable();
     Member {
         member_id: text(id.as_str()),
         instance_id: profile.instance.as_ref().map(|instance| text(instance.as_str())),
@@ -91,7 +93,7 @@ fn member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMember) -> Me
         client_host: text(&profile.client_host),
         subscribed_topic_names: profile.topics.iter().map(|name| text(name)).collect(),
         subscribed_topic_regex: Some(text(profile.pattern.as_ref().map_or("", |pattern| &pattern.regex))),
-        assignment: assignment(incoming, member.progress.assigned.keys().collect()),
+        assignment: assignment(incoming, held),
         target_assignment: assignment(incoming, member.target.iter().collect()),
         member_type: if profile.is_classic() { CLASSIC_MEMBER } else { CONSUMER_MEMBER },
     }

@@ -26,8 +26,6 @@ use crate::{
 
 /// One batch of dead letters ends at so many bytes.
 const BATCH_BYTES: usize = 512 << 10;
-/// The topic configuration by which a topic takes dead letters.
-const OPT_IN: &str = "errors.deadletterqueue.group.enable";
 
 /// Starts to copy the dead letters of a partition, if there are any and nobody does.
 pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, cursor: &Arc<Cursor>) {
@@ -99,9 +97,9 @@ fn destination(broker: &Broker, wanted: &DeadLetterTopic) -> Result<Arc<Topic>, 
         ));
     }
     let topic = broker.topic(&wanted.name, Uuid::ZERO).map_err(|_| "does not exist".to_owned())?;
-    match topic.configs.get(OPT_IN).is_some_and(|value| value == "true") {
+    match broker.tunables().log.with(&topic.configs).accepts_dead_letters {
         true => Ok(topic),
-        false => Err(format!("lacks {OPT_IN}=true")),
+        false => Err("lacks errors.deadletterqueue.group.enable=true".to_owned()),
     }
 }
 

@@ -58,7 +58,7 @@ async fn described(broker: &Arc<Broker>) -> Vec<String> {
     let resource = kafka::describe_configs::DescribeConfigsResource {
         resource_type: GROUP,
         resource_name: "g".into(),
-        configuration_keys: None,
+        configuration_keys: Some(vec![HEARTBEAT.into(), SESSION.into()]),
     };
     let request = kafka::DescribeConfigsRequest {
         resources: vec![resource],
@@ -67,8 +67,6 @@ async fn described(broker: &Arc<Broker>) -> Vec<String> {
     };
     let mut values = Vec::new();
     for row in ask(broker, 4, &request).await.unwrap().results.remove(0).configs {
-        let synonyms: Vec<_> = row.synonyms.iter().map(|one| (&one.name, &one.value, one.source)).collect();
-        assert_eq!(synonyms, [(&row.name, &row.value, row.config_source)]);
         values.push(format!("{} from {}", row.value.as_deref().unwrap(), row.config_source));
     }
     values
@@ -114,15 +112,15 @@ async fn values_are_set_replaced_and_deleted() {
 async fn refusals_are_kafkas() {
     let broker = at_level(FormatLevel::CONSUMER_GROUPS).await;
     for (operation, expected) in [
-        ((SESSION, SET, "44999"), "greater than or equal to group.consumer.min.session.timeout.ms"),
-        ((SESSION, SET, "60001"), "less than or equal to group.consumer.max.session.timeout.ms"),
-        ((HEARTBEAT, SET, "4999"), "greater than or equal to group.consumer.min.heartbeat.interval.ms"),
-        ((HEARTBEAT, SET, "15001"), "less than or equal to group.consumer.max.heartbeat.interval.ms"),
+        ((SESSION, SET, "44999"), "must be in the range 45000 to 60000 inclusive."),
+        ((SESSION, SET, "60001"), "must be in the range 45000 to 60000 inclusive."),
+        ((HEARTBEAT, SET, "4999"), "must be in the range 5000 to 15000 inclusive."),
+        ((HEARTBEAT, SET, "15001"), "must be in the range 5000 to 15000 inclusive."),
         ((SESSION, SET, "0"), "Value must be at least 1"),
         ((SESSION, SET, "50s"), "Not a number of type INT"),
         ((SESSION, APPEND, "1"), "because its type is not LIST."),
         (("no.such", SET, "1"), "Unknown group config name: no.such"),
-        (("share.isolation.level", SET, "read_committed"), "share groups are not supported"),
+        (("share.isolation.level", SET, "committed"), "one of: read_committed, read_uncommitted"),
         (("streams.num.standby.replicas", SET, "1"), "streams groups are not supported"),
     ] {
         let why = change(&broker, &[operation]).await.unwrap_err();
@@ -149,7 +147,7 @@ async fn the_result_is_checked_against_the_brokers_keys() {
         setting("group.consumer.session.timeout.ms", "8000"),
     ];
     broker.tune(Tunables { settings, ..Tunables::default() });
-    assert_eq!(described(&broker).await, ["5000 from 5", "8000 from 5"]);
+    assert_eq!(described(&broker).await, ["5000 from 5", "8000 from 4"]);
 
     let too_short = Err(format!("{SESSION} must be greater than {HEARTBEAT}"));
     assert_eq!(change(&broker, &[(SESSION, SET, "5000")]).await, too_short);

@@ -12,7 +12,7 @@ pub struct ConsumerCommitter {
     pub(crate) member: MemberId,
     pub(crate) instance: Option<InstanceId>,
     pub(crate) epoch: i32,
-    /// Whether the request's version has member epochs (OffsetCommit v9).
+    /// Whether the request's version has member epochs (OffsetCommit v9, TxnOffsetCommit v6).
     pub(crate) knows_epochs: bool,
 }
 
@@ -29,8 +29,8 @@ impl ConsumerGroup {
             return Ok(());
         }
         let member = self.members.get(&committer.member).ok_or(GroupError::UnknownMemberId)?;
-        let knows_epochs = !is_transactional && !member.profile.is_classic();
-        if knows_epochs && !committer.knows_epochs {
+        let has_epochs = !member.profile.is_classic();
+        if has_epochs && !is_transactional && !committer.knows_epochs {
             return Err(GroupError::UnsupportedVersion);
         }
         let progress = &member.progress;
@@ -42,7 +42,11 @@ impl ConsumerGroup {
         {
             return Ok(());
         }
-        Err(if knows_epochs { GroupError::StaleMemberEpoch } else { GroupError::IllegalGeneration })
+        Err(if has_epochs && committer.knows_epochs {
+            GroupError::StaleMemberEpoch
+        } else {
+            GroupError::IllegalGeneration
+        })
     }
 
     /// Checks the member that an OffsetFetch names.

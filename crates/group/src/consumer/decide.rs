@@ -63,7 +63,7 @@ fn is_classic_takeover(group: &ConsumerGroup, operation: &Operation) -> bool {
 
 impl Draft<'_> {
     fn begin(&mut self, upgrade: Upgrade) {
-        let epoch = upgrade.generation;
+        let epoch = upgrade.generation.max(1);
         (self.group.header.epoch, self.group.header.assignment_epoch) = (epoch, epoch);
         upgrade.members.into_iter().for_each(|(id, member)| self.put(&id, Some(member)));
     }

@@ -11,16 +11,18 @@ use super::{
 };
 use crate::{GroupConfig, GroupError, GroupId, InstanceId, MemberId};
 
-/// A group with more partitions and subscriptions than this gets new targets once in [`ASSIGNMENT_INTERVAL_MS`] at most. Otherwise
+/// A group with more partitions and subscriptions than this gets new targets once in its assignment interval at most. Otherwise
 /// the joins of its members would cost the square of its size.
 const PROMPT_SIZE_MAX: usize = 20_000;
-const ASSIGNMENT_INTERVAL_MS: i64 = 1_000;
+/// The interval for a request that does not bring the group's own.
+const ASSIGNMENT_INTERVAL_MS: i32 = 1_000;
 
 pub(super) struct Draft<'a> {
     pub(super) id: &'a GroupId,
     pub(super) group: ConsumerGroup,
     pub(super) topics: &'a Topics,
     pub(super) config: &'a GroupConfig,
+    pub(super) assignment_interval_ms: i32,
     wall_ms: i64,
     touched: BTreeSet<MemberId>,
     matches: Vec<(Pattern, TopicNames)>,
@@ -37,7 +39,17 @@ impl<'a> Draft<'a> {
         wall_ms: i64,
     ) -> Self {
         let (touched, matches) = <_>::default();
-        Self { id, group, topics, config, wall_ms, touched, matches, is_outdated: false }
+        Self {
+            id,
+            group,
+            topics,
+            config,
+            assignment_interval_ms: ASSIGNMENT_INTERVAL_MS,
+            wall_ms,
+            touched,
+            matches,
+            is_outdated: false,
+        }
     }
 
     /// Changes a member without a new epoch.
@@ -120,14 +132,17 @@ impl<'a> Draft<'a> {
         if std::mem::take(&mut self.is_outdated) || hash != header.topics_hash {
             (header.epoch, header.topics_hash) = (header.epoch.saturating_add(1), hash);
         }
+        if self.group.members.is_empty() {
+            header.assignment_epoch = header.epoch;
+        }
     }
 
     /// Computes the members' targets, if they are of an earlier epoch and it is time.
     pub(super) fn update_targets(&mut self) {
         let group = self.group.clone();
         let size = group.holders.len() + group.members.len() * (1 + group.subscribed.len());
-        let is_recent =
-            (0..ASSIGNMENT_INTERVAL_MS).contains(&self.wall_ms.saturating_sub(group.header.assigned_ms));
+        let is_recent = (0..i64::from(self.assignment_interval_ms))
+            .contains(&self.wall_ms.saturating_sub(group.header.assigned_ms));
         if group.header.assignment_epoch == group.header.epoch || (size > PROMPT_SIZE_MAX && is_recent) {
             return;
         }

@@ -12,6 +12,7 @@ use crate::{GroupError, MemberId};
 impl Draft<'_> {
     pub(super) fn heartbeat(&mut self, request: &ConsumerHeartbeat) -> Result<ConsumerProgress, Refusal> {
         let id = &request.member;
+        self.assignment_interval_ms = request.assignment_interval_ms;
         let (mut member, replaced) = match request.epoch {
             ..0 => return self.leave(request),
             0 => self.admit(request)?,

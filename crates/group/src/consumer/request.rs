@@ -95,6 +95,8 @@ pub struct ConsumerHeartbeat {
     pub owned: Option<Partitions>,
     /// How long the members of its group may be silent.
     pub session_timeout_ms: i32,
+    /// The least time between two assignments, if its group is large.
+    pub assignment_interval_ms: i32,
 }
 
 /// The response to a heartbeat.

@@ -1,27 +1,112 @@
-//! The rules between the keys `group.consumer.*` (KIP-848). They are Kafka's.
+//! The rules between the keys `group.consumer.*` (KIP-848) and `group.share.*` (KIP-932). They are Kafka's.
 
 use super::{Config, ConfigError};
 
-/// A key and its value in milliseconds.
-type Timing = (&'static str, i32);
+/// A key and its value.
+type Number = (&'static str, i32);
+
+/// A default for groups, and the least and the most that a group may be given.
+macro_rules! bounded {
+    ($kind:literal, $name:literal, $values:expr) => {{
+        let [value, min, max] = $values;
+        [
+            (concat!("group.", $kind, ".", $name), value),
+            (concat!("group.", $kind, ".min.", $name), min),
+            (concat!("group.", $kind, ".max.", $name), max),
+        ]
+    }};
+}
 
 impl Config {
     pub(super) fn check_consumer_groups(&self) -> Result<(), ConfigError> {
-        let session = ("group.consumer.session.timeout.ms", self.group_consumer_session_timeout_ms);
-        let heartbeat = ("group.consumer.heartbeat.interval.ms", self.group_consumer_heartbeat_interval_ms);
-        self.check_within(
-            heartbeat,
-            ("group.consumer.min.heartbeat.interval.ms", self.group_consumer_min_heartbeat_interval_ms),
-            ("group.consumer.max.heartbeat.interval.ms", self.group_consumer_max_heartbeat_interval_ms),
-        )?;
-        self.check_within(
-            session,
-            ("group.consumer.min.session.timeout.ms", self.group_consumer_min_session_timeout_ms),
-            ("group.consumer.max.session.timeout.ms", self.group_consumer_max_session_timeout_ms),
-        )?;
-        if heartbeat.1 >= session.1 {
-            let problem = "members would expire between two heartbeats: it must be below";
-            return Err(self.conflict(heartbeat.0, problem, session.0));
+        let all = [
+            bounded!(
+                "consumer",
+                "heartbeat.interval.ms",
+                [
+                    self.group_consumer_heartbeat_interval_ms,
+                    self.group_consumer_min_heartbeat_interval_ms,
+                    self.group_consumer_max_heartbeat_interval_ms
+                ]
+            ),
+            bounded!(
+                "consumer",
+                "session.timeout.ms",
+                [
+                    self.group_consumer_session_timeout_ms,
+                    self.group_consumer_min_session_timeout_ms,
+                    self.group_consumer_max_session_timeout_ms
+                ]
+            ),
+            bounded!(
+                "share",
+                "heartbeat.interval.ms",
+                [
+                    self.group_share_heartbeat_interval_ms,
+                    self.group_share_min_heartbeat_interval_ms,
+                    self.group_share_max_heartbeat_interval_ms
+                ]
+            ),
+            bounded!(
+                "share",
+                "session.timeout.ms",
+                [
+                    self.group_share_session_timeout_ms,
+                    self.group_share_min_session_timeout_ms,
+                    self.group_share_max_session_timeout_ms
+                ]
+            ),
+            bounded!(
+                "consumer",
+                "assignment.interval.ms",
+                [
+                    self.group_consumer_assignment_interval_ms,
+                    self.group_consumer_min_assignment_interval_ms,
+                    self.group_consumer_max_assignment_interval_ms
+                ]
+            ),
+            bounded!(
+                "share",
+                "record.lock.duration.ms",
+                [
+                    self.group_share_record_lock_duration_ms,
+                    self.group_share_min_record_lock_duration_ms,
+                    self.group_share_max_record_lock_duration_ms
+                ]
+            ),
+            bounded!(
+                "share",
+                "delivery.count.limit",
+                [
+                    self.group_share_delivery_count_limit,
+                    self.group_share_min_delivery_count_limit,
+                    self.group_share_max_delivery_count_limit
+                ]
+            ),
+            bounded!(
+                "share",
+                "partition.max.record.locks",
+                [
+                    self.group_share_partition_max_record_locks,
+                    self.group_share_min_partition_max_record_locks,
+                    self.group_share_max_partition_max_record_locks
+                ]
+            ),
+        ];
+        all.into_iter().try_for_each(|[value, min, max]| self.check_within(value, min, max))?;
+        let [
+            [consumer_heartbeat, ..],
+            [consumer_session, ..],
+            [share_heartbeat, ..],
+            [share_session, ..],
+            ..,
+        ] = all;
+        for (heartbeat, session) in [(consumer_heartbeat, consumer_session), (share_heartbeat, share_session)]
+        {
+            if heartbeat.1 >= session.1 {
+                let problem = "members would expire between two heartbeats: it must be below";
+                return Err(self.conflict(heartbeat.0, problem, session.0));
+            }
         }
         if self.group_consumer_assignors.is_empty() {
             let key = "group.consumer.assignors";
@@ -31,7 +116,7 @@ impl Config {
         Ok(())
     }
 
-    fn check_within(&self, value: Timing, min: Timing, max: Timing) -> Result<(), ConfigError> {
+    fn check_within(&self, value: Number, min: Number, max: Number) -> Result<(), ConfigError> {
         if min.1 > max.1 {
             return Err(self.conflict(min.0, "it must not be above", max.0));
         }

@@ -321,6 +321,62 @@ keys! {
     /// Whether groups with members may change from the classic to the consumer protocol (upgrade), and back.
     group_consumer_migration_policy: String, "group.consumer.migration.policy" = "bidirectional",
         Kind::Word(&["bidirectional", "upgrade", "downgrade", "disabled"]);
+    /// The default least time between two assignments of a large consumer group.
+    group_consumer_assignment_interval_ms: i32, "group.consumer.assignment.interval.ms" = "1000",
+        Kind::Millis { min: 0, max: INT_MAX };
+    /// The shortest consumer.assignment.interval.ms that a group may be given.
+    group_consumer_min_assignment_interval_ms: i32, "group.consumer.min.assignment.interval.ms" = "0",
+        Kind::Millis { min: 0, max: INT_MAX };
+    /// The longest consumer.assignment.interval.ms that a group may be given.
+    group_consumer_max_assignment_interval_ms: i32, "group.consumer.max.assignment.interval.ms" = "15000",
+        Kind::Millis { min: 0, max: INT_MAX };
+    /// The default session timeout in share groups (KIP-932).
+    group_share_session_timeout_ms: i32, "group.share.session.timeout.ms" = "45000", Kind::Millis { min: 1, max: INT_MAX };
+    /// The shortest share.session.timeout.ms that a group may be given.
+    group_share_min_session_timeout_ms: i32, "group.share.min.session.timeout.ms" = "45000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The longest share.session.timeout.ms that a group may be given.
+    group_share_max_session_timeout_ms: i32, "group.share.max.session.timeout.ms" = "60000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The default heartbeat interval in share groups.
+    group_share_heartbeat_interval_ms: i32, "group.share.heartbeat.interval.ms" = "5000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The shortest share.heartbeat.interval.ms that a group may be given.
+    group_share_min_heartbeat_interval_ms: i32, "group.share.min.heartbeat.interval.ms" = "5000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// The longest share.heartbeat.interval.ms that a group may be given.
+    group_share_max_heartbeat_interval_ms: i32, "group.share.max.heartbeat.interval.ms" = "15000",
+        Kind::Millis { min: 1, max: INT_MAX };
+    /// How long a member of a share group may hold a record, by default.
+    group_share_record_lock_duration_ms: i32, "group.share.record.lock.duration.ms" = "30000",
+        Kind::Millis { min: 1_000, max: 3_600_000 };
+    /// The shortest share.record.lock.duration.ms that a group may be given.
+    group_share_min_record_lock_duration_ms: i32, "group.share.min.record.lock.duration.ms" = "15000",
+        Kind::Millis { min: 1_000, max: 30_000 };
+    /// The longest share.record.lock.duration.ms that a group may be given.
+    group_share_max_record_lock_duration_ms: i32, "group.share.max.record.lock.duration.ms" = "60000",
+        Kind::Millis { min: 30_000, max: 3_600_000 };
+    /// How often a share group delivers a record at most, by default.
+    group_share_delivery_count_limit: i32, "group.share.delivery.count.limit" = "5", Kind::Int { min: 2, max: 10 };
+    /// The lowest share.delivery.count.limit that a group may be given.
+    group_share_min_delivery_count_limit: i32, "group.share.min.delivery.count.limit" = "2", Kind::Int { min: 2, max: 5 };
+    /// The highest share.delivery.count.limit that a group may be given.
+    group_share_max_delivery_count_limit: i32, "group.share.max.delivery.count.limit" = "10", Kind::Int { min: 5, max: 25 };
+    /// How many records of a partition the members of a share group may hold together, by default.
+    group_share_partition_max_record_locks: i32, "group.share.partition.max.record.locks" = "2000",
+        Kind::Int { min: 100, max: 10_000 };
+    /// The lowest share.partition.max.record.locks that a group may be given.
+    group_share_min_partition_max_record_locks: i32, "group.share.min.partition.max.record.locks" = "100",
+        Kind::Int { min: 100, max: 2_000 };
+    /// The highest share.partition.max.record.locks that a group may be given.
+    group_share_max_partition_max_record_locks: i32, "group.share.max.partition.max.record.locks" = "4000",
+        Kind::Int { min: 2_000, max: 10_000 };
+    /// How many members a share group may have.
+    group_share_max_size: i32, "group.share.max.size" = "200", Kind::Int { min: 1, max: 1_000 };
+    /// How many share sessions a broker keeps. A member has one with each of its leaders.
+    group_share_max_share_sessions: i32, "group.share.max.share.sessions" = "2000", Kind::Int { min: 1, max: INT_MAX };
+    /// What the name of a share group's dead-letter topic must begin with.
+    errors_deadletterqueue_topic_name_prefix: String, "errors.deadletterqueue.topic.name.prefix" = "dlq.", Kind::Text;
     /// The longest metadata that a client may commit with an offset, in UTF-16 units.
     offset_metadata_max_bytes: usize, "offset.metadata.max.bytes" = "4096", Kind::Int { min: 0, max: INT_MAX };
     /// How long the offsets of a group without members are kept, in minutes.

@@ -196,6 +196,7 @@ fn members_of_consumer_groups_join_again_and_keep_their_offsets() {
         matches: None,
         assignor: None,
         owned: None,
+        assignment_interval_ms: 1_000,
         session_timeout_ms: 1000,
     };
     let (mut coordinator, _) =

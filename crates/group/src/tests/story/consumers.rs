@@ -89,6 +89,7 @@ impl Asked<'_> {
             matches: self.option("matches").map(|matched| (pattern(regex.unwrap_or("r")), names(matched))),
             assignor: self.option("assignor").and_then(Assignor::parse),
             owned: self.option("owns").or((epoch == 0).then_some("")).map(partitions),
+            assignment_interval_ms: 1_000,
             session_timeout_ms: 45_000,
         }
     }

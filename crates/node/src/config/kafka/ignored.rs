@@ -85,14 +85,20 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
         "coordinators write to the journals of their shards, and have no buffers, timeouts or threads to tune",
     ),
     (
-        &[
-            "group.consumer.assignment.interval.",
-            "group.consumer.min.assignment.",
-            "group.consumer.max.assignment.",
-            "group.consumer.assignor.offload.",
-            "group.consumer.regex.",
-        ],
+        &["group.consumer.assignor.offload.", "group.consumer.regex."],
         "the coordinator chooses when it assigns partitions and matches patterns: docs/groups.md",
+    ),
+    (
+        &["group.share.assign", "group.share.min.assignment.", "group.share.max.assignment."],
+        "each member of a share group gets its partitions with its next heartbeat, by a fixed rule",
+    ),
+    (
+        &["share.", "group.share.initialize.", "group.share.persister.", "group.share.dlq."],
+        "the state of share groups is kept with that of other groups: docs/share-groups.md",
+    ),
+    (
+        &["errors.deadletterqueue.auto.create."],
+        "a dead-letter topic has to be created first: docs/share-groups.md",
     ),
     (&["group.streams."], "streams groups (KIP-1071) are not served; Kafka Streams uses classic groups"),
     (&["offsets.topic."], "offsets are kept with the metadata of groups"),

@@ -87,9 +87,8 @@ fn usual_environments_apply() {
 
 #[test]
 fn each_key_of_kafka_applies_or_has_a_reason() {
-    let of_share_groups = ["group.share.", "share.", "errors.deadletterqueue."];
     let keys = include_str!("keys.txt").lines().filter(|line| !line.starts_with('#'));
-    for key in keys.filter(|key| !of_share_groups.iter().any(|prefix| key.starts_with(prefix))) {
+    for key in keys {
         match fate(key, "1") {
             Fate::Applies { .. } => {}
             Fate::Unfit { expected } => assert_ne!(expected, security::UNKNOWN, "{key}"),
