@@ -1,6 +1,7 @@
 //! Stories of groups: what is done, and what is answered. `story` has the words.
 
 mod consumers;
+mod deliveries;
 mod describing;
 mod failover;
 mod joining;
@@ -10,6 +11,7 @@ mod migration;
 mod notices;
 mod offsets;
 mod properties;
+mod shares;
 mod statics;
 mod story;
 mod syncing;

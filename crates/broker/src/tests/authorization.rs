@@ -53,6 +53,8 @@ const NAME: Str<'static> = Str::Borrowed("secret");
 const TOPIC: Resource<'_> = Resource::Topic("secret");
 const GROUP: Resource<'_> = Resource::Group("secret");
 const READERS: Resource<'_> = Resource::Group("readers");
+const WORKERS: Resource<'_> = Resource::Group("workers");
+const IDLE: Resource<'_> = Resource::Group("idle");
 const TRANSACTION: Resource<'_> = Resource::TransactionalId("secret");
 const CLUSTER: Resource<'_> = Resource::Cluster;
 const NO_TOPIC: ErrorCode = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
@@ -201,6 +203,78 @@ fn describe_readers() -> kafka::ConsumerGroupDescribeRequest<'static> {
     kafka::ConsumerGroupDescribeRequest { group_ids: vec!["readers".into()], ..Default::default() }
 }
 
+/// A member of the share group `workers` subscribes to the topic.
+fn join_workers(member: &'static str) -> kafka::ShareGroupHeartbeatRequest<'static> {
+    let (group_id, member_id) = ("workers".into(), member.into());
+    kafka::ShareGroupHeartbeatRequest {
+        group_id,
+        member_id,
+        subscribed_topic_names: Some(vec![NAME]),
+        ..Default::default()
+    }
+}
+
+fn describe_workers() -> kafka::ShareGroupDescribeRequest<'static> {
+    kafka::ShareGroupDescribeRequest { group_ids: vec!["workers".into()], ..Default::default() }
+}
+
+/// It opens a session.
+fn share_fetch() -> kafka::ShareFetchRequest<'static> {
+    let partitions = vec![kafka::share_fetch::FetchPartition::default()];
+    let topics = vec![kafka::share_fetch::FetchTopic { topic_id: Uuid(ID.0), partitions }];
+    let (group_id, member_id) = (Some("workers".into()), Some("a".into()));
+    kafka::ShareFetchRequest { group_id, member_id, max_records: 1, topics, ..Default::default() }
+}
+
+/// It closes the session.
+fn share_acknowledge() -> kafka::ShareAcknowledgeRequest<'static> {
+    use kafka::share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
+    let acknowledgement_batches =
+        vec![AcknowledgementBatch { acknowledge_types: vec![1], ..Default::default() }];
+    let partitions = vec![AcknowledgePartition { partition_index: 0, acknowledgement_batches }];
+    let topics = vec![AcknowledgeTopic { topic_id: Uuid(ID.0), partitions }];
+    let (group_id, member_id) = (Some("workers".into()), Some("a".into()));
+    kafka::ShareAcknowledgeRequest {
+        group_id,
+        member_id,
+        share_session_epoch: -1,
+        topics,
+        ..Default::default()
+    }
+}
+
+fn describe_share_offsets() -> kafka::DescribeShareGroupOffsetsRequest<'static> {
+    use kafka::describe_share_group_offsets::{
+        DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
+    };
+    let topics = Some(vec![DescribeShareGroupOffsetsRequestTopic { topic_name: NAME, partitions: vec![0] }]);
+    kafka::DescribeShareGroupOffsetsRequest {
+        groups: vec![DescribeShareGroupOffsetsRequestGroup { group_id: "workers".into(), topics }],
+    }
+}
+
+/// Of the share group `idle`, which has neither members nor offsets.
+fn alter_share_offsets() -> kafka::AlterShareGroupOffsetsRequest<'static> {
+    use kafka::alter_share_group_offsets::{
+        AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+    };
+    let partitions = vec![AlterShareGroupOffsetsRequestPartition::default()];
+    let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: NAME, partitions }];
+    kafka::AlterShareGroupOffsetsRequest { group_id: "idle".into(), topics }
+}
+
+fn delete_share_offsets() -> kafka::DeleteShareGroupOffsetsRequest<'static> {
+    let topics =
+        vec![kafka::delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic { topic_name: NAME }];
+    kafka::DeleteShareGroupOffsetsRequest { group_id: "idle".into(), topics }
+}
+
+async fn make_share_groups(broker: &Arc<crate::Broker>) {
+    assert!(ask(broker, 1, &join_workers("a")).await.unwrap().error_code.is_ok());
+    let nothing = kafka::AlterShareGroupOffsetsRequest { topics: vec![], ..alter_share_offsets() };
+    assert!(ask(broker, 0, &nothing).await.unwrap().error_code.is_ok());
+}
+
 fn describe_configs(resource_type: i8, name: &'static str) -> kafka::DescribeConfigsRequest<'static> {
     let resource = kafka::describe_configs::DescribeConfigsResource {
         resource_type,
@@ -270,6 +344,20 @@ fn rows() -> Vec<Row> {
         row(1, &[(Describe, TOPIC)], join_readers("b"), |a| a.error_code == NO_TOPIC),
         row(1, &[(Describe, READERS)], describe_readers(), |a| a.groups[0].error_code == NO_GROUP),
         row(1, &[(Describe, TOPIC)], describe_readers(), |a| a.groups[0].error_code == NO_TOPIC && a.groups[0].members.is_empty()),
+        row(1, &[(Read, WORKERS)], join_workers("b"), |a| a.error_code == NO_GROUP),
+        row(1, &[(Describe, TOPIC)], join_workers("b"), |a| a.error_code == NO_TOPIC),
+        row(1, &[(Describe, WORKERS)], describe_workers(), |a| a.groups[0].error_code == NO_GROUP),
+        row(1, &[(Describe, TOPIC)], describe_workers(), |a| a.groups[0].error_code == NO_TOPIC && a.groups[0].members.is_empty()),
+        row(2, &[(Read, WORKERS)], share_fetch(), |a| a.error_code == NO_GROUP),
+        row(2, &[(Read, TOPIC)], share_fetch(), |a| a.responses[0].partitions[0].error_code == NO_TOPIC),
+        row(2, &[(Read, TOPIC)], share_acknowledge(), |a| a.responses.iter().any(|topic| topic.partitions[0].error_code == NO_TOPIC)),
+        row(2, &[(Read, WORKERS)], share_acknowledge(), |a| a.error_code == NO_GROUP),
+        row(1, &[(Describe, WORKERS)], describe_share_offsets(), |a| a.groups[0].error_code == NO_GROUP),
+        row(1, &[(Describe, TOPIC)], describe_share_offsets(), |a| a.groups[0].topics[0].partitions[0].error_code == NO_TOPIC),
+        row(0, &[(Read, IDLE)], alter_share_offsets(), |a| a.error_code == NO_GROUP),
+        row(0, &[(Read, TOPIC)], alter_share_offsets(), |a| a.responses[0].partitions[0].error_code == NO_TOPIC),
+        row(0, &[(Delete, IDLE)], delete_share_offsets(), |a| a.error_code == NO_GROUP),
+        row(0, &[(Read, TOPIC)], delete_share_offsets(), |a| a.responses[0].error_code == NO_TOPIC),
         row(4, &[], kafka::ApiVersionsRequest { client_software_name: NAME, client_software_version: "1".into(), ..Default::default() }, |_| false),
         row(7, &[(Create, CLUSTER), (Create, TOPIC)], create("secret", false), |a| a.topics[0].error_code == NO_TOPIC),
         row(7, &[(DescribeConfigs, fresh)], create("fresh", true), |a| a.topics[0].topic_config_error_code == NO_TOPIC),
@@ -386,6 +474,7 @@ async fn every_api_asks_first() {
     assert!(ask(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
     assert!(ask(&broker, 4, &begin_transactions()).await.unwrap().error_code.is_ok());
     assert!(ask(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
+    make_share_groups(&broker).await;
     let state = || (parts.image.load(), parts.groups().values().next().unwrap().image());
     let before = state();
     let mut asked_of = BTreeSet::new();
@@ -415,6 +504,7 @@ async fn one_of_what_it_needs_is_enough() {
     assert!(ask(&broker, 8, &commit()).await.unwrap().topics[0].partitions[0].error_code.is_ok());
     assert!(ask(&broker, 4, &begin_transactions()).await.unwrap().error_code.is_ok());
     assert!(ask(&broker, 1, &join_readers("a")).await.unwrap().error_code.is_ok());
+    make_share_groups(&broker).await;
     for (number, row) in rows().into_iter().enumerate() {
         for kept in 0..row.needs.len() {
             let mut denied = row.needs.clone();

@@ -247,11 +247,13 @@ impl Story {
             Answer::Sync(Err(error)) => format!("sync {error:?}"),
             Answer::Heartbeat(Ok(())) => "lives".to_owned(),
             Answer::Heartbeat(Err(error)) => format!("beat {error:?}"),
-            Answer::ConsumerHeartbeat(Ok(progress)) => {
+            Answer::ConsumerHeartbeat(Ok(progress)) | Answer::Share(Ok(progress)) => {
                 (actor.id, actor.generation) = (who.clone(), progress.epoch);
                 consumers::show_progress(&progress)
             }
-            Answer::ConsumerHeartbeat(Err(refusal)) => format!("{:?}", refusal.error),
+            Answer::ConsumerHeartbeat(Err(refusal)) | Answer::Share(Err(refusal)) => {
+                format!("{:?}", refusal.error)
+            }
             Answer::Leave(result) => format!("left {}", each(result)),
             Answer::Offsets(result) => format!("offsets {}", each(result)),
             Answer::DeleteGroup(Ok(())) => "deleted".to_owned(),
@@ -360,6 +362,7 @@ impl Story {
             }
             "beats" => Event::Heartbeat(token, Heartbeat { group, member, instance, generation }),
             "polls" => Event::ConsumerHeartbeat(token, asked.consumer_heartbeat()),
+            "shares" => Event::Share(token, group, asked.share_heartbeat()),
             "leaves" => Event::Leave(token, Leave { group, members: vec![Leaving { member, instance }] }),
             "commits" => Event::Commit(token, asked.commit()),
             _ => panic!("{verb:?}?"),

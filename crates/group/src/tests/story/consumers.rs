@@ -1,6 +1,7 @@
 //! The words of consumer groups. `topics t=4,u=2` sets the cluster's topics and their partitions.
 //! `a polls [epoch=0 topics=t,u regex=r matches=t owns=t:0+t:1 full static=i assignor=range]` is a ConsumerGroupHeartbeat, in the
 //! member's last epoch unless one is given. The response is `a at EPOCH`, with the assignment if it has one.
+//! `a shares [epoch=0 topics=t,u]` is a ShareGroupHeartbeat in a group for three members.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,8 +10,8 @@ use klamm_model::{PartitionId, TopicId, TopicName};
 
 use super::{Asked, partition, topic_id};
 use crate::{
-    Assignor, ConsumerHeartbeat, ConsumerProgress, Partitions, Pattern, TopicLookup, TopicNames, Topics,
-    consumer::embedded,
+    Assignor, ConsumerHeartbeat, ConsumerProgress, Partitions, Pattern, ShareHeartbeat, ShareOperation,
+    TopicLookup, TopicNames, Topics, consumer::embedded,
 };
 
 /// Topics with names of one letter.
@@ -70,6 +71,22 @@ fn names(text: &str) -> TopicNames {
 }
 
 impl Asked<'_> {
+    pub(super) fn share_heartbeat(&self) -> ShareOperation {
+        let ConsumerHeartbeat {
+            member, epoch, rack, client_id, client_host, topics, session_timeout_ms, ..
+        } = self.consumer_heartbeat();
+        ShareOperation::Heartbeat(ShareHeartbeat {
+            member,
+            epoch,
+            rack,
+            client_id,
+            client_host,
+            topics,
+            session_timeout_ms,
+            members_max: 3,
+        })
+    }
+
     pub(super) fn consumer_heartbeat(&self) -> ConsumerHeartbeat {
         let epoch = self.option("epoch").map_or(self.generation, |epoch| epoch.parse().unwrap());
         let is_full = epoch == 0 || self.has("full");
