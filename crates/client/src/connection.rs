@@ -28,7 +28,7 @@ use tokio::{
 
 use crate::{
     Error, Options, Result,
-    versions::{Missing, Versions},
+    versions::{API_VERSIONS, Missing, Versions},
 };
 
 /// The longest that connecting takes.
@@ -131,11 +131,12 @@ impl Connection {
 
     /// An old broker answers a new version in version 0, with an error and what it has.
     async fn negotiate(&mut self, wait_max: Duration) -> Result<()> {
-        let mut version = ApiKey::ApiVersions.version_max();
+        let mut version = API_VERSIONS;
         loop {
             let request = ApiVersionsRequest {
                 client_software_name: "klamm".into(),
                 client_software_version: env!("CARGO_PKG_VERSION").into(),
+                ..Default::default()
             };
             let mut answer = self.call(&request, version, wait_max).await?;
             let code = answer.frame.get(4..6).map_or(0, |code| i16::from_be_bytes([code[0], code[1]]));

@@ -34,6 +34,8 @@
 //! Not supported: fetch sessions, static members, membership in KIP-848 groups, other assignment strategies than `range`, and topic ids in
 //! offset commits (v10).
 
+#![allow(clippy::needless_update, reason = "the protocol's messages gain fields with new versions")]
+
 pub mod accumulator;
 mod admin;
 pub mod assignor;

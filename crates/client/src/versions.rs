@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 
 use klamm_protocol::ApiKey;
 
+/// The last version of ApiVersions that is sent. Version 5 names the cluster and the broker that the client expects (KIP-1242).
+pub(crate) const API_VERSIONS: i16 = 4;
+
 /// What a broker serves.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Versions(BTreeMap<i16, (i16, i16)>);

@@ -7,7 +7,7 @@ use klamm_protocol::{
     UpdateFeaturesRequest, UpdateFeaturesResponse, update_features::FeatureUpdateKey,
 };
 
-use crate::{Client, Error, Result};
+use crate::{Client, Error, Result, versions::API_VERSIONS};
 
 /// DescribeCluster's endpoint type of brokers.
 const BROKERS: i8 = 1;
@@ -93,8 +93,9 @@ impl Client {
         let request = ApiVersionsRequest {
             client_software_name: "klamm".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
         };
-        let answer = connection.ask(&request, i16::MAX, self.timeout()).await?;
+        let answer = connection.ask(&request, API_VERSIONS, self.timeout()).await?;
         let told = answer.get()?;
         Error::check(told.error_code, None, || "asking for features".to_owned())?;
         let finalized = told.finalized_features.iter().find(|one| one.name == feature);

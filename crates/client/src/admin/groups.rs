@@ -139,7 +139,7 @@ impl Client {
 
     /// Deletes a group without members.
     pub async fn delete_group(&self, group: &str) -> Result<()> {
-        let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
+        let request = DeleteGroupsRequest { groups_names: vec![group.into()], ..Default::default() };
         let code = |told: &klamm_protocol::DeleteGroupsResponse<'_>| {
             told.results.first().map_or(ErrorCode::NONE, |group| group.error_code)
         };

@@ -25,7 +25,7 @@ impl Client {
             let partitions = self.topic(topic, false).await?.partitions.iter().map(|one| one.index).collect();
             topics = Some(vec![DescribableLogDirTopic { topic: topic.into(), partitions }]);
         }
-        let request = DescribeLogDirsRequest { topics };
+        let request = DescribeLogDirsRequest { topics, ..Default::default() };
         let mut places = Vec::new();
         for broker in self.refresh(Some(&[]), false).await?.brokers.keys() {
             // One that just went is told of next time.
