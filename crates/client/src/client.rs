@@ -6,13 +6,14 @@ use std::{
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use klamm_env::Env;
 use klamm_filter::Filter;
 use klamm_protocol::{ApiKey, ErrorCode, MetadataRequest, Request, metadata::MetadataRequestTopic};
 use parking_lot::Mutex;
 
 use crate::{
-    Error, Login, Metadata, Result, Topic, TopicPartition,
+    Error, Login, Metadata, Result, TokenSource, Topic, TopicPartition,
     backoff::Backoff,
     connection::{Answer, Connection},
 };
@@ -32,7 +33,7 @@ pub struct Options {
     /// How brokers are reached by TLS; None without.
     #[cfg(feature = "tls")]
     pub tls: Option<klamm_tls::Connector>,
-    /// Who the client is; None where nobody asks.
+    /// Who the client is; None where nobody asks, and for [`Client::with_token`].
     pub login: Option<Login>,
 }
 
@@ -55,6 +56,7 @@ pub struct Client {
     inner: Arc<Inner>,
     /// What it calls itself.
     id: Arc<str>,
+    token: Option<TokenSource>,
     connections: Arc<Mutex<BTreeMap<String, Arc<Place>>>>,
 }
 
@@ -72,7 +74,12 @@ impl Client {
     pub fn new(env: Env, options: Options) -> Self {
         let id = options.client_id.as_str().into();
         let inner = Inner { env, options, metadata: Mutex::default() };
-        Self { inner: Arc::new(inner), id, connections: Arc::default() }
+        Self { inner: Arc::new(inner), id, token: None, connections: Arc::default() }
+    }
+
+    /// The same client, which logs in with tokens (OAUTHBEARER) in place of [`Options::login`]. It has connections of its own.
+    pub fn with_token(self, source: TokenSource) -> Self {
+        Self { token: Some(source), connections: Arc::default(), ..self }
     }
 
     /// The same client with connections of its own. Brokers answer a connection's calls in order: behind one that waits for records or for
@@ -115,7 +122,9 @@ impl Client {
             return Ok(Arc::clone(connection));
         }
         *place = None;
-        let opened = Connection::open(&self.inner.env, address, &self.id, &self.inner.options).await;
+        let Inner { env, options, .. } = &*self.inner;
+        // Boxed, because it is rare, and would be part of every call's future.
+        let opened = Connection::open(env, address, &self.id, options, self.token.as_ref()).boxed().await;
         let connection = Arc::new(opened.map_err(|error| self.with_source(error))?);
         *place = Some(Arc::clone(&connection));
         Ok(connection)

@@ -4,6 +4,8 @@
 //! Invariant: a frame is written completely, or the connection is closed. A separate task writes the frames,
 //! so a caller that stops waiting does not cut a frame.
 
+mod sasl;
+
 use std::{
     io,
     marker::PhantomData,
@@ -15,6 +17,7 @@ use std::{
 };
 
 use bytes::{BufMut as _, Bytes};
+use futures_util::FutureExt as _;
 use klamm_env::Env;
 use klamm_protocol::{
     ApiKey, ApiVersionsRequest, Decode as _, Decoder, ErrorCode, Request, decode_response_header,
@@ -26,8 +29,9 @@ use tokio::{
     time::timeout,
 };
 
+use self::sasl::{Credentials, Session, Turn};
 use crate::{
-    Error, Options, Result,
+    Error, Options, Result, TokenSource,
     versions::{API_VERSIONS, Missing, Versions},
 };
 
@@ -51,8 +55,10 @@ pub(crate) struct Connection {
     correlation: AtomicI32,
     calls: mpsc::Sender<Call>,
     broken: Arc<OnceLock<String>>,
-    /// Whether an answer did not come in time: the other side may be gone without a word.
-    is_late: AtomicBool,
+    /// Whether an answer did not come in time, so that the other side may be gone without a word; or a login was not completed.
+    is_abandoned: AtomicBool,
+    /// The login, if it expires.
+    session: Option<Session>,
 }
 
 struct Call {
@@ -91,8 +97,14 @@ impl<R: Request> Answer<R> {
 }
 
 impl Connection {
-    /// Connects, asks what is served, and logs in.
-    pub(crate) async fn open(env: &Env, address: &str, client_id: &str, options: &Options) -> Result<Self> {
+    /// Connects, asks what is served, and logs in: with the token if there is one.
+    pub(crate) async fn open(
+        env: &Env,
+        address: &str,
+        client_id: &str,
+        options: &Options,
+        token: Option<&TokenSource>,
+    ) -> Result<Self> {
         let wait_max = CONNECT_WAIT_MAX.min(options.timeout);
         let no = |why| Error::Connect { address: address.to_owned(), why, told_by: None };
         let stream = match timeout(wait_max, connect(env, address, options)).await {
@@ -109,15 +121,20 @@ impl Connection {
             correlation: AtomicI32::new(0),
             calls,
             broken,
-            is_late: AtomicBool::new(false),
+            is_abandoned: AtomicBool::new(false),
+            session: None,
         };
         let stranger =
             |why| no(format!("the server does not respond as a Kafka broker ({why}); it may require TLS"));
         match connection.negotiate(wait_max).await {
             Ok(()) => {
-                if let Some(login) = &options.login {
-                    login.log_in(&connection, env.entropy.bytes16(), wait_max).await?;
-                }
+                let credentials = match (token, &options.login) {
+                    (Some(token), _) => Credentials::Token(token.clone()),
+                    (None, Some(login)) => Credentials::Password(login.clone()),
+                    (None, None) => return Ok(connection),
+                };
+                let session = Session::begin(&connection, env, credentials, wait_max).await?;
+                connection.session = session;
                 Ok(connection)
             }
             Err(Error::Closed { why, .. }) => Err(stranger(why)),
@@ -161,7 +178,7 @@ impl Connection {
 
     /// Whether calls can't succeed any more.
     pub(crate) fn is_broken(&self) -> bool {
-        self.calls.is_closed() || self.is_late.load(Ordering::Relaxed)
+        self.calls.is_closed() || self.is_abandoned.load(Ordering::Relaxed)
     }
 
     /// Whether the broker has the API.
@@ -210,10 +227,24 @@ impl Connection {
         answered: bool,
         wait_max: Duration,
     ) -> Result<Bytes> {
+        let (correlation, frame) = self.encode(request, version)?;
+        self.exchange(R::API.name(), correlation, frame, answered, wait_max).await
+    }
+
+    /// Asks without waiting for a turn, which the login has.
+    async fn ask_for_login<R: Request>(&self, request: &R, wait_max: Duration) -> Result<Answer<R>> {
+        let version = self.version(R::API, i16::MAX)?;
+        let (correlation, frame) = self.encode(request, version)?;
+        let frame = self.transmit(None, R::API.name(), correlation, frame, true, wait_max).await?;
+        Ok(Answer { address: self.address.clone(), frame, version, of: PhantomData })
+    }
+
+    /// The next correlation id, and the request's frame with it.
+    fn encode<R: Request>(&self, request: &R, version: i16) -> Result<(i32, Vec<Bytes>)> {
         let correlation = self.correlation.fetch_add(1, Ordering::Relaxed);
         let frame = encode_request_frame(version, correlation, Some(&self.client_id), request)
             .map_err(|error| Error::Other(format!("the {} request can't be written: {error}", R::API)))?;
-        self.exchange(R::API.name(), correlation, frame, answered, wait_max).await
+        Ok((correlation, frame))
     }
 
     /// See [`crate::Client::call_extension`].
@@ -244,9 +275,26 @@ impl Connection {
         Ok(Some(response.slice(4..)))
     }
 
-    /// Sends a frame, and waits for its response. `name` is for errors.
+    /// Renews the login if that is due, sends a frame, and waits for its response. `name` is for errors.
     async fn exchange(
         &self,
+        name: &str,
+        correlation: i32,
+        frame: Vec<Bytes>,
+        answered: bool,
+        wait_max: Duration,
+    ) -> Result<Bytes> {
+        let turn = match &self.session {
+            Some(session) => Some(session.turn(self, wait_max).boxed().await?),
+            None => None,
+        };
+        self.transmit(turn, name, correlation, frame, answered, wait_max).await
+    }
+
+    /// Sends a frame, and waits for its response. The turn ends when the frame is queued.
+    async fn transmit(
+        &self,
+        turn: Option<Turn<'_>>,
         name: &str,
         correlation: i32,
         frame: Vec<Bytes>,
@@ -257,6 +305,7 @@ impl Connection {
         let call = Call { correlation, frame, answered, reply };
         let done = async {
             self.calls.send(call).await.ok()?;
+            drop(turn);
             answer.await.ok()
         };
         match timeout(wait_max, done).await {
@@ -266,7 +315,7 @@ impl Connection {
                 Err(Error::Closed { address: self.address.clone(), why })
             }
             Err(_) => {
-                self.is_late.store(true, Ordering::Relaxed);
+                self.is_abandoned.store(true, Ordering::Relaxed);
                 let what = format!("{name} at {}", self.address);
                 Err(Error::TimedOut { what, after: wait_max, last: None })
             }

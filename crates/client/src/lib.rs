@@ -77,7 +77,7 @@ pub use klamm_protocol::{ApiKey, ErrorCode};
 pub use klamm_records::{Codec, Compression};
 #[cfg(feature = "tls")]
 pub use klamm_tls::{BadPem, Connector, Identity, Trust};
-pub use login::Login;
+pub use login::{Login, TokenSource};
 pub use metadata::{Broker, Metadata, Partition, Topic};
 pub use offsets::At;
 pub use producer::{Acks, Delivery, Producer, ProducerOptions, Summary};

@@ -1,11 +1,11 @@
-//! How a client shows who it is: by SASL (KIP-152).
+//! A client's credentials: a password, or bearer tokens. `connection::sasl` logs in with them.
 
-use std::time::Duration;
+use std::{fmt, future::ready, sync::Arc};
 
-use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslHandshakeRequest};
-use klamm_security::{Mechanism, plain, scram};
+use futures_util::future::{BoxFuture, FutureExt as _};
+use klamm_security::Mechanism;
 
-use crate::{Error, Result, connection::Connection};
+use crate::{Error, Result};
 
 /// A user and how to log in.
 #[derive(Clone)]
@@ -18,45 +18,66 @@ pub struct Login {
     pub mechanism: Option<Mechanism>,
 }
 
-impl std::fmt::Debug for Login {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Login({})", self.user)
     }
 }
 
-impl Login {
-    /// Logs in on a connection that nobody uses yet.
-    pub(crate) async fn log_in(
-        &self,
-        connection: &Connection,
-        random: [u8; 16],
-        wait_max: Duration,
-    ) -> Result<()> {
-        let name = self.mechanism.map_or("PLAIN", Mechanism::name);
-        let handshake =
-            connection.ask(&SaslHandshakeRequest { mechanism: name.into() }, i16::MAX, wait_max).await?;
-        let told = handshake.get()?;
-        let what = || format!("logging in at {} as {}", connection.address, self.user);
-        if told.error_code == ErrorCode::UNSUPPORTED_SASL_MECHANISM {
-            let served = told.mechanisms.join(", ");
-            let message = Some(format!("{name} is not served there; {served} are"));
-            return Err(Error::Refused { what: what(), code: told.error_code, message });
+/// A token, or why there is none.
+type Issued = std::result::Result<String, String>;
+
+/// Where the tokens for OAUTHBEARER come from: see [`Client::with_token`](crate::Client::with_token).
+#[derive(Clone)]
+pub struct TokenSource(Arc<dyn Fn() -> BoxFuture<'static, Issued> + Send + Sync>);
+
+impl fmt::Debug for TokenSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TokenSource")
+    }
+}
+
+impl TokenSource {
+    /// Always this token. Calls fail once it has expired.
+    pub fn fixed(token: impl Into<String>) -> Self {
+        let token: String = token.into();
+        Self::from_fn(move || ready(Ok(token.clone())))
+    }
+
+    /// Calls `callback` for each login: of a new connection, and before a login expires. It gives a token, or says why it has none.
+    /// Tokens are not cached here.
+    pub fn from_fn<F, T>(callback: F) -> Self
+    where
+        F: Fn() -> T + Send + Sync + 'static,
+        T: Future<Output = std::result::Result<String, String>> + Send + 'static,
+    {
+        Self(Arc::new(move || callback().boxed()))
+    }
+
+    /// The token for the next login, without the whitespace around it.
+    pub async fn token(&self) -> Result<String> {
+        let issued = (self.0)();
+        let token = issued.await.map_err(|why| Error::Other(format!("can't get a token: {why}")))?;
+        let token = token.trim();
+        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            let why = "the token is empty, or has spaces or other characters that no bearer token has";
+            return Err(Error::Other(why.to_owned()));
         }
-        Error::check(told.error_code, None, what)?;
-        let tell = async |auth_bytes: Vec<u8>| {
-            let request = SaslAuthenticateRequest { auth_bytes: auth_bytes.into() };
-            let answer = connection.ask(&request, i16::MAX, wait_max).await?;
-            let told = answer.get()?;
-            Error::check(told.error_code, told.error_message.as_deref(), what)?;
-            Ok(told.auth_bytes.into_owned())
-        };
-        let Some(mechanism) = self.mechanism else {
-            let login = plain::Login { user: &self.user, password: &self.password };
-            return tell(plain::write(login)).await.map(drop);
-        };
-        let refused = |refused: scram::Refused| Error::Other(format!("{}: {refused}", what()));
-        let (client, first) = scram::Client::new(mechanism, &self.user, &self.password, random);
-        let (proving, last) = client.answer(&tell(first).await?).map_err(refused)?;
-        proving.finish(&tell(last).await?).map_err(refused)
+        Ok(token.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn tokens_are_trimmed_and_checked() {
+        assert_eq!(TokenSource::fixed("a.b.c\n").token().await.unwrap(), "a.b.c");
+        for bad in ["", "\n", "Bearer a", "a\u{1}b=c"] {
+            assert!(TokenSource::fixed(bad).token().await.is_err(), "{bad:?}");
+        }
+        let failing = TokenSource::from_fn(|| ready(Err("it is Sunday".to_owned())));
+        assert_eq!(failing.token().await.unwrap_err().to_string(), "can't get a token: it is Sunday");
     }
 }

@@ -1,5 +1,7 @@
 //! The client for Rust, on a broker in the same process: what the scripts for all clients do not reach (testing/conformance/tests/scripts).
 
+mod logins;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::StreamExt as _;

@@ -1,0 +1,166 @@
+//! Logs in by SASL (KIP-152), and again on the same connection before the login expires (KIP-368).
+//!
+//! Invariant: no other request is queued during a login. A connection whose login failed or was interrupted is not used again.
+
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use klamm_env::Env;
+use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslHandshakeRequest};
+use klamm_security::{Mechanism, plain, scram};
+use tokio::{
+    sync::{Mutex, MutexGuard},
+    time::timeout,
+};
+
+use super::Connection;
+use crate::{Error, Login, Result, TokenSource};
+
+/// What a client logs in with.
+pub(super) enum Credentials {
+    Password(Login),
+    Token(TokenSource),
+}
+
+/// A login that expires.
+pub(super) struct Session {
+    env: Env,
+    credentials: Credentials,
+    /// When to log in again, by the monotonic clock.
+    renew_at: Mutex<Duration>,
+}
+
+/// The right to queue one request.
+pub(super) type Turn<'a> = MutexGuard<'a, Duration>;
+
+/// Sets the flag when it is dropped, unless the flag was taken out.
+struct SetOnDrop<'a>(Option<&'a AtomicBool>);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(flag) = self.0 {
+            flag.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Session {
+    /// Logs in on a new connection. None if the login holds for as long as the connection.
+    pub(super) async fn begin(
+        connection: &Connection,
+        env: &Env,
+        credentials: Credentials,
+        wait_max: Duration,
+    ) -> Result<Option<Self>> {
+        let Some(renew_at) = log_in(connection, env, &credentials, wait_max).await? else { return Ok(None) };
+        Ok(Some(Self { env: env.clone(), credentials, renew_at: Mutex::new(renew_at) }))
+    }
+
+    /// Waits for the callers before this one, and logs in again if that is due.
+    pub(super) async fn turn(&self, connection: &Connection, wait_max: Duration) -> Result<Turn<'_>> {
+        let mut renew_at = self.renew_at.lock().await;
+        if self.env.clock.monotonic() < *renew_at {
+            return Ok(renew_at);
+        }
+        if connection.is_broken() {
+            let why = "its login was not renewed".to_owned();
+            return Err(Error::Closed { address: connection.address.clone(), why });
+        }
+        let mut abandon = SetOnDrop(Some(&connection.is_abandoned));
+        let renewed = log_in(connection, &self.env, &self.credentials, wait_max).await?;
+        abandon.0.take();
+        *renew_at = renewed.unwrap_or(Duration::MAX);
+        Ok(renew_at)
+    }
+}
+
+/// Logs in. If the login expires, returns when to renew it: after four fifths of its lifetime.
+async fn log_in(
+    connection: &Connection,
+    env: &Env,
+    credentials: &Credentials,
+    wait_max: Duration,
+) -> Result<Option<Duration>> {
+    let began = env.clock.monotonic();
+    let lifetime_ms = match credentials {
+        Credentials::Password(login) => {
+            let what = format!("logging in at {} as {}", connection.address, login.user);
+            let exchange = Exchange { connection, what, wait_max };
+            exchange.with_password(login, env.entropy.bytes16()).await?
+        }
+        Credentials::Token(source) => {
+            let what = format!("logging in at {} with a token", connection.address);
+            let exchange = Exchange { connection, what, wait_max };
+            exchange.with_token(source).await?
+        }
+    };
+    let lifetime_ms = u64::try_from(lifetime_ms).ok().filter(|ms| *ms > 0);
+    Ok(lifetime_ms.map(|ms| began.saturating_add(Duration::from_millis(ms - ms / 5))))
+}
+
+/// The messages of one login.
+struct Exchange<'a> {
+    connection: &'a Connection,
+    /// What is done, for errors.
+    what: String,
+    wait_max: Duration,
+}
+
+impl Exchange<'_> {
+    /// PLAIN or SCRAM. Returns the login's lifetime in milliseconds; 0 for no limit.
+    async fn with_password(&self, login: &Login, nonce: [u8; 16]) -> Result<i64> {
+        self.handshake(login.mechanism.map_or("PLAIN", Mechanism::name)).await?;
+        let Some(mechanism) = login.mechanism else {
+            let message = plain::write(plain::Login { user: &login.user, password: &login.password });
+            return Ok(self.send(message).await?.1);
+        };
+        let refused = |refused: scram::Refused| Error::Other(format!("{}: {refused}", self.what));
+        let (client, first) = scram::Client::new(mechanism, &login.user, &login.password, nonce);
+        let (challenge, _) = self.send(first).await?;
+        let (proving, last) = client.answer(&challenge).map_err(refused)?;
+        let (signature, lifetime_ms) = self.send(last).await?;
+        proving.finish(&signature).map_err(refused)?;
+        Ok(lifetime_ms)
+    }
+
+    /// OAUTHBEARER (RFC 7628). Returns the same.
+    async fn with_token(&self, source: &TokenSource) -> Result<i64> {
+        let Ok(token) = timeout(self.wait_max, source.token()).await else {
+            return Err(Error::TimedOut {
+                what: "getting a token".to_owned(),
+                after: self.wait_max,
+                last: None,
+            });
+        };
+        let message = format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", token?);
+        self.handshake("OAUTHBEARER").await?;
+        let (status, lifetime_ms) = self.send(message.into_bytes()).await?;
+        if status.is_empty() {
+            return Ok(lifetime_ms);
+        }
+        // The token is refused. The broker gives its reason when the client has confirmed that.
+        self.send(vec![1]).await?;
+        let message = Some(String::from_utf8_lossy(&status).into_owned());
+        Err(Error::Refused { what: self.what.clone(), code: ErrorCode::SASL_AUTHENTICATION_FAILED, message })
+    }
+
+    async fn handshake(&self, mechanism: &str) -> Result<()> {
+        let request = SaslHandshakeRequest { mechanism: mechanism.into() };
+        let answer = self.connection.ask_for_login(&request, self.wait_max).await?;
+        let response = answer.get()?;
+        let message = (response.error_code == ErrorCode::UNSUPPORTED_SASL_MECHANISM)
+            .then(|| format!("{mechanism} is not served there; {} are", response.mechanisms.join(", ")));
+        Error::check(response.error_code, message.as_deref(), || self.what.clone())
+    }
+
+    /// Returns the broker's message, and the lifetime that it names.
+    async fn send(&self, message: Vec<u8>) -> Result<(Vec<u8>, i64)> {
+        let request = SaslAuthenticateRequest { auth_bytes: message.into() };
+        let answer = self.connection.ask_for_login(&request, self.wait_max).await?;
+        let response = answer.get()?;
+        Error::check(response.error_code, response.error_message.as_deref(), || self.what.clone())?;
+        Ok((response.auth_bytes.into_owned(), response.session_lifetime_ms))
+    }
+}
