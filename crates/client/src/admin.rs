@@ -2,19 +2,23 @@
 
 mod configs;
 mod features;
+mod group_details;
 mod groups;
 mod lag;
 mod places;
 mod reassignments;
 mod security;
+mod share_offsets;
 mod topics;
 mod transactions;
 
 pub use configs::{ConfigChange, ConfigEntry, ConfigOwner};
 pub use features::{BrokerFeature, FeatureLevels};
-pub use groups::{GroupDescription, GroupMember, ListedGroup};
-pub use lag::Lag;
+pub use group_details::{GroupDescription, GroupDetails, GroupMember, MemberDetails};
+pub use groups::{GroupType, ListedGroup};
+pub use lag::{GroupOffset, Lag};
 pub use places::Place;
 pub use security::ListedUser;
+pub use share_offsets::ShareOffset;
 pub use topics::NewTopic;
 pub use transactions::{ListedTransaction, OpenTransaction, TransactionDescription};

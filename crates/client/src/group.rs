@@ -3,24 +3,45 @@
 //!
 //! Contract: a record counts as read when the caller says so with [`GroupConsumer::read_up_to`].
 //! [`GroupConsumer::commit`] stores that position, and so does a member that gives up partitions. A separate task sends
-//! heartbeats, so that a slow reader stays a member.
+//! heartbeats, so that a slow reader stays a member. In both protocols, a member goes on from the group's offsets after each
+//! [`GroupEvent::Assigned`], also in the partitions that it keeps.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use futures_util::stream::{Stream, TryStreamExt as _, iter, try_unfold};
+use futures_util::{
+    FutureExt as _,
+    stream::{Stream, TryStreamExt as _, iter, try_unfold},
+};
 use klamm_protocol::ErrorCode;
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::sync::watch;
 
 use crate::{
     At, Client, Error, Fetched, Fetcher, Filter, Isolation, Result, TopicPartition,
+    heartbeats::{ConsumerProfile, Health, Heart, Heartbeats, Subscriber, new_member_id},
     membership::{Joined, Member},
 };
 
 /// What a coordinator says to a member that it has given up.
-const LOST: [ErrorCode; 2] = [ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::ILLEGAL_GENERATION];
+const LOST: [ErrorCode; 4] = [
+    ErrorCode::UNKNOWN_MEMBER_ID,
+    ErrorCode::ILLEGAL_GENERATION,
+    ErrorCode::FENCED_MEMBER_EPOCH,
+    ErrorCode::STALE_MEMBER_EPOCH,
+];
 
 /// Members look this often whether their topics have new partitions (Kafka's `metadata.max.age.ms` is five minutes).
 const LOOK: Duration = Duration::from_secs(60);
+
+/// How the members of a group get their partitions (`group.protocol`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum GroupProtocol {
+    /// A member assigns, and all members stop for a rebalance.
+    #[default]
+    Classic,
+    /// The broker assigns, and only members whose partitions change notice (KIP-848).
+    Consumer,
+}
 
 /// How a member behaves.
 #[derive(Debug, Clone)]
@@ -35,7 +56,7 @@ pub struct GroupOptions {
     pub isolation: Isolation,
     /// Only those that this holds for ([`Fetcher::only`]).
     pub filter: Option<Filter>,
-    /// After this time without a heartbeat the member is taken for dead.
+    /// After this time without a heartbeat the member is taken for dead. In the consumer protocol, the group's configuration decides that.
     pub session_timeout: Duration,
     /// How long a rebalance waits for a member.
     pub rebalance_timeout: Duration,
@@ -53,7 +74,7 @@ pub struct GroupMetadata {
     pub group: String,
     /// The member's id; empty for a group without members.
     pub member: String,
-    /// The generation in which it got its partitions; -1 for a group without members.
+    /// The generation in which it got its partitions, or its epoch in the consumer protocol; -1 for a group without members.
     pub generation: i32,
 }
 
@@ -77,9 +98,21 @@ pub enum GroupEvent {
 pub struct GroupConsumer {
     client: Client,
     options: GroupOptions,
+    protocol: GroupProtocol,
+    assignor: Option<String>,
     member: Member,
-    /// While it is a member of a generation.
+    /// While it is a member by the consumer protocol.
+    heartbeats: Option<Heartbeats>,
+    /// While it reads an assignment.
     active: Option<Active>,
+}
+
+/// An assignment, and what tells when it ends.
+struct Assigned {
+    partitions: Vec<TopicPartition>,
+    health: watch::Receiver<Health>,
+    /// The classic protocol's heartbeats, which end with the assignment.
+    heart: Option<Heart>,
 }
 
 struct Active {
@@ -91,33 +124,43 @@ struct Active {
     handed_out: BTreeMap<TopicPartition, i64>,
     committed_at: Duration,
     health: watch::Receiver<Health>,
-    _heart: Heart,
-}
-
-/// The task that sends heartbeats; ends when it is dropped.
-struct Heart(JoinHandle<()>);
-
-/// What the heartbeats hear.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Health {
-    Well,
-    Rebalance,
-    /// No member any more: offsets can't be committed.
-    Lost,
-    Failed(String),
-}
-
-impl Drop for Heart {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+    _heart: Option<Heart>,
 }
 
 impl GroupConsumer {
-    /// A member to be; the first poll joins.
+    /// A member to be, of the classic protocol; the first poll joins.
     pub fn new(client: Client, options: GroupOptions) -> Self {
-        // While it waits for other members, or for records, nobody else waits.
-        Self { client: client.apart(), options, member: Member::default(), active: None }
+        Self {
+            // While it waits for other members, or for records, nobody else waits.
+            client: client.apart(),
+            options,
+            protocol: GroupProtocol::default(),
+            assignor: None,
+            member: Member::default(),
+            heartbeats: None,
+            active: None,
+        }
+    }
+
+    /// Joins by this protocol. Call it before the first poll.
+    pub fn with_protocol(self, protocol: GroupProtocol) -> Self {
+        Self { protocol, ..self }
+    }
+
+    /// Joins by the consumer protocol, and asks the broker for this assignor, such as `range` (`group.remote.assignor`). Call it before the
+    /// first poll.
+    pub fn with_remote_assignor(self, name: impl Into<String>) -> Self {
+        Self { protocol: GroupProtocol::Consumer, assignor: Some(name.into()), ..self }
+    }
+
+    /// Joins as a static member (`group.instance.id`). When it leaves, its partitions wait until the session timeout for a successor with
+    /// the same id. Call it before the first poll.
+    ///
+    /// In the classic protocol, a successor fences a member that has not left. In the consumer protocol, the successor is refused with
+    /// UNRELEASED_INSTANCE_ID until that member's session has timed out.
+    pub fn with_instance_id(mut self, id: impl Into<String>) -> Self {
+        self.member.instance = Some(id.into());
+        self
     }
 
     /// Whether it is a member now; if not, the next poll joins, and dropping that one's future would begin again.
@@ -200,8 +243,13 @@ impl GroupConsumer {
 
     /// Who this member is, for transactions.
     pub fn metadata(&self) -> GroupMetadata {
-        let Member { id, generation } = self.member.clone();
+        let Member { id, generation, .. } = self.current_member();
         GroupMetadata { group: self.options.group.clone(), member: id, generation }
+    }
+
+    fn current_member(&self) -> Member {
+        let generation = self.heartbeats.as_ref().map_or(self.member.generation, Heartbeats::epoch);
+        Member { generation, ..self.member.clone() }
     }
 
     /// Goes on from another offset of a partition that it reads.
@@ -250,32 +298,60 @@ impl GroupConsumer {
     }
 
     async fn store(&mut self) -> Result<()> {
-        let Some(active) = &mut self.active else { return Ok(()) };
+        let Some(active) = &self.active else { return Ok(()) };
         let news = active.read.iter().filter(|(of, offset)| active.committed.get(of) != Some(offset));
         let news: BTreeMap<_, _> = news.map(|(of, offset)| (of.clone(), *offset)).collect();
         if news.is_empty() {
             return Ok(());
         }
-        match self.client.commit(&self.options.group, Some(&self.member), &news).await {
-            Ok(()) => active.committed.extend(news),
+        let committed = self.commit_as_member(&news).boxed().await;
+        match committed {
+            Ok(()) => {
+                if let Some(active) = &mut self.active {
+                    active.committed.extend(news);
+                }
+            }
             // The heartbeats hear of it too, and the next poll rejoins.
             Err(error) if error.code() == Some(ErrorCode::REBALANCE_IN_PROGRESS) => {}
             // It was taken for dead; the next poll rejoins, and these records come again.
-            Err(error) if error.code().is_some_and(|code| LOST.contains(&code)) => self.active = None,
+            Err(error) if error.code().is_some_and(|code| LOST.contains(&code)) => {
+                self.active = None;
+                self.heartbeats = None;
+            }
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// Stores how far it has read, and leaves.
+    /// Commits offsets. A heartbeat may raise the member's epoch meanwhile; then it commits again with the new one.
+    async fn commit_as_member(&self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
+        let (mut backoff, env) = (self.client.backoff(), self.client.env());
+        loop {
+            let member = self.current_member();
+            let committed = self.client.commit(&self.options.group, Some(&member), offsets).await;
+            let code = committed.as_ref().err().and_then(Error::code);
+            let has_ended = self.heartbeats.as_ref().is_none_or(Heartbeats::has_ended);
+            if has_ended || code != Some(ErrorCode::STALE_MEMBER_EPOCH) {
+                return committed;
+            }
+            let Some(wait) = backoff.wait(env.clock.monotonic(), env.entropy.u64()) else { return committed };
+            tokio::time::sleep(wait).await;
+        }
+    }
+
+    /// Stores how far it has read, and leaves. The partitions of a static member wait for its successor.
     pub async fn leave(&mut self) -> Result<()> {
         if let Some(active) = self.active.as_mut().filter(|_| self.options.commit_every.is_some()) {
             active.read.append(&mut active.handed_out);
         }
         let stored = self.store().await;
         self.active = None;
-        if !self.member.id.is_empty() {
-            self.client.leave(&self.options.group, &self.member).await?;
+        self.heartbeats = None;
+        match self.protocol {
+            _ if self.member.id.is_empty() => {}
+            GroupProtocol::Classic if self.member.instance.is_some() => {}
+            GroupProtocol::Classic => self.client.leave(&self.options.group, &self.member).await?,
+            GroupProtocol::Consumer => self.subscriber().leave(&self.client).await?,
         }
         stored
     }
@@ -283,7 +359,7 @@ impl GroupConsumer {
     /// Stores where a group begins. If that fails, the next member looks for itself.
     async fn store_begins(&self, begins: &BTreeMap<TopicPartition, i64>) {
         let mut backoff = self.client.backoff();
-        while let Err(error) = self.client.commit(&self.options.group, Some(&self.member), begins).await {
+        while let Err(error) = self.commit_as_member(begins).boxed().await {
             let what = "committing a group's initial offsets";
             if self.client.pause(&mut backoff, what, error).await.is_err() {
                 return;
@@ -302,8 +378,8 @@ impl GroupConsumer {
         }
     }
 
-    async fn join(&mut self) -> Result<Vec<TopicPartition>> {
-        self.active = None;
+    /// Joins by the classic protocol, and starts the generation's heartbeats.
+    async fn join_generation(&mut self) -> Result<Assigned> {
         let partitions = loop {
             for topic in &self.options.topics {
                 self.client.topic(topic, false).await?;
@@ -317,7 +393,48 @@ impl GroupConsumer {
         };
         let (healthy, health) = watch::channel(Health::Well);
         let heart = beat(self.client.clone(), self.options.clone(), self.member.clone(), healthy);
-        let heart = Heart(tokio::spawn(heart));
+        Ok(Assigned { partitions, health, heart: Some(Heart(tokio::spawn(heart))) })
+    }
+
+    /// Takes the newest assignment of the consumer protocol. It joins only if it is no member.
+    async fn take_assignment(&mut self) -> Result<Assigned> {
+        loop {
+            if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(Heartbeats::take_assignment)
+            {
+                return Ok(Assigned { partitions: assignment.into_keys().collect(), health, heart: None });
+            }
+            self.heartbeats = None;
+            for topic in &self.options.topics {
+                self.client.topic(topic, false).await?;
+            }
+            if self.member.id.is_empty() {
+                self.member.id = new_member_id(&self.client);
+            }
+            let heartbeats = Heartbeats::join(&self.client, self.subscriber()).await?;
+            self.heartbeats = Some(heartbeats);
+        }
+    }
+
+    fn subscriber(&self) -> Subscriber {
+        Subscriber {
+            group: self.options.group.clone(),
+            member: self.member.id.clone(),
+            topics: self.options.topics.clone(),
+            consumer: Some(ConsumerProfile {
+                instance: self.member.instance.clone(),
+                assignor: self.assignor.clone(),
+                rebalance_timeout: self.options.rebalance_timeout,
+            }),
+        }
+    }
+
+    /// Gets its partitions, and begins to read them at the group's offsets.
+    async fn join(&mut self) -> Result<Vec<TopicPartition>> {
+        self.active = None;
+        let Assigned { partitions, health, heart } = match self.protocol {
+            GroupProtocol::Classic => self.join_generation().boxed().await?,
+            GroupProtocol::Consumer => self.take_assignment().boxed().await?,
+        };
         let committed = self.settled_offsets(&partitions).await?;
         let missing: Vec<_> = partitions.iter().filter(|of| !committed.contains_key(*of)).cloned().collect();
         let committed_only = self.options.isolation == Isolation::ReadCommitted;

@@ -31,7 +31,7 @@
 //! # }
 //! ```
 //!
-//! Not supported: fetch sessions, static members, membership in KIP-848 groups, other assignment strategies than `range`, and topic ids in
+//! Not supported: fetch sessions, subscriptions by pattern, other assignment strategies than `range` in the classic protocol, and topic ids in
 //! offset commits (v10).
 
 #![allow(clippy::needless_update, reason = "the protocol's messages gain fields with new versions")]
@@ -49,6 +49,7 @@ mod error;
 mod extension;
 mod fetcher;
 mod group;
+mod heartbeats;
 pub mod json;
 mod login;
 mod membership;
@@ -65,13 +66,14 @@ mod transaction;
 mod versions;
 
 pub use admin::{
-    BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDescription, GroupMember, Lag,
-    ListedGroup, ListedTransaction, ListedUser, NewTopic, OpenTransaction, Place, TransactionDescription,
+    BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDescription, GroupDetails,
+    GroupMember, GroupOffset, GroupType, Lag, ListedGroup, ListedTransaction, ListedUser, MemberDetails,
+    NewTopic, OpenTransaction, Place, ShareOffset, TransactionDescription,
 };
 pub use client::{Client, Options};
 pub use error::{Error, Result};
 pub use fetcher::{Fetched, Fetcher, Isolation};
-pub use group::{GroupConsumer, GroupEvent, GroupMetadata, GroupOptions};
+pub use group::{GroupConsumer, GroupEvent, GroupMetadata, GroupOptions, GroupProtocol};
 pub use klamm_filter::{Filter, FilterError};
 pub use klamm_protocol::{ApiKey, ErrorCode};
 pub use klamm_records::{Codec, Compression};

@@ -28,7 +28,10 @@ const SUBSCRIPTION: i16 = 1;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Member {
     pub(crate) id: String,
+    /// In the consumer protocol, the member's epoch.
     pub(crate) generation: i32,
+    /// The instance id of a static member (KIP-345).
+    pub(crate) instance: Option<String>,
 }
 
 /// What a call found out about the membership.
@@ -53,7 +56,7 @@ impl Client {
             session_timeout_ms: millis(options.session_timeout),
             rebalance_timeout_ms: millis(options.rebalance_timeout),
             member_id: member.id.clone().into(),
-            group_instance_id: None,
+            group_instance_id: member.instance.clone().map(Into::into),
             protocol_type: TYPE.into(),
             protocols: vec![JoinGroupRequestProtocol {
                 name: PROTOCOL.into(),
@@ -76,9 +79,10 @@ impl Client {
             ErrorCode::REBALANCE_IN_PROGRESS => return Ok(Joined::Again),
             code => Error::check(code, None, what)?,
         }
-        *member = Member { id: told.member_id.to_string(), generation: told.generation_id };
-        let assignments =
-            if told.leader == told.member_id { self.assign(&told.members).await? } else { Vec::new() };
+        (member.id, member.generation) = (told.member_id.to_string(), told.generation_id);
+        // A static leader that comes back finds its assignment in place (KIP-814).
+        let assigns = told.leader == told.member_id && !told.skip_assignment;
+        let assignments = if assigns { self.assign(&told.members).await? } else { Vec::new() };
         let protocol = told.protocol_name.as_deref().unwrap_or(PROTOCOL);
         self.sync(&options.group, member, protocol, assignments).await
     }
@@ -95,7 +99,7 @@ impl Client {
             group_id: group.into(),
             generation_id: member.generation,
             member_id: member.id.clone().into(),
-            group_instance_id: None,
+            group_instance_id: member.instance.clone().map(Into::into),
             protocol_type: Some(TYPE.into()),
             protocol_name: Some(protocol.into()),
             assignments,
@@ -154,7 +158,7 @@ impl Client {
             group_id: group.into(),
             generation_id: member.generation,
             member_id: member.id.as_str().into(),
-            group_instance_id: None,
+            group_instance_id: member.instance.as_deref().map(Into::into),
         };
         let answer = self.ask_coordinator(group, &request, i16::MAX, |told| told.error_code).await?;
         Ok(answer.get()?.error_code)
@@ -198,6 +202,7 @@ impl Client {
             group_id: group.into(),
             generation_id_or_member_epoch: member.map_or(-1, |member| member.generation),
             member_id: member.map_or("", |member| &member.id).into(),
+            group_instance_id: member.and_then(|member| member.instance.as_deref()).map(Into::into),
             topics,
             ..Default::default()
         };

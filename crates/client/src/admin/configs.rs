@@ -1,4 +1,4 @@
-//! Configurations of topics and brokers.
+//! Configurations of topics, brokers and groups.
 
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use crate::{Client, Error, Result, connection::Connection};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
+const BROKER_LOGGER: i8 = 8;
 
 /// What has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,34 +49,36 @@ pub struct ConfigEntry {
     pub own: bool,
 }
 
-impl ConfigOwner {
-    /// Kafka's number for its kind, its name, and the source of values that it has of its own.
-    fn codes(&self) -> (i8, String, i8) {
-        match self {
-            Self::Topic(name) => (2, name.clone(), 1),
-            Self::Brokers => (4, String::new(), 3),
-            Self::Broker(id) => (4, id.to_string(), 2),
-            Self::Logs(id) => (8, id.to_string(), 6),
-            Self::ClientMetrics(name) => (16, name.clone(), 7),
-        }
-    }
-
+/// What has a configuration, in the terms of Kafka's protocol.
+struct Resource {
+    /// Kafka's number for its type.
+    kind: i8,
+    name: String,
+    /// The source of the values that it has of its own.
+    own_source: i8,
     /// The only broker that knows.
-    fn broker(&self) -> Option<i32> {
-        match self {
-            Self::Broker(id) | Self::Logs(id) => Some(*id),
-            Self::Topic(_) | Self::Brokers | Self::ClientMetrics(_) => None,
-        }
+    broker: Option<i32>,
+    /// What it is called in errors.
+    what: String,
+}
+
+impl Resource {
+    fn of(owner: &ConfigOwner) -> Self {
+        let (kind, name, own_source, broker, what) = match owner {
+            ConfigOwner::Topic(name) => (2, name.clone(), 1, None, format!("topic {name}")),
+            ConfigOwner::Brokers => (4, String::new(), 3, None, "all brokers".to_owned()),
+            ConfigOwner::Broker(id) => (4, id.to_string(), 2, Some(*id), format!("broker {id}")),
+            ConfigOwner::Logs(id) => {
+                (BROKER_LOGGER, id.to_string(), 6, Some(*id), format!("the log of broker {id}"))
+            }
+            ConfigOwner::ClientMetrics(name) => (16, name.clone(), 7, None, format!("client metrics {name}")),
+        };
+        Self { kind, name, own_source, broker, what }
     }
 
-    fn what(&self) -> String {
-        match self {
-            Self::Topic(name) => format!("topic {name}"),
-            Self::Brokers => "all brokers".to_owned(),
-            Self::Broker(id) => format!("broker {id}"),
-            Self::Logs(id) => format!("the log of broker {id}"),
-            Self::ClientMetrics(name) => format!("client metrics {name}"),
-        }
+    /// It is no [`ConfigOwner`], because programs match that exhaustively.
+    fn group(name: &str) -> Self {
+        Self { kind: 32, name: name.to_owned(), own_source: 8, broker: None, what: format!("group {name}") }
     }
 }
 
@@ -92,22 +95,33 @@ impl Client {
 
     /// A configuration, defaults too, by name.
     pub async fn configs(&self, of: &ConfigOwner) -> Result<Vec<ConfigEntry>> {
-        let (resource_type, name, own) = of.codes();
-        let resource =
-            DescribeConfigsResource { resource_type, resource_name: name.into(), configuration_keys: None };
+        self.describe_resource(&Resource::of(of)).await
+    }
+
+    /// A group's configuration, defaults too, by name. The group need not exist.
+    pub async fn group_configs(&self, group: &str) -> Result<Vec<ConfigEntry>> {
+        self.describe_resource(&Resource::group(group)).await
+    }
+
+    async fn describe_resource(&self, of: &Resource) -> Result<Vec<ConfigEntry>> {
+        let resource = DescribeConfigsResource {
+            resource_type: of.kind,
+            resource_name: of.name.clone().into(),
+            configuration_keys: None,
+        };
         let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-        let answer = match of.broker() {
+        let answer = match of.broker {
             Some(id) => self.registered(id).await?.ask(&request, i16::MAX, self.timeout()).await?,
             None => self.ask_any(&request).await?,
         };
         let mut all = Vec::new();
         for told in answer.get()?.results {
-            let what = || format!("asking for the configuration of {}", of.what());
+            let what = || format!("asking for the configuration of {}", of.what);
             Error::check(told.error_code, told.error_message.as_deref(), what)?;
             all.extend(told.configs.into_iter().map(|config| ConfigEntry {
                 name: config.name.into_owned(),
                 value: config.value.map(|value| value.into_owned()),
-                own: config.config_source == own,
+                own: config.config_source == of.own_source,
             }));
         }
         all.sort_by(|a, b| a.name.cmp(&b.name));
@@ -116,6 +130,15 @@ impl Client {
 
     /// Changes a configuration.
     pub async fn alter_configs(&self, of: &ConfigOwner, changes: &[ConfigChange]) -> Result<()> {
+        self.alter_resource(&Resource::of(of), changes).await
+    }
+
+    /// Changes a group's configuration, such as `share.auto.offset.reset`. The group need not exist.
+    pub async fn alter_group_configs(&self, group: &str, changes: &[ConfigChange]) -> Result<()> {
+        self.alter_resource(&Resource::group(group), changes).await
+    }
+
+    async fn alter_resource(&self, of: &Resource, changes: &[ConfigChange]) -> Result<()> {
         let change = |change: &ConfigChange| {
             let (name, config_operation, value) = match change {
                 ConfigChange::Set(name, value) => (name, SET, Some(value.clone().into())),
@@ -123,22 +146,22 @@ impl Client {
             };
             AlterableConfig { name: name.clone().into(), config_operation, value }
         };
-        let (resource_type, name, _) = of.codes();
         let configs = changes.iter().map(change).collect();
-        let resource = AlterConfigsResource { resource_type, resource_name: name.into(), configs };
+        let resource =
+            AlterConfigsResource { resource_type: of.kind, resource_name: of.name.clone().into(), configs };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
         let first = |told: &IncrementalAlterConfigsResponse<'_>| {
             told.responses.first().map_or(ErrorCode::NONE, |owner| owner.error_code)
         };
-        let answer = match of {
+        let answer = match of.broker {
             // Kept by that broker alone.
-            ConfigOwner::Logs(id) => {
-                self.registered(*id).await?.ask(&request, i16::MAX, self.timeout()).await?
+            Some(id) if of.kind == BROKER_LOGGER => {
+                self.registered(id).await?.ask(&request, i16::MAX, self.timeout()).await?
             }
             _ => self.ask_controller(&request, first).await?,
         };
         for told in answer.get()?.responses {
-            let what = || format!("can't configure {}", of.what());
+            let what = || format!("can't configure {}", of.what);
             Error::check(told.error_code, told.error_message.as_deref(), what)?;
         }
         Ok(())

@@ -1,18 +1,50 @@
-//! Groups: list, describe, delete; their offsets.
+//! Groups: list and delete; the committed offsets of classic and consumer groups.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use klamm_protocol::{
-    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ErrorCode, ListGroupsRequest,
-    OffsetFetchRequest, consumer_group_describe,
-    describe_groups::DescribedGroupMember,
+    DeleteGroupsRequest, ErrorCode, ListGroupsRequest, OffsetDeleteRequest, OffsetFetchRequest,
+    offset_delete::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
     offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics},
 };
 
-use crate::{
-    Client, Error, Result, TopicPartition,
-    membership::{BY_NAME, assigned},
-};
+use crate::{Client, Error, Result, TopicPartition, membership::BY_NAME};
+
+/// The type of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum GroupType {
+    /// Its members speak the classic protocol.
+    Classic,
+    /// A group of the consumer protocol (KIP-848).
+    Consumer,
+    /// A share group (KIP-932).
+    Share,
+}
+
+impl GroupType {
+    /// Kafka's name, in lower case.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        }
+    }
+
+    /// The type of this name, in any case.
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Classic, Self::Consumer, Self::Share]
+            .into_iter()
+            .find(|one| one.name().eq_ignore_ascii_case(name))
+    }
+}
+
+impl fmt::Display for GroupType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
 
 /// A group in a list.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,28 +59,11 @@ pub struct ListedGroup {
     pub protocol: String,
 }
 
-/// A member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupMember {
-    /// Its id.
-    pub id: String,
-    /// Its client's name.
-    pub client: String,
-    /// Where it is.
-    pub host: String,
-    /// What it reads.
-    pub assigned: Vec<TopicPartition>,
-}
-
-/// A group.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupDescription {
-    /// Its state: Empty, Stable, PreparingRebalance, Dead, ….
-    pub state: String,
-    /// The assignor.
-    pub assignor: String,
-    /// Its members.
-    pub members: Vec<GroupMember>,
+impl ListedGroup {
+    /// Its type; None for one that this client does not know, such as `streams`.
+    pub fn group_type(&self) -> Option<GroupType> {
+        if self.kind.is_empty() { Some(GroupType::Classic) } else { GroupType::named(&self.kind) }
+    }
 }
 
 impl Client {
@@ -72,69 +87,11 @@ impl Client {
         Ok(all)
     }
 
-    /// A group's state and members; `None` if there is no such group.
-    pub async fn describe_group(&self, group: &str) -> Result<Option<GroupDescription>> {
-        let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
-        let code = |told: &klamm_protocol::DescribeGroupsResponse<'_>| {
-            told.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
-        };
-        let answer = self.ask_coordinator(group, &request, i16::MAX, code).await?;
-        let told = answer.get()?;
-        let Some(told) = told.groups.first() else {
-            return Err(Error::Other(format!("the broker's response omits group {group}")));
-        };
-        // No classic group has this name: new brokers say that it is not found, old ones that it is dead.
-        if told.error_code == ErrorCode::GROUP_ID_NOT_FOUND || &*told.group_state == "Dead" {
-            return self.describe_consumer_group(group).await;
-        }
-        Error::check(told.error_code, told.error_message.as_deref(), || format!("describing group {group}"))?;
-        let member = |member: &DescribedGroupMember<'_>| {
-            Ok(GroupMember {
-                id: member.member_id.to_string(),
-                client: member.client_id.to_string(),
-                host: member.client_host.trim_start_matches('/').to_owned(),
-                assigned: assigned(&member.member_assignment)?,
-            })
-        };
-        Ok(Some(GroupDescription {
-            state: told.group_state.to_string(),
-            assignor: told.protocol_data.to_string(),
-            members: told.members.iter().map(member).collect::<Result<_>>()?,
-        }))
-    }
-
-    /// A group of KIP-848; `None` if there is no such group.
-    async fn describe_consumer_group(&self, group: &str) -> Result<Option<GroupDescription>> {
-        let request = ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
-        let code = |told: &klamm_protocol::ConsumerGroupDescribeResponse<'_>| {
-            told.groups.first().map_or(ErrorCode::NONE, |group| group.error_code)
-        };
-        let answer = match self.ask_coordinator(group, &request, i16::MAX, code).await {
-            Err(Error::NotServed { .. }) => return Ok(None),
-            answer => answer?,
-        };
-        let told = answer.get()?;
-        let missing =
-            [ErrorCode::GROUP_ID_NOT_FOUND, ErrorCode::INVALID_GROUP_ID, ErrorCode::UNSUPPORTED_VERSION];
-        let Some(told) = told.groups.first().filter(|group| !missing.contains(&group.error_code)) else {
-            return Ok(None);
-        };
-        Error::check(told.error_code, told.error_message.as_deref(), || format!("describing group {group}"))?;
-        let member = |member: &consumer_group_describe::Member<'_>| GroupMember {
-            id: member.member_id.to_string(),
-            client: member.client_id.to_string(),
-            host: member.client_host.trim_start_matches('/').to_owned(),
-            assigned: (member.assignment.topic_partitions.iter())
-                .flat_map(|topic| {
-                    topic.partitions.iter().map(|one| TopicPartition::new(&*topic.topic_name, *one))
-                })
-                .collect(),
-        };
-        Ok(Some(GroupDescription {
-            state: told.group_state.to_string(),
-            assignor: told.assignor_name.to_string(),
-            members: told.members.iter().map(member).collect(),
-        }))
+    /// The groups of one type, by id.
+    pub async fn groups_of_type(&self, group_type: GroupType) -> Result<Vec<ListedGroup>> {
+        let mut all = self.groups().await?;
+        all.retain(|group| group.group_type() == Some(group_type));
+        Ok(all)
     }
 
     /// Deletes a group without members.
@@ -239,5 +196,31 @@ impl Client {
     /// Sets the offsets of a group without members.
     pub async fn set_offsets(&self, group: &str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
         self.commit(group, None, offsets).await
+    }
+
+    /// Deletes the committed offsets of partitions. No member may subscribe to their topics.
+    pub async fn delete_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<()> {
+        let mut by_topic = BTreeMap::<String, Vec<OffsetDeleteRequestPartition>>::new();
+        for of in partitions {
+            let partition = OffsetDeleteRequestPartition { partition_index: of.partition };
+            by_topic.entry(of.topic.clone()).or_default().push(partition);
+        }
+        let topics = by_topic
+            .into_iter()
+            .map(|(name, partitions)| OffsetDeleteRequestTopic { name: name.into(), partitions })
+            .collect();
+        let request = OffsetDeleteRequest { group_id: group.into(), topics };
+        let answer = self.ask_coordinator(group, &request, i16::MAX, |told| told.error_code).await?;
+        let response = answer.get()?;
+        Error::check(response.error_code, None, || format!("can't delete offsets of group {group}"))?;
+        for topic in &response.topics {
+            for one in &topic.partitions {
+                let of = TopicPartition::new(&*topic.name, one.partition_index);
+                Error::check(one.error_code, None, || {
+                    format!("can't delete the offset of group {group} in {of}")
+                })?;
+            }
+        }
+        Ok(())
     }
 }

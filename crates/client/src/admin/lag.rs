@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::{At, Client, Error, Result, TopicPartition};
+use super::group_details::is_of_other_type;
+use crate::{At, Client, Error, GroupType, Result, TopicPartition};
 
 /// How far a group is with a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,10 +23,55 @@ impl Lag {
     }
 }
 
+/// How far a group of any type is with a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupOffset {
+    /// The partition.
+    pub of: TopicPartition,
+    /// The committed offset; of a share group, the start offset.
+    pub offset: i64,
+    /// Where the partition ends. None if it is gone.
+    pub end: Option<i64>,
+    /// The records that are left. A share group may be done with some of those after its start offset.
+    pub lag: Option<i64>,
+}
+
 impl Client {
-    /// How far a group is. `only_committed` counts up to the first record of an open transaction.
+    /// How far a classic or consumer group is. `only_committed` counts up to the first record of an open transaction.
     pub async fn lag(&self, group: &str, only_committed: bool) -> Result<Vec<Lag>> {
         let committed = self.committed(group, None).await?;
+        self.behind(committed, only_committed).await
+    }
+
+    /// How far a group of any type is; empty if there is no such group. `only_committed` is that of [`Self::lag`], but the broker counts a
+    /// share group's lag by its own rule.
+    pub async fn group_offsets(&self, group: &str, only_committed: bool) -> Result<Vec<GroupOffset>> {
+        let mut lags = or_empty(Box::pin(self.lag(group, only_committed)).await)?;
+        let mut counted = BTreeMap::new();
+        if lags.is_empty() {
+            let mut starts = BTreeMap::new();
+            for one in or_empty(Box::pin(self.share_offsets(group)).await)? {
+                counted.extend(one.lag.map(|lag| (one.of.clone(), lag)));
+                starts.insert(one.of, one.start);
+            }
+            lags = Box::pin(self.behind(starts, only_committed)).await?;
+        }
+        let offset = |one: Lag| GroupOffset {
+            lag: counted.get(&one.of).copied().or(one.records()),
+            offset: one.committed,
+            end: one.end,
+            of: one.of,
+        };
+        Ok(lags.into_iter().map(offset).collect())
+    }
+
+    /// These offsets beside the ends of their partitions.
+    async fn behind(
+        &self,
+        committed: BTreeMap<TopicPartition, i64>,
+        only_committed: bool,
+    ) -> Result<Vec<Lag>> {
         let mut topics: Vec<_> = committed.keys().map(|of| of.topic.clone()).collect();
         topics.dedup();
         if topics.is_empty() {
@@ -62,14 +108,28 @@ impl Client {
 
     /// Makes sure that a group has no members, so that its offsets can be set. The group need not exist.
     pub async fn check_is_empty(&self, group: &str) -> Result<()> {
-        match self.describe_group(group).await? {
-            Some(described) if !described.members.is_empty() => {
-                let (count, state) = (described.members.len(), described.state);
-                let members = if count == 1 { "member" } else { "members" };
-                let why = format!("{count} {members} ({state}); stop its consumers, then reset");
-                Err(Error::Other(format!("group {group} has {why}")))
-            }
-            _ => Ok(()),
-        }
+        self.type_of_empty_group(group).await.map(drop)
+    }
+
+    /// As [`Self::check_is_empty`], and returns the group's type; None if there is no such group.
+    pub async fn type_of_empty_group(&self, group: &str) -> Result<Option<GroupType>> {
+        let Some(details) = self.group_details(group).await? else { return Ok(None) };
+        let members = match details.members.len() {
+            0 => return Ok(Some(details.group_type)),
+            1 => "1 member".to_owned(),
+            count => format!("{count} members"),
+        };
+        Err(Error::Other(format!(
+            "group {group} has {members} ({}); stop its consumers, then reset",
+            details.state
+        )))
+    }
+}
+
+/// The list, which is empty if the group is not of the type that was asked for.
+fn or_empty<T>(list: Result<Vec<T>>) -> Result<Vec<T>> {
+    match list {
+        Err(error) if is_of_other_type(&error) => Ok(Vec::new()),
+        list => list,
     }
 }

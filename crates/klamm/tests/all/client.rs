@@ -1,6 +1,7 @@
 //! The client for Rust, on a broker in the same process: what the scripts for all clients do not reach (testing/conformance/tests/scripts).
 
 mod logins;
+mod protocols;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,7 +21,12 @@ const TOPIC: &str = "orders";
 const LIMIT: Duration = Duration::from_secs(30);
 
 async fn start() -> (MessageBroker, Client) {
-    let settings = [("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())].into();
+    let settings = [
+        ("group.initial.rebalance.delay.ms", "0"),
+        ("group.consumer.min.heartbeat.interval.ms", "100"),
+        ("group.consumer.heartbeat.interval.ms", "100"),
+    ];
+    let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let broker = MessageBroker::new(BrokerConfig { settings, ..BrokerConfig::default() });
     broker.start().await.unwrap();
     broker.create_topic(TOPIC, 2, 1).await.unwrap();
