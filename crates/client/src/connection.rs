@@ -90,6 +90,11 @@ impl<R: Request> Answer<R> {
             })
     }
 
+    /// The version that was spoken.
+    pub(crate) fn version(&self) -> i16 {
+        self.version
+    }
+
     /// The frame it borrows from.
     pub(crate) fn frame(&self) -> &Bytes {
         &self.frame

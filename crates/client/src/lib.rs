@@ -7,8 +7,8 @@
 //! I/O: [`partitioner`], [`assignor`], [`accumulator`], [`backoff`], `refused`, `versions`, `metadata`, `decode`.
 //!
 //! Code map: [`Client`] finds brokers, leaders and coordinators. [`Producer`] batches and sends records.
-//! [`Fetcher`] reads partitions. [`GroupConsumer`] reads as a member of a group. `admin` contains the
-//! administrative calls.
+//! [`Fetcher`] reads partitions. [`GroupConsumer`] reads as a member of a classic or consumer group, and
+//! [`ShareConsumer`] as one of a share group. `admin` contains the administrative calls.
 //!
 //! ```no_run
 //! use klamm_client::{At, Client, Fetcher, Isolation, Options, Origin, Producer, ProducerOptions, Record};
@@ -61,6 +61,7 @@ mod producer_id;
 mod record;
 mod refused;
 mod sender;
+mod share;
 mod tail;
 mod transaction;
 mod versions;
@@ -84,3 +85,4 @@ pub use metadata::{Broker, Metadata, Partition, Topic};
 pub use offsets::At;
 pub use producer::{Acks, Delivery, Producer, ProducerOptions, Summary};
 pub use record::{Header, Origin, Record, TopicPartition};
+pub use share::{Acknowledged, Acknowledgement, AcquireMode, ShareConsumer, ShareOptions, ShareRecord};

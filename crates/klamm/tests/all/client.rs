@@ -2,6 +2,7 @@
 
 mod logins;
 mod protocols;
+mod share;
 
 use std::{collections::BTreeMap, time::Duration};
 
