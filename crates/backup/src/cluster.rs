@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use klamm_backup_api::{
     API_KEY, API_VERSION, CLIENT_ID, Call, Envelope, Failure, Probe, REPLY, Status, WriteFile,
 };
-use klamm_client::{Client, Options};
+use klamm_client::{Client, Options, TokenSource};
 use klamm_env::Env;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -33,8 +33,11 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) async fn connect(env: Env, options: Options) -> Result<Self> {
-        let client = Client::new(env, Options { client_id: CLIENT_ID.to_owned(), ..options });
+    pub(crate) async fn connect(env: Env, options: Options, token: Option<TokenSource>) -> Result<Self> {
+        let mut client = Client::new(env, Options { client_id: CLIENT_ID.to_owned(), ..options });
+        if let Some(token) = token {
+            client = client.with_token(token);
+        }
         let cluster = Self { client, idle: Mutex::default() };
         cluster.refresh().await?;
         Ok(cluster)

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use chrono::{DateTime, Datelike as _, Timelike as _};
 use klamm_backup_api::{ExportCatalog, File, LogEnd, PartitionKey, ReadEnds};
-use klamm_client::Options;
+use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 
 use self::{cut::Cut, log::LogCopy};
@@ -46,9 +46,15 @@ type Copies = BTreeMap<PartitionKey, LogCopy>;
 ///
 /// # Errors
 /// If the cluster or the archive fails, or a right is missing. Earlier backups stay good, and the next run uses what this one copied.
-pub async fn create(env: Env, options: Options, archive: &Archive, progress: &Progress) -> Result<Summary> {
+pub async fn create(
+    env: Env,
+    options: Options,
+    token: Option<TokenSource>,
+    archive: &Archive,
+    progress: &Progress,
+) -> Result<Summary> {
     progress.begin("copying", None);
-    let cluster = Cluster::connect(env, options).await?;
+    let cluster = Cluster::connect(env, options, token).await?;
     let (catalog, _) = cluster.ask(&ExportCatalog { with_security: false }, Bytes::new()).await?;
     let run = Run { cluster: &cluster, cluster_id: catalog.cluster_id, archive, progress };
     let (mut copies, mut cuts) = (Copies::new(), 0);

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use klamm_backup_api::{Begin, CommitGroups, CreateTopic, Finish, Group, Topic, WriteFile};
-use klamm_client::Options;
+use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 
 use crate::{
@@ -52,13 +52,14 @@ struct Run<'a> {
 pub async fn restore(
     env: Env,
     options: Options,
+    token: Option<TokenSource>,
     archive: &Archive,
     how: &RestoreOptions,
     progress: &Progress,
 ) -> Result<Summary> {
     let mut manifest = archive.manifest(how.backup.as_deref()).await?;
     let notes = adapt(&mut manifest, how, env.clock.wall_ms());
-    let cluster = Cluster::connect(env, options).await?;
+    let cluster = Cluster::connect(env, options, token).await?;
     let mut begin = Begin {
         backup: manifest.id.clone(),
         catalog: manifest.catalog.clone(),

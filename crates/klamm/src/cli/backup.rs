@@ -103,11 +103,11 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), S
     let (env, progress) = (Env::os(), Progress::default());
     match command {
         BackupCommand::Create(args) => {
-            let options = remote.options().await?;
+            let (options, token) = remote.settings().await?;
             // The archive has salted passwords.
             umask(Mode::RWXG | Mode::RWXO);
             let archive = Archive::open_or_create(&env, &args.location).await.map_err(Stop::failed)?;
-            let work = Box::pin(klamm_backup::create(env, options, &archive, &progress));
+            let work = Box::pin(klamm_backup::create(env, options, token, &archive, &progress));
             let summary = watch(work, &progress, args.quiet).await?;
             let line =
                 format!("created {}, of which {} were copied", describe(&summary), mib(summary.copied_bytes));
@@ -129,9 +129,10 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), S
 pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), Stop> {
     let RestoreArgs { archive: args, backup, without_sql, no_retention, no_verify } = args;
     let how = RestoreOptions { backup, without_sql, no_retention, no_verify };
-    let (env, progress, options) = (Env::os(), Progress::default(), remote.options().await?);
+    let (env, progress) = (Env::os(), Progress::default());
+    let (options, token) = remote.settings().await?;
     let archive = Archive::open(&env, &args.location).await.map_err(Stop::failed)?;
-    let work = Box::pin(klamm_backup::restore(env, options, &archive, &how, &progress));
+    let work = Box::pin(klamm_backup::restore(env, options, token, &archive, &how, &progress));
     let summary = watch(work, &progress, args.quiet).await?;
     report(&format!("restored {}", describe(&summary)), &summary, &progress, &args.list)
 }

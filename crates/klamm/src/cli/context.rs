@@ -51,6 +51,7 @@ pub(super) struct Context {
     /// USER:PASSWORD
     #[serde(rename = "as")]
     pub(super) login: Option<String>,
+    pub(super) token_file: Option<PathBuf>,
     pub(super) tls: bool,
     pub(super) tls_ca: Option<PathBuf>,
     pub(super) tls_cert: Option<PathBuf>,

@@ -4,7 +4,7 @@ use std::{net::Ipv6Addr, path::PathBuf};
 
 use clap::Args;
 use klamm::Env;
-use klamm_client::{Client, Login, Options};
+use klamm_client::{Client, Login, Options, TokenSource};
 use klamm_security::Mechanism;
 use klamm_tls::{Connector, Identity, Trust};
 
@@ -34,6 +34,9 @@ pub(crate) struct Remote {
     /// The SASL credentials; prefer KLAMM_USER, which is not visible in the process list
     #[arg(long = "as", value_name = "USER:PASSWORD", global = true)]
     login: Option<String>,
+    /// Log in with the OAUTHBEARER token in this file, which is read again for each login
+    #[arg(long, value_name = "FILE", global = true, conflicts_with = "login")]
+    token_file: Option<PathBuf>,
     /// Connect with TLS
     #[arg(long, global = true)]
     tls: bool,
@@ -51,19 +54,25 @@ pub(crate) struct Remote {
 impl Remote {
     /// A client; nothing is connected yet.
     pub(super) async fn client(&self) -> Result<Client, Stop> {
-        Ok(Client::new(Env::os(), self.options().await?))
+        let (options, token) = self.settings().await?;
+        let client = Client::new(Env::os(), options);
+        Ok(match token {
+            Some(token) => client.with_token(token),
+            None => client,
+        })
     }
 
-    /// Where the broker is, and who the command is there.
-    pub(super) async fn options(&self) -> Result<Options, Stop> {
+    /// Where the broker is, and who the command is there: the bearer of the token, if there is one.
+    pub(super) async fn settings(&self) -> Result<(Options, Option<TokenSource>), Stop> {
         let env = Env::os();
         let remote = self.in_context(&env).await?;
-        Ok(Options {
+        let options = Options {
             bootstrap: remote.addresses()?,
             tls: remote.connector(&env).await?,
-            login: remote.login()?,
+            login: if remote.token_file.is_some() { None } else { remote.login()? },
             ..Options::default()
-        })
+        };
+        Ok((options, remote.token_file.map(|file| tokens_in(env, file))))
     }
 
     /// With what the context says. It counts as a whole: its password is not for a broker that somebody else named.
@@ -77,6 +86,7 @@ impl Remote {
             context: None,
             bootstrap: self.bootstrap.clone().or(context.bootstrap),
             login: self.login.clone().or(context.login),
+            token_file: self.token_file.clone().or(context.token_file.filter(|_| self.login.is_none())),
             tls: self.tls || context.tls,
             tls_ca: self.tls_ca.clone().or(context.tls_ca),
             tls_cert: self.tls_cert.clone().or(context.tls_cert),
@@ -93,7 +103,12 @@ impl Remote {
         };
         Ok(Context {
             bootstrap: self.bootstrap.clone(),
-            login: self.login.clone().or_else(|| std::env::var(USER).ok()),
+            login: self
+                .login
+                .clone()
+                .or_else(|| std::env::var(USER).ok())
+                .filter(|_| self.token_file.is_none()),
+            token_file: whole(&self.token_file)?,
             tls: self.tls,
             tls_ca: whole(&self.tls_ca)?,
             tls_cert: whole(&self.tls_cert)?,
@@ -140,6 +155,16 @@ impl Remote {
         let connector = Connector::new(trust, identity);
         connector.map(Some).map_err(|error| Stop::failed(format!("can't use these certificates: {error}")))
     }
+}
+
+/// The tokens in a file, which another program may replace.
+fn tokens_in(env: Env, file: PathBuf) -> TokenSource {
+    TokenSource::from_fn(move || read_token(env.clone(), file.clone()))
+}
+
+async fn read_token(env: Env, file: PathBuf) -> Result<String, String> {
+    let bytes = env.disk.read(&file).await.map_err(|error| format!("{}: {error}", file.display()))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// `HOST:PORT`, or several with commas; without a port it is 9092.

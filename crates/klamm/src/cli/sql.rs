@@ -57,7 +57,10 @@ pub(crate) struct SqlArgs {
 /// Runs it.
 pub(super) async fn run(args: SqlArgs, remote: &Remote) -> Result<(), Stop> {
     let engine = match args.server {
-        Some(url) => Engine::Server(Box::new(Server { url, options: remote.options().await? })),
+        Some(url) => {
+            let (options, token) = remote.settings().await?;
+            Engine::Server(Box::new(Server { url, options, token }))
+        }
         None => {
             let limits = Limits { memory_bytes: args.memory.saturating_mul(1 << 20), ..Limits::default() };
             let config =

@@ -21,6 +21,7 @@ mod pipes;
 mod produce;
 #[cfg(feature = "grpc")]
 mod round_trip;
+mod tokens;
 
 const LIMIT: Duration = Duration::from_secs(30);
 

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::{Request, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
 use klamm::Env;
-use klamm_client::Options;
+use klamm_client::{Options, TokenSource};
 use klamm_sql::{Form, Statement};
 use klamm_tls::{Connector, Trust};
 use serde_json::{Value, json};
@@ -20,6 +20,7 @@ pub(super) struct Server {
     pub(super) url: Url,
     /// The credentials, and the trusted CAs.
     pub(super) options: Options,
+    pub(super) token: Option<TokenSource>,
 }
 
 /// Reads `HOST:PORT`, or a URL.
@@ -58,7 +59,10 @@ impl Server {
         let mut request = Request::post("/api/v1/sql")
             .header(header::HOST, address)
             .header(header::CONTENT_TYPE, "application/json");
-        if let Some(login) = &self.options.login {
+        if let Some(source) = &self.token {
+            let token = source.token().await?;
+            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        } else if let Some(login) = &self.options.login {
             request = request.header(
                 header::AUTHORIZATION,
                 format!("Basic {}", STANDARD.encode(format!("{}:{}", login.user, login.password))),
