@@ -16,7 +16,7 @@ pub use configs::{ConfigChange, ConfigEntry, ConfigOwner};
 pub use features::{BrokerFeature, FeatureLevels};
 pub use group_details::{GroupDescription, GroupDetails, GroupMember, MemberDetails};
 pub use groups::{GroupType, ListedGroup};
-pub use lag::{GroupOffset, Lag};
+pub use lag::{GroupOffset, Lag, OffsetReset};
 pub use places::Place;
 pub use security::ListedUser;
 pub use share_offsets::ShareOffset;

@@ -69,7 +69,7 @@ mod versions;
 pub use admin::{
     BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDescription, GroupDetails,
     GroupMember, GroupOffset, GroupType, Lag, ListedGroup, ListedTransaction, ListedUser, MemberDetails,
-    NewTopic, OpenTransaction, Place, ShareOffset, TransactionDescription,
+    NewTopic, OffsetReset, OpenTransaction, Place, ShareOffset, TransactionDescription,
 };
 pub use client::{Client, Options};
 pub use error::{Error, Result};

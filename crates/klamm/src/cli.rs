@@ -81,7 +81,7 @@ pub(crate) enum Command {
     /// Query topics and files with SQL
     #[cfg(feature = "sql")]
     Sql(sql::SqlArgs),
-    /// List, describe, reset and delete consumer groups
+    /// List, describe, configure, reset and delete consumer groups and share groups
     #[command(subcommand)]
     Group(group::GroupCommand),
     /// List, describe and abort transactions

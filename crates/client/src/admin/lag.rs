@@ -1,6 +1,6 @@
 //! How far groups are behind, and where their offsets would go.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::group_details::is_of_other_type;
 use crate::{At, Client, Error, GroupType, Result, TopicPartition};
@@ -35,6 +35,26 @@ pub struct GroupOffset {
     pub end: Option<i64>,
     /// The records that are left. A share group may be done with some of those after its start offset.
     pub lag: Option<i64>,
+}
+
+/// A reset of a group's offsets that has changed nothing yet: see [`Client::prepare_reset`].
+#[derive(Debug, Clone)]
+pub struct OffsetReset {
+    /// The committed offsets so far; of a share group, the start offsets. Partitions without one are left out.
+    pub current: BTreeMap<TopicPartition, i64>,
+    group: String,
+    is_share: bool,
+}
+
+impl OffsetReset {
+    /// Sets these offsets.
+    pub async fn execute(&self, client: &Client, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
+        if self.is_share {
+            client.set_share_offsets(&self.group, offsets).await
+        } else {
+            client.set_offsets(&self.group, offsets).await
+        }
+    }
 }
 
 impl Client {
@@ -111,8 +131,38 @@ impl Client {
         self.type_of_empty_group(group).await.map(drop)
     }
 
-    /// As [`Self::check_is_empty`], and returns the group's type; None if there is no such group.
-    pub async fn type_of_empty_group(&self, group: &str) -> Result<Option<GroupType>> {
+    /// Begins to reset the offsets of a group of any type in these partitions. The group must have no members. If it does not exist, the
+    /// reset creates it: as a share group if `share` is set.
+    pub async fn prepare_reset(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+        share: bool,
+    ) -> Result<OffsetReset> {
+        let existing = self.type_of_empty_group(group).await?;
+        let (is_share, current): (bool, BTreeMap<TopicPartition, i64>) = match existing {
+            Some(GroupType::Share) => {
+                let all = self.share_offsets(group).await?;
+                let wanted: BTreeSet<_> = partitions.iter().collect();
+                (
+                    true,
+                    all.into_iter()
+                        .filter(|one| wanted.contains(&one.of))
+                        .map(|one| (one.of, one.start))
+                        .collect(),
+                )
+            }
+            Some(other) if share => {
+                return Err(Error::Other(format!("{group} is a {other} group, not a share group")));
+            }
+            None if share => (true, BTreeMap::new()),
+            _ => (false, self.committed(group, Some(partitions)).await?),
+        };
+        Ok(OffsetReset { current, group: group.to_owned(), is_share })
+    }
+
+    /// The type of a group without members; None if there is no such group.
+    async fn type_of_empty_group(&self, group: &str) -> Result<Option<GroupType>> {
         let Some(details) = self.group_details(group).await? else { return Ok(None) };
         let members = match details.members.len() {
             0 => return Ok(Some(details.group_type)),

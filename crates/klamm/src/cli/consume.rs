@@ -1,13 +1,14 @@
-//! `klamm consume`: writes records to standard output. It reads given partitions, or reads as a member of a group.
+//! `klamm consume`: writes records to standard output. It reads given partitions, or reads as a member of a group or a share group.
 
 mod group;
 mod outlet;
 mod printer;
+mod share;
 mod start;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, num::NonZeroUsize, time::Duration};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use klamm_client::{Fetched, Fetcher, Filter, Isolation};
 use tokio::time::timeout;
 
@@ -27,6 +28,9 @@ Examples:
   klamm consume orders --json | jq .value
   klamm consume orders --where \"header.region = 'eu'\"  only matching records; see docs/filters.md
   klamm consume orders --group billing              join a consumer group and commit offsets
+  klamm consume orders -g audit --group-protocol consumer    the broker assigns the partitions (KIP-848)
+  klamm consume orders -g mail --instance-id host-1          as a static member
+  klamm consume orders --share-group workers        as a queue: each record goes to one member
 
 Format tokens: %t topic, %p partition, %o offset, %k key, %K its length, %s value, %S its length (-1 for null),
 %R the length as 4 bytes, big-endian, %T timestamp in ms, %h headers, %% percent; \\n \\r \\t \\xNN.")]
@@ -69,9 +73,33 @@ pub(crate) struct ConsumeArgs {
     /// Read as a member of this group
     #[arg(short, long)]
     group: Option<String>,
+    /// The protocol to join the group by [default: classic]
+    #[arg(long, value_enum, value_name = "PROTOCOL", requires = "group", conflicts_with_all = ["partition", "share_group"])]
+    group_protocol: Option<Protocol>,
+    /// Join the group as a static member, whose partitions wait for the next process with this id
+    #[arg(long, value_name = "ID", requires = "group", conflicts_with_all = ["partition", "share_group"])]
+    instance_id: Option<String>,
+    /// Read as a member of this share group, and accept each record that was written
+    #[arg(long, value_name = "GROUP", conflicts_with_all = NOT_IN_SHARE_GROUPS)]
+    share_group: Option<String>,
+    /// How many records to acquire at a time in a share group [default: 1 for a pipe, else 500]
+    #[arg(long, value_name = "COUNT", requires = "share_group", conflicts_with_all = NOT_IN_SHARE_GROUPS)]
+    max_records: Option<NonZeroUsize>,
     /// Show the records of open and aborted transactions too
     #[arg(long)]
     read_uncommitted: bool,
+}
+
+/// The flags that do not apply to share groups.
+const NOT_IN_SHARE_GROUPS: [&str; 4] = ["group", "partition", "filter", "read_uncommitted"];
+
+/// How a member joins its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Protocol {
+    /// A member assigns the partitions
+    Classic,
+    /// The broker assigns them (KIP-848)
+    Consumer,
 }
 
 impl ConsumeArgs {
@@ -97,6 +125,8 @@ impl ConsumeArgs {
 
 /// After a signal, a reader may take so long for the records that were begun.
 const GRACE: Duration = Duration::from_secs(1);
+/// The last commit and leaving the group take no longer: a broker that is gone must not hold up the end.
+const LEAVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Runs it.
 pub(super) async fn run(args: ConsumeArgs, remote: &Remote) -> Result<(), Stop> {
@@ -104,6 +134,9 @@ pub(super) async fn run(args: ConsumeArgs, remote: &Remote) -> Result<(), Stop> 
     let mut printer = args.printer()?;
     if let Some(name) = &args.group {
         return group::run(&args, client, name, &mut printer).await;
+    }
+    if let Some(name) = &args.share_group {
+        return Box::pin(share::run(&args, client, name, &mut printer)).await;
     }
     let start = args.offset.unwrap_or(Start::Beginning);
     let partitions = client.partitions(&args.topic, args.partition).await?;

@@ -1,24 +1,33 @@
-//! `klamm group`: list, describe, lag, reset, delete.
+//! `klamm group`: lists, describes, resets and deletes groups of all three types. A share group's start offsets stand
+//! where other groups have committed offsets.
+
+mod config;
 
 use clap::{Args, Subcommand};
-use klamm_client::{Client, GroupDescription};
+use klamm_client::{Client, GroupDetails, GroupType};
 use serde_json::{Value, json};
 
+use self::config::GroupConfigCommand;
 use super::{
     Remote, Stop,
     listing::{ListArgs, Listing, Shape, print, print_json},
     reset::{self, ResetArgs},
+    say::plural,
 };
 
 /// What to do with groups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// List consumer groups
+    /// List groups
     #[command(after_help = "\
 Examples:
   klamm group list
+  klamm group list --type share
   klamm group list -o json | jq -r '.[].group'")]
     List {
+        /// Only groups of this type: classic, consumer or share
+        #[arg(long = "type", value_name = "TYPE", value_parser = type_named)]
+        group_type: Option<GroupType>,
         #[command(flatten)]
         list: ListArgs,
     },
@@ -51,6 +60,24 @@ Examples:
         /// The group
         group: String,
     },
+    /// Delete a group's offsets in a topic that no member reads; a share group must have no members
+    #[command(after_help = "\
+Examples:
+  klamm group delete-offsets billing --topic orders -p 3
+  klamm group delete-offsets billing --topic orders")]
+    DeleteOffsets {
+        /// The group
+        group: String,
+        /// The topic
+        #[arg(short, long)]
+        topic: String,
+        /// The partition; not for a share group [default: all]
+        #[arg(short, long)]
+        partition: Option<i32>,
+    },
+    /// Show or change a group's configuration
+    #[command(subcommand)]
+    Config(GroupConfigCommand),
 }
 
 /// One group.
@@ -66,7 +93,7 @@ pub(crate) struct OneArgs {
 pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), Stop> {
     let client = remote.client().await?;
     match command {
-        GroupCommand::List { list } => self::list(&client, &list).await,
+        GroupCommand::List { group_type, list } => self::list(&client, group_type, &list).await,
         GroupCommand::Describe(args) => describe(&client, &args).await,
         GroupCommand::Lag { one: args, committed } => {
             let offsets = lag(&client, &args.group, committed).await?;
@@ -80,21 +107,33 @@ pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), St
             client.delete_group(&group).await?;
             print(&format!("deleted group {group}\n"))
         }
+        GroupCommand::DeleteOffsets { group, topic, partition } => {
+            delete_offsets(&client, &group, &topic, partition).await
+        }
+        GroupCommand::Config(command) => config::run(&client, command).await,
     }
 }
 
-async fn list(client: &Client, args: &ListArgs) -> Result<(), Stop> {
+async fn list(client: &Client, group_type: Option<GroupType>, args: &ListArgs) -> Result<(), Stop> {
+    let groups = match group_type {
+        Some(group_type) => client.groups_of_type(group_type).await?,
+        None => client.groups().await?,
+    };
     let mut listing = Listing::new(&["group", "state", "kind", "protocol"]);
     let told = |text: &str| if text.is_empty() { Value::Null } else { json!(text) };
-    for group in client.groups().await? {
+    for group in groups {
         listing.push(vec![json!(group.id), told(&group.state), told(&group.kind), told(&group.protocol)]);
     }
     listing.print(args)
 }
 
+fn type_named(text: &str) -> Result<GroupType, String> {
+    GroupType::named(text).ok_or_else(|| "expected classic, consumer or share".to_owned())
+}
+
 /// The group, or an error if there is none.
-async fn known(client: &Client, group: &str) -> Result<GroupDescription, Stop> {
-    match client.describe_group(group).await? {
+async fn known(client: &Client, group: &str) -> Result<GroupDetails, Stop> {
+    match client.group_details(group).await? {
         Some(described) => Ok(described),
         None => Err(Stop::failed(format!("there is no group {group}; `klamm group list` lists them"))),
     }
@@ -102,22 +141,51 @@ async fn known(client: &Client, group: &str) -> Result<GroupDescription, Stop> {
 
 async fn describe(client: &Client, args: &OneArgs) -> Result<(), Stop> {
     let described = known(client, &args.group).await?;
-    let mut members = Listing::new(&["member", "client", "host", "partitions"]);
+    let mut members = Listing::new(&["member", "client", "host", "partitions", "instance"]);
     for member in &described.members {
         let partitions: Vec<_> = member.assigned.iter().map(ToString::to_string).collect();
-        members.push(vec![json!(member.id), json!(member.client), json!(member.host), json!(partitions)]);
+        members.push(vec![
+            json!(member.id),
+            json!(member.client),
+            json!(member.host),
+            json!(partitions),
+            json!(member.instance),
+        ]);
     }
     let offsets = lag(client, &args.group, false).await?;
-    let GroupDescription { state, assignor, .. } = described;
+    let GroupDetails { group_type, state, epoch, assignor, .. } = &described;
     if args.list.output == Shape::Json {
         return print_json(&json!({
-            "group": args.group, "state": state, "assignor": assignor,
+            "group": args.group, "kind": group_type.name(), "state": state, "epoch": epoch, "assignor": assignor,
             "members": members.json(), "offsets": offsets.json(),
         }));
     }
     let assignor = if assignor.is_empty() { String::new() } else { format!(", assignor {assignor}") };
     let members = if described.members.is_empty() { "no members\n".to_owned() } else { members.table() };
-    print(&format!("{}: {state}{assignor}\n{members}\n{}", args.group, lag_text(&args.group, &offsets)))
+    let offsets = lag_text(&args.group, &offsets);
+    print(&format!("{}: {state}{assignor}, {group_type} group\n{members}\n{offsets}", args.group))
+}
+
+async fn delete_offsets(
+    client: &Client,
+    group: &str,
+    topic: &str,
+    partition: Option<i32>,
+) -> Result<(), Stop> {
+    let partitions = client.partitions(topic, partition).await?;
+    match (known(client, group).await?.group_type, partition) {
+        (GroupType::Share, None) => client.delete_share_offsets(group, topic).await?,
+        (GroupType::Share, Some(_)) => {
+            return Err(Stop::failed(format!(
+                "{group} is a share group, whose offsets are deleted by topic; leave out -p"
+            )));
+        }
+        _ => client.delete_offsets(group, &partitions).await?,
+    }
+    print(&format!(
+        "deleted the offsets of group {group} in {} of {topic}\n",
+        plural(partitions.len(), "partition")
+    ))
 }
 
 fn lag_text(group: &str, offsets: &Listing) -> String {
@@ -125,7 +193,7 @@ fn lag_text(group: &str, offsets: &Listing) -> String {
 }
 
 async fn lag(client: &Client, group: &str, only_committed: bool) -> Result<Listing, Stop> {
-    let all = client.lag(group, only_committed).await?;
+    let all = client.group_offsets(group, only_committed).await?;
     if all.is_empty() {
         known(client, group).await?;
     }
@@ -134,9 +202,9 @@ async fn lag(client: &Client, group: &str, only_committed: bool) -> Result<Listi
         listing.push(vec![
             json!(one.of.topic),
             json!(one.of.partition),
-            json!(one.committed),
+            json!(one.offset),
             json!(one.end),
-            json!(one.records()),
+            json!(one.lag),
         ]);
     }
     Ok(listing)

@@ -18,6 +18,7 @@ Examples:
   klamm group reset billing --topic orders --to earliest --execute          applies it
   klamm group reset billing --topic orders -p 3 --to offset 1000 --execute
   klamm group reset billing --topic orders --to datetime 2026-11-21T10:00:00Z
+  klamm group reset workers --share --topic orders --to earliest --execute  a new share group
 
 The group must have no members: stop its consumers first.";
 
@@ -35,6 +36,9 @@ pub(crate) struct ResetArgs {
     /// earliest, latest, offset N, or datetime TIME (UTC unless it names a zone)
     #[arg(long, num_args = 1..=2, required = true, value_names = ["WHERE", "VALUE"])]
     to: Vec<String>,
+    /// Create the group as a share group if it does not exist
+    #[arg(long)]
+    share: bool,
     /// Apply the change; without this it is a dry run
     #[arg(long)]
     execute: bool,
@@ -71,18 +75,17 @@ pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), Stop> {
     let target = target(&args.to).map_err(Stop::failed)?;
     let partitions = client.partitions(&args.topic, args.partition).await?;
     // A group that does not exist is made by giving it offsets.
-    client.check_is_empty(&args.group).await?;
-    let current = client.committed(&args.group, Some(&partitions)).await?;
+    let reset = Box::pin(client.prepare_reset(&args.group, &partitions, args.share)).await?;
     let new = match target {
         Target::Place(at) => client.offsets(&partitions, at, false).await?,
         Target::Offset(offset) => within(client, &partitions, offset).await?,
     };
     let mut listing = Listing::new(&["topic", "partition", "current", "new"]);
     for (of, offset) in &new {
-        listing.push(vec![json!(of.topic), json!(of.partition), json!(current.get(of)), json!(offset)]);
+        listing.push(vec![json!(of.topic), json!(of.partition), json!(reset.current.get(of)), json!(offset)]);
     }
     if args.execute {
-        client.set_offsets(&args.group, &new).await?;
+        reset.execute(client, &new).await?;
     }
     listing.print(&args.list)?;
     if !args.execute && args.list.output == Shape::Table {

@@ -59,6 +59,9 @@ async fn refusals() {
     );
     assert!(stop("klamm consume t -o x").contains("expected beginning, end, stored"));
     assert!(stop("klamm consume t -p 1 --group g").contains("cannot be used with"));
+    assert!(stop("klamm consume t --share-group g --instance-id a").contains("cannot be used with"));
+    assert!(stop("klamm consume t --group g --max-records 1").contains("cannot be used with"));
+    assert!(stop("klamm group list --type queue").contains("expected classic, consumer or share"));
     assert!(stop("klamm topic").starts_with("klamm: a command is missing\n\nCreate, list,"));
     assert!(stop("klamm sreve").starts_with("klamm: unrecognized subcommand"));
 }
@@ -91,6 +94,10 @@ fn commands_are_understood() {
         "klamm consume t --group g --from-beginning --json",
         "klamm group reset g --topic t --to offset 5 --execute",
         "klamm group reset g --topic t --to latest",
+        "klamm consume t -g g --group-protocol consumer --instance-id a --token-file f",
+        "klamm consume t --share-group g --max-records 10 -e",
+        "klamm group list --type share",
+        "klamm group config set g a=b c=d",
         "klamm config print --config f -c a=b -o json",
         "klamm dev --listen a:0 -c num.partitions=3",
     ] {
@@ -115,6 +122,8 @@ fn help_teaches() {
         "group lag",
         "group reset",
         "group delete",
+        "group delete-offsets",
+        "group config set",
         "txn list",
         "txn describe",
         "txn abort",

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Args;
-use klamm_client::{At, Client, TopicPartition};
+use klamm_client::{At, Client, GroupType, TopicPartition};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -81,6 +81,13 @@ impl Look {
         let mut groups = BTreeMap::new();
         for group in client.groups().await? {
             // It may be gone meanwhile.
+            if group.group_type() == Some(GroupType::Share) {
+                let Ok(offsets) = client.share_offsets(&group.id).await else { continue };
+                let starts: i64 = offsets.iter().map(|one| one.start).sum();
+                let lag: i64 = offsets.iter().filter_map(|one| one.lag).sum();
+                groups.insert(group.id, (starts, lag));
+                continue;
+            }
             let Ok(committed) = client.committed(&group.id, None).await else { continue };
             let behind = committed.iter().filter_map(|(of, offset)| Some((ends.get(of)? - offset).max(0)));
             groups.insert(group.id, (committed.values().sum(), behind.sum()));

@@ -15,6 +15,7 @@ use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
 use crate::KLAMM;
 
 mod folders;
+mod groups;
 mod image;
 mod machine;
 mod pipes;

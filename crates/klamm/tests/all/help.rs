@@ -112,6 +112,7 @@ const FIXTURES: &[Fixture] = &[
     ("produce", "", EMPTY, ""),
     ("consume", "", ORDERS, ""),
     ("sql", "", Servers::Orders("-c http=$HTTP -c sql.priority=normal"), ""),
+    ("group delete-offsets", "", ORDERS, GROUP),
     ("group", "", ORDERS, GROUP),
     ("txn abort", "--producer", Servers::Transaction, ""),
     ("txn", "", Servers::Transaction, ""),

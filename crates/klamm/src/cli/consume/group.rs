@@ -6,15 +6,13 @@
 
 use std::time::Duration;
 
-use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions};
+use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions, GroupProtocol};
 use tokio::time::{Interval, interval, timeout};
 
-use super::{ConsumeArgs, Ends, GRACE, printer::Printer, start::Start};
+use super::{ConsumeArgs, Ends, GRACE, LEAVE_WAIT_MAX, Protocol, printer::Printer, start::Start};
 use crate::cli::{Stop, say::say, signals::Signals};
 
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
-/// Storing the last offsets and leaving take no longer: a broker that is gone must not hold up the end.
-const LEAVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(
     args: &ConsumeArgs,
@@ -33,10 +31,17 @@ pub(super) async fn run(
         commit_every: None,
         bytes_max: None,
     };
-    let member = GroupConsumer::new(client, options);
+    let protocol = match args.group_protocol {
+        None | Some(Protocol::Classic) => GroupProtocol::Classic,
+        Some(Protocol::Consumer) => GroupProtocol::Consumer,
+    };
+    let mut member = GroupConsumer::new(client, options).with_protocol(protocol);
+    if let Some(id) = &args.instance_id {
+        member = member.with_instance_id(id.as_str());
+    }
     let (signals, every) = (Signals::new()?, interval(COMMIT_EVERY));
     let mut reading = Reading { member, printer, signals, every, stopped: false };
-    let ended = reading.all(group, args.exit_eof).await;
+    let ended = reading.all(group, protocol, args.exit_eof).await;
     // Also after an error: what was read is read.
     let left = tokio::select! { biased;
         _ = reading.signals.next() => None,
@@ -60,7 +65,7 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    async fn all(&mut self, group: &str, exit_eof: bool) -> Result<(), Stop> {
+    async fn all(&mut self, group: &str, protocol: GroupProtocol, exit_eof: bool) -> Result<(), Stop> {
         let mut waiting = None;
         while !self.stopped && !self.printer.is_done()? {
             let event = tokio::select! { biased;
@@ -76,7 +81,9 @@ impl Reading<'_> {
                     let list: Vec<_> = partitions.iter().map(ToString::to_string).collect();
                     let list = if list.is_empty() { "nothing".to_owned() } else { list.join(" ") };
                     say(format_args!("group {group}: this member reads {list}"));
-                    waiting = Some(Ends::new(partitions));
+                    // In the consumer protocol, a member's partitions may come after its join.
+                    let is_early = partitions.is_empty() && protocol == GroupProtocol::Consumer;
+                    waiting = (!is_early).then(|| Ends::new(partitions));
                 }
                 GroupEvent::Fetched(all) => {
                     for fetched in &all {

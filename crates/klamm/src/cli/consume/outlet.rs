@@ -37,6 +37,10 @@ impl Outlet {
         Ok(Self { out, is_pipe })
     }
 
+    pub(super) fn is_pipe(&self) -> bool {
+        self.is_pipe
+    }
+
     /// Writes the bytes, and takes them out of the buffer as they are written. Dropping the future loses nothing.
     pub(super) async fn write(&mut self, bytes: &mut BytesMut) -> io::Result<()> {
         if !self.is_pipe {

@@ -25,6 +25,16 @@ impl Printer {
         Ok(Self { outlet: Outlet::new()?, buffer: BytesMut::new(), format, left: count })
     }
 
+    /// Whether standard output is a pipe.
+    pub(super) fn is_pipe(&self) -> bool {
+        self.outlet.is_pipe()
+    }
+
+    /// How many more records it writes.
+    pub(super) fn room(&self) -> usize {
+        self.left.and_then(|left| usize::try_from(left).ok()).unwrap_or(usize::MAX)
+    }
+
     /// Whether the count is reached.
     pub(super) fn is_full(&self) -> bool {
         self.left == Some(0)

@@ -1,0 +1,66 @@
+//! `klamm group config`: a group's own configuration, which may be set before the group exists.
+
+use clap::Subcommand;
+use klamm_client::{Client, ConfigChange};
+use serde_json::json;
+
+use super::OneArgs;
+use crate::cli::{
+    Stop, assignment,
+    listing::{Listing, print},
+    say::plural,
+};
+
+/// What to do with a group's configuration.
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupConfigCommand {
+    /// Show a group's configuration, with the defaults
+    #[command(after_help = "\
+Examples:
+  klamm group config show workers")]
+    Show(OneArgs),
+    /// Configure a group; it need not exist yet
+    #[command(after_help = "\
+Examples:
+  klamm group config set workers share.auto.offset.reset=earliest
+  klamm group config set billing consumer.session.timeout.ms=60000")]
+    Set {
+        /// The group
+        group: String,
+        /// Keys and values
+        #[arg(value_name = "KEY=VALUE", value_parser = assignment, required = true)]
+        values: Vec<(String, String)>,
+    },
+    /// Return keys to their defaults
+    #[command(after_help = "\
+Examples:
+  klamm group config unset billing consumer.session.timeout.ms")]
+    Unset {
+        /// The group
+        group: String,
+        /// The keys
+        #[arg(value_name = "KEY", required = true)]
+        keys: Vec<String>,
+    },
+}
+
+/// Runs it.
+pub(super) async fn run(client: &Client, command: GroupConfigCommand) -> Result<(), Stop> {
+    let (group, changes): (String, Vec<ConfigChange>) = match command {
+        GroupConfigCommand::Show(args) => {
+            let mut listing = Listing::new(&["key", "value", "set"]);
+            for config in client.group_configs(&args.group).await? {
+                listing.push(vec![json!(config.name), json!(config.value), json!(config.own)]);
+            }
+            return listing.print(&args.list);
+        }
+        GroupConfigCommand::Set { group, values } => {
+            (group, values.into_iter().map(|(key, value)| ConfigChange::Set(key, value)).collect())
+        }
+        GroupConfigCommand::Unset { group, keys } => {
+            (group, keys.into_iter().map(ConfigChange::Delete).collect())
+        }
+    };
+    client.alter_group_configs(&group, &changes).await?;
+    print(&format!("group {group}: {} changed\n", plural(changes.len(), "configuration")))
+}
