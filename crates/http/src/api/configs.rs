@@ -1,4 +1,4 @@
-//! `/api/v1/configs`: the configuration of running brokers.
+//! The configurations of running brokers (`/api/v1/configs`) and of groups.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use klamm_client::{Client, ConfigChange, ConfigOwner};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::{Body, Query};
+use super::{Body, Path, Query};
 use crate::{Watched, caller::Caller, problem::Problem};
 
 /// Whose configuration it is.
@@ -25,6 +25,19 @@ type Configs = BTreeMap<String, Option<String>>;
 async fn told(client: &Client, of: &ConfigOwner) -> Result<Json<Configs>, Problem> {
     let all = client.configs(of).await?;
     Ok(Json(all.into_iter().map(|config| (config.name, config.value)).collect()))
+}
+
+async fn of_group(client: &Client, group: &str) -> Result<Json<Configs>, Problem> {
+    let all = client.group_configs(group).await?;
+    Ok(Json(all.into_iter().map(|config| (config.name, config.value)).collect()))
+}
+
+fn to_changes(configs: Configs) -> Vec<ConfigChange> {
+    let change = |(name, value)| match value {
+        Some(value) => ConfigChange::Set(name, value),
+        None => ConfigChange::Delete(name),
+    };
+    configs.into_iter().map(change).collect()
 }
 
 fn owner(whose: &Whose) -> ConfigOwner {
@@ -46,13 +59,32 @@ pub(super) async fn alter(
     Query(whose): Query<Whose>,
     Body(changes): Body<Configs>,
 ) -> Result<Json<Configs>, Problem> {
-    let change = |(name, value)| match value {
-        Some(value) => ConfigChange::Set(name, value),
-        None => ConfigChange::Delete(name),
-    };
     let (client, owner) = (caller.client(), owner(&whose));
-    client.alter_configs(&owner, &changes.into_iter().map(change).collect::<Vec<_>>()).await?;
+    client.alter_configs(&owner, &to_changes(changes)).await?;
     told(&client, &owner).await
+}
+
+/// Show a group's configuration, with the defaults
+#[utoipa::path(get, path = "/api/v1/groups/{group}/configs", tag = "groups", params(("group" = String, Path)),
+    responses((status = 200, body = BTreeMap<String, Option<String>>), Problem))]
+pub(super) async fn show_group_configs(
+    caller: Caller,
+    Path(group): Path<String>,
+) -> Result<Json<Configs>, Problem> {
+    of_group(&caller.client(), &group).await
+}
+
+/// Configure a group, which need not exist yet; null removes what was set
+#[utoipa::path(patch, path = "/api/v1/groups/{group}/configs", tag = "groups", params(("group" = String, Path)),
+    request_body = BTreeMap<String, Option<String>>, responses((status = 200, body = BTreeMap<String, Option<String>>), Problem))]
+pub(super) async fn alter_group_configs(
+    caller: Caller,
+    Path(group): Path<String>,
+    Body(changes): Body<Configs>,
+) -> Result<Json<Configs>, Problem> {
+    let client = caller.client();
+    client.alter_group_configs(&group, &to_changes(changes)).await?;
+    of_group(&client, &group).await
 }
 
 /// Have this broker read its file and its certificates again

@@ -1,13 +1,37 @@
-//! `/api/v1/groups`.
+//! `/api/v1/groups`: classic, consumer and share groups. A share group's start offsets stand where the others have committed offsets.
 
 use axum::{Json, http::StatusCode};
 use klamm_broker::audit;
-use klamm_client::{At, Lag, TopicPartition};
+use klamm_client::{At, Client, GroupDetails, GroupOffset, GroupType, MemberDetails, TopicPartition};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 use super::{Body, Path, Query, page::Page};
 use crate::{caller::Caller, problem::Problem};
+
+/// Which groups, and which part of their list.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Selection {
+    /// Only what comes after this name: `next` of the page before.
+    after: Option<String>,
+    /// How many at most; 100 if it is not given.
+    #[param(minimum = 1, maximum = 1000)]
+    limit: Option<usize>,
+    /// Only groups of this kind: `classic`, `consumer` or `share`.
+    kind: Option<String>,
+}
+
+/// Which partitions of a topic.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Partitions {
+    /// The partition; all if it is not given. Not for a share group.
+    #[param(minimum = 0)]
+    partition: Option<i32>,
+}
 
 /// A page of groups.
 #[derive(Serialize, ToSchema)]
@@ -26,7 +50,7 @@ struct Listed {
     name: String,
     /// Its state, such as `Stable`.
     state: String,
-    /// Its kind: `classic` or `consumer`.
+    /// Its kind: `classic`, `consumer` or `share`.
     kind: String,
 }
 
@@ -37,6 +61,10 @@ pub(super) struct Group {
     name: String,
     /// Its state, such as `Stable`.
     state: String,
+    /// Its kind: `classic`, `consumer` or `share`.
+    kind: String,
+    /// Its epoch. Null for a classic group.
+    epoch: Option<i32>,
     /// What shares the partitions out.
     assignor: String,
     /// Its members.
@@ -50,6 +78,8 @@ pub(super) struct Group {
 struct Member {
     /// Its id.
     id: String,
+    /// The instance id of a static member.
+    instance: Option<String>,
     /// The client's id.
     client: String,
     /// From where it connects.
@@ -58,16 +88,25 @@ struct Member {
     partitions: Vec<String>,
 }
 
+/// A group's offsets.
+#[derive(Serialize, ToSchema)]
+pub(super) struct GroupOffsets {
+    /// The lag of all partitions together.
+    lag: i64,
+    /// How far it is with each partition.
+    offsets: Vec<Offset>,
+}
+
 /// How far a group is.
 #[derive(Serialize, ToSchema)]
 struct Offset {
     topic: String,
     partition: i32,
-    /// The next offset that the group reads.
+    /// The next offset that the group reads. Of a share group, its start offset.
     committed: i64,
     /// Where the partition ends. Null if it is gone.
     end: Option<i64>,
-    /// The records between.
+    /// The records between; of a share group, those that it is not done with.
     lag: Option<i64>,
 }
 
@@ -83,6 +122,9 @@ pub(super) struct Reset {
     partition: Option<i32>,
     /// Where to.
     to: To,
+    /// Create the group as a share group if it does not exist.
+    #[serde(default)]
+    share: bool,
     /// Do it. Without this it is a dry run.
     #[serde(default)]
     execute: bool,
@@ -123,11 +165,42 @@ struct Moved {
     new: i64,
 }
 
-/// List consumer groups
-#[utoipa::path(get, path = "/api/v1/groups", tag = "groups", params(Page), responses((status = 200, body = Groups), Problem))]
-pub(super) async fn list(caller: Caller, Query(page): Query<Page>) -> Result<Json<Groups>, Problem> {
-    let mut all = caller.client().groups().await?;
+async fn known(client: &Client, name: &str) -> Result<GroupDetails, Problem> {
+    let details = client.group_details(name).await?;
+    details.ok_or_else(|| Problem::missing(format!("there is no group {name}")))
+}
+
+async fn offsets_of(client: &Client, name: &str) -> Result<Vec<Offset>, Problem> {
+    let all = client.group_offsets(name, false).await?;
+    let offset = |one: GroupOffset| Offset {
+        topic: one.of.topic,
+        partition: one.of.partition,
+        committed: one.offset,
+        end: one.end,
+        lag: one.lag,
+    };
+    Ok(all.into_iter().map(offset).collect())
+}
+
+/// List groups
+#[utoipa::path(get, path = "/api/v1/groups", tag = "groups", params(Selection), responses((status = 200, body = Groups), Problem))]
+pub(super) async fn list(
+    caller: Caller,
+    Query(selection): Query<Selection>,
+) -> Result<Json<Groups>, Problem> {
+    let Selection { after, limit, kind } = selection;
+    let client = caller.client();
+    let mut all = match kind {
+        None => client.groups().await?,
+        Some(kind) => {
+            let Some(group_type) = GroupType::named(&kind) else {
+                return Err(Problem::bad(format!("kind is {kind:?}; expected classic, consumer or share")));
+            };
+            client.groups_of_type(group_type).await?
+        }
+    };
     all.sort_by(|a, b| a.id.cmp(&b.id));
+    let page = Page { after, limit };
     let (groups, next) = page.of(all, |group| &group.id)?;
     let listed =
         |group: klamm_client::ListedGroup| Listed { name: group.id, state: group.state, kind: group.kind };
@@ -139,29 +212,64 @@ pub(super) async fn list(caller: Caller, Query(page): Query<Page>) -> Result<Jso
     responses((status = 200, body = Group), Problem))]
 pub(super) async fn show(caller: Caller, Path(name): Path<String>) -> Result<Json<Group>, Problem> {
     let client = caller.client();
-    let described = client.describe_group(&name).await?;
-    let described = described.ok_or_else(|| Problem::missing(format!("there is no group {name}")))?;
-    let member = |member: klamm_client::GroupMember| Member {
+    let details = known(&client, &name).await?;
+    let offsets = offsets_of(&client, &name).await?;
+    let member = |member: MemberDetails| Member {
         id: member.id,
+        instance: member.instance,
         client: member.client,
         host: member.host,
         partitions: member.assigned.iter().map(ToString::to_string).collect(),
     };
-    let offset = |lag: Lag| Offset {
-        lag: lag.records(),
-        topic: lag.of.topic,
-        partition: lag.of.partition,
-        committed: lag.committed,
-        end: lag.end,
-    };
-    let offsets = client.lag(&name, false).await?.into_iter().map(offset).collect();
     Ok(Json(Group {
         name,
-        state: described.state,
-        assignor: described.assignor,
-        members: described.members.into_iter().map(member).collect(),
+        state: details.state,
+        kind: details.group_type.name().to_owned(),
+        epoch: details.epoch,
+        assignor: details.assignor,
+        members: details.members.into_iter().map(member).collect(),
         offsets,
     }))
+}
+
+/// Show a group's offsets and its lag
+#[utoipa::path(get, path = "/api/v1/groups/{group}/offsets", tag = "groups", params(("group" = String, Path)),
+    responses((status = 200, body = GroupOffsets), Problem))]
+pub(super) async fn show_offsets(
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<GroupOffsets>, Problem> {
+    let client = caller.client();
+    let offsets = offsets_of(&client, &name).await?;
+    if offsets.is_empty() {
+        known(&client, &name).await?;
+    }
+    let lag = offsets.iter().filter_map(|one| one.lag).sum();
+    Ok(Json(GroupOffsets { lag, offsets }))
+}
+
+/// Delete a group's offsets in a topic that no member reads; a share group must have no members
+#[utoipa::path(delete, path = "/api/v1/groups/{group}/offsets/{topic}", tag = "groups",
+    params(("group" = String, Path), ("topic" = String, Path), Partitions),
+    responses((status = 204, description = "Deleted"), Problem))]
+pub(super) async fn delete_offsets(
+    caller: Caller,
+    Path((name, topic)): Path<(String, String)>,
+    Query(which): Query<Partitions>,
+) -> Result<StatusCode, Problem> {
+    let client = caller.client();
+    let partitions = client.partitions(&topic, which.partition).await?;
+    let group_type = known(&client, &name).await?.group_type;
+    match (group_type, which.partition) {
+        (GroupType::Share, None) => client.delete_share_offsets(&name, &topic).await?,
+        (GroupType::Share, Some(_)) => {
+            return Err(Problem::bad(format!(
+                "{name} is a share group, whose offsets are deleted by topic; leave out partition"
+            )));
+        }
+        _ => client.delete_offsets(&name, &partitions).await?,
+    }
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Delete a group that has no members, with its offsets
@@ -182,8 +290,7 @@ pub(super) async fn reset(
 ) -> Result<Json<Changes>, Problem> {
     let client = caller.client();
     let partitions = client.partitions(&reset.topic, reset.partition).await?;
-    client.check_is_empty(&name).await?;
-    let current = client.committed(&name, Some(&partitions)).await?;
+    let prepared = Box::pin(client.prepare_reset(&name, &partitions, reset.share)).await?;
     let new = match reset.to {
         To::Earliest => client.offsets(&partitions, At::Earliest, false).await?,
         To::Latest => client.offsets(&partitions, At::Latest, false).await?,
@@ -191,11 +298,11 @@ pub(super) async fn reset(
         To::Offset(offset) => client.nearest(&partitions, offset).await?,
     };
     if reset.execute {
-        client.set_offsets(&name, &new).await?;
+        prepared.execute(&client, &new).await?;
         audit::offsets_reset(&caller.identity, &name, new.len());
     }
     let moved = |(of, new): (TopicPartition, i64)| Moved {
-        current: current.get(&of).copied(),
+        current: prepared.current.get(&of).copied(),
         topic: of.topic,
         partition: of.partition,
         new,

@@ -35,6 +35,11 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     // As in Kafka, whoever may describe the cluster may list all groups.
     ("GET /api/v1/groups", "", "billing", ""),
     ("GET /api/v1/groups/{group}", "", "orders", "describe:group describe:topic"),
+    ("GET /api/v1/groups/{group}/offsets", "", "orders", "describe:group describe:topic"),
+    ("GET /api/v1/groups/{group}/configs", "", "consumer.session.timeout.ms", "describeconfigs:group"),
+    ("PATCH /api/v1/groups/{group}/configs", r#"{"consumer.session.timeout.ms":"50000"}"#, "", "alterconfigs:group"),
+    // The reset gives the group an offset again.
+    ("DELETE /api/v1/groups/{group}/offsets/{topic}", "", "", "delete:group read:topic"),
     ("POST /api/v1/groups/{group}/reset", r#"{"topic":"orders","to":"latest","execute":true}"#, "", "read:group read:topic"),
     ("GET /api/v1/users", "", "admin", ""),
     ("PUT /api/v1/users/{user}", r#"{"password":"wonderland"}"#, "", "alter:cluster"),
