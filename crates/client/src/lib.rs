@@ -7,8 +7,8 @@
 //! I/O: [`partitioner`], [`assignor`], [`accumulator`], [`backoff`], `refused`, `versions`, `metadata`, `decode`.
 //!
 //! Code map: [`Client`] finds brokers, leaders and coordinators. [`Producer`] batches and sends records.
-//! [`Fetcher`] reads partitions. [`GroupConsumer`] reads as a member of a group. `admin` contains the
-//! administrative calls.
+//! [`Fetcher`] reads partitions. [`GroupConsumer`] reads as a member of a classic or consumer group, and
+//! [`ShareConsumer`] as one of a share group. `admin` contains the administrative calls.
 //!
 //! ```no_run
 //! use klamm_client::{At, Client, Fetcher, Isolation, Options, Origin, Producer, ProducerOptions, Record};
@@ -31,8 +31,10 @@
 //! # }
 //! ```
 //!
-//! Not supported: fetch sessions, static members, membership in KIP-848 groups, other assignment strategies than `range`, and topic ids in
+//! Not supported: fetch sessions, subscriptions by pattern, other assignment strategies than `range` in the classic protocol, and topic ids in
 //! offset commits (v10).
+
+#![allow(clippy::needless_update, reason = "the protocol's messages gain fields with new versions")]
 
 pub mod accumulator;
 mod admin;
@@ -47,6 +49,7 @@ mod error;
 mod extension;
 mod fetcher;
 mod group;
+mod heartbeats;
 pub mod json;
 mod login;
 mod membership;
@@ -58,25 +61,28 @@ mod producer_id;
 mod record;
 mod refused;
 mod sender;
+mod share;
 mod tail;
 mod transaction;
 mod versions;
 
 pub use admin::{
-    BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDescription, GroupMember, Lag,
-    ListedGroup, ListedTransaction, ListedUser, NewTopic, OpenTransaction, Place, TransactionDescription,
+    BrokerFeature, ConfigChange, ConfigEntry, ConfigOwner, FeatureLevels, GroupDescription, GroupDetails,
+    GroupMember, GroupOffset, GroupType, Lag, ListedGroup, ListedTransaction, ListedUser, MemberDetails,
+    NewTopic, OffsetReset, OpenTransaction, Place, ShareOffset, TransactionDescription,
 };
 pub use client::{Client, Options};
 pub use error::{Error, Result};
 pub use fetcher::{Fetched, Fetcher, Isolation};
-pub use group::{GroupConsumer, GroupEvent, GroupMetadata, GroupOptions};
+pub use group::{GroupConsumer, GroupEvent, GroupMetadata, GroupOptions, GroupProtocol};
 pub use klamm_filter::{Filter, FilterError};
 pub use klamm_protocol::{ApiKey, ErrorCode};
 pub use klamm_records::{Codec, Compression};
 #[cfg(feature = "tls")]
 pub use klamm_tls::{BadPem, Connector, Identity, Trust};
-pub use login::Login;
+pub use login::{Login, TokenSource};
 pub use metadata::{Broker, Metadata, Partition, Topic};
 pub use offsets::At;
 pub use producer::{Acks, Delivery, Producer, ProducerOptions, Summary};
 pub use record::{Header, Origin, Record, TopicPartition};
+pub use share::{Acknowledged, Acknowledgement, AcquireMode, ShareConsumer, ShareOptions, ShareRecord};

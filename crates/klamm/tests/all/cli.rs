@@ -15,12 +15,14 @@ use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
 use crate::KLAMM;
 
 mod folders;
+mod groups;
 mod image;
 mod machine;
 mod pipes;
 mod produce;
 #[cfg(feature = "grpc")]
 mod round_trip;
+mod tokens;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
