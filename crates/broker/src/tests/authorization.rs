@@ -233,7 +233,7 @@ fn share_acknowledge() -> kafka::ShareAcknowledgeRequest<'static> {
         vec![AcknowledgementBatch { acknowledge_types: vec![1], ..Default::default() }];
     let partitions = vec![AcknowledgePartition { partition_index: 0, acknowledgement_batches }];
     let topics = vec![AcknowledgeTopic { topic_id: Uuid(ID.0), partitions }];
-    let (group_id, member_id) = (Some("workers".into()), Some("a".into()));
+    let (group_id, member_id) = (Some("workers".into()), Some("b".into()));
     kafka::ShareAcknowledgeRequest {
         group_id,
         member_id,
@@ -273,6 +273,17 @@ async fn make_share_groups(broker: &Arc<crate::Broker>) {
     assert!(ask(broker, 1, &join_workers("a")).await.unwrap().error_code.is_ok());
     let nothing = kafka::AlterShareGroupOffsetsRequest { topics: vec![], ..alter_share_offsets() };
     assert!(ask(broker, 0, &nothing).await.unwrap().error_code.is_ok());
+    // A share session that came through another broker outlives its connection.
+    let end = ([127, 0, 0, 1], 9092).into();
+    let mut passed_on =
+        crate::Session::open(Arc::clone(broker), Arc::default(), end, end).of(Principal::anonymous());
+    passed_on
+        .call(frame(
+            2,
+            &kafka::ShareFetchRequest { member_id: Some("b".into()), topics: vec![], ..share_fetch() },
+        ))
+        .1
+        .await;
 }
 
 fn describe_configs(resource_type: i8, name: &'static str) -> kafka::DescribeConfigsRequest<'static> {

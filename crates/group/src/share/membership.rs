@@ -86,7 +86,7 @@ impl Draft<'_> {
                 }
             }
             ShareOperation::DeleteOffsets(topics) => {
-                let known = topics.iter().filter(|topic| self.group.topics.contains_key(topic));
+                let known = topics.iter().filter(|topic| self.group.topics.contains_key(*topic));
                 self.change.topics.extend(known.map(|topic| (*topic, None)));
             }
         }
