@@ -75,7 +75,7 @@ fn validate(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), String> {
     match request.member_epoch {
         _ if topics > TOPICS_MAX => Err(format!("A member can subscribe to {TOPICS_MAX} topics at most.")),
         0 if topics == 0 => Err("SubscribedTopicNames must be set in first request.".to_owned()),
-        ..LEAVE_EPOCH => Err("MemberEpoch is invalid.".to_owned()),
+        epoch if epoch < LEAVE_EPOCH => Err("MemberEpoch is invalid.".to_owned()),
         _ => Ok(()),
     }
 }

@@ -11,7 +11,6 @@ use klamm_store::{
     memory::{MemoryBlobs, MemoryStore},
 };
 use klamm_store_blobs::BlockCache;
-use tokio::time::Instant;
 
 use super::{Stores, TOPIC, broker, frame, new_topic, read, two_records};
 use crate::{AllowClients, Answer, Session};
@@ -27,8 +26,9 @@ async fn time_for(request_bytes: usize) -> Duration {
     let broker = broker(stores.start().await, Arc::new(AllowClients)).await;
     broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let end = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let clock = Arc::clone(&broker.env.clock);
     let mut session = Session::open(broker, Arc::default(), end(9092), end(50_000));
-    let (began, value) = (Instant::now(), vec![7; request_bytes]);
+    let (began, value) = (clock.monotonic(), vec![7; request_bytes]);
     let requests = stream::iter(0..30).map(|sequence| {
         let mut batch = BatchBuilder::new(Compression::of(Codec::None)).producer(9, 0, sequence);
         batch.push(0, None, Some(&value), &[]);
@@ -41,7 +41,7 @@ async fn time_for(request_bytes: usize) -> Duration {
         let frame = segments.concat();
         assert!(read::<ProduceRequest<'_>>(9, &frame).responses[0].partition_responses[0].error_code.is_ok());
     }
-    began.elapsed()
+    clock.monotonic() - began
 }
 
 #[tokio::test(start_paused = true)]

@@ -201,7 +201,8 @@ struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    fn run(&mut self) -> (Result<(), AcknowledgeError>, Vec<(Range<Offset>, i16)>) {
+    /// All that comes before the acquisition.
+    fn settle(&mut self) -> Result<(), AcknowledgeError> {
         let (Delivery { rules, session, .. }, asked, wall_ms) = (self.delivery, self.asked, self.wall_ms);
         let is_own = |span: &Span| span.lock().is_some_and(|lock| lock.session == *session);
         self.window.move_start(self.window.start.max(asked.log_start));
@@ -228,9 +229,7 @@ impl Turn<'_> {
             }
         }
         self.window.normalize();
-        let acquired = self.acquire();
-        self.window.normalize();
-        (acknowledged, acquired)
+        acknowledged
     }
 
     fn release_where(&mut self, is_released: impl Fn(&Span) -> bool) {
@@ -297,6 +296,7 @@ impl Turn<'_> {
         self.window.overlay(granted.iter().cloned(), |span, deliveries| {
             (span.state, span.deliveries) = (RecordState::Acquired(lock.clone()), *deliveries);
         });
+        self.window.normalize();
         granted
     }
 
@@ -369,7 +369,7 @@ fn decide_partition(
         (None, None) => return nothing(Availability::Unset),
     };
     let mut turn = Turn { delivery, asked, window, wall_ms };
-    let (acknowledged, acquired) = turn.run();
+    let (acknowledged, acquired) = (turn.settle(), turn.acquire());
     let change = turn.window.change_from(old);
     let availability = Availability::Known(turn.outlook(change.is_some()));
     (Delivered { acknowledged, acquired, availability }, change)

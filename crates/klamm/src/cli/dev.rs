@@ -39,7 +39,7 @@ pub(super) async fn run(args: &DevArgs) -> Result<(), Stop> {
         ..ServeArgs::default()
     };
     let configured = serve.configure(&*env.disk).await?;
-    serve::broker(env, &serve, configured, |klamm, _| welcome(klamm.address())).await
+    Box::pin(serve::broker(env, &serve, configured, |klamm, _| welcome(klamm.address()))).await
 }
 
 /// A line to copy for each client.

@@ -147,11 +147,11 @@ impl ServeArgs {
 pub(crate) async fn run(args: &ServeArgs) -> Result<(), Stop> {
     let env = Env::os();
     let configured = args.configure(&*env.disk).await?;
-    broker(env, args, configured, |klamm, took| {
+    Box::pin(broker(env, args, configured, |klamm, took| {
         let (address, stores, took_ms) = (klamm.listens_on(), klamm.stores(), took.as_millis());
         let topics = klamm.topic_count();
         format!("Klamm is ready on {address} (data: {stores}, {topics} topics, started in {took_ms} ms)")
-    })
+    }))
     .await
 }
 
