@@ -154,7 +154,46 @@ pub struct GroupOffset {
     pub metadata: String,
 }
 
-/// A consumer group.
+/// Neighbouring offsets.
+#[derive(Clone, PartialEq, Message)]
+pub struct OffsetRange {
+    /// The first.
+    #[prost(int64, tag = "1")]
+    pub start: i64,
+    /// The one after the last.
+    #[prost(int64, tag = "2")]
+    pub end: i64,
+}
+
+/// How far a share group has come in a partition.
+#[derive(Clone, PartialEq, Message)]
+pub struct SharePartition {
+    /// The partition's index.
+    #[prost(int32, tag = "1")]
+    pub index: i32,
+    /// The start offset: all records below it are done.
+    #[prost(int64, tag = "2")]
+    pub start: i64,
+    /// The records behind it that are done, ascending.
+    #[prost(message, repeated, tag = "3")]
+    pub done: Vec<OffsetRange>,
+}
+
+/// A topic of a share group (KIP-932).
+#[derive(Clone, PartialEq, Message)]
+pub struct ShareTopic {
+    /// The topic's id, 16 bytes.
+    #[prost(bytes = "vec", tag = "1")]
+    pub topic_id: Vec<u8>,
+    /// How many partitions it had when the group first subscribed.
+    #[prost(int32, tag = "2")]
+    pub first_count: i32,
+    /// The partitions that have a start offset.
+    #[prost(message, repeated, tag = "3")]
+    pub partitions: Vec<SharePartition>,
+}
+
+/// A group. It has committed offsets, or is a share group.
 #[derive(Clone, PartialEq, Message)]
 pub struct Group {
     /// Its id.
@@ -163,4 +202,7 @@ pub struct Group {
     /// Its committed offsets.
     #[prost(message, repeated, tag = "2")]
     pub offsets: Vec<GroupOffset>,
+    /// Its topics as a share group.
+    #[prost(message, repeated, tag = "3")]
+    pub share_topics: Vec<ShareTopic>,
 }

@@ -28,6 +28,9 @@ pub struct Status {
     /// Whether this broker has a store for SQL's tables.
     #[prost(bool, tag = "5")]
     pub has_table_store: bool,
+    /// Whether this broker restores share groups and the configurations of groups.
+    #[prost(bool, tag = "6")]
+    pub knows_share_groups: bool,
 }
 
 /// Asks the controller for the cluster's metadata.
@@ -65,9 +68,13 @@ pub struct Coordinators {
 
 /// Asks a broker for the groups that it coordinates.
 #[derive(Clone, PartialEq, Message)]
-pub struct ReadGroups {}
+pub struct ReadGroups {
+    /// Whether the caller keeps share groups and the configurations of groups. If not, a broker that has any refuses.
+    #[prost(bool, tag = "1")]
+    pub knows_share_groups: bool,
+}
 
-/// Groups with committed offsets.
+/// Groups with their offsets.
 #[derive(Clone, PartialEq, Message)]
 pub struct Groups {
     /// The groups.

@@ -33,6 +33,9 @@ pub struct Begin {
     /// The size of its largest part, which one call carries.
     #[prost(uint64, tag = "6")]
     pub part_bytes_max: u64,
+    /// Whether any of its groups is a share group.
+    #[prost(bool, tag = "7")]
+    pub has_share_groups: bool,
 }
 
 /// Has the controller create a topic with its id.
@@ -97,7 +100,7 @@ pub struct Position {
     pub is_sealed: bool,
 }
 
-/// Commits the offsets of those groups that the broker coordinates.
+/// Commits the offsets of those groups that the broker coordinates, or sets them if they are share groups.
 #[derive(Clone, PartialEq, Message)]
 pub struct CommitGroups {
     /// The backup's id.

@@ -2,8 +2,8 @@
 //!
 //! A request has Kafka's request header, version 1, with [`API_KEY`]; a response has the correlation id. An [`Envelope`] follows.
 //!
-//! Contract: messages are protobuf, and only gain fields. `contents` is also a persisted format: archives hold it. A field
-//! that a client must not drop needs a new [`API_VERSION`].
+//! Contract: messages are protobuf, and only gain fields. `contents` is also a persisted format: archives hold it. For a
+//! field that must not be dropped, each side says that it knows it, and the other refuses it otherwise: see [`ReadGroups`] and [`Status`].
 
 mod contents;
 mod export;
@@ -13,7 +13,8 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
 
 pub use contents::{
-    Aborted, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, Open, PartitionKey, Subscription, Topic,
+    Aborted, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, OffsetRange, Open, PartitionKey,
+    SharePartition, ShareTopic, Subscription, Topic,
 };
 pub use export::{
     Batches, Coordinators, Ends, ExportCatalog, File, FileChunk, Files, Groups, Hold, ListFiles, Probe, Read,

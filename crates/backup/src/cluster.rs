@@ -129,6 +129,7 @@ impl Cluster {
     pub(crate) async fn status(&self) -> Result<Status> {
         let (status, _) = self.call(self.controller(), &Probe {}, Bytes::new()).await?;
         let each = self.call_each(&status.brokers, &Probe {}).await?;
-        Ok(Status { groups: each.iter().map(|one| one.groups).sum(), ..status })
+        let knows_share_groups = each.iter().all(|one| one.knows_share_groups);
+        Ok(Status { groups: each.iter().map(|one| one.groups).sum(), knows_share_groups, ..status })
     }
 }

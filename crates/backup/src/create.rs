@@ -7,6 +7,7 @@ mod chain;
 mod cut;
 mod files;
 mod log;
+mod share_groups;
 
 use std::collections::BTreeMap;
 

@@ -14,6 +14,11 @@ pub enum Error {
         "broker {0} does not serve backups: it runs an older Klamm, or Apache Kafka; upgrade all brokers first"
     )]
     Unsupported(i32),
+    /// A broker would drop a part of the backup.
+    #[error(
+        "the backup has share groups or configurations of groups, which a broker does not know; upgrade all brokers first"
+    )]
+    OlderBroker,
     /// A broker refuses a call.
     #[error("{message} (broker {broker})")]
     Refused {
@@ -31,9 +36,7 @@ pub enum Error {
     #[error("{0}; try again")]
     Changed(String),
     /// The target of a restore has data.
-    #[error(
-        "the cluster is not empty: it has consumer groups; stop its clients, and restore into a new cluster"
-    )]
+    #[error("the cluster is not empty: it has groups; stop its clients, and restore into a new cluster")]
     HasGroups,
     /// The archive's store fails, or the archive lacks what was asked for.
     #[error("{location}: {why}")]

@@ -15,8 +15,10 @@ use serde::Serialize;
 use crate::part::{Part, hash};
 
 const MAGIC: &[u8] = b"KLAMMBAK";
-/// Rises with any addition that a restore must not ignore.
-const VERSION: u32 = 1;
+/// A version is added with anything that a restore must not ignore. A manifest has the lowest one that holds its contents.
+const FIRST_VERSION: u32 = 1;
+/// Share groups, and the configurations of groups.
+const GROUPS_VERSION: u32 = 2;
 
 /// One backup.
 #[derive(Clone, PartialEq, Message)]
@@ -90,7 +92,7 @@ pub struct Summary {
     pub topics: usize,
     /// How many partitions.
     pub partitions: usize,
-    /// How many groups with committed offsets.
+    /// How many groups with offsets, share groups among them.
     pub groups: usize,
     /// How many SQL tables and views.
     pub sql_entries: usize,
@@ -134,7 +136,16 @@ fn frame(version: u32, message: &[u8]) -> Vec<u8> {
 
 impl Manifest {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        frame(VERSION, &self.encode_to_vec())
+        frame(if self.needs_groups_version() { GROUPS_VERSION } else { FIRST_VERSION }, &self.encode_to_vec())
+    }
+
+    pub(crate) fn has_share_groups(&self) -> bool {
+        self.groups.iter().any(|group| !group.share_topics.is_empty())
+    }
+
+    /// Whether it has something that commands and brokers of the first version would drop.
+    pub(crate) fn needs_groups_version(&self) -> bool {
+        self.has_share_groups() || !self.catalog.group_configs.is_empty()
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, Unreadable> {
@@ -143,7 +154,7 @@ impl Manifest {
         let (version, message) =
             rest.and_then(|rest| rest.split_first_chunk::<4>()).ok_or(Unreadable::Damaged)?;
         match u32::from_be_bytes(*version) {
-            VERSION => Self::decode(message).map_err(|_| Unreadable::Damaged),
+            FIRST_VERSION | GROUPS_VERSION => Self::decode(message).map_err(|_| Unreadable::Damaged),
             version => Err(Unreadable::Newer(version)),
         }
     }
@@ -152,6 +163,7 @@ impl Manifest {
     pub(crate) fn omissions(&self) -> String {
         let mut omitted =
             vec!["the brokers' own configuration", "transactional ids", "the members of groups"];
+        omitted.extend(self.has_share_groups().then_some("the delivery counts of share groups"));
         omitted.extend(self.catalog.omitted.iter().map(String::as_str));
         format!("not in the backup: {}", omitted.join("; "))
     }
@@ -176,7 +188,26 @@ impl Manifest {
 
 #[cfg(test)]
 mod tests {
+    use klamm_backup_api::{GroupConfigs, OffsetRange, SharePartition, ShareTopic};
+
     use super::*;
+
+    #[test]
+    fn share_groups_and_group_configurations_have_version_2() {
+        let partition = SharePartition { index: 1, start: 3, done: vec![OffsetRange { start: 5, end: 7 }] };
+        let share_topics =
+            vec![ShareTopic { topic_id: vec![9], first_count: 2, partitions: vec![partition] }];
+        let groups = vec![Group { name: "g".to_owned(), offsets: Vec::new(), share_topics }];
+        let shared = Manifest { groups, ..Manifest::default() };
+        let bytes = shared.to_bytes();
+        let wanted = b"KLAMMBAK\0\0\0\x02\x1a\0\x22\x16\x0a\x01g\x1a\x11\x0a\x01\x09\x10\x02\x1a\x0a\x08\x01\x10\x03\x1a\x04\x08\x05\x10\x07";
+        assert_eq!(bytes[..bytes.len() - 8], *wanted);
+        assert_eq!(Manifest::from_bytes(&bytes), Ok(shared));
+
+        let mut configured = Manifest::default();
+        configured.catalog.group_configs.push(GroupConfigs::default());
+        assert!(configured.to_bytes().starts_with(b"KLAMMBAK\0\0\0\x02"));
+    }
 
     #[test]
     fn a_newer_manifest_is_not_a_damaged_one() {
@@ -184,7 +215,7 @@ mod tests {
         let bytes = manifest.to_bytes();
         assert_eq!(bytes[..bytes.len() - 8], *b"KLAMMBAK\0\0\0\x01\x0a\x03one\x10\x05\x1a\0");
         assert_eq!(Manifest::from_bytes(&bytes), Ok(manifest));
-        assert_eq!(Manifest::from_bytes(&frame(2, b"anything")), Err(Unreadable::Newer(2)));
+        assert_eq!(Manifest::from_bytes(&frame(3, b"anything")), Err(Unreadable::Newer(3)));
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[at] ^= 2;

@@ -72,8 +72,12 @@ pub async fn restore(
             .map(|part| part.bytes)
             .max()
             .unwrap_or(0),
+        has_share_groups: manifest.has_share_groups(),
     };
     let status = cluster.retry(async || cluster.status().await).await?;
+    if manifest.needs_groups_version() && !status.knows_share_groups {
+        return Err(Error::OlderBroker);
+    }
     cluster.ask(&begin, Bytes::new()).await?;
     let is_resumed = !status.restoring.is_empty();
     if !is_resumed && status.groups > 0 {

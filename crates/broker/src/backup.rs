@@ -4,13 +4,14 @@
 //! Contract: every call needs ClusterAction or Alter on the cluster, and those of a restore need Alter. Records, offsets and
 //! tables also need the rights of their topic or group. Quotas do not apply.
 //!
-//! Code map: `catalog`, `cut` and `read` serve a backup; `restore` and `import` a restore; `tables` both.
+//! Code map: `catalog`, `cut` and `read` serve a backup; `restore` and `import` a restore; `share_groups` and `tables` both.
 
 mod catalog;
 mod cut;
 mod import;
 mod read;
 mod restore;
+mod share_groups;
 pub(crate) mod tables;
 
 use std::{net::SocketAddr, sync::Arc};
@@ -69,7 +70,7 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
         api::ExportCatalog::METHOD => reply(&catalog::export(caller, request(message)?).await?),
         api::Hold::METHOD => reply(&cut::hold(caller, request(message)?).await?),
         api::Release::METHOD => reply(&cut::release(&caller.broker, request(message)?).await?),
-        api::ReadGroups::METHOD => reply(&cut::groups(caller)?),
+        api::ReadGroups::METHOD => reply(&cut::groups(caller, request(message)?)?),
         api::ReadEnds::METHOD => reply(&cut::ends(&caller.broker).await),
         api::Read::METHOD => {
             let (batches, pieces) = read::read(caller, request(message)?).await?;

@@ -210,9 +210,9 @@ impl Broker {
         self.parts.image.load().topics().map(|topic| topic.partitions.len()).sum()
     }
 
-    /// How many consumer groups there are.
+    /// How many groups of any type this broker coordinates.
     pub fn group_count(&self) -> usize {
-        self.parts.groups().values().map(|groups| groups.image().groups.iter().count()).sum()
+        self.parts.groups().values().map(|groups| groups.image().groups.count()).sum()
     }
 
     /// Logs how many lines about requests were left out until now, if any. To be called now and then.

@@ -28,6 +28,7 @@ mod error;
 mod ids;
 mod machine;
 mod record;
+mod repair;
 mod share;
 mod snapshot;
 mod state;

@@ -159,6 +159,11 @@ impl Groups {
         self.groups.iter()
     }
 
+    /// How many groups there are, of all types.
+    pub fn count(&self) -> usize {
+        self.groups.len() + self.shares.len()
+    }
+
     /// A committed offset. One that was committed for another topic of the same name is none; a zero id matches any.
     pub fn offset(
         &self,

@@ -12,6 +12,7 @@ use klamm_backup_api::{
     Status, Topic,
 };
 
+use super::share_groups;
 use crate::{
     Error, Result,
     cluster::Cluster,
@@ -52,7 +53,8 @@ pub(super) async fn take(cluster: &Cluster) -> Result<Cut> {
     } else if tables::entries(cluster).await? != entries {
         return Err(Error::Changed("SQL's catalog changed during the cut".to_owned()));
     }
-    cut.notes = fit_offsets(&mut cut.groups, &cut.catalog.topics, &cut.ends);
+    cut.notes = share_groups::fit(&mut cut.groups, &cut.catalog.topics, &cut.ends);
+    cut.notes.extend(fit_offsets(&mut cut.groups, &cut.catalog.topics, &cut.ends));
     Ok(Cut { entries, held_ms, ..cut })
 }
 
@@ -84,8 +86,8 @@ async fn pin_view(cluster: &Cluster, mut table: Table) -> Result<Table> {
 /// In this order: what an offset refers to is in the catalog, and before the end of its log.
 async fn read(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
     let created_ms = cluster.env().clock.wall_ms();
-    let groups =
-        cluster.call_each(brokers, &ReadGroups {}).await?.into_iter().flat_map(|broker| broker.groups);
+    let request = ReadGroups { knows_share_groups: true };
+    let groups = cluster.call_each(brokers, &request).await?.into_iter().flat_map(|broker| broker.groups);
     let (catalog, _) = cluster.ask(&ExportCatalog { with_security: true }, Bytes::new()).await?;
     let logs = cluster.call_each(brokers, &ReadEnds {}).await?.into_iter().flat_map(|broker| broker.logs);
     let mut found: BTreeMap<PartitionKey, LogEnd> = logs.map(|log| (log.partition.clone(), log)).collect();
@@ -110,7 +112,7 @@ fn fit_offsets(
 ) -> Vec<String> {
     let ids: BTreeMap<&str, &Vec<u8>> = topics.iter().map(|topic| (topic.name.as_str(), &topic.id)).collect();
     let mut notes = Vec::new();
-    for Group { name, offsets } in groups.iter_mut() {
+    for Group { name, offsets, .. } in groups.iter_mut() {
         offsets.retain_mut(|committed| {
             let Some(&id) = ids.get(committed.topic.as_str()) else { return false };
             let is_of_topic = committed.topic_id == *id || committed.topic_id.iter().all(|byte| *byte == 0);
@@ -126,7 +128,7 @@ fn fit_offsets(
             true
         });
     }
-    groups.retain(|group| !group.offsets.is_empty());
+    groups.retain(|group| !group.offsets.is_empty() || !group.share_topics.is_empty());
     groups.sort_unstable_by(|a, b| a.name.cmp(&b.name));
     notes
 }
@@ -149,7 +151,7 @@ mod tests {
                 offset,
                 ..GroupOffset::default()
             };
-            Group { name: name.to_owned(), offsets: vec![committed] }
+            Group { name: name.to_owned(), offsets: vec![committed], share_topics: Vec::new() }
         };
         let mut groups =
             vec![group("beyond", 1, 11), group("no id", 0, 10), group("of a deleted topic", 2, 5)];

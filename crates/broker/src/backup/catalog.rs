@@ -20,6 +20,7 @@ pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
         groups: broker.group_count() as u64,
         restoring: image.restoring().unwrap_or_default().to_owned(),
         has_table_store: broker.table_store()?.is_some(),
+        knows_share_groups: true,
     })
 }
 

@@ -7,13 +7,14 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use klamm_backup_api::{self as api, Failure};
+use klamm_cluster::ConfigOwner;
 use klamm_model::{PartitionId, ShardId};
 use klamm_partition::Phase;
 use klamm_shard::{PartitionView, ShardError, ShardState};
 use klamm_transaction::Stage;
 use tokio::time::{sleep, timeout};
 
-use super::Caller;
+use super::{Caller, share_groups};
 use crate::{Broker, GroupShard, Operation, Resource, transactions::LEASE};
 
 /// How often a hold looks whether the markers have arrived.
@@ -89,7 +90,7 @@ fn has_unfinished_commit(groups: &GroupShard) -> bool {
     image.transactions.ending().any(|(_, transaction)| transaction.stage == Stage::PrepareCommit)
 }
 
-pub(super) fn groups(caller: &Caller) -> Result<api::Groups, Failure> {
+pub(super) fn groups(caller: &Caller, request: api::ReadGroups) -> Result<api::Groups, Failure> {
     let mut groups = Vec::new();
     for shard in caller.broker.parts.groups().values() {
         if !matches!(shard.shard.state(), ShardState::Serving(_)) {
@@ -106,10 +107,28 @@ pub(super) fn groups(caller: &Caller) -> Result<api::Groups, Failure> {
                     offset: committed.offset,
                     metadata: committed.metadata.to_string(),
                 });
-            groups.push(api::Group { name: id.as_str().to_owned(), offsets: offsets.collect() });
+            let name = id.as_str().to_owned();
+            groups.push(api::Group { name, offsets: offsets.collect(), share_topics: Vec::new() });
+        }
+        for (id, group) in image.groups.share_groups() {
+            caller.require(Operation::Describe, Resource::Group(id.as_str()))?;
+            let name = id.as_str().to_owned();
+            groups.push(api::Group { name, offsets: Vec::new(), share_topics: share_groups::export(group) });
         }
     }
+    let has_share_groups = groups.iter().any(|group| !group.share_topics.is_empty());
+    if !request.knows_share_groups && (has_share_groups || has_group_configs(&caller.broker)) {
+        return Err(Failure::fatal(
+            "the cluster has share groups or configurations of groups, which this klamm would leave out; back up with the \
+             brokers' release",
+        ));
+    }
     Ok(api::Groups { groups })
+}
+
+fn has_group_configs(broker: &Broker) -> bool {
+    let image = broker.parts.image.load();
+    image.config_owners().any(|(owner, _)| matches!(owner, ConfigOwner::Group(_)))
 }
 
 /// Leaves out partitions whose shard can't prove that it is served here.

@@ -12,7 +12,7 @@ use klamm_partition::{Command, Move, Phase, Reply, Standing, Step};
 use klamm_records::{BatchError, Limits, ValidBatch, field, validate};
 use klamm_shard::Ack;
 
-use super::{Caller, no_space, not_leader, partition_id};
+use super::{Caller, no_space, not_leader, partition_id, share_groups};
 use crate::{Operation, PartitionShard, Resource};
 
 /// The number of a partition that nothing was imported into.
@@ -118,8 +118,12 @@ pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Resul
 
 /// Returns the group's name.
 async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
-    let api::Group { name, offsets: wanted } = group;
+    let api::Group { name, offsets: wanted, share_topics } = group;
     caller.require(Operation::Read, Resource::Group(&name))?;
+    if !share_topics.is_empty() {
+        share_groups::import(&caller.broker, &name, &share_topics).await?;
+        return Ok(name);
+    }
     let (image, mut offsets) = (caller.broker.parts.image.load(), Vec::new());
     for one in wanted {
         let topic = image.topic_named(&one.topic).filter(|topic| topic.has(one.partition));

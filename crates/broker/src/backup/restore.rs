@@ -16,7 +16,7 @@ use klamm_shard::Ack;
 use super::{
     Caller,
     catalog::{cluster_id, retention},
-    no_space, tables, topic_id,
+    no_space, share_groups, tables, topic_id,
 };
 use crate::{Broker, Operation, Resource, observability::telemetry};
 
@@ -89,6 +89,9 @@ fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> 
     let needed = request.part_bytes_max.saturating_add(1 << 20).max(2 * api::PAYLOAD_BYTES_MAX as u64);
     if (broker.config.request_bytes_max as u64) < needed {
         return Err(Failure::fatal(format!("a restore needs socket.request.max.bytes of {needed} or more")));
+    }
+    if request.has_share_groups {
+        share_groups::check_level(broker)?;
     }
     for topic in &request.catalog.topics {
         plan(broker, topic)?;

@@ -90,7 +90,7 @@ impl Broker {
             image.shards().filter(|(id, _)| self.parts.serves(*id)).map(|(id, shard)| match shard.role {
                 ShardRole::Partitions(class) => format!("{id}:{}:{}", class.name(), shard.partitions),
                 ShardRole::Groups => {
-                    let count = groups.get(&id).map_or(0, |groups| groups.image().groups.iter().count());
+                    let count = groups.get(&id).map_or(0, |groups| groups.image().groups.count());
                     format!("{id}:groups:{count}")
                 }
             });

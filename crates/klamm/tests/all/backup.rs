@@ -2,6 +2,7 @@
 
 mod contents;
 mod faults;
+mod groups;
 mod incremental;
 mod page;
 mod refusals;
@@ -9,8 +10,6 @@ mod transactions;
 
 use std::{
     fs,
-    io::{Read as _, Write as _},
-    net::TcpStream,
     path::{Path, PathBuf},
     thread::sleep,
     time::{Duration, Instant},
@@ -20,9 +19,8 @@ use klamm::{
     Env,
     client::{Client, Options},
     protocol::{
-        Decode as _, Decoder, DeleteRecordsRequest, Request, decode_response_header,
+        DeleteRecordsRequest,
         delete_records::{DeleteRecordsPartition, DeleteRecordsTopic},
-        encode_request_frame,
     },
 };
 use klamm_testing::{
@@ -34,6 +32,7 @@ use serde_json::Value;
 use crate::{
     KLAMM,
     common::stores::{Broker, LIMIT},
+    wire::{ask, read_frame},
 };
 
 /// A folder for brokers and for an archive.
@@ -153,23 +152,6 @@ fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
         assert!(Instant::now() < deadline, "timed out waiting for {what}");
         sleep(Duration::from_millis(5));
     }
-}
-
-/// A broker's response; None if it closes the connection.
-fn ask<R: Request>(broker: &Broker, version: i16, request: &R) -> Option<R::Response<'static>> {
-    let mut stream = TcpStream::connect(&broker.address).unwrap();
-    stream.write_all(&encode_request_frame(version, 1, None, request).unwrap().concat()).unwrap();
-    let mut decoder = Decoder::trusting(read_frame(&mut stream)?.leak());
-    decode_response_header(&mut decoder, R::API, version).unwrap();
-    Some(R::Response::decode_all(decoder, version).unwrap())
-}
-
-fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).ok()?;
-    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-    stream.read_exact(&mut frame).ok()?;
-    Some(frame)
 }
 
 /// Moves the start of a topic's first partition.

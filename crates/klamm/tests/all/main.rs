@@ -13,9 +13,11 @@ mod facade;
 mod frozen;
 mod help;
 mod log;
+mod members;
 mod recovery;
 mod shards;
 mod stores;
 mod upgrading;
+mod wire;
 
 const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");

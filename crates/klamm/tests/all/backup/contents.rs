@@ -46,7 +46,7 @@ fn commit(broker: &Broker, group: &str, offset: i64) {
 }
 
 /// A group's only offset with its leader epoch and its metadata, from whichever broker coordinates it.
-fn committed(brokers: &[Broker], group: &str) -> (i64, i32, String) {
+pub(super) fn committed(brokers: &[Broker], group: &str) -> (i64, i32, String) {
     let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
     let mut found = None;
     wait_until("a coordinator", || {

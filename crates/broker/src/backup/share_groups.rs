@@ -1,0 +1,123 @@
+//! Exports and imports how far share groups have come: start offsets, and the ranges behind them that are done. Records that are held, or
+//! that wait for a dead-letter topic, come back as undelivered.
+
+use std::ops::Range;
+
+use klamm_backup_api::{self as api, Failure};
+use klamm_group::{ShareGroup, ShareOperation, ShareTopic, Window};
+use klamm_model::{FormatLevel, Offset, PartitionId, TopicId};
+use klamm_protocol::ErrorCode;
+
+use super::topic_id;
+use crate::Broker;
+
+/// A record of the groups' journal takes partitions until they and their ranges are so many.
+const RANGES_AT_ONCE: usize = 16_384;
+
+/// A partition, its start offset, and the ranges that are done.
+type Position = (PartitionId, Offset, Vec<Range<Offset>>);
+
+pub(super) fn export(group: &ShareGroup) -> Vec<api::ShareTopic> {
+    group.topics().map(|(id, topic)| export_topic(id, topic)).collect()
+}
+
+fn export_topic(id: TopicId, topic: &ShareTopic) -> api::ShareTopic {
+    api::ShareTopic {
+        topic_id: id.0.to_vec(),
+        first_count: topic.first_count(),
+        partitions: topic.windows().map(|(index, window)| export_window(index, window)).collect(),
+    }
+}
+
+fn export_window(index: i32, window: &Window) -> api::SharePartition {
+    let done = window.done().map(|done| api::OffsetRange { start: done.start, end: done.end });
+    api::SharePartition { index, start: window.start(), done: done.collect() }
+}
+
+/// Refuses a cluster that can't store share groups. Without its offsets, a group would skip the records that wait for it.
+pub(super) fn check_level(broker: &Broker) -> Result<(), Failure> {
+    let level = broker.parts.image.load().format_level();
+    level.require(FormatLevel::SHARE_GROUPS, "a backup with share groups").map_err(Failure::fatal)
+}
+
+pub(super) async fn import(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result<(), Failure> {
+    check_level(broker)?;
+    let all = positions(broker, group, topics)?;
+    for some in batched(all) {
+        if let Err((code, why)) = broker.ask_share_group(group, ShareOperation::SetOffsets(some)).await {
+            // A member that joined just before the restore is removed once its session ends.
+            let passing = [
+                ErrorCode::NOT_COORDINATOR,
+                ErrorCode::COORDINATOR_NOT_AVAILABLE,
+                ErrorCode::NON_EMPTY_GROUP,
+            ];
+            let message = format!("share group {group}: {}", why.unwrap_or_else(|| code.to_string()));
+            return Err(Failure { message, is_retriable: passing.contains(&code) });
+        }
+    }
+    Ok(())
+}
+
+fn positions(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result<Vec<Position>, Failure> {
+    let (image, mut all) = (broker.parts.image.load(), Vec::new());
+    for topic in topics {
+        for partition in &topic.partitions {
+            let id = PartitionId { topic: topic_id(&topic.topic_id)?, index: partition.index };
+            // The machine would pass over it.
+            if image.partition(id).is_none() {
+                return Err(Failure::retriable(format!("this broker lacks a topic of share group {group}")));
+            }
+            if !is_ascending(partition) {
+                return Err(Failure::fatal(format!("the offsets of share group {group} are malformed")));
+            }
+            let done: Vec<_> = partition.done.iter().map(|done| done.start..done.end).collect();
+            all.push((id, partition.start, done));
+        }
+    }
+    Ok(all)
+}
+
+/// A record with other ranges could be written, but not replayed.
+fn is_ascending(partition: &api::SharePartition) -> bool {
+    let follows =
+        |at: Offset, done: &api::OffsetRange| (at <= done.start && done.start < done.end).then_some(done.end);
+    partition.start >= 0 && partition.done.iter().try_fold(partition.start, follows).is_some()
+}
+
+fn batched(positions: Vec<Position>) -> Vec<Vec<Position>> {
+    let (mut batches, mut batch, mut ranges) = (Vec::new(), Vec::new(), 0_usize);
+    for position in positions {
+        if ranges >= RANGES_AT_ONCE {
+            batches.push(std::mem::take(&mut batch));
+            ranges = 0;
+        }
+        ranges += 1 + position.2.len();
+        batch.push(position);
+    }
+    batches.push(batch);
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_ascend_from_the_start_offset() {
+        let check = |start: Offset, done: &[(Offset, Offset)]| {
+            let done = done.iter().map(|&(start, end)| api::OffsetRange { start, end }).collect();
+            is_ascending(&api::SharePartition { index: 0, start, done })
+        };
+        assert!(check(0, &[]) && check(3, &[(5, 7), (7, 9)]));
+        assert!(!check(-1, &[]) && !check(6, &[(5, 7)]) && !check(3, &[(5, 5)]));
+        assert!(!check(3, &[(5, 8), (7, 9)]));
+    }
+
+    #[test]
+    fn many_partitions_take_several_records() {
+        let id = PartitionId { topic: TopicId([1; 16]), index: 0 };
+        let positions: Vec<Position> = vec![(id, 0, Vec::new()); RANGES_AT_ONCE + 1];
+        let sizes: Vec<usize> = batched(positions).iter().map(Vec::len).collect();
+        assert_eq!(sizes, [RANGES_AT_ONCE, 1]);
+    }
+}

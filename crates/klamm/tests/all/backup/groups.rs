@@ -1,0 +1,154 @@
+//! Share groups, consumer groups and the configurations of groups come back, and no release drops them silently.
+
+use std::{fs, io::Write as _, net::TcpStream, slice};
+
+use klamm::protocol::{
+    DescribeConfigsRequest, DescribeShareGroupOffsetsRequest, IncrementalAlterConfigsRequest,
+    OffsetCommitRequest,
+    describe_configs::DescribeConfigsResource,
+    describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup,
+    incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
+    offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
+};
+
+use super::{Site, ask, assert_noted, contents::committed, fails, in_memory, read_frame, wait_until};
+use crate::{
+    common::stores::Broker,
+    members::{MEMBER, Worker, join_consumer_group},
+};
+
+/// The type of a group among the resources that have configurations.
+const GROUP: i8 = 32;
+const LEVEL_1: &str = "-c klamm.format.level.initial=1";
+
+/// The start offset and the lag of `workers` in each partition of its only topic, from whichever broker coordinates it.
+fn positions(brokers: &[Broker]) -> Vec<(i64, i64)> {
+    let asked = DescribeShareGroupOffsetsRequestGroup { group_id: "workers".into(), topics: None };
+    let request = DescribeShareGroupOffsetsRequest { groups: vec![asked] };
+    let mut found: Vec<(i64, i64)> = Vec::new();
+    wait_until("a coordinator, and the partitions' leaders", || {
+        for response in brokers.iter().filter_map(|broker| ask(broker, 1, &request)) {
+            if let Some(topic) = response.groups[0].topics.first() {
+                found = topic.partitions.iter().map(|one| (one.start_offset, one.lag)).collect();
+            }
+        }
+        !found.is_empty() && found.iter().all(|&(start, lag)| start < 0 || lag >= 0)
+    });
+    found
+}
+
+fn configure(broker: &Broker, group: &str, key: &str, value: &str) {
+    let configs = vec![AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) }];
+    let resources = vec![AlterConfigsResource { resource_type: GROUP, resource_name: group.into(), configs }];
+    let response =
+        ask(broker, 1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).unwrap();
+    assert!(response.responses[0].error_code.is_ok(), "{response:?}");
+}
+
+fn configured(broker: &Broker, group: &str, key: &str) -> String {
+    let resource = DescribeConfigsResource {
+        resource_type: GROUP,
+        resource_name: group.into(),
+        configuration_keys: Some(vec![key.into()]),
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let response = ask(broker, 4, &request).unwrap();
+    response.results[0].configs[0].value.as_deref().unwrap().to_owned()
+}
+
+/// The version of the newest manifest. Earlier releases read only 1.
+fn manifest_version(site: &Site) -> u8 {
+    fs::read(site.files("manifests").last().unwrap()).unwrap()[11]
+}
+
+/// Whether a broker refuses the call for its groups as earlier releases make it.
+fn refuses_earlier_commands(broker: &Broker) -> bool {
+    // The length, the key, version 0, a correlation id, an empty client id, the method, and an empty message.
+    const READ_GROUPS: &[u8] = b"\0\0\0\x10KL\0\0\0\0\0\x01\0\0\0\x05\0\0\0\0";
+    let mut stream = TcpStream::connect(&broker.address).unwrap();
+    stream.write_all(READ_GROUPS).unwrap();
+    String::from_utf8_lossy(&read_frame(&mut stream).unwrap()).contains("would leave out")
+}
+
+#[test]
+fn a_share_group_gets_only_what_was_not_done() {
+    let site = Site::new();
+    let source = site.broker("source", "");
+    let _worker = Worker::half_done(&source);
+    // The group has not fetched from the new partition, and its `share.auto.offset.reset` is `latest`.
+    source.run("klamm topic alter jobs -p 2 && seq 4 | klamm produce jobs -p 1 -q");
+    let report = site.back_up(&source);
+    assert_eq!(report["groups"], 1);
+    assert_noted(&report, "the delivery counts of share groups");
+    assert_eq!(manifest_version(&site), 2);
+    assert!(refuses_earlier_commands(&source));
+
+    let target = in_memory();
+    site.restore(&target, "");
+    let mut worker = Worker::join(&target);
+    assert_eq!(worker.take(0), [3, 4, 7, 8, 9]);
+    assert_eq!(worker.take(1), [0, 1, 2, 3]);
+
+    let targets = site.three_brokers();
+    site.restore(&targets[1], "");
+    assert_eq!(positions(&targets), [(3, 5), (0, 4)]);
+}
+
+#[test]
+fn a_cluster_that_cannot_take_a_share_group_is_refused_first() {
+    let site = Site::new();
+    let (source, target) = (site.broker("source", ""), site.broker("target", LEVEL_1));
+    let _worker = Worker::half_done(&source);
+    site.back_up(&source);
+    let restore = format!("klamm restore {}", site.archive);
+    fails(&target, &restore, &["share groups needs format level 2", "klamm cluster upgrade"]);
+    target.run("klamm topic create still-open");
+
+    let used = in_memory();
+    drop(Worker::half_done(&used));
+    used.run("klamm topic delete jobs");
+    fails(&used, &restore, &["not empty", "groups"]);
+}
+
+#[test]
+fn a_consumer_group_keeps_its_offsets_and_its_configuration() {
+    let (site, key) = (Site::new(), "consumer.session.timeout.ms");
+    let source = site.broker("source", "");
+    source.run("seq 10 | klamm produce orders -q");
+    let partition = OffsetCommitRequestPartition {
+        partition_index: 0,
+        committed_offset: 7,
+        committed_leader_epoch: -1,
+        committed_metadata: Some("page 2".into()),
+    };
+    let topic =
+        OffsetCommitRequestTopic { name: "orders".into(), partitions: vec![partition], ..Default::default() };
+    let request = OffsetCommitRequest {
+        group_id: "billing".into(),
+        generation_id_or_member_epoch: join_consumer_group(&source, "billing", "orders"),
+        member_id: MEMBER.into(),
+        topics: vec![topic],
+        ..Default::default()
+    };
+    assert!(ask(&source, 9, &request).unwrap().topics[0].partitions[0].error_code.is_ok());
+    site.back_up(&source);
+    assert_eq!(manifest_version(&site), 1);
+    assert!(!refuses_earlier_commands(&source));
+
+    configure(&source, "billing", key, "50000");
+    configure(&source, "absent", "share.auto.offset.reset", "earliest");
+    site.back_up(&source);
+    assert_eq!(manifest_version(&site), 2);
+    assert!(refuses_earlier_commands(&source));
+
+    let target = in_memory();
+    site.restore(&target, "");
+    join_consumer_group(&target, "billing", "orders");
+    assert_eq!(committed(slice::from_ref(&target), "billing"), (7, -1, "page 2".to_owned()));
+    assert_eq!(configured(&target, "billing", key), "50000");
+    assert_eq!(configured(&target, "absent", "share.auto.offset.reset"), "earliest");
+
+    let old = site.broker("old", LEVEL_1);
+    assert_noted(&site.restore(&old, ""), "the configuration of group \"billing\" is not restored");
+    assert_eq!(committed(slice::from_ref(&old), "billing").0, 7);
+}
