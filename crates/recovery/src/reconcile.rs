@@ -5,6 +5,7 @@ mod members;
 mod metadata;
 mod offsets;
 mod placement;
+mod share_groups;
 mod transactions;
 
 use klamm_env::Env;
@@ -37,4 +38,5 @@ pub(crate) fn reconcile(
     transactions::end_all(shards, owner, report);
     members::remove(shards, owner, report);
     offsets::rewind(shards, &ends, owner, report);
+    share_groups::rewind(shards, &ends, owner, report);
 }

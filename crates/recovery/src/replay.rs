@@ -7,7 +7,7 @@ use std::{
 
 use klamm_broker::{Coordinators, Either};
 use klamm_cluster::{Cluster, ClusterRecord};
-use klamm_group::GroupRecord;
+use klamm_group::{GroupId, GroupRecord, Groups};
 use klamm_machine::{At, Machine};
 use klamm_model::{Offset, PartitionId, ProducerId};
 use klamm_partition::{PartitionRecord, Partitions, StoredBatch, layers};
@@ -67,6 +67,24 @@ pub(crate) fn note_commit(commits: &mut Commits, transaction: &Transaction) {
     }
 }
 
+/// The group that a record is about, if the state has it as another type. It was deleted in between.
+fn of_another_type<'r>(groups: &Groups, record: &'r GroupRecord) -> Option<&'r GroupId> {
+    match record {
+        GroupRecord::ShareChanged { group, .. } if groups.share_group(group.as_str()).is_none() => {
+            let is_pending = groups.pending_transactions().any(|(pending, _)| pending == group);
+            (is_pending || groups.get(group.as_str()).is_some()).then_some(group)
+        }
+        GroupRecord::Completed { group, .. }
+        | GroupRecord::ConsumerChanged { group, .. }
+        | GroupRecord::Downgraded { group, .. }
+        | GroupRecord::Committed { group, .. }
+        | GroupRecord::CommittedInTransaction { group, .. } => {
+            groups.share_group(group.as_str()).is_some().then_some(group)
+        }
+        _ => None,
+    }
+}
+
 impl Lenient for Coordinators {
     fn replay_leniently(
         &mut self,
@@ -75,6 +93,11 @@ impl Lenient for Coordinators {
         _: &mut Trace,
         commits: &mut Commits,
     ) -> bool {
+        if let Either::Group(change) = record
+            && let Some(group) = of_another_type(&self.groups, change)
+        {
+            self.groups.replay(&GroupRecord::GroupDeleted { group: group.clone() }, at);
+        }
         match record {
             Either::Group(GroupRecord::Completed { group, generation }) => {
                 let known = self.groups.get(group.as_str()).and_then(|known| known.generation());

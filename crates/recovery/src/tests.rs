@@ -2,6 +2,7 @@
 
 mod interrupted;
 mod reconciled;
+mod share_groups;
 
 use klamm_cluster::{Cluster, Command, NewTopic};
 use klamm_machine::Machine;

@@ -1,5 +1,5 @@
-//! Removes the members of consumer groups in shards that have lost entries. Their records are differences, so after a gap
-//! partitions may have no owner, or two.
+//! Removes the members of consumer groups and share groups in shards that have lost entries. Their records are differences, so after
+//! a gap partitions may have no owner, or two, and a share group may lack the topic of a member.
 
 use klamm_broker::Either;
 use klamm_group::GroupRecord;
@@ -9,10 +9,17 @@ use crate::{Report, chain::Owner, shards::Shards};
 pub(super) fn remove(shards: &mut Shards, owner: &Owner, report: &mut Report) {
     for state in shards.groups.values_mut().filter(|state| state.loss.is_some()) {
         let groups = state.machine.groups.clone();
+        let mut removals = Vec::new();
         for (id, group) in groups.iter().filter(|(_, group)| group.has_members()) {
             let Some(change) = group.consumer().map(|group| group.remove_all()) else { continue };
+            removals.push((id, GroupRecord::ConsumerChanged { group: id.clone(), change }));
+        }
+        for (id, group) in groups.share_groups().filter(|(_, group)| group.members().next().is_some()) {
+            removals.push((id, GroupRecord::ShareChanged { group: id.clone(), change: group.remove_all() }));
+        }
+        for (id, record) in removals {
             report.changes.push(format!("the members of group {} join again", id.as_str().escape_debug()));
-            state.amend(&Either::Group(GroupRecord::ConsumerChanged { group: id.clone(), change }), owner);
+            state.amend(&Either::Group(record), owner);
         }
     }
 }

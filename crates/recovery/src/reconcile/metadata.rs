@@ -82,13 +82,25 @@ fn adopt(shards: &mut Shards, owner: &Owner, report: &mut Report) {
     }
 }
 
-/// The name under which a group has committed offsets of a topic, if it is free. Otherwise one with the topic's id.
+/// The name under which a group has committed offsets of a topic, or by which a member of a share group has subscribed to it alone, if
+/// that is free. Otherwise one with the topic's id.
 fn name_for(shards: &Shards, id: TopicId) -> TopicName {
     for groups in shards.groups.values().map(|state| &state.machine.groups) {
         for (group, _) in groups.iter() {
             for (name, _, committed) in groups.offsets(group.as_str()) {
                 if committed.topic_id == id && shards.metadata.machine.check_name(name).is_ok() {
                     return name.clone();
+                }
+            }
+        }
+        for (_, group) in groups.share_groups() {
+            for (_, member) in group.members() {
+                if member.topics.len() == 1
+                    && member.assigned.iter().any(|partition| partition.topic == id)
+                    && let Some(name) = member.topics.first().and_then(|name| TopicName::parse(name).ok())
+                    && shards.metadata.machine.check_name(&name).is_ok()
+                {
+                    return name;
                 }
             }
         }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Reconciles three shards, each of which may lack its last entries.
-fn reconciled(
+pub(super) fn reconciled(
     mut metadata: ShardState<Cluster>,
     mut partitions: ShardState<Partitions>,
     mut groups: ShardState<Coordinators>,
@@ -40,7 +40,7 @@ fn partition(shards: &Shards) -> &Partition {
     shards.partitions[&RECORDS].machine.get(ORDERS).expect("the shard has the partition")
 }
 
-fn committed(offset: Offset) -> CommittedOffset {
+pub(super) fn committed(offset: Offset) -> CommittedOffset {
     CommittedOffset {
         topic_id: ORDERS.topic,
         offset,
@@ -52,7 +52,7 @@ fn committed(offset: Offset) -> CommittedOffset {
 }
 
 /// A shard in which the group `billing` has committed this offset of `orders`.
-fn billing_at(offset: Offset) -> ShardState<Coordinators> {
+pub(super) fn billing_at(offset: Offset) -> ShardState<Coordinators> {
     let mut state = ShardState::new(Coordinators::default());
     let offsets = vec![(orders(), 0, committed(offset))];
     state.amend(&Either::Group(GroupRecord::Committed { group: "billing".into(), offsets }), &OWNER);

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::{Site, committed, flip_text, read, section};
+use crate::members::Worker;
 
 /// Three topics with two records each, and a group that has read one of them.
 fn three_topics() -> Site {
@@ -83,6 +84,22 @@ fn a_missing_shard_is_begun_anew() {
         broker.run(&format!("echo c | klamm produce {name} -q"));
         assert_eq!(read(&broker, name), "a\nb\nc\n");
     }
+}
+
+#[test]
+fn a_share_group_gets_the_records_at_offsets_that_are_assigned_again() {
+    let site = Site::new();
+    let broker = site.start();
+    let _gone = Worker::half_done(&broker);
+    drop(broker); // killed
+    fs::remove_dir_all(site.path("data/shard-0001")).unwrap();
+    let report = site.salvage();
+    let lost = "jobs-0: offsets 0 to 9, which share group workers has taken";
+    assert!(section(&report, "Lost").contains(&lost), "{report}");
+
+    let broker = site.start();
+    broker.run("seq 8 | klamm produce jobs -q");
+    assert_eq!(Worker::join(&broker).take(0), [0, 1, 2, 3, 4, 5, 6, 7]);
 }
 
 #[test]

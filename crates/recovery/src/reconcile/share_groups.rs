@@ -1,0 +1,66 @@
+//! Fits share groups to the topics and logs that are left. A group would pass over new records at offsets that it has as done.
+
+use klamm_broker::Either;
+use klamm_cluster::Cluster;
+use klamm_group::{GroupId, GroupRecord, ShareChange, ShareGroup};
+use klamm_model::{PartitionId, TopicId};
+
+use super::placement::Ends;
+use crate::{
+    Report,
+    chain::Owner,
+    report,
+    shards::{Shards, partition_name},
+};
+
+pub(super) fn rewind(shards: &mut Shards, ends: &Ends, owner: &Owner, report: &mut Report) {
+    let cluster = &shards.metadata.machine;
+    for state in shards.groups.values_mut() {
+        let groups = state.machine.groups.clone();
+        for (id, group) in groups.share_groups() {
+            if let Some(window) = state.loss {
+                let name = id.as_str().escape_debug();
+                report
+                    .at_risk
+                    .push(format!("share group {name}: acknowledgements {window}; it may get records again"));
+            }
+            let mut changes = truncations(id, group, cluster, ends, report);
+            changes.extend(without_deleted_topics(group, cluster));
+            for change in changes {
+                state.amend(&Either::Group(GroupRecord::ShareChanged { group: id.clone(), change }), owner);
+            }
+        }
+    }
+}
+
+fn truncations(
+    id: &GroupId,
+    group: &ShareGroup,
+    cluster: &Cluster,
+    ends: &Ends,
+    report: &mut Report,
+) -> Vec<ShareChange> {
+    let (name, mut changes) = (id.as_str().escape_debug().to_string(), Vec::new());
+    for (topic, known) in group.topics() {
+        for (index, _) in known.windows() {
+            let partition = PartitionId { topic, index };
+            let Some(&end) = ends.get(&partition) else { continue };
+            let Some(change) = group.truncation(partition, end) else { continue };
+            let lost = report::offsets(&(end..group.first_new_offset(partition).unwrap_or(end)));
+            let of = partition_name(cluster, partition);
+            report.lost.push(format!("{of}: {lost}, which share group {name} has taken"));
+            report
+                .changes
+                .push(format!("share group {name} takes the records of {of} from offset {end} on as new"));
+            changes.push(change);
+        }
+    }
+    changes
+}
+
+/// Unlike committed offsets, start offsets never expire.
+fn without_deleted_topics(group: &ShareGroup, cluster: &Cluster) -> Option<ShareChange> {
+    let deleted: Vec<TopicId> =
+        group.topics().map(|(id, _)| id).filter(|id| cluster.topic(*id).is_none()).collect();
+    (!deleted.is_empty()).then(|| group.forget_topics(&deleted))
+}
