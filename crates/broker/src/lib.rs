@@ -45,6 +45,7 @@ pub use observability::audit;
 pub use observability::loggers::Loggers;
 pub use observability::metrics::{GroupFigures, PartitionFigures, RequestFigures, TopicFigures};
 pub use observability::share_counts::ShareMetrics;
+pub use observability::share_figures::{ShareGroupFigures, SharePartitionFigures};
 pub use observability::telemetry::ClientFigure;
 pub use observability::traffic::TrafficFigures;
 pub use request::apis::{Served, served};

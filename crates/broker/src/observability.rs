@@ -5,5 +5,6 @@ pub(crate) mod loggers;
 pub(crate) mod metrics;
 pub(crate) mod request_log;
 pub(crate) mod share_counts;
+pub(crate) mod share_figures;
 pub(crate) mod telemetry;
 pub(crate) mod traffic;

@@ -20,6 +20,7 @@ mod machine;
 mod metric_families;
 mod metrics;
 mod problem;
+mod share_metrics;
 
 use std::{
     io,

@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use klamm_broker::{ClientFigure, GroupFigures, Operation, Resource, TopicFigures, TrafficFigures};
+use klamm_broker::{
+    ClientFigure, GroupFigures, Operation, Resource, ShareGroupFigures, TopicFigures, TrafficFigures,
+};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, text::encode},
@@ -20,6 +22,7 @@ use crate::{
     caller::Caller,
     machine,
     metric_families::{counters, gauges, histograms, one, wide},
+    share_metrics,
 };
 
 /// OpenMetrics, which Prometheus reads.
@@ -70,6 +73,14 @@ impl Collector for Caller {
             group.offsets.retain(|(topic, ..)| sees(topic));
         }
         groups(&mut out, &visible)?;
+        let mut shared = broker.share_group_figures();
+        shared.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
+        for group in &mut shared {
+            group.partitions.retain(|partition| sees(&partition.topic));
+        }
+        states(&mut out, &visible, &shared)?;
+        share_metrics::groups(&mut out, &shared)?;
+        share_metrics::records(&mut out, &broker.share_metrics())?;
         clients(&mut out, self)
     }
 }
@@ -217,6 +228,19 @@ fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
         }
     }
     Ok(())
+}
+
+fn states(
+    out: &mut DescriptorEncoder<'_>,
+    groups: &[GroupFigures],
+    shared: &[ShareGroupFigures],
+) -> fmt::Result {
+    let groups = groups.iter().map(|group| (&group.name, group.group_type, group.state));
+    let shared = shared.iter().map(|group| (&group.name, group.group_type, group.state));
+    let values = groups.chain(shared).map(|(name, kind, state)| {
+        ([("group", name.clone()), ("type", kind.to_owned()), ("state", state.to_owned())], 1_i64)
+    });
+    gauges(out, "klamm_group_state", "1, labelled with the type and the state of a group", values)
 }
 
 fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupFigures]) -> fmt::Result {

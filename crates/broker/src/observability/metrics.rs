@@ -10,6 +10,7 @@ use std::{
 };
 
 use klamm_env::{Counted, Times};
+use klamm_group::{Group, GroupState, GroupType};
 use klamm_model::{BrokerId, PartitionId, ShardId};
 use klamm_protocol::{ApiKey, Uuid};
 use klamm_shard::{Progress, ShardState};
@@ -82,15 +83,27 @@ pub struct TopicFigures {
     pub partitions: Vec<PartitionFigures>,
 }
 
-/// A group that this broker coordinates.
+/// A classic group or a consumer group that this broker coordinates.
 #[derive(Debug, Clone)]
 pub struct GroupFigures {
     /// Its name.
     pub name: String,
+    /// Its type, as ListGroups names it.
+    pub group_type: &'static str,
+    /// Its state, likewise. That of a classic group is the result of its last completed rebalance.
+    pub state: &'static str,
     /// How many members it has.
     pub members: usize,
     /// Topic, partition, committed offset, and by how much the partition's end is above it, if this broker leads the partition.
     pub offsets: Vec<(String, i32, i64, Option<i64>)>,
+}
+
+fn type_and_state(group: &Group) -> (GroupType, GroupState) {
+    match group.consumer() {
+        Some(consumer) => (GroupType::Consumer, consumer.state()),
+        None if group.has_members() => (GroupType::Classic, GroupState::Stable),
+        None => (GroupType::Classic, GroupState::Empty),
+    }
 }
 
 impl Broker {
@@ -144,7 +157,7 @@ impl Broker {
             .collect()
     }
 
-    /// The groups, by shard and name.
+    /// The classic groups and consumer groups, by shard and name.
     pub fn group_figures(&self) -> Vec<GroupFigures> {
         let mut all = Vec::new();
         for shard in self.parts.groups().values() {
@@ -159,8 +172,11 @@ impl Broker {
                         end.map(|end| (end - committed.offset).max(0)),
                     )
                 });
+                let (group_type, state) = type_and_state(group);
                 all.push(GroupFigures {
                     name: name.as_str().to_owned(),
+                    group_type: group_type.name(),
+                    state: state.name(),
                     members: group.member_count(),
                     offsets: offsets.collect(),
                 });

@@ -11,6 +11,7 @@ mod embedded;
 mod facade;
 #[path = "../../../../testing/interfaces/programs/default/mod.rs"]
 mod frozen;
+mod group_metrics;
 mod help;
 mod log;
 mod members;
