@@ -1,4 +1,5 @@
-// The load by Apache Kafka's Java client. loads.py describes the protocol, and librdkafka_load.py has the same two jobs.
+// The load by Apache Kafka's Java client. loads.py describes the protocol, and librdkafka_load.py has the jobs `produce` and
+// `read`, too. The other jobs are those of GroupLoad.
 
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -27,7 +28,7 @@ public final class JavaLoad {
     private static final long SECOND_NS = 1_000_000_000L;
     private static final int SILENCE_S = 30;
 
-    private record Job(Map<String, String> fields) {
+    record Job(Map<String, String> fields) {
         static Job parse(String line) {
             return new Job(Arrays.stream(line.split("\t")).map(field -> field.split("=", 2))
                     .collect(Collectors.toMap(pair -> pair[0], pair -> pair[1])));
@@ -54,12 +55,19 @@ public final class JavaLoad {
 
     public static void main(String[] arguments) throws IOException {
         var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+        var group = new GroupLoad();
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             try {
                 Job job = Job.parse(line);
                 Map<String, Number> reply = switch (job.text("operation")) {
                     case "produce" -> produce(job);
                     case "read" -> read(job);
+                    case "create-consumers" -> group.createConsumers(job);
+                    case "settle" -> group.settle(job);
+                    case "confirm" -> group.confirm(job);
+                    case "start-workers" -> group.startWorkers(job);
+                    case "drain" -> group.drain(job);
+                    case "leave" -> group.leave();
                     default -> throw new IllegalArgumentException("unknown operation " + job.text("operation"));
                 };
                 System.out.println(reply.entrySet().stream().map(each -> '"' + each.getKey() + "\":" + each.getValue())
@@ -153,15 +161,15 @@ public final class JavaLoad {
         }
     }
 
-    private static Map<String, Number> totals(long records, long bytes, long checksum, long tookNs) {
+    static Map<String, Number> totals(long records, long bytes, long checksum, long tookNs) {
         return new HashMap<>(Map.of("records", records, "bytes", bytes, "checksum", checksum & 0xffff_ffffL, "seconds", tookNs / 1e9));
     }
 
-    private static long cpuNs() {
+    static long cpuNs() {
         return ProcessHandle.current().info().totalCpuDuration().orElseThrow().toNanos();
     }
 
-    private static long crc(byte[] value) {
+    static long crc(byte[] value) {
         var crc = new CRC32();
         crc.update(value);
         return crc.getValue();

@@ -2,6 +2,7 @@
 
   bench/compare-brokers                                     the main table
   bench/compare-brokers --rows clients,latency              default librdkafka and Java clients
+  bench/compare-brokers --rows groups                       a queue, and a large consumer group
   bench/compare-brokers --only klamm --quick --rows produce-16k-x3 --perf profiles
   bench/compare-brokers --only klamm --binary old=/tmp/klamm --binary new=target/release/klamm
   bench/compare-brokers --rows 'produce-*-x3' --delay-ms 0,2
@@ -25,7 +26,7 @@ from .errors import BenchError
 from .loads import Load
 from .processes import Command, run
 from .rounds import AGREEING_ROUNDS
-from .rows import Client, Row, select, with_delays
+from .rows import Client, Row, Scenario, select, settling, with_delays
 from .runner import Runner
 from .subjects import Subject
 from .topic import Loads
@@ -63,6 +64,7 @@ def parse() -> argparse.Namespace:
     add("--quick", action="store_true", help=f"three rounds, of a third of the bytes and {QUICK_SECONDS} s at most; not to be quoted")
     add("--megabytes", type=positive, metavar="N", help="the bound on a round's bytes, instead of each row's own")
     add("--seconds", type=positive, metavar="N", help="the bound on a round's producing time, instead of each row's own")
+    add("--members", type=int, metavar="N", help="the members of settle-x1, which has ten partitions for each (default: 200)")
     add("--rounds-max", type=int, metavar="N", help="the most rounds of a row (default: 12)")
     add("--warm-seconds", type=positive, default=60, metavar="N", help="after five rounds, a row ends at this time (default: %(default)s)")
     add("--no-build", action="store_true", help="take the broker in the target folder as it is")
@@ -83,12 +85,16 @@ def parse() -> argparse.Namespace:
         arguments.rounds_max = AGREEING_ROUNDS if arguments.quick else 12
     if arguments.rounds_max < 1:
         parser.error("--rounds-max must be at least 1")
+    if arguments.members is not None and arguments.members < 1:
+        parser.error("--members must be at least 1")
     return arguments
 
 
 def chosen_rows(arguments: argparse.Namespace) -> list[Row]:
     def bounded(row: Row) -> Row:
         workload = row.workload
+        if workload.scenario is Scenario.SETTLE:
+            return replace(row, workload=settling(arguments.members or workload.members))
         megabytes = arguments.megabytes or workload.megabytes / (3 if arguments.quick else 1)
         seconds = arguments.seconds or (QUICK_SECONDS if arguments.quick else workload.seconds)
         return replace(row, workload=replace(workload, megabytes=megabytes, seconds=seconds))
@@ -137,7 +143,8 @@ def start_loads(arguments: argparse.Namespace, java: bool, stack: ExitStack) -> 
     versions = "librdkafka " + run([python, "-c", "import confluent_kafka; print(confluent_kafka.libversion()[0])"])
     if java:
         class_path = tools.kafka_class_path(arguments.kafka_version)
-        clients["java"] = load("java", ["java", subjects.QUIET_JAVA, "-cp", class_path, tools.PACKAGE / "JavaLoad.java"])
+        run(["javac", "-proc:none", "-cp", class_path, "-d", folder / "classes", *tools.PACKAGE.glob("*.java")])
+        clients["java"] = load("java", ["java", subjects.QUIET_JAVA, "-cp", f"{class_path}:{folder / 'classes'}", "JavaLoad"])
         versions += f", Java client {arguments.kafka_version}"
     return Loads(clients, load("admin", librdkafka), folder), versions
 

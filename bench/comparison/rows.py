@@ -32,6 +32,11 @@ class Metric(Enum):
     P99_WITH_READER = "p99 with the reader, ms"
     P99_GROWTH = "p99 with the reader / alone"
     OUTAGE = "slowest acknowledgement, s"
+    SETTLE_CPU = "until stable, CPU s"
+    SETTLE_TIME = "until stable, s"
+    QUEUE_CPU = "CPU µs/record"
+    QUEUE_RATE = "records/s"
+    CONSUMER_CPU = "the consumers' own CPU µs/record"
 
 
 class Scenario(Enum):
@@ -40,6 +45,8 @@ class Scenario(Enum):
     LATENCY = auto()
     CATCH_UP = auto()
     FAILOVER = auto()
+    SETTLE = auto()
+    QUEUE = auto()
 
 
 @dataclass(frozen=True)
@@ -60,6 +67,8 @@ class Workload:
     producer: Config = ()
     consumer: Config = ()
     records_per_s: int = 0
+    # Of the consumer group or share group.
+    members: int = 0
     # A lower bound on rounds than the command's, for figures that do not depend on warm-up.
     rounds_max: int | None = None
     # The round trip that a proxy adds between brokers. None: no proxy.
@@ -78,6 +87,7 @@ class Row:
 
 
 IDEMPOTENT: Config = (("enable.idempotence", "true"), ("acks", "all"))
+PARTITIONS_PER_MEMBER = 10
 
 
 def full_batches(scenario: Scenario, brokers: int, partitions: int, batch_bytes: int, megabytes: float) -> Workload:
@@ -115,6 +125,19 @@ def default_client_rows(brokers: int, client: Client) -> Iterator[Row]:
         yield Row(f"latency-{client}-{rate // 1000}k-x{brokers}", "latency", about, workload, (Metric.P99, Metric.P50, Metric.P999))
 
 
+def settling(members: int) -> Workload:
+    return Workload(Scenario.SETTLE, 1, PARTITIONS_PER_MEMBER * members, megabytes=0, client="java", members=members)
+
+
+def group_rows() -> Iterator[Row]:
+    queue = Workload(Scenario.QUEUE, 1, 4, megabytes=50, client="java", record_bytes=100, json_values=False, members=8)
+    metrics = (Metric.QUEUE_CPU, Metric.QUEUE_RATE, Metric.CONSUMER_CPU)
+    yield Row("queue-x1", "groups", "8 share consumers accept the records of 4 partitions", queue, metrics)
+    # After the other rows of one broker, because the deletion of so many partitions keeps Kafka busy.
+    about = "200 members of the consumer protocol join at once, 2,000 partitions"
+    yield Row("settle-x1", "groups", about, settling(200), (Metric.SETTLE_CPU, Metric.SETTLE_TIME))
+
+
 def all_rows() -> Iterator[Row]:
     yield from table_rows()
     for brokers in (1, 3):
@@ -123,6 +146,7 @@ def all_rows() -> Iterator[Row]:
         workload = Workload(Scenario.CATCH_UP, brokers, 12, megabytes=500, seconds=5, records_per_s=1000)
         metrics = (Metric.P99_WITH_READER, Metric.P99, Metric.P99_GROWTH)
         yield Row(f"catch-up-x{brokers}", "latency", "1,000 records/s while a reader catches up from disk", workload, metrics)
+    yield from group_rows()
     # Last, because it restarts a broker, which is then cold.
     workload = Workload(Scenario.FAILOVER, 3, 6, seconds=6, producer=IDEMPOTENT, records_per_s=500, rounds_max=3)
     yield Row("failover-x3", "failover", "500 records/s while a leader is killed", workload, (Metric.OUTAGE,))

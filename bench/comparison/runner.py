@@ -16,7 +16,7 @@ from .rounds import Round, finished
 from .rows import Row, Scenario, Workload
 from .scenarios import SCENARIOS, Context, no_profile
 from .subjects import Subject
-from .topic import Loads, new_topic
+from .topic import Kept, Loads, new_topic
 
 DISK_BYTES_MAX = 8e9
 # Room for what a broker stores beyond its replica of the records.
@@ -58,32 +58,36 @@ class Runner:
                 self.run_series(cluster, workload, rows)
 
     def run_series(self, cluster: Cluster, workload: Workload, rows: list[Row]) -> None:
-        label, folder = cluster.subject.label, self.perf_folder
+        label, folder, kept = cluster.subject.label, self.perf_folder, Kept()
         rounds = self.results.rounds.setdefault((label, workload), [])
         rounds_max = min(self.rounds_max, workload.rounds_max or self.rounds_max)
         while not finished(rounds, [row.metrics[0] for row in rows], rounds_max, self.warm_seconds):
-            rounds.append(self.run_round(cluster, rows, f"round {len(rounds) + 1}", no_profile))
+            rounds.append(self.run_round(cluster, rows, kept, f"round {len(rounds) + 1}", no_profile))
         if folder and cluster.subject.profiled and workload.scenario is not Scenario.FAILOVER:
 
             def profile(phase: str) -> AbstractContextManager[None]:
                 return perf.record(cluster.pids(), folder / f"{label}.{rows[0].name}.{phase}.data", self.perf_arguments)
 
             # Sampling costs CPU time, so this round's figures do not count. Its failure does.
-            if (profiled := self.run_round(cluster, rows, "profile", profile)).error is not None:
+            if (profiled := self.run_round(cluster, rows, kept, "profile", profile)).error is not None:
                 rounds.append(profiled)
+        kept.release()
 
-    def run_round(self, cluster: Cluster, rows: list[Row], name: str, profile: Callable[[str], AbstractContextManager[None]]) -> Round:
+    def run_round(
+        self, cluster: Cluster, rows: list[Row], kept: Kept, name: str, profile: Callable[[str], AbstractContextManager[None]]
+    ) -> Round:
         workload, result, began = rows[0].workload, Round(), time.monotonic()
         wanted = [metric for row in rows for metric in row.metrics]
         try:
             wait_for_disk(cluster, workload)
-            SCENARIOS[workload.scenario](Context(cluster, self.loads, workload, wanted, result, profile))
+            SCENARIOS[workload.scenario](Context(cluster, self.loads, workload, wanted, result, profile, kept))
         except (BenchError, OSError) as error:
             result.error = str(error)
             try:
                 cluster.check()
             except BenchError as cause:  # a broker that ended explains more than its client's timeout
                 result.error = str(cause)
+            kept.release()
         result.seconds = time.monotonic() - began
         figures = "; ".join(f"{metric.value} {number(result.figures.get(metric))}" for row in rows for metric in row.metrics[:2])
         outcome = figures if result.error is None else f"FAILED: {result.error}"

@@ -1,17 +1,19 @@
-"""One round of each scenario. Every round has its own topics, and verifies what it produced."""
+"""One round of each scenario. Every round verifies what it produced, and has its own topics unless it measures a group."""
 
 import math
 import time
+import uuid
 from collections.abc import Callable, Collection
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
 
 from . import usage
 from .cluster import Cluster
+from .errors import BenchError
 from .meter import Meter
 from .rounds import Round
 from .rows import Metric, Scenario, Workload, full_batches
-from .topic import Loads, Topic, new_topic
+from .topic import Kept, Loads, Topic, new_topic
 
 # Longer than the period of Klamm's background work on replicas, which is 2 s.
 QUIET_AFTER_PRODUCE_S = 2.25
@@ -35,6 +37,7 @@ class Context:
     wanted: Collection[Metric]
     result: Round
     profile: Callable[[str], AbstractContextManager[None]]
+    kept: Kept
 
     def topic(self, workload: Workload | None = None) -> AbstractContextManager[Topic]:
         return new_topic(self.cluster, self.loads, workload or self.workload)
@@ -149,10 +152,64 @@ def failover(context: Context) -> None:
         context.verify(topic)
 
 
+def leave(topic: Topic) -> None:
+    """If the members can't leave, they end with their process."""
+    with suppress(BenchError):
+        topic.client.call({"operation": "leave"})
+        return
+    topic.client.close()
+
+
+def settle(context: Context) -> None:
+    """The members of a new consumer group subscribe at once. Their clients are created before the clock starts."""
+    cluster, workload, kept = context.cluster, context.workload, context.kept
+    topic = kept.topic = kept.topic or kept.stack.enter_context(context.topic())
+    job = {"group": f"bench-{uuid.uuid4().hex[:8]}", "members": workload.members, **topic.job}
+    try:
+        topic.client.call({"operation": "create-consumers", **job})
+        meter = context.meter()
+        with context.profile("settle"):
+            seconds = topic.client.call({"operation": "settle", **job})["seconds"]
+            cpu_s = cluster.cpu_s() - meter.start_cpu_s
+        topic.client.call({"operation": "confirm", **job})
+    except (BenchError, OSError):
+        topic.client.close()
+        raise
+    leave(topic)
+    context.result.figures |= {Metric.SETTLE_CPU: cpu_s, Metric.SETTLE_TIME: seconds}
+
+
+def queue(context: Context) -> None:
+    """The members of a share group stay from round to round. They pause while a backlog is produced, and then drain it."""
+    kept = context.kept
+    if kept.topic is None:
+        kept.topic = kept.stack.enter_context(context.topic())
+        kept.stack.callback(leave, kept.topic)
+        job = {"group": kept.topic.job["topic"], "members": context.workload.members, **kept.topic.job}
+        kept.topic.client.call({"operation": "start-workers", **job})
+    topic = kept.topic
+    records = int(topic.produce()["records"])
+    meter = Meter(context.cluster, context.result.warnings, QUIET_AFTER_PRODUCE_S)
+    with context.profile("queue"):
+        drained = topic.client.call({"operation": "drain", "records": records})
+        cpu_s = meter.stop(drained["seconds"], QUIET_AFTER_READ_S)
+    topic.check_read(drained, verify=True)
+    if drained["repeated"]:
+        context.result.warnings.append("some records were delivered twice")
+    context.result.acknowledged_bytes += int(drained["bytes"])
+    context.result.figures |= {
+        Metric.QUEUE_CPU: cpu_s / records * 1e6,
+        Metric.QUEUE_RATE: records / drained["seconds"],
+        Metric.CONSUMER_CPU: drained["cpu_s"] / records * 1e6,
+    }
+
+
 SCENARIOS = {
     Scenario.THROUGHPUT: throughput,
     Scenario.IDLE: idle,
     Scenario.LATENCY: latency,
     Scenario.CATCH_UP: catch_up,
     Scenario.FAILOVER: failover,
+    Scenario.SETTLE: settle,
+    Scenario.QUEUE: queue,
 }

@@ -71,6 +71,8 @@ def kafka_properties(node: Node, nodes: list[Node]) -> str:
         "controller.listener.names": "CONTROLLER",
         "log.dirs": node.data,
         "offsets.topic.replication.factor": len(nodes),
+        "share.coordinator.state.topic.replication.factor": len(nodes),
+        "share.coordinator.state.topic.min.isr": min(len(nodes), 2),
         "log.segment.delete.delay.ms": 1000,
         "log.initial.task.delay.ms": 1000,
     }

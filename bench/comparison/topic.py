@@ -3,8 +3,8 @@
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from .cluster import Cluster
@@ -77,7 +77,9 @@ class Topic:
     def read(self, verify: bool = False, load: Load | None = None) -> Reply:
         """One pass over all acknowledged records."""
         job = {"operation": "read", "records": int(self.acknowledged["records"]), "verify": int(verify), **self.job}
-        found = (load or self.client).call(job, self.workload.consumer)
+        return self.check_read((load or self.client).call(job, self.workload.consumer), verify)
+
+    def check_read(self, found: Reply, verify: bool) -> Reply:
         for key in ("records", "bytes", *(["checksum"] if verify else [])):
             if found[key] != self.acknowledged[key]:
                 raise BenchError(f"{key}: {self.acknowledged[key]:.0f} acknowledged, but {found[key]:.0f} read back")
@@ -105,3 +107,17 @@ def new_topic(cluster: Cluster, loads: Loads, workload: Workload) -> Iterator[To
         raise
     loads.admin.call({"operation": "delete", **topic.job})
     cluster.deleted_at = time.monotonic()
+
+
+@dataclass
+class Kept:
+    """A topic that the rounds of one workload share, because it or its group takes longer to set up than a round. `stack` removes both."""
+
+    topic: Topic | None = None
+    stack: ExitStack = field(default_factory=ExitStack)
+
+    def release(self) -> None:
+        """The next round begins anew. It also finds out if a broker has failed."""
+        self.topic = None
+        with suppress(BenchError, OSError):
+            self.stack.close()
