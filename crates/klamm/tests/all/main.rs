@@ -11,11 +11,14 @@ mod embedded;
 mod facade;
 #[path = "../../../../testing/interfaces/programs/default/mod.rs"]
 mod frozen;
+mod group_metrics;
 mod help;
 mod log;
+mod members;
 mod recovery;
 mod shards;
 mod stores;
 mod upgrading;
+mod wire;
 
 const KLAMM: &str = env!("CARGO_BIN_EXE_klamm");
