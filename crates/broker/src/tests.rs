@@ -48,6 +48,10 @@ impl Stores {
 
     /// Starts all shards. Those of topics in memory begin with nothing.
     async fn start(&mut self) -> Parts {
+        self.start_in(Env::os()).await
+    }
+
+    async fn start_in(&mut self, env: Env) -> Parts {
         let config = |shard, epoch_above| ShardConfig {
             shard,
             broker: 1,
@@ -57,7 +61,6 @@ impl Stores {
             ends_when_replaced: false,
             recent_writes: klamm_shard::RecentWrites::default(),
         };
-        let env = Env::os();
         let (image, view) = Image::<Cluster>::new();
         let of_cluster = config(ShardId::CLUSTER, Epoch(0));
         let cluster = Shard::start(env.clone(), self.of(ShardId::CLUSTER), of_cluster, view);

@@ -29,7 +29,7 @@ pub enum GroupChange<'a> {
         /// When it was recorded, wall clock.
         since_ms: i64,
     },
-    /// A group of any type is gone, or a classic one became a consumer group.
+    /// A classic group or consumer group is gone, or a classic one became a consumer group.
     Ended {
         /// The group.
         group: &'a GroupId,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, Pair, PayloadReader, PayloadWriter};
-use klamm_model::{PartitionId, TopicId};
+use klamm_model::{FormatLevel, PartitionId, TopicId, use_format_level};
 
 use crate::{
     ConsumerGroup, Group, GroupId, Groups, MemberId, ShareGroup, codec,
@@ -104,6 +104,7 @@ fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<Pair>) {
 
 fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<Pair>) {
     use share::codec::{put_member, put_window};
+    use_format_level(FormatLevel::SHARE_GROUPS);
     pairs.push(pair(SHARE, id, |_| (), |out| out.i32(group.epoch)));
     for (name, member) in group.members() {
         pairs.push(pair(

@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
+use klamm_env::{Clock, Env};
 use klamm_model::{ShardId, StorageClass};
 use klamm_protocol::ProduceRequest;
 use klamm_records::{BatchBuilder, Codec, Compression};
@@ -11,9 +12,23 @@ use klamm_store::{
     memory::{MemoryBlobs, MemoryStore},
 };
 use klamm_store_blobs::BlockCache;
+use tokio::time::Instant;
 
 use super::{Stores, TOPIC, broker, frame, new_topic, read, two_records};
 use crate::{AllowClients, Answer, Session};
+
+/// Tokio's paused time.
+struct Simulated(Instant);
+
+impl Clock for Simulated {
+    fn wall_ms(&self) -> i64 {
+        0
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
 
 /// The simulated time that an idempotent producer needs for 30 requests, five at a time.
 async fn time_for(request_bytes: usize) -> Duration {
@@ -23,10 +38,12 @@ async fn time_for(request_bytes: usize) -> Duration {
         (id, klamm_store_blobs::open(id, journal, Arc::clone(&blobs), blobs, cache, Pace::OBJECT))
     };
     let mut stores = Stores((0..4).map(ShardId).map(remote).collect());
-    let broker = broker(stores.start().await, Arc::new(AllowClients)).await;
+    #[expect(clippy::disallowed_methods, reason = "this is the clock")]
+    let clock: Arc<dyn Clock> = Arc::new(Simulated(Instant::now()));
+    let env = Env { clock: Arc::clone(&clock), ..Env::os() };
+    let broker = broker(stores.start_in(env).await, Arc::new(AllowClients)).await;
     broker.change(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let end = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let clock = Arc::clone(&broker.env.clock);
     let mut session = Session::open(broker, Arc::default(), end(9092), end(50_000));
     let (began, value) = (clock.monotonic(), vec![7; request_bytes]);
     let requests = stream::iter(0..30).map(|sequence| {
