@@ -66,6 +66,22 @@ pub enum Anomaly {
     MemberEpochBack { group: String, member: String, from: i32, to: i32 },
     #[error("{group}: in the end, {part:?} is owned by {owners:?}, not by one subscriber")]
     Misassigned { group: String, part: Part, owners: Vec<String> },
+    #[error("{part:?}: offset {offset} had delivery {count} after its acceptance or rejection was confirmed")]
+    DeliveredAgain { part: Part, offset: i64, count: i16 },
+    #[error("{part:?}: the share group is done with offset {offset}, and never delivered it")]
+    NeverDelivered { part: Part, offset: i64 },
+    #[error("{part:?}: offset {offset} is gone after delivery {count}, and nobody accepted or rejected it")]
+    NeverFinished { part: Part, offset: i64, count: i16 },
+    #[error("{part:?}: offset {offset} was rejected, and has no dead letter")]
+    NoDeadLetter { part: Part, offset: i64 },
+    #[error("{part:?}: offset {offset} was delivered twice with the count {count}")]
+    SameDeliveryCount { part: Part, offset: i64, count: i16 },
+    #[error("{part:?}: the delivery count of offset {offset} went back from {from} to {to}")]
+    DeliveryCountBack { part: Part, offset: i64, from: i16, to: i16 },
+    #[error("{part:?}: offset {offset} was delivered with the count {count}, and the limit is {limit}")]
+    DeliveryCountOutOfRange { part: Part, offset: i64, count: i16, limit: i16 },
+    #[error("{part:?}: {value:?} at offset {offset} was delivered, and its transaction was aborted")]
+    AbortedDelivered { part: Part, offset: i64, value: Value },
     #[error(
         "{part:?}: a reader of committed records got offset {offset} of {txn:?}, and nobody asked for its commit"
     )]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Anomaly, Event, Part, Subscriptions, consumer_group::ConsumerGroup, group::Group, partition::Partition,
-    transactions::Transactions,
+    queues::Queues, transactions::Transactions,
 };
 
 /// Judges a history while it is lived. Memory: about 16 bytes a record.
@@ -18,6 +18,7 @@ pub struct Checker {
     /// The group of each commit without an answer.
     commits: BTreeMap<u64, String>,
     producer_ids: BTreeSet<i64>,
+    queues: Queues,
     transactions: Transactions,
     found: Vec<Anomaly>,
 }
@@ -92,6 +93,7 @@ impl Checker {
             Event::Consumer(event) => {
                 self.consumer_groups.entry(event.group().to_owned()).or_default().tell(event, found);
             }
+            Event::Share(event) => self.queues.tell(at, event, found),
             Event::Txn(event) => self.transactions.tell(at, event, found),
             Event::Refused { what } => found.push(Anomaly::Refused(what.clone())),
             _ => self.grouped(at, event),
@@ -135,6 +137,7 @@ impl Checker {
 
     /// All that was found, once nothing more comes.
     pub fn finish(mut self) -> Vec<Anomaly> {
+        self.queues.finish(&mut self.found);
         self.transactions.finish(&mut self.found);
         for partition in self.partitions.into_values() {
             partition.finish(&mut self.found);

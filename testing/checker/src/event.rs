@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ConsumerEvent, TxnEvent};
+use crate::{ConsumerEvent, ShareEvent, TxnEvent};
 
 /// A partition of one incarnation of a topic. The recorder numbers them; a topic that is deleted and made again has new
 /// numbers.
@@ -246,6 +246,8 @@ pub enum Event {
     },
     /// Something about the members of a consumer group (KIP-848).
     Consumer(ConsumerEvent),
+    /// Something about a partition that a share group consumes (KIP-932).
+    Share(ShareEvent),
     /// Something about a transaction.
     Txn(TxnEvent),
     /// An answer that no correct broker gives; the recorder judged.

@@ -14,8 +14,9 @@
 //! as [`Event::SendInfo`].
 //!
 //! Code map: `partition` judges one partition. `life` adds what matters for a partition in memory. `group`
-//! judges one classic group and the offsets of any group, `consumer_group` the members of a group of KIP-848, and
-//! `transactions` all transactions. `numbers` contains the compact maps in which they remember what they saw.
+//! judges one classic group and the offsets of any group, `consumer_group` the members of a group of KIP-848,
+//! `queues` what share groups deliver, and `transactions` all transactions. `numbers` contains the compact maps in
+//! which they remember what they saw.
 
 mod anomaly;
 mod checker;
@@ -27,6 +28,8 @@ pub mod jsonl;
 mod life;
 mod numbers;
 mod partition;
+mod queues;
+mod share;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -36,4 +39,5 @@ pub use anomaly::Anomaly;
 pub use checker::{Checker, check};
 pub use consumer::{ConsumerEvent, Subscriptions};
 pub use event::{Event, Part, Poll, Value, Values};
+pub use share::{Delivery, ShareEvent};
 pub use txn::{CommittedRead, Txn, TxnEvent};

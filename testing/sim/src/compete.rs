@@ -1,4 +1,4 @@
-//! `sim objects`, `sim cluster`, `sim disks`, `sim upgrades` and `sim consumer-groups`: seeds of several brokers.
+//! `sim objects`, `sim cluster`, `sim disks`, `sim upgrades`, `sim consumer-groups` and `sim share-groups`: seeds of several brokers.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use clap::Args;
 use klamm_sim::{
     Outcome,
     cluster::{self, Kept},
-    objects, run_consumer_groups,
+    objects, run_consumer_groups, run_share_groups,
 };
 
 use crate::{many, seeds, tell};
@@ -24,6 +24,8 @@ pub(crate) enum World {
     Upgrades,
     /// Whole brokers with a consumer group of KIP-848.
     ConsumerGroups,
+    /// Whole brokers with a share group of KIP-932.
+    ShareGroups,
 }
 
 impl World {
@@ -35,6 +37,7 @@ impl World {
             Self::Disks => "disks",
             Self::Upgrades => "upgrades",
             Self::ConsumerGroups => "consumer-groups",
+            Self::ShareGroups => "share-groups",
         }
     }
 
@@ -48,6 +51,11 @@ impl World {
                 0 => run_consumer_groups(seed),
                 1 => cluster::run_consumer_groups(seed, Kept::InOneStore),
                 _ => cluster::run_consumer_groups(seed, Kept::OnTheirDisks),
+            },
+            Self::ShareGroups => match seed % 3 {
+                0 => run_share_groups(seed),
+                1 => cluster::run_share_groups(seed, Kept::InOneStore),
+                _ => cluster::run_share_groups(seed, Kept::OnTheirDisks),
             },
         }
     }

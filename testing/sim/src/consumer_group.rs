@@ -14,8 +14,7 @@ use futures_util::{future::join_all, join};
 use klamm::Config;
 use klamm_checker::{ConsumerEvent, Event, Part, Subscriptions};
 use klamm_protocol::{
-    ErrorCode, MetadataRequest, OffsetCommitRequest, Uuid,
-    metadata::MetadataRequestTopic,
+    ErrorCode, OffsetCommitRequest, Uuid,
     offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
 };
 
@@ -52,7 +51,7 @@ pub(crate) async fn run(mut guide: Guide, model: Shared) {
         let topic = &model.borrow().topics[0];
         (topic.name.clone(), topic.parts.clone())
     };
-    let topic_id = find_topic_id(&mut guide, &topic).await;
+    let topic_id = guide.topic_id(&topic).await;
     let group = Group {
         model,
         topic,
@@ -137,7 +136,7 @@ impl Group {
         for number in live {
             let name = self.model.borrow().topics[number].name.clone();
             let count = self.model.borrow().topics[number].parts.len() as i32;
-            let id = find_topic_id(guide, &name).await;
+            let id = guide.topic_id(&name).await;
             topics.insert(name, (0..count).map(|index| self.part((id, index))).collect());
         }
         topics
@@ -256,20 +255,4 @@ async fn ask_commit(client: &mut Client, request: &OffsetCommitRequest<'_>) -> R
     let response = answer.decode::<OffsetCommitRequest<'_>>()?;
     let partition = response.topics.first().and_then(|topic| topic.partitions.first());
     partition.map(|one| one.error_code).ok_or_else(|| Lost::Answer("not one partition".to_owned()))
-}
-
-/// The id of a topic that is there, however long it takes.
-async fn find_topic_id(guide: &mut Guide, name: &str) -> Uuid {
-    let topics = Some(vec![MetadataRequestTopic { topic_id: Uuid::ZERO, name: Some(name.into()) }]);
-    let request = MetadataRequest { topics, ..Default::default() };
-    loop {
-        let mut client = guide.any().await;
-        if let Ok(answer) = client.ask(12, &request).await
-            && let Ok(response) = answer.decode::<MetadataRequest<'_>>()
-            && let Some(topic) = response.topics.iter().find(|topic| topic.error_code.is_ok())
-        {
-            return topic.topic_id;
-        }
-        guide.pause(100).await;
-    }
 }

@@ -110,6 +110,22 @@ impl Guide {
         None
     }
 
+    /// The id of a topic that is there, however long it takes.
+    pub(crate) async fn topic_id(&mut self, name: &str) -> Uuid {
+        let topics = Some(vec![MetadataRequestTopic { topic_id: Uuid::ZERO, name: Some(name.into()) }]);
+        let request = MetadataRequest { topics, ..Default::default() };
+        loop {
+            let mut client = self.any().await;
+            if let Ok(answer) = client.ask(12, &request).await
+                && let Ok(response) = answer.decode::<MetadataRequest<'_>>()
+                && let Some(topic) = response.topics.iter().find(|topic| topic.error_code.is_ok())
+            {
+                return topic.topic_id;
+            }
+            self.pause(100).await;
+        }
+    }
+
     /// Waits up to so many milliseconds.
     pub(crate) async fn pause(&mut self, millis: u64) {
         tokio::time::sleep(Duration::from_millis(self.dice.within(1..millis + 1))).await;

@@ -10,6 +10,7 @@
 //! - `producer`, `plain`, `ephemeral`, `reader` and `member` are the clients. They use `client`, which has
 //!   the real codec.
 //! - `consumer_group` is a group of KIP-848. Only the runs of `sim consumer-groups` have it.
+//! - `share_group` is a queue with a share group of KIP-932. Only the runs of `sim share-groups` have it.
 //! - `chaos` is the faults. `promises` is what must happen within a time. `klamm-checker` judges during the
 //!   run.
 //! - `days` simulates days of retention in accelerated time.
@@ -40,10 +41,11 @@ mod reader;
 mod releases;
 mod rng;
 mod run;
+mod share_group;
 mod stores;
 
 pub use days::{days, rot};
 pub use log::{Log, Time};
 pub use promises::NOT_CONVERGED;
 pub use rng::Dice;
-pub use run::{Counts, LAST_RESTART, Outcome, run, run_consumer_groups};
+pub use run::{Counts, LAST_RESTART, Outcome, run, run_consumer_groups, run_share_groups};

@@ -94,6 +94,8 @@ enum Command {
     Upgrades(compete::Seeds),
     /// Runs a consumer group of KIP-848 under faults. Seeds take turns: one broker, a cluster over an object store, one on disks.
     ConsumerGroups(compete::Seeds),
+    /// Runs a queue with a share group of KIP-932 under faults. Seeds take turns as in `consumer-groups`.
+    ShareGroups(compete::Seeds),
     /// Runs a seed twice, in two processes, and compares the logs: they must be equal.
     Meta {
         /// The seed; or how many seeds from 0 on.
@@ -134,6 +136,7 @@ fn main() -> ExitCode {
         (Some(Command::Disks(seeds)), _) => seeds.run(World::Disks),
         (Some(Command::Upgrades(seeds)), _) => seeds.run(World::Upgrades),
         (Some(Command::ConsumerGroups(seeds)), _) => seeds.run(World::ConsumerGroups),
+        (Some(Command::ShareGroups(seeds)), _) => seeds.run(World::ShareGroups),
         (Some(Command::Days { seed, hours }), _) => {
             days(seed, hours).map(|told| println!("{told}\ntest result: ok. 1 passed; 0 failed"))
         }

@@ -6,7 +6,7 @@ use std::{
     rc::Rc,
 };
 
-use klamm_checker::{Checker, Event, Part, jsonl};
+use klamm_checker::{Checker, Event, Part, ShareEvent, jsonl};
 use klamm_protocol::Uuid;
 
 use crate::client::Lost;
@@ -114,6 +114,11 @@ impl Model {
                 self.operations += 1;
             }
             Event::Poll(poll) => self.read += poll.records.len() as u64,
+            Event::Share(ShareEvent::Produced { records, .. }) => self.operations += records.len() as u64,
+            Event::Share(ShareEvent::AcknowledgeOk { offsets, .. }) => {
+                self.operations += offsets.len() as u64
+            }
+            Event::Share(ShareEvent::FetchOk { records, .. }) => self.read += records.len() as u64,
             _ => {}
         }
         if self.recent.len() == RECENT {

@@ -14,6 +14,7 @@ const OBJECTS: [&str; 1] = [World::Objects.command()];
 const CLUSTER: [&str; 1] = [World::Cluster.command()];
 const DISKS: [&str; 1] = [World::Disks.command()];
 const CONSUMER_GROUPS: [&str; 1] = [World::ConsumerGroups.command()];
+const SHARE_GROUPS: [&str; 1] = [World::ShareGroups.command()];
 
 /// Plants a bug in this process, by its name.
 pub(crate) fn plant(name: &str) {
@@ -32,13 +33,14 @@ pub(crate) fn find(
     }
     let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, NonZero::get)).max(1) as u64;
     let mut missed = Vec::new();
-    let worlds: [(&[&str], &[Bug]); 6] = [
+    let worlds: [(&[&str], &[Bug]); 7] = [
         (&[], &Bug::ALL),
         (&OBJECTS, &Bug::OBJECTS),
         (&CLUSTER, &Bug::CLUSTER),
         (&CLUSTER, &Bug::TRANSACTIONS),
         (&DISKS, &Bug::DISKS),
         (&CONSUMER_GROUPS, &Bug::CONSUMER_GROUPS),
+        (&SHARE_GROUPS, &Bug::SHARE_GROUPS),
     ];
     let is_of_cluster = |command: &[&str]| command == CLUSTER || command == DISKS;
     let names: Vec<(&[&str], String)> = worlds

@@ -26,6 +26,7 @@ use crate::{
     producer::Producer,
     promises::{Look, NOT_CONVERGED, NOT_RESUMED, Now, Promises},
     reader::Reader,
+    share_group,
     stores::RemoteStore,
 };
 
@@ -85,19 +86,32 @@ pub struct Counts {
 
 /// Runs a seed; for so many minutes of virtual time, if told.
 pub fn run(seed: u64, minutes: Option<u64>) -> Outcome {
-    run_with(seed, Options { minutes, has_consumer_group: false })
+    run_with(seed, Options { minutes, scenario: Scenario::Usual })
 }
 
 /// Runs a seed with one broker, whose clients include a consumer group of KIP-848.
 pub fn run_consumer_groups(seed: u64) -> Outcome {
-    run_with(seed, Options { minutes: None, has_consumer_group: true })
+    run_with(seed, Options { minutes: None, scenario: Scenario::ConsumerGroups })
+}
+
+/// Runs a seed with one broker, whose clients include a share group of KIP-932.
+pub fn run_share_groups(seed: u64) -> Outcome {
+    run_with(seed, Options { minutes: None, scenario: Scenario::ShareGroups })
+}
+
+/// Which group a run has beside the usual clients.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scenario {
+    Usual,
+    ConsumerGroups,
+    ShareGroups,
 }
 
 /// What the seed does not decide.
 #[derive(Clone, Copy)]
 struct Options {
     minutes: Option<u64>,
-    has_consumer_group: bool,
+    scenario: Scenario,
 }
 
 fn run_with(seed: u64, options: Options) -> Outcome {
@@ -148,11 +162,11 @@ pub(crate) fn judge(model: &Shared, is_whole: bool, problems: &mut Vec<String>) 
 }
 
 fn simulate(seed: u64, options: Options, time: &Time, log: &Log) -> (Vec<String>, Counts) {
-    let Options { minutes, has_consumer_group } = options;
+    let Options { minutes, scenario } = options;
     let mut dice = Dice::new(seed, "run");
     let mut sim = network(seed, &mut dice, DURATION_MAX + Duration::from_secs(60 * minutes.unwrap_or(0)));
     // Brokers that know nothing of each other share a process, as embedded ones do.
-    let brokers = if dice.one_in(6) && !has_consumer_group { 2 } else { 1 };
+    let brokers = if dice.one_in(6) && scenario == Scenario::Usual { 2 } else { 1 };
     // The run of two would go on long after the other one's clients are done.
     let long_spell_ms = (brokers == 1 && dice.one_in(LONG_SPELLS)).then(|| dice.within(LONG_SPELL_MS));
     let mut worlds: Vec<World> = (0..brokers)
@@ -216,7 +230,7 @@ impl World {
         log: &Log,
         sim: &mut turmoil::Sim<'_>,
     ) -> Self {
-        let Options { minutes, has_consumer_group } = options;
+        let Options { minutes, scenario } = options;
         let broker = format!("broker{number}");
         let address = format!("{broker}:9092");
         let dice = |part: &str| Dice::new(seed, &format!("{part} {number}"));
@@ -226,8 +240,12 @@ impl World {
         let remote = dice("stores").one_in(REMOTES).then(|| RemoteStore::new(seed, number, log.clone()));
         let mut host = Host::new(seed, number, time.clone(), log.clone(), disk.clone(), control.clone())
             .with_remote(remote.clone());
-        if has_consumer_group {
-            consumer_group::configure(&mut host.config);
+        match scenario {
+            Scenario::Usual => {}
+            Scenario::ConsumerGroups => consumer_group::configure(&mut host.config),
+            Scenario::ShareGroups => share_group::configure(&mut host.config),
+        }
+        if scenario != Scenario::Usual {
             host.config.advertised_address = Some(address.clone());
         }
         let resets = host.resets.clone();
@@ -293,11 +311,19 @@ impl World {
                 Ok(())
             });
         }
-        if has_consumer_group {
+        if scenario == Scenario::ConsumerGroups {
             let (name, _, model, net, log, dice) = client("consumers");
             let guide = Guide { name: name.clone(), brokers: 1, net, log, dice, found: None, streak: 0 };
             sim.client(name, async move {
                 consumer_group::run(guide, model).await;
+                Ok(())
+            });
+        }
+        if scenario == Scenario::ShareGroups {
+            let (name, _, model, net, log, dice) = client("workers");
+            let guide = Guide { name: name.clone(), brokers: 1, net, log, dice, found: None, streak: 0 };
+            sim.client(name, async move {
+                share_group::run(guide, model).await;
                 Ok(())
             });
         }

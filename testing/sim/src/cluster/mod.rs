@@ -25,4 +25,4 @@ mod upgrader;
 mod world;
 mod writer;
 
-pub use world::{Kept, run, run_consumer_groups, run_upgrades};
+pub use world::{Kept, run, run_consumer_groups, run_share_groups, run_upgrades};

@@ -32,6 +32,7 @@ use crate::{
     promises::NOT_CONVERGED,
     releases::Releases,
     run::{Counts, Outcome, judge, network, watched},
+    share_group,
     stores::RemoteStore,
 };
 
@@ -55,6 +56,7 @@ enum Scenario {
     Usual,
     Upgrades,
     ConsumerGroups,
+    ShareGroups,
 }
 
 /// Runs a seed.
@@ -65,6 +67,11 @@ pub fn run(seed: u64, kept: Kept) -> Outcome {
 /// Runs a seed whose only clients are a consumer group of KIP-848.
 pub fn run_consumer_groups(seed: u64, kept: Kept) -> Outcome {
     run_with(seed, kept, Scenario::ConsumerGroups)
+}
+
+/// Runs a seed whose only clients are a queue's producers and its share group of KIP-932.
+pub fn run_share_groups(seed: u64, kept: Kept) -> Outcome {
+    run_with(seed, kept, Scenario::ShareGroups)
 }
 
 /// Runs a seed whose brokers are upgraded and rolled back, while a client tries to raise the format level. Even seeds keep everything in
@@ -106,8 +113,10 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         let (mut host, target) = broker(seed, number, brokers, time, log, remote.as_ref());
         let name = host.config.peer_host.clone();
         host.releases.clone_from(&releases);
-        if scenario == Scenario::ConsumerGroups {
-            consumer_group::configure(&mut host.config);
+        match scenario {
+            Scenario::Usual | Scenario::Upgrades => {}
+            Scenario::ConsumerGroups => consumer_group::configure(&mut host.config),
+            Scenario::ShareGroups => share_group::configure(&mut host.config),
         }
         controls.push((name.clone(), host.control.clone()));
         sim.host(name.as_str(), move || host.live());
@@ -117,6 +126,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     let names = match scenario {
         Scenario::Usual | Scenario::Upgrades => clients.start(&mut dice, &mut sim),
         Scenario::ConsumerGroups => clients.start_consumer_group(&mut dice, &mut sim),
+        Scenario::ShareGroups => clients.start_share_group(&mut sim),
     };
     let model = clients.model.clone();
     let wipe = Wipe::default();
@@ -439,16 +449,21 @@ impl Clients {
             for topic in 0..topics {
                 admin::create(&mut guide, &model, topic).await;
             }
-            let ending = async {
-                while log.millis() <= until_ms {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-                model.borrow_mut().phase = Phase::Produced;
-            };
-            join!(consumer_group::run(guide, model.clone()), ending);
+            join!(consumer_group::run(guide, model.clone()), end_producing(&model, &log, until_ms));
             Ok(())
         });
         vec!["consumers".to_owned()]
+    }
+
+    /// Starts a queue and its share group; gives their host.
+    fn start_share_group(&self, sim: &mut turmoil::Sim<'_>) -> Vec<String> {
+        let (guide, model) = (self.guide("workers".to_owned()), self.model.clone());
+        let (log, until_ms) = (self.log.clone(), self.until_ms);
+        sim.client("workers", async move {
+            join!(share_group::run(guide, model.clone()), end_producing(&model, &log, until_ms));
+            Ok(())
+        });
+        vec!["workers".to_owned()]
     }
 
     /// The members of two groups, which read the first topic.
@@ -472,6 +487,14 @@ impl Clients {
         };
         (0..count).map(member).collect()
     }
+}
+
+/// Asks for the last restart once that time has passed.
+async fn end_producing(model: &Shared, log: &Log, until_ms: u64) {
+    while log.millis() <= until_ms {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    model.borrow_mut().phase = Phase::Produced;
 }
 
 /// Waits until all topics are there.
