@@ -31,6 +31,8 @@ pub(crate) struct Broker {
     pub(crate) bug: Option<&'static str>,
     /// The stores, if it keeps nothing in `data`.
     stores: Vec<String>,
+    /// More than [`SETTINGS`].
+    settings: &'static [&'static str],
     data: PathBuf,
     log: PathBuf,
     address: String,
@@ -58,7 +60,7 @@ impl Broker {
         let address = free_address();
         let (binary, data, log) = (bench.binary.clone(), data.to_owned(), log.to_owned());
         let (stores, wrapper) = Default::default();
-        Ok(Self { binary, bug: None, stores, data, log, address, wrapper, child: None })
+        Ok(Self { binary, bug: None, stores, settings: &[], data, log, address, wrapper, child: None })
     }
 
     /// A broker of a cluster. The arguments name the stores that all its brokers share.
@@ -69,6 +71,11 @@ impl Broker {
     /// The same broker at this address, to which `wrapper`, a command that runs its arguments, brings it.
     pub(crate) fn at(self, address: String, wrapper: Vec<String>) -> Self {
         Self { address, wrapper, ..self }
+    }
+
+    /// The same broker with more settings, each `key=value`.
+    pub(crate) fn with(self, settings: &'static [&'static str]) -> Self {
+        Self { settings, ..self }
     }
 
     /// The program of its next starts.
@@ -118,7 +125,7 @@ impl Broker {
             true => command.arg("--data").arg(&self.data),
             false => command.args(&self.stores).envs(environment()),
         };
-        command.args(SETTINGS.iter().flat_map(|setting| ["--set", setting]));
+        command.args(SETTINGS.iter().chain(self.settings).flat_map(|setting| ["--set", *setting]));
         command.envs(self.bug.map(|bug| (planted::VARIABLE, bug)));
         self.child = Some(Process::spawn(command.stderr(log)).map_err(Stop::io("run", &self.binary))?);
         Ok(())

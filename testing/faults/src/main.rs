@@ -21,6 +21,7 @@ mod rows;
 mod stop;
 mod transactions;
 mod trial;
+mod workers;
 
 use std::{
     path::{Path, PathBuf},
@@ -75,6 +76,10 @@ struct Cli {
     /// with three over S3.
     #[arg(long, value_name = "N")]
     pipelines: Option<u32>,
+    /// Brokers and workers that are killed while the workers, a share group, take 20,000 records for each kill from a queue: so many
+    /// with one broker, and as many with three on their own disks. The short form has none.
+    #[arg(long, value_name = "N")]
+    queues: Option<u32>,
     /// All three brokers of a cluster killed and started again on busy cores, over S3 and on their own disks.
     #[arg(long, value_name = "N")]
     restarts: Option<u32>,
@@ -111,6 +116,7 @@ impl Cli {
             self.damages,
             self.clusters,
             self.pipelines,
+            self.queues,
             self.restarts,
             self.failovers,
             self.object_errors,

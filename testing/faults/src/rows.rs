@@ -10,6 +10,7 @@ mod object_errors;
 mod pauses;
 mod pipelines;
 mod power_cuts;
+mod queues;
 mod restarts;
 pub(crate) mod upgrades;
 
@@ -26,7 +27,7 @@ pub(crate) struct Row {
 }
 
 /// All of them, in the order of the command line.
-pub(crate) const ROWS: [Row; 11] = [
+pub(crate) const ROWS: [Row; 12] = [
     Row { name: "kills", short: 12, run: kills::run },
     Row { name: "pauses", short: 3, run: pauses::run },
     Row { name: "full disks", short: 1, run: full_disks::run },
@@ -35,6 +36,7 @@ pub(crate) const ROWS: [Row; 11] = [
     Row { name: "damages", short: 2, run: damages::run },
     Row { name: "clusters", short: 3, run: clusters::run },
     Row { name: "pipelines", short: 3, run: pipelines::run },
+    Row { name: "queues", short: 0, run: queues::run },
     Row { name: "restarts", short: restarts::SHORT, run: restarts::run },
     Row { name: "failovers", short: 1, run: failovers::run },
     Row { name: "object errors", short: 2, run: object_errors::run },

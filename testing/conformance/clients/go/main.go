@@ -89,6 +89,10 @@ func main() {
 		fmt.Fprintln(os.Stderr, worker(os.Args[2:]))
 		os.Exit(1)
 	}
+	if len(os.Args) == 5 && os.Args[1] == "share-worker" {
+		fmt.Fprintln(os.Stderr, shareWorker(os.Args[2:]))
+		os.Exit(1)
+	}
 	clients := map[string]func(string) Commands{"franz-go": franz, "sarama": saramaCommands}
 	if len(os.Args) < 3 || clients[os.Args[1]] == nil {
 		fmt.Fprintln(os.Stderr, "usage: client franz-go|sarama ADDRESS [COMMAND ...]")

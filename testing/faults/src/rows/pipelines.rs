@@ -1,15 +1,9 @@
 //! Workers of three client libraries copy records from one topic to another, in transactions. `kill -9` takes workers and brokers. Each
 //! record must come out once, and in order: `pipeline.py` is the judge.
 
-use std::{
-    cell::Cell,
-    fs::File,
-    process::Command,
-    thread,
-    time::{Duration, Instant},
-};
+use std::cell::Cell;
 
-use klamm_testing::{Process, servers::Server};
+use klamm_testing::servers::Server;
 
 use super::rounds;
 use crate::{
@@ -19,8 +13,9 @@ use crate::{
     companions::Companions,
     folder::Folder,
     load::Load,
-    stop::{self, Stop},
+    stop::Stop,
     trial::Counts,
+    workers::Workers,
 };
 
 const AT_ONCE: u32 = 200;
@@ -29,22 +24,6 @@ const TOPICS: [&str; 2] = ["pipeline-in", "pipeline-out"];
 const PACE: [&str; 3] = ["10", "2500", "60"];
 /// Brokers of a cluster.
 const BROKERS: usize = 3;
-
-/// A worker; it starts again when it has ended.
-struct Worker {
-    command: Command,
-    process: Option<Process>,
-}
-
-impl Worker {
-    fn tend(&mut self) -> Result<(), Stop> {
-        if self.process.as_mut().is_none_or(|process| process.ended().is_some()) {
-            let started = Process::spawn(&mut self.command);
-            self.process = Some(started.map_err(|error| Stop::wrong(format!("a worker: {error}")))?);
-        }
-        Ok(())
-    }
-}
 
 pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<(), Stop> {
     let is_cluster = Cell::new(bench.within(0..2) == 1);
@@ -68,20 +47,19 @@ pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<
         let mut pipeline = Companions::ready(vec![("the pipeline", load)])?;
         let mut workers = workers(bench, folder, &addresses)?;
         for _ in 0..now {
-            live(&mut workers, bench.millis(500..4000))?;
+            workers.live(bench.millis(500..4000))?;
             if bench.within(0..3) == 0 {
                 let one = bench.within(0..brokers.len() as u64) as usize;
                 brokers[one].kill();
-                live(&mut workers, bench.millis(0..1500))?;
+                workers.live(bench.millis(0..1500))?;
                 brokers[one].start()?;
             } else {
-                let one = bench.within(0..workers.len() as u64) as usize;
-                workers[one].process = None;
+                workers.kill_one(bench);
             }
             counts.faults += 1;
         }
         pipeline.end();
-        let came_out = pipeline.finish(|| workers.iter_mut().try_for_each(Worker::tend))?;
+        let came_out = pipeline.finish(|| workers.tend())?;
         counts.acked += came_out;
         counts.read += came_out;
         Ok(())
@@ -101,27 +79,11 @@ fn brokers(bench: &Bench, folder: &Folder, store: Option<&Server>) -> Result<Vec
 }
 
 /// Five workers, in one group.
-fn workers(bench: &Bench, folder: &Folder, addresses: &str) -> Result<Vec<Worker>, Stop> {
+fn workers(bench: &Bench, folder: &Folder, addresses: &str) -> Result<Workers, Stop> {
     let python = || python(bench, "worker.py");
-    let commands = [python(), python(), java("Worker")?, java("Worker")?, go("worker")?];
-    let log = folder.path().join("load.log");
-    let worker = |(number, mut command): (usize, Command)| {
-        let errors = File::options().create(true).append(true).open(&log).map_err(Stop::io("open", &log))?;
-        command.arg(addresses).args(TOPICS).arg(format!("worker-{number}")).stderr(errors);
-        Ok(Worker { command, process: None })
-    };
-    commands.into_iter().enumerate().map(worker).collect()
-}
-
-/// Lets them work. Who has ended starts again.
-fn live(workers: &mut [Worker], time: Duration) -> Result<(), Stop> {
-    let deadline = Instant::now() + time;
-    loop {
-        stop::check()?;
-        workers.iter_mut().try_for_each(Worker::tend)?;
-        if Instant::now() >= deadline {
-            return Ok(());
-        }
-        thread::sleep(Duration::from_millis(20));
+    let mut commands = [python(), python(), java("Worker")?, java("Worker")?, go("worker")?];
+    for (number, command) in commands.iter_mut().enumerate() {
+        command.arg(addresses).args(TOPICS).arg(format!("worker-{number}"));
     }
+    Workers::new(commands, folder)
 }
