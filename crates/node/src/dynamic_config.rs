@@ -222,12 +222,14 @@ fn setting(key: &Key, started: &Config, by_clients: &ByClients) -> Setting {
         let nothing = value.is_empty() && matches!(key.kind, Kind::Optional(_) | Kind::OptionalAddress);
         (!nothing).then_some(value)
     };
-    let is_set = started.sources.of(key.name).is_set();
-    let at_start = is_set.then(|| (SetBy::Start, told(Cow::Borrowed(started))));
+    let (value, default) = (told(Cow::Borrowed(started)), told(Cow::Owned(Config::default())));
+    // A program that embeds the broker sets fields, which have no source.
+    let is_set = started.sources.of(key.name).is_set() || value != default;
+    let at_start = is_set.then_some((SetBy::Start, value));
     Setting {
         name: key.name,
         set: by_clients.set(key.name).chain(at_start).collect(),
-        default: told(Cow::Owned(Config::default())),
+        default,
         is_dynamic: key.is_dynamic(),
         kind: if key.name == CLEANABLE_RATIO { ConfigType::Double } else { config_type(&key.kind) },
         doc: key.doc(),

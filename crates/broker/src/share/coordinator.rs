@@ -47,7 +47,7 @@ impl Broker {
         };
         let image = self.parts.image.load();
         let replies = Delivered::from_bytes(
-            others.call(&image, coordinator, DELIVER, delivery.to_bytes(), CALL_MAX).await?,
+            others.call_around(&image, coordinator, DELIVER, delivery.to_bytes(), CALL_MAX).await?,
         )?;
         match replies.len() == delivery.partitions.len() {
             true => Ok(replies),
@@ -89,7 +89,8 @@ impl Broker {
                 return Some(self.own_log_ranges(ids).collect());
             };
             let body: Vec<u8> = ids.iter().flat_map(|id| id.to_bytes()).collect();
-            read_log_ranges(others.call(image, leader, LOG_RANGES, body.into(), CALL_MAX).await.ok()?).ok()
+            read_log_ranges(others.call_around(image, leader, LOG_RANGES, body.into(), CALL_MAX).await.ok()?)
+                .ok()
         });
         join_all(calls).await.into_iter().flatten().flatten().collect()
     }

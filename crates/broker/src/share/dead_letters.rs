@@ -77,6 +77,7 @@ async fn archive(
         group: group.clone(),
         member: "".into(),
         session: 0,
+        offer: 0,
         rules: settings.rules,
         splits_batches: false,
         is_final: false,

@@ -3,14 +3,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::Range,
     sync::{Arc, Weak},
     time::Duration,
 };
 
 use klamm_env::LogLimit;
 use klamm_group::{Delivered, Delivery, DeliveryRules, GroupId, MemberId, PartitionDelivery};
-use klamm_model::{Offset, PartitionId};
+use klamm_model::PartitionId;
 use klamm_protocol::ErrorCode;
 use parking_lot::Mutex;
 
@@ -22,6 +21,8 @@ pub(crate) const OPENING_EPOCH: i32 = 0;
 pub(crate) const FINAL_EPOCH: i32 = -1;
 /// A session without a connection of its own makes room for a new one after this time without a request.
 const IDLE_MAX: Duration = Duration::from_secs(120);
+/// Of so many offers without a reply, a session remembers the first. Later ones mostly found nothing to acquire.
+const UNSENT_MAX: usize = 128;
 /// Unused cursors are swept out once the table has doubled, and has at least so many.
 const SWEEP_CURSORS_MIN: usize = 1024;
 
@@ -59,7 +60,7 @@ struct State {
     /// Of all partitions that it has used here, also those that it no longer fetches.
     cursors: BTreeMap<PartitionId, Arc<Cursor>>,
     /// See [`PartitionDelivery::unsent`].
-    unsent: BTreeMap<PartitionId, Vec<Range<Offset>>>,
+    unsent: BTreeMap<PartitionId, Vec<u64>>,
 }
 
 /// The sessions that a connection has opened.
@@ -188,6 +189,7 @@ impl ShareSession {
             group,
             member,
             session: self.id,
+            offer: 0,
             rules,
             splits_batches: false,
             is_final: false,
@@ -195,29 +197,37 @@ impl ShareSession {
         }
     }
 
-    /// Has the coordinator decide, and takes its reply in. Until that comes, the offered records count as unsent.
+    /// Has the coordinator decide, and takes its reply in. Without a reply, the offer is taken back with the next delivery.
     pub(super) async fn deliver(
         &self,
         broker: &Arc<Broker>,
         mut delivery: Delivery,
     ) -> Result<Vec<Delivered>, DeliveryError> {
-        let ids: Vec<PartitionId> = delivery.partitions.iter().map(|asked| asked.id).collect();
+        delivery.offer = broker.env.entropy.u64();
+        let mut in_doubt = Vec::with_capacity(delivery.partitions.len());
         for asked in &mut delivery.partitions {
-            let mut state = self.state.lock();
-            asked.unsent = state.unsent.remove(&asked.id).unwrap_or_default();
-            let unsent = union(&asked.unsent, &asked.offered);
-            state.unsent.extend((!unsent.is_empty()).then_some((asked.id, unsent)));
+            asked.unsent = self.state.lock().unsent.remove(&asked.id).unwrap_or_default();
+            let own = (!asked.offered.is_empty()).then_some(delivery.offer);
+            in_doubt.push((asked.id, asked.unsent.iter().copied().chain(own).collect::<Vec<_>>()));
         }
         let sent = broker.env.clock.monotonic();
-        let replies = broker.deliver_shares(delivery).await?;
+        let result = broker.deliver_shares(delivery).await;
+        let Ok(replies) = &result else {
+            let mut state = self.state.lock();
+            for (id, offers) in in_doubt.into_iter().filter(|(_, offers)| !offers.is_empty()) {
+                let unsent = state.unsent.entry(id).or_default();
+                unsent.extend(offers);
+                unsent.truncate(UNSENT_MAX);
+            }
+            return result;
+        };
         let now = broker.env.clock.monotonic();
-        for (id, reply) in ids.into_iter().zip(&replies) {
-            self.state.lock().unsent.remove(&id);
+        for ((id, _), reply) in in_doubt.into_iter().zip(replies) {
             let cursor = self.cursor(broker, id);
             cursor.learn(&reply.availability, sent, now);
             dead_letters::start(broker, self.group(), id, &cursor);
         }
-        Ok(replies)
+        result
     }
 
     /// If this fails, the locks run out.
@@ -229,19 +239,6 @@ impl ShareSession {
             let _ = self.deliver(&broker, Delivery { is_final: true, ..delivery }).await;
         }
     }
-}
-
-fn union(some: &[Range<Offset>], others: &[Range<Offset>]) -> Vec<Range<Offset>> {
-    let mut all = [some, others].concat();
-    all.sort_by_key(|offsets| offsets.start);
-    all.dedup_by(|next, offsets| {
-        let touches = next.start <= offsets.end;
-        if touches {
-            offsets.end = offsets.end.max(next.end);
-        }
-        touches
-    });
-    all
 }
 
 impl Drop for ConnectionSessions {

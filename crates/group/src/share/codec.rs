@@ -51,6 +51,7 @@ fn put_span(out: &mut PayloadWriter, span: &Span) {
             put_text(out, lock.member.as_str());
             out.u64(lock.session);
             out.i32(lock.leader_epoch);
+            out.u64(lock.offer);
             out.i64(lock.since_ms);
             out.i32(lock.duration_ms);
         }
@@ -70,6 +71,7 @@ fn span(input: &mut PayloadReader) -> Decoded<Span> {
             member: text(input)?,
             session: input.u64()?,
             leader_epoch: input.i32()?,
+            offer: input.u64()?,
             since_ms: input.i64()?,
             duration_ms: input.i32()?,
         }),

@@ -58,6 +58,8 @@ pub struct Delivery {
     pub member: MemberId,
     /// Tells the session from the member's earlier and later ones.
     pub session: u64,
+    /// Tells this delivery's offers from all others.
+    pub offer: u64,
     /// The rules.
     pub rules: DeliveryRules,
     /// Whether an offered range may be cut at [`DeliveryRules::locks_max`]. Otherwise the last may exceed it.
@@ -79,8 +81,8 @@ pub struct PartitionDelivery {
     pub log_start: Offset,
     /// Where the group begins if it has no start offset.
     pub reset_offset: Option<Offset>,
-    /// Offered before, without a reply: if the session got them, its member did not.
-    pub unsent: Vec<Range<Offset>>,
+    /// Earlier offers that got no reply. What they have acquired, the member never saw.
+    pub unsent: Vec<u64>,
     /// They take effect all or not at all.
     pub acknowledged: Vec<(Range<Offset>, Acknowledgement)>,
     /// The dead-letter topic has these.
@@ -206,11 +208,11 @@ impl Turn<'_> {
         let (Delivery { rules, session, .. }, asked, wall_ms) = (self.delivery, self.asked, self.wall_ms);
         let is_own = |span: &Span| span.lock().is_some_and(|lock| lock.session == *session);
         self.window.move_start(self.window.start.max(asked.log_start));
-        self.window.overlay(plain(&asked.unsent), |span, ()| {
-            if is_own(span) {
+        for span in &mut self.window.spans {
+            if span.lock().is_some_and(|lock| asked.unsent.contains(&lock.offer)) {
                 (span.state, span.deliveries) = (RecordState::Available, span.deliveries - 1);
             }
-        });
+        }
         let is_over = |lock: &Lock| lock.left_ms(wall_ms) == 0 || lock.leader_epoch < asked.leader_epoch;
         self.release_where(|span| span.lock().is_some_and(is_over));
         let acknowledged = self.acknowledge();
@@ -280,7 +282,7 @@ impl Turn<'_> {
     }
 
     fn acquire(&mut self) -> Vec<(Range<Offset>, i16)> {
-        let (Delivery { member, session, rules, .. }, asked) = (self.delivery, self.asked);
+        let (Delivery { member, session, offer, rules, .. }, asked) = (self.delivery, self.asked);
         if self.takes_new() {
             let ends = asked.skipped.last().into_iter().chain(asked.offered.last());
             self.window.extend_to(ends.map(|offsets| offsets.end).max().unwrap_or(Offset::MIN));
@@ -292,7 +294,14 @@ impl Turn<'_> {
         });
         let granted = self.grant();
         let (leader_epoch, since_ms, duration_ms) = (asked.leader_epoch, self.wall_ms, rules.lock_ms);
-        let lock = Lock { member: member.clone(), session: *session, leader_epoch, since_ms, duration_ms };
+        let lock = Lock {
+            member: member.clone(),
+            session: *session,
+            offer: *offer,
+            leader_epoch,
+            since_ms,
+            duration_ms,
+        };
         self.window.overlay(granted.iter().cloned(), |span, deliveries| {
             (span.state, span.deliveries) = (RecordState::Acquired(lock.clone()), *deliveries);
         });

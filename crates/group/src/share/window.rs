@@ -16,6 +16,8 @@ pub(crate) struct Lock {
     /// The share session in which they were acquired, and the epoch of the leader that has it.
     pub(crate) session: u64,
     pub(crate) leader_epoch: i32,
+    /// See [`crate::Delivery::offer`].
+    pub(crate) offer: u64,
     /// Wall clock.
     pub(crate) since_ms: i64,
     pub(crate) duration_ms: i32,

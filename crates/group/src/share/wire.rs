@@ -38,7 +38,8 @@ fn put_partition(out: &mut PayloadWriter, asked: &PartitionDelivery) {
         put_range(out, offsets);
         put_one_of(out, &Acknowledgement::ALL, said);
     });
-    for ranges in [&asked.unsent, &asked.archived, &asked.skipped, &asked.offered] {
+    put_list(out, &asked.unsent, |out, offer| out.u64(*offer));
+    for ranges in [&asked.archived, &asked.skipped, &asked.offered] {
         put_list(out, ranges, put_range);
     }
 }
@@ -50,7 +51,7 @@ fn partition(input: &mut PayloadReader) -> Decoded<PartitionDelivery> {
         log_start: input.i64()?,
         reset_offset: option(input, PayloadReader::i64)?,
         acknowledged: list(input, 17, |input| Ok((range(input)?, one_of(input, &Acknowledgement::ALL)?)))?,
-        unsent: list(input, 16, range)?,
+        unsent: list(input, 8, PayloadReader::u64)?,
         archived: list(input, 16, range)?,
         skipped: list(input, 16, range)?,
         offered: list(input, 16, range)?,
@@ -65,6 +66,7 @@ impl Delivery {
         put_text(&mut out, self.group.as_str());
         put_text(&mut out, self.member.as_str());
         out.u64(self.session);
+        out.u64(self.offer);
         out.i32(self.rules.lock_ms);
         out.i32(self.rules.deliveries_max.into());
         out.u32(self.rules.locks_max);
@@ -82,6 +84,7 @@ impl Delivery {
             group: text(input)?,
             member: text(input)?,
             session: input.u64()?,
+            offer: input.u64()?,
             rules: DeliveryRules {
                 lock_ms: input.i32()?,
                 deliveries_max: deliveries(input)?,

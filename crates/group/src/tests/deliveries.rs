@@ -23,6 +23,7 @@ struct Queue {
     splits_batches: bool,
     leader_epoch: i32,
     log_start: Offset,
+    offers: u64,
 }
 
 fn id() -> PartitionId {
@@ -44,7 +45,7 @@ impl Queue {
             locks_max: 20,
             has_dead_letter_topic: false,
         };
-        Self { story, rules, splits_batches: false, leader_epoch: 1, log_start: 0 }
+        Self { story, rules, splits_batches: false, leader_epoch: 1, log_start: 0, offers: 0 }
     }
 
     /// A member's session is the first byte of its name. The call and its reply pass through their codecs.
@@ -57,10 +58,12 @@ impl Queue {
         let mut asked = PartitionDelivery::new(id(), self.leader_epoch, self.log_start);
         asked.reset_offset = Some(0);
         change(&mut asked);
+        self.offers += 1;
         let delivery = Delivery {
             group: "g".into(),
             member: member.into(),
             session: member.as_bytes()[0].into(),
+            offer: self.offers,
             rules: self.rules,
             splits_batches: self.splits_batches,
             is_final,
@@ -138,9 +141,11 @@ fn records_that_were_not_sent_are_not_counted() {
     let mut queue = Queue::new();
     queue.offer("a", &[0..4]);
     queue.offer("b", &[4..6]);
-    let again = queue.ask("a", false, |asked| (asked.unsent, asked.offered) = (vec![0..6], vec![0..2]));
+    let again = queue.ask("a", false, |asked| (asked.unsent, asked.offered) = (vec![1], vec![0..2]));
     assert_eq!(again.acquired, [(0..2, 1)]);
     assert_eq!(outlook(again).available, [2..4, 6..Offset::MAX]);
+    queue.ask("a", false, |asked| asked.unsent = vec![1]);
+    assert_eq!(queue.window().acquired(), 4, "a late copy leaves later offers alone");
 }
 
 #[test]
