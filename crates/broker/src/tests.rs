@@ -13,6 +13,7 @@ mod naming;
 mod offsets_topic;
 mod outbox;
 mod retention;
+mod shares;
 mod transactions;
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};

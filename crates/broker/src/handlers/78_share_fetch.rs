@@ -54,11 +54,10 @@ pub(crate) async fn handle<'a>(
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
     });
-    session.change(named(&request).map(|(id, _)| id), forgotten);
-    let (fetched, mut unknown) = (session.fetched(), Unknown::default());
-    let image = incoming.broker.parts.image.load();
-    let all = named(&request).map(|(id, _)| id).chain(fetched.iter().copied());
+    let (image, mut unknown) = (incoming.broker.parts.image.load(), Unknown::default());
+    let all = named(&request).map(|(id, _)| id).chain(session.fetched());
     all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.one())?;
+    session.change(named(&request).map(|(id, _)| id), forgotten);
 
     let settings = incoming.broker.share_settings(session.group().as_str());
     let acknowledged = named(&request).map(|(id, partition)| {
@@ -74,10 +73,10 @@ pub(crate) async fn handle<'a>(
     let mut exchange =
         Exchange::new((incoming, &session, &settings), acknowledged, request.is_renew_ack, is_final);
     if request.share_session_epoch == OPENING_EPOCH {
-        exchange.outcomes.extend(fetched.iter().map(|id| (*id, Outcome::default())));
+        exchange.outcomes.extend(session.fetched().into_iter().map(|id| (id, Outcome::default())));
     }
     if !is_final && request.max_records > 0 && request.max_bytes > 0 {
-        (exchange.fetched, exchange.bounds) = (fetched, bounds);
+        (exchange.fetched, exchange.bounds) = (session.next_turn(), bounds);
     }
     let mut outcomes = exchange.run().await;
     if request.share_session_epoch != OPENING_EPOCH {

@@ -25,6 +25,8 @@ pub(super) struct Cursor {
     pub(super) changed: Notify,
     /// Whether a task copies dead letters.
     pub(super) is_archiving: AtomicBool,
+    /// Dead letters that were copied, but that the coordinator has not confirmed. They are not copied again.
+    pub(super) copied: Mutex<Vec<Range<Offset>>>,
 }
 
 #[derive(Default)]

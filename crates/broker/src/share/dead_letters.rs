@@ -58,20 +58,12 @@ async fn archive(
     cursor: &Cursor,
 ) -> Result<(), ErrorCode> {
     let (leading, settings) = (broker.leading(id)?, broker.share_settings(group.as_str()));
-    let waiting = cursor.dead_letters();
-    let mut archived: Vec<_> = waiting.iter().map(|letters| letters.offsets.clone()).collect();
-    if let Some(wanted) = &settings.dead_letter_topic {
-        match destination(broker, wanted) {
-            Ok(topic) => {
-                archived = copy(broker, (group, &leading), &waiting, (&topic, wanted.copies_records)).await?
-            }
-            Err(why) if broker.share_sessions.lines.allows(broker.env.clock.monotonic()) => {
-                let (topic, partition, offset) =
-                    (&wanted.name, id.index, archived.first().map(|first| first.start));
-                tracing::error!(%group, topic, partition, offset, "records are given up without dead letters: the topic {why}");
-            }
-            Err(_) => {}
-        }
+    let mut archived = cursor.copied.lock().clone();
+    if archived.is_empty() {
+        archived =
+            dispose(broker, (group, &leading), &cursor.dead_letters(), settings.dead_letter_topic.as_ref())
+                .await?;
+        cursor.copied.lock().clone_from(&archived);
     }
     let delivery = Delivery {
         group: group.clone(),
@@ -85,8 +77,32 @@ async fn archive(
     };
     let sent = broker.env.clock.monotonic();
     let replies = broker.deliver_shares(delivery).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+    cursor.copied.lock().clear();
     replies.iter().for_each(|reply| cursor.learn(&reply.availability, sent, broker.env.clock.monotonic()));
     Ok(())
+}
+
+/// Returns the offsets that need no dead letter any more.
+async fn dispose(
+    broker: &Broker,
+    (group, leading): (&GroupId, &Leading),
+    waiting: &[DeadLetters],
+    wanted: Option<&DeadLetterTopic>,
+) -> Result<Vec<Range<Offset>>, ErrorCode> {
+    if let Some(wanted) = wanted {
+        match destination(broker, wanted) {
+            Ok(topic) => {
+                return copy(broker, (group, leading), waiting, (&topic, wanted.copies_records)).await;
+            }
+            Err(why) if broker.share_sessions.lines.allows(broker.env.clock.monotonic()) => {
+                let (topic, partition) = (&wanted.name, leading.view.id.index);
+                let offset = waiting.first().map(|first| first.offsets.start);
+                tracing::error!(%group, topic, partition, offset, "records are given up without dead letters: the topic {why}");
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(waiting.iter().map(|letters| letters.offsets.clone()).collect())
 }
 
 /// Whoever configures a group can name any topic, so the topic has to agree. The error says why it takes no dead letters.
@@ -119,7 +135,12 @@ async fn copy(
     let mut archived = Vec::new();
     for waiting in waiting {
         let Range { start, end } = waiting.offsets;
-        let mut at = start.max(leading.view.watermarks().log_start).min(end);
+        let marks = leading.view.watermarks();
+        if end > marks.high_watermark {
+            // A later leader has delivered them.
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
+        let mut at = start.max(marks.log_start).min(end);
         while at < end && letters.batch.bytes() < BATCH_BYTES {
             let fetched =
                 leading.partitions.read(&leading.view, at, Room { end, ..Room::from(0) }, true).await;

@@ -282,6 +282,8 @@ impl Exchange<'_> {
         let Some(offer) = offer.filter(|_| !acquired.is_empty()) else { return false };
         self.incoming.broker.share_counts.acquired(&acquired);
         (outcome.pieces, outcome.acquired) = (offer.pieces(&acquired), acquired);
+        // Clients drop the records of a partition that has an error, and an earlier round may have left one.
+        outcome.fetch_error = None;
         true
     }
 }

@@ -6,7 +6,7 @@ use klamm_group::PartitionDelivery;
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_records::DecompressCap;
-use klamm_shard::{PartitionView, Partitions, TimestampQuery};
+use klamm_shard::{PartitionView, Partitions, ReadError, TimestampQuery};
 
 use crate::{
     Broker,
@@ -26,7 +26,7 @@ impl Broker {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
         let located = self.locate(self.topic("", Uuid(id.topic.0))?, id.index)?;
-        let (view, epoch) = located.view(-1)?;
+        let (view, epoch) = located.leading_view(-1)?;
         Ok(Leading { partitions: located.shard.view, view, epoch: epoch.leader_epoch() })
     }
 }
@@ -58,9 +58,11 @@ impl Leading {
             OffsetReset::Latest => return Ok(log.end),
             OffsetReset::ByDuration { ms } => TimestampQuery::AtOrAfter(wall_ms.saturating_sub(ms).max(0)),
         };
-        let found = self.partitions.find_by_time(&self.view, query, DecompressCap::default()).await;
-        Ok(found
-            .map_err(|error| errors::of_read(&error))?
-            .map_or(log.end, |(found, _)| found.offset.min(log.end)))
+        match self.partitions.find_by_time(&self.view, query, DecompressCap::default()).await {
+            Ok(found) => Ok(found.map_or(log.end, |(found, _)| found.offset.min(log.end))),
+            // Retention has removed the record that was found.
+            Err(ReadError::OutOfRange) => Ok(log.start),
+            Err(error) => Err(errors::of_read(&error)),
+        }
     }
 }

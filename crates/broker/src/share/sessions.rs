@@ -3,7 +3,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -48,6 +51,8 @@ pub(crate) struct ShareSession {
     /// A session that replaces another takes its id over, and with it the duty to release its records.
     id: u64,
     has_connection: bool,
+    /// Counts its fetches, from a random number.
+    turns: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -128,8 +133,13 @@ impl Broker {
         }
         let id = earlier.map_or_else(|| self.env.entropy.u64(), |earlier| earlier.id);
         let has_connection = connection.is_some();
-        let session =
-            Arc::new(ShareSession { key: key.clone(), id, has_connection, state: Mutex::new(state) });
+        let session = Arc::new(ShareSession {
+            key: key.clone(),
+            id,
+            has_connection,
+            turns: id.into(),
+            state: Mutex::new(state),
+        });
         sessions.insert(key, Arc::clone(&session));
         drop(sessions);
         if let Some(connection) = connection {
@@ -159,11 +169,14 @@ impl ShareSession {
         }
     }
 
-    /// The partitions that it fetches. Each request begins with another, so that none is starved.
     pub(crate) fn fetched(&self) -> Vec<PartitionId> {
-        let state = self.state.lock();
-        let mut ids: Vec<_> = state.fetched.iter().copied().collect();
-        let turn = self.id.wrapping_add(state.next_epoch.unsigned_abs().into());
+        self.state.lock().fetched.iter().copied().collect()
+    }
+
+    /// [`Self::fetched`] for a fetch. Each begins with another partition, so that none is starved.
+    pub(crate) fn next_turn(&self) -> Vec<PartitionId> {
+        let mut ids = self.fetched();
+        let turn = self.turns.fetch_add(1, Relaxed);
         let first = turn.checked_rem(ids.len() as u64).unwrap_or(0);
         ids.rotate_left(first as usize);
         ids

@@ -184,7 +184,7 @@ impl DeliveryRules {
         }
     }
 
-    /// A record's last delivery is of that record alone, so that one which makes its consumers crash takes no others with it.
+    /// A record's last delivery has no other of its partition, so that one which makes its consumers crash spares its neighbours.
     fn goes_alone(self, span: &Span) -> bool {
         span.deliveries >= 2 && span.deliveries + 1 >= self.deliveries_max
     }
@@ -312,16 +312,17 @@ impl Turn<'_> {
     /// Which of the offered records the member gets.
     fn grant(&self) -> Vec<(Range<Offset>, i16)> {
         let (mut granted, mut room) = (Vec::<(Range<Offset>, i16)>::new(), i64::from(self.room()));
+        // Each record of a batch may become a span.
+        let overshoot = (SPANS_PER_LOCK as i64 - 1) * i64::from(self.delivery.rules.locks_max);
         let parts = self.asked.offered.iter().flat_map(|offsets| self.window.within(offsets.clone()));
         for (mut offsets, span) in parts.filter(|(_, span)| span.state == RecordState::Available) {
             let goes_alone = self.delivery.rules.goes_alone(span);
             if room <= 0 || goes_alone && !granted.is_empty() {
                 break;
             }
-            if goes_alone || self.delivery.splits_batches {
-                room = if goes_alone { 1 } else { room };
-                offsets.end = offsets.end.min(offsets.start.saturating_add(room));
-            }
+            room = if goes_alone { 1 } else { room };
+            let beyond = if goes_alone || self.delivery.splits_batches { 0 } else { overshoot };
+            offsets.end = offsets.end.min(offsets.start.saturating_add(room + beyond));
             room -= offsets.end - offsets.start;
             let deliveries = span.deliveries.saturating_add(1);
             match granted.last_mut() {
@@ -338,7 +339,7 @@ impl Turn<'_> {
         let spans = || self.window.spans.iter();
         let available =
             spans().filter(|span| span.state == RecordState::Available).map(|span| span.offsets.clone());
-        let new = self.takes_new().then(|| self.window.end()..Offset::MAX);
+        let new = Some(self.window.end()..Offset::MAX).filter(|new| self.takes_new() && !new.is_empty());
         let dead_letters = spans().filter_map(|span| match span.state {
             RecordState::Archiving(cause) => {
                 Some(DeadLetters { offsets: span.offsets.clone(), deliveries: span.deliveries, cause })

@@ -176,6 +176,7 @@ fn locks_are_limited_but_a_slow_record_holds_up_no_others() {
     queue.say("a", &[(1..30, Accept)]).unwrap();
     queue.splits_batches = true;
     assert_eq!(queue.offer("b", &[30..100]), [(30..49, 1)]);
+    assert_eq!(Queue::new().offer("a", &[0..100_000]), [(0..80, 1)], "a huge batch is cut");
 }
 
 #[test]
@@ -201,6 +202,8 @@ fn a_group_begins_where_its_first_fetch_says() {
     };
     assert_eq!(first(look(|asked| asked.reset_offset = Some(7))), 7);
     assert_eq!(first(look(|asked| asked.reset_offset = Some(9))), 7);
+    let end = look(|asked| (asked.id.index, asked.reset_offset) = (1, Some(Offset::MAX)));
+    assert!(matches!(end, Availability::Known(outlook) if outlook.available.is_empty()));
     assert_eq!(
         first(look(|asked| (asked.id.index, asked.reset_offset) = (4, Some(9)))),
         0,
