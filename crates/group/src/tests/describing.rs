@@ -45,7 +45,7 @@ fn lists_are_filtered() {
     assert_eq!(list(&story, None, Some(&[])), [""; 0]);
     let parsed = [" preparingrebalance", "STABLE ", "dead"].map(GroupState::parse);
     assert_eq!(parsed, [Some(GroupState::PreparingRebalance), Some(GroupState::Stable), None]);
-    assert_eq!(["Classic", "share"].map(GroupType::parse), [Some(GroupType::Classic), None]);
+    assert_eq!(["Classic", "streams"].map(GroupType::parse), [Some(GroupType::Classic), None]);
     story.end();
 }
 

@@ -44,14 +44,14 @@ fn an_upgrade_during_a_rebalance_keeps_what_members_still_own() {
 #[test]
 fn a_classic_member_joins_a_consumer_group() {
     check(
-        "n polls => n at 1 [t:0 t:1 t:2 t:3]
+        "n polls => n at 2 [t:0 t:1 t:2 t:3]
         x joins type=connect; a joins v4 => x join InconsistentGroupProtocol; a join MemberIdRequired
-        a joins v4; a syncs; a beats => a joined 2 range []; a got []; a lives
+        a joins v4; a syncs; a beats => a joined 3 range []; a got []; a lives
         x joins knows=rr => x join InconsistentGroupProtocol
-        n polls owns=t:2+t:3; a beats => n at 1 [t:0 t:1]; a lives
-        n polls owns=t:0+t:1; a beats => n at 2; a beat RebalanceInProgress
-        a joins v4; a syncs; a beats gen=1 => a joined 2 range []; a got [t:2 t:3]; a beat IllegalGeneration
-        10s; n polls => n at 3 [t:0 t:1 t:2 t:3]",
+        n polls owns=t:2+t:3; a beats => n at 2 [t:0 t:1]; a lives
+        n polls owns=t:0+t:1; a beats => n at 3; a beat RebalanceInProgress
+        a joins v4; a syncs; a beats gen=2 => a joined 3 range []; a got [t:2 t:3]; a beat IllegalGeneration
+        10s; n polls => n at 4 [t:0 t:1 t:2 t:3]",
     );
 }
 
@@ -78,7 +78,7 @@ fn a_static_member_changes_its_protocol_and_back() {
 fn an_empty_group_takes_either_protocol_and_keeps_its_offsets() {
     check_with(
         policy(MigrationPolicy::Disabled),
-        "- commits t:0=1; n polls; n polls epoch=-1 => - offsets ok; n at 1 [t:0 t:1 t:2 t:3]; n at -1
+        "- commits t:0=1; n polls; n polls epoch=-1 => - offsets ok; n at 2 [t:0 t:1 t:2 t:3]; n at -1
         hold; a joins type=connect; b joins type=connect; flow; 6s => a joined 1 range a-1[a-1 b-1]; b joined 1 range a-1[]
         m polls; offsets => m GroupIdNotFound; t:0=1",
     );
@@ -120,8 +120,8 @@ fn a_removed_classic_member_does_not_return_with_its_partitions() {
 #[test]
 fn a_sync_behind_a_downgrade_may_name_the_members_own_protocol() {
     check(
-        "n polls; a joins knows=range,rr => n at 1 [t:0 t:1 t:2 t:3]; a joined 2 range []
-        b joins knows=rr,range; n polls epoch=-1 => b joined 3 rr []; n at -1
+        "n polls; a joins knows=range,rr => n at 2 [t:0 t:1 t:2 t:3]; a joined 3 range []
+        b joins knows=rr,range; n polls epoch=-1 => b joined 4 rr []; n at -1
         b syncs knows=rr => b sync RebalanceInProgress",
     );
 }

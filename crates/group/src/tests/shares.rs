@@ -37,7 +37,7 @@ fn only_the_previous_epoch_is_forgiven() {
         a shares; b shares; a shares => a at 2 [t:0 t:1 t:2 t:3]; b at 3 [t:1 t:3]; a at 3 [t:0 t:2]
         a shares epoch=2 => a at 3 [t:0 t:2]
         a shares epoch=1; a shares epoch=4; c shares epoch=3 => a FencedMemberEpoch; a FencedMemberEpoch; c UnknownMemberId
-        c shares; d shares => c at 4 [t:0 t:3]; d GroupMaxSizeReached
+        c shares; d shares => c at 4 [t:1]; d GroupMaxSizeReached
         ",
     );
 }
