@@ -7,7 +7,7 @@ use std::{
     ops::Range,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -61,8 +61,8 @@ pub(crate) struct Group {
     pub(crate) machine: Machine,
     /// One change of the members is under way at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
-    /// Whether the replicas were where they should be when this one, the leader, looked last.
-    pub(crate) is_settled: AtomicBool,
+    /// The version of the cluster for which its leader last found it in its place; None if it was not.
+    pub(crate) settled_for: Mutex<Option<u64>>,
     /// How many checks in a row found this replica removed from its group.
     removed_checks: AtomicU32,
     /// When the last AppendEntries came whose sender this replica accepted as its leader.
@@ -137,7 +137,7 @@ impl Group {
             raft,
             machine,
             changing: Default::default(),
-            is_settled: Default::default(),
+            settled_for: Default::default(),
             removed_checks: Default::default(),
             leader_heard: Default::default(),
             purge_requested: Default::default(),

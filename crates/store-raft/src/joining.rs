@@ -290,7 +290,7 @@ impl Node {
     /// Whether a disk is in one of this broker's groups, the metadata's apart.
     pub(crate) fn holds(&self, disk: u64) -> bool {
         let groups = self.started();
-        let [known, _] = self.settled();
+        let [known, _] = self.settled(0);
         known.iter().any(|id| groups.iter().all(|group| group.id != *id))
             || groups.iter().any(|group| group.id != 0 && group.members().get_node(&disk).is_some())
     }

@@ -150,8 +150,10 @@ impl Operator {
     pub async fn is_settled(&self) -> Result<bool, String> {
         let cluster = self.cluster().await?;
         let (mut known, mut settled) = (BTreeSet::new(), BTreeSet::new());
+        // A leader may not have noticed the last change of the cluster yet.
+        let version = bytes(|out| out.u64(cluster.version));
         for info in cluster.nodes.values() {
-            let response = self.peers.call(&at(&info.address), SETTLED, Bytes::new(), CALL_MAX).await;
+            let response = self.peers.call(&at(&info.address), SETTLED, version.clone(), CALL_MAX).await;
             let Ok(response) = response else { return Ok(false) };
             let mut input = PayloadReader::new(response);
             for all in [&mut known, &mut settled] {

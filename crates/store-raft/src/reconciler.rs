@@ -1,10 +1,6 @@
 //! Keeps each group on the disks where it should be: who leads a group changes its members, one step at a time.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use klamm_peer::phase;
@@ -31,7 +27,7 @@ impl Node {
     /// Reconciles the membership of this broker's groups for as long as the node lives.
     pub(crate) async fn reconcile(self: Arc<Self>) {
         let Ok(_) = self.cluster().await else { return };
-        let [found, _] = self.settled();
+        let [found, _] = self.settled(0);
         for id in found {
             if let Err(failure) = self.replica(id).await {
                 self.replica_failed(&failure.text);
@@ -94,8 +90,8 @@ impl Node {
         }
     }
 
-    /// The groups that this broker knows, and those that it leads and that are where they should be.
-    pub(crate) fn settled(&self) -> [Vec<u32>; 2] {
+    /// The groups that this broker knows, and those that it leads and that are where they should be in a cluster of at least this version.
+    pub(crate) fn settled(&self, version: u64) -> [Vec<u32>; 2] {
         let known = self
             .indexes
             .lock()
@@ -106,7 +102,7 @@ impl Node {
         let settled = self
             .started()
             .into_iter()
-            .filter(|group| group.is_leader() && group.is_settled.load(Ordering::Relaxed));
+            .filter(|group| group.is_leader() && *group.settled_for.lock() >= Some(version));
         [known, settled.map(|group| group.id).collect()]
     }
 
@@ -164,7 +160,7 @@ impl Group {
         };
         let change = next_change(&members, &wanted, is_zero, has_caught_up);
         let are_voters = members.voter_ids().collect::<BTreeSet<_>>() == placed;
-        self.is_settled.store(change.is_none() && are_voters, Ordering::Relaxed);
+        *self.settled_for.lock() = (change.is_none() && are_voters).then_some(cluster.version);
         if let Some(change) = change {
             tracing::info!(shard = self.id, %change, "the replicas move");
             return self.change(change).await;

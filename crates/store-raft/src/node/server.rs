@@ -69,8 +69,10 @@ impl RpcHandler {
                 return Ok(bytes(|out| out.u8(node.holds(disk).into())));
             }
             SETTLED => {
+                // d0f5763 sends no version, and ignores one.
+                let version = if input.remaining() == 0 { 0 } else { input.u64()? };
                 return Ok(bytes(|out| {
-                    for groups in node.settled() {
+                    for groups in node.settled(version) {
                         out.u32(groups.len() as u32);
                         groups.into_iter().for_each(|group| out.u32(group));
                     }

@@ -40,3 +40,20 @@ async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
     three.restart(away).await;
     retried(|| operator.retire(disk, true)).await;
 }
+
+/// `klamm cluster replace-disk` and `remove` say by this that another disk may go.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_is_not_settled_by_what_held_before_a_change() {
+    let three = Three::new().await;
+    let operator = Operator::new(Env::os(), three.addresses.clone(), "a secret");
+    let settled =
+        || retried(|| async { operator.is_settled().await?.then_some(()).ok_or("not yet".to_owned()) });
+    settled().await;
+    let disk = disk_of(&three, 2).await;
+    retried(|| operator.retire(disk, false)).await;
+    settled().await;
+    let listed = (0..3).filter_map(|number| three.backend(number).replication(ShardId::CLUSTER)?.replicas());
+    for replicas in listed {
+        assert!(replicas.iter().all(|replica| replica.broker != 3), "{replicas:?}");
+    }
+}
