@@ -300,7 +300,10 @@ impl Member {
                     match ask(next).await {
                         Ok(_) => return,
                         // Not yet.
-                        Err(PeerError::Refused(why)) if why != ENDS => sleep(LEAVE_RETRY).await,
+                        Err(PeerError::Refused(why)) if why != ENDS => {
+                            sleep(LEAVE_RETRY).await;
+                            told = common.call(next, SUCCEED, Bytes::new(), CALL_MAX).await;
+                        }
                         error => told = error,
                     }
                 }
@@ -447,6 +450,12 @@ async fn load(common: &Common) -> Result<Follower<Cluster>, String> {
     }
 }
 
+/// Whether the controller has not left, and is another broker than this.
+fn has_other_controller(cluster: &Cluster, than: BrokerId) -> bool {
+    let controller = cluster.controller().filter(|id| *id != than);
+    controller.and_then(|id| cluster.broker(id)).is_some_and(|known| known.is_live())
+}
+
 /// Answers other brokers.
 struct Answers(Arc<State>);
 
@@ -472,6 +481,8 @@ impl PeerHandler for Answers {
                 return match state.controller() {
                     Some(_) => Ok(Bytes::new()),
                     None if common.has_left() => Err(ENDS.to_owned()),
+                    // The caller may only be cut off from the controller, which would go on serving reads. If that has ended, an election follows.
+                    None if has_other_controller(&common.parts.image.load(), from) => Ok(Bytes::new()),
                     None => {
                         common.succeed.notify_one();
                         Ok(Bytes::new())
