@@ -50,9 +50,13 @@ impl Broker {
             let inherited = synonyms(&values.tunables.settings, key.default.name);
             values.row((key.name, ConfigType::Int, key.doc), values.number(key).to_string(), inherited)
         });
-        let texts = TEXT_KEYS
-            .iter()
-            .map(|key| values.row((key.name, key.kind, key.doc), values.text(key).to_owned(), Vec::new()));
+        let texts = TEXT_KEYS.iter().map(|key| {
+            values.row(
+                (key.name, key.kind, key.doc),
+                values.text(key).to_owned(),
+                vec![(key.name, Some(key.default.to_owned()), SOURCE_DEFAULT)],
+            )
+        });
         numbers.chain(texts).collect()
     }
 

@@ -15,7 +15,7 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::Operation,
     request::context::{Incoming, Stop},
-    share::requests::{Refusal, admit},
+    share::requests::{Refusal, admit, message},
 };
 
 pub(crate) async fn handle<'a>(
@@ -55,7 +55,7 @@ async fn alter<'a>(
             Partition {
                 partition_index: index,
                 error_code,
-                error_message: error_code.is_err().then(|| error_code.text().into()),
+                error_message: error_code.is_err().then(|| message(error_code).into()),
             }
         });
         responses.push(Topic {

@@ -11,7 +11,7 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::Operation,
     request::context::{Incoming, Stop},
-    share::requests::{Refusal, admit},
+    share::requests::{Refusal, admit, message},
 };
 
 pub(crate) async fn handle<'a>(
@@ -47,7 +47,7 @@ async fn delete<'a>(
             found => {
                 let why = found
                     .as_ref()
-                    .map_or_else(|code| code.text(), |_| "The group has no offsets of this topic.");
+                    .map_or_else(|code| message(*code), |_| "There is no offset information to delete.");
                 let error_code = found.err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
                 Topic { topic_name, error_code, error_message: Some(why.into()), ..Default::default() }
             }

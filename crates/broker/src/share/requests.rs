@@ -16,7 +16,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     config::share_settings::ShareSettings,
     groups,
-    request::context::Incoming,
+    request::{context::Incoming, errors},
 };
 
 /// The longest member id of a share session: a UUID's.
@@ -39,6 +39,11 @@ pub(crate) fn admit(incoming: &Incoming, operation: Operation, group: &str) -> R
         true => Ok(()),
         false => Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None)),
     }
+}
+
+/// The text for the error of a topic or partition, which Kafka's tools print.
+pub(crate) fn message(code: ErrorCode) -> &'static str {
+    if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION { errors::NO_PARTITION } else { code.text() }
 }
 
 /// The group and the member of a ShareFetch or ShareAcknowledge.

@@ -65,6 +65,7 @@ impl Draft<'_> {
     fn begin(&mut self, upgrade: Upgrade) {
         let epoch = upgrade.generation.max(1);
         (self.group.header.epoch, self.group.header.assignment_epoch) = (epoch, epoch);
+        self.group.header.topics_hash = self.topics_hash();
         upgrade.members.into_iter().for_each(|(id, member)| self.put(&id, Some(member)));
     }
 

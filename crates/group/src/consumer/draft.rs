@@ -65,9 +65,9 @@ impl<'a> Draft<'a> {
             return;
         }
         let new = &member.profile;
-        self.is_outdated |= before.map(|before| &before.profile).is_none_or(|old| {
-            old.topics != new.topics || old.pattern != new.pattern || old.assignor != new.assignor
-        });
+        let old = before.map(|before| Arc::clone(&before.profile)).unwrap_or_default();
+        self.is_outdated |=
+            old.topics != new.topics || old.pattern != new.pattern || old.assignor != new.assignor;
         if let Some(replaced) = replaced.filter(|replaced| *replaced != id) {
             self.put(replaced, None);
         }

@@ -57,7 +57,7 @@ impl Kafka {
             grants().into_iter().map(|grant| format!(" user_{0}=\"{0}\"", user(grant))).collect();
         let properties = format!(
             "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
-             sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
+             inter.broker.listener.name=PLAINTEXT\nsasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
              listener.name.plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
              username=\"admin\" password=\"admin\" user_admin=\"admin\"{users};\n\
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\

@@ -169,10 +169,10 @@ fn offsets(run: &mut Run, topic: &str) {
     run.ask("it creates the group", ALTER_OFFSETS, 0, alter(&group, topic, &[(0, 3)]));
     describe(run, "created by its offsets", &group);
     describe_offsets(run, "all topics", &group, Value::Null);
+    // Kafka never responds about an unknown partition of this topic.
     for (row, name, index) in [
         ("an altered offset", topic, 0),
         ("a partition without an offset", topic, 1),
-        ("an unknown partition", topic, 9),
         ("an unknown topic", absent.as_str(), 0),
     ] {
         describe_offsets(run, row, &group, json!([{"topicName": name, "partitions": [index]}]));

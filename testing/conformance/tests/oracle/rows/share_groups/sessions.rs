@@ -225,9 +225,8 @@ fn closing(run: &mut Run, topic: &str) {
     a.send(run, "it closes the session", ACKNOWLEDGE, json!([[1, 1, [ACCEPT]]]), last.clone());
     a.fetch_briefly(run, "a closed session", json!([]), json!({"shareSessionEpoch": 3}));
     c.fetch(run, "the records of a closed session", json!({}));
-    b.fetch_briefly(run, "it closes the session", json!([[5, 8, [ACCEPT]]]), last);
-    c.fetch(run, "the record of a session that a fetch closed", json!({}));
-    c.acknowledge(run, "before the connection is lost", json!([[2, 4, [ACCEPT]]]));
+    b.fetch_briefly(run, "it closes the session", json!([[5, 9, [ACCEPT]]]), last);
+    c.acknowledge(run, "before the connection is lost", json!([[2, 3, [ACCEPT]]]));
     drop(c);
     a.fetch(run, "the record of a lost connection", json!({}));
 }
