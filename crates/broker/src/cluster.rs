@@ -1,5 +1,6 @@
 //! The broker among others: its shards, calls to peers, and changes of topics that reach several shards.
 
+pub(crate) mod assignments;
 pub(crate) mod departed;
 pub(crate) mod effects;
 pub(crate) mod followers;

@@ -115,6 +115,13 @@ pub enum Command {
     Beat,
     /// Make a topic.
     CreateTopic(NewTopic),
+    /// Make a topic whose replicas the client has assigned.
+    CreateAssigned {
+        /// The topic.
+        new: NewTopic,
+        /// The shard of each partition; None for any.
+        shards: Vec<Option<ShardId>>,
+    },
     /// Make a topic that begins with another one's records.
     ForkTopic {
         /// The topic that has the records.
@@ -164,8 +171,8 @@ pub enum Command {
         topic: TopicId,
         /// How many it has afterwards; more than before.
         total: i32,
-        /// For how many new partitions the client chose the replicas; None if it did not.
-        assigned: Option<usize>,
+        /// If the client has assigned replicas, the shard for each of its lists; None in it for any.
+        assigned: Option<Vec<Option<ShardId>>>,
     },
     /// Change a topic's own configurations.
     AlterConfigs {
@@ -250,7 +257,7 @@ pub enum UnregisterError {
 /// What the machine answers.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`Command::CreateTopic`] and [`Command::ForkTopic`].
+    /// To [`Command::CreateTopic`], [`Command::CreateAssigned`] and [`Command::ForkTopic`].
     Created(Result<(), CreateError>),
     /// To [`Command::DeleteTopic`]: whether the topic was there.
     Deleted(bool),

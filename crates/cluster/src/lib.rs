@@ -11,6 +11,7 @@ mod command;
 mod configure;
 mod forking;
 mod format_level;
+mod leaders;
 mod lenient;
 mod machine;
 mod moving;

@@ -20,7 +20,7 @@ pub const OFFSETS_RESERVED: Offset = 1_000_000;
 type Decided = Decision<ClusterRecord, Reply>;
 
 impl Cluster {
-    fn create(&self, new: NewTopic) -> Decided {
+    fn create(&self, new: NewTopic, chosen: &[Option<ShardId>]) -> Decided {
         if let Err(error) = self.check_name(&new.name) {
             return Decision::reply(Reply::Created(Err(error)));
         }
@@ -28,7 +28,7 @@ impl Cluster {
         if self.shard_for(new.class).is_none() {
             return Decision::reply(Reply::Created(Err(CreateError::NoStore(new.class))));
         }
-        let partitions = self.place(new.class, new.partitions);
+        let partitions = self.place_chosen(new.class, new.partitions, chosen);
         let topic = Topic { name: new.name, id: new.id, class: new.class, partitions, configs: new.configs };
         Decision::record(ClusterRecord::TopicCreated(topic), Reply::Created(Ok(())))
     }
@@ -110,12 +110,13 @@ impl Cluster {
         }
     }
 
-    fn add_partitions(&self, id: TopicId, total: i32, assigned: Option<usize>) -> Decided {
-        if let Err(error) = self.check_growth(id, total, assigned) {
+    fn add_partitions(&self, id: TopicId, total: i32, assigned: Option<Vec<Option<ShardId>>>) -> Decided {
+        if let Err(error) = self.check_growth(id, total, assigned.as_ref().map(Vec::len)) {
             return Decision::reply(Reply::Grown(Err(error)));
         }
         let topic = &self.topics[&id];
-        let partitions = self.place(topic.class, total - topic.partitions.len() as i32);
+        let added = total - topic.partitions.len() as i32;
+        let partitions = self.place_chosen(topic.class, added, &assigned.unwrap_or_default());
         Decision::record(ClusterRecord::PartitionsAdded { topic: id, partitions }, Reply::Grown(Ok(())))
     }
 
@@ -205,7 +206,8 @@ impl Machine for Cluster {
             Command::AddFirstUser(_) if self.has_users() => Decision::reply(Reply::Done),
             Command::AddFirstUser(changes) => self.secure(changes),
             Command::Beat => Decision::record(ClusterRecord::Beat, Reply::Done),
-            Command::CreateTopic(new) => self.create(new),
+            Command::CreateTopic(new) => self.create(new, &[]),
+            Command::CreateAssigned { new, shards } => self.create(new, &shards),
             Command::ForkTopic { source, new, ends } => self.decide_fork(source, new, ends),
             Command::Place(topic) => self.decide_places(topic),
             Command::Reassign { topic, places } => self.decide_reassignment(topic, places),
@@ -271,7 +273,7 @@ impl Machine for Cluster {
             Command::ForkTopic { new, ends, .. } => {
                 Some(512 + 20 * ends.len() as u64 + configs_bytes(&new.configs) as u64)
             }
-            Command::CreateTopic(new) => {
+            Command::CreateTopic(new) | Command::CreateAssigned { new, .. } => {
                 Some(512 + 12 * new.partitions as u64 + configs_bytes(&new.configs) as u64)
             }
             Command::AddPartitions { total, .. } => Some(64 + 12 * u64::from(total.unsigned_abs())),

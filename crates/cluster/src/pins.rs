@@ -1,4 +1,4 @@
-//! Shards that an operator's reassignment has pinned to a broker (`docs/adr/0030`). The controller brings a pinned shard to its broker,
+//! Shards that an assignment or a reassignment has pinned to a broker (`docs/adr/0030`). The controller brings a pinned shard to its broker,
 //! and never moves it for balance. A pin ends when its broker stops or is drained, or when its shard is empty.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,10 +88,19 @@ impl Cluster {
     }
 
     fn may_pin(&self, shard: ShardId, broker: BrokerId) -> bool {
+        self.is_pinnable(shard)
+            && self.shards.get(&shard).is_some_and(|known| known.partitions > 0)
+            && self.may_own(shard, broker)
+    }
+
+    /// Whether a shard can be pinned once it has partitions.
+    pub(crate) fn is_pinnable(&self, shard: ShardId) -> bool {
         self.format_level >= FormatLevel::SCALE_OUT
             && self.class_of(shard).is_some_and(StorageClass::is_durable)
-            && self.shards.get(&shard).is_some_and(|known| known.partitions > 0)
-            && self.takes_shards(broker)
+    }
+
+    pub(crate) fn may_own(&self, shard: ShardId, broker: BrokerId) -> bool {
+        self.takes_shards(broker)
             && (self.replicas(shard).is_empty() || self.eligible_owners(shard).contains(&broker))
     }
 

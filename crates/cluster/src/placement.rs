@@ -38,6 +38,22 @@ impl Cluster {
         }
         placed
     }
+
+    /// [`Self::place`], but the first partitions go to the `chosen` shards, as far as those are of the class.
+    pub(crate) fn place_chosen(
+        &self,
+        class: StorageClass,
+        count: i32,
+        chosen: &[Option<ShardId>],
+    ) -> Vec<TopicPartition> {
+        let mut placed = self.place(class, count);
+        for (partition, shard) in placed.iter_mut().zip(chosen) {
+            if let Some(shard) = shard.filter(|shard| self.class_of(*shard) == Some(class)) {
+                partition.shard = shard;
+            }
+        }
+        placed
+    }
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use crate::{
 mod balancing;
 mod brokers;
 mod format_level;
+mod leaders;
 mod moving;
 mod owners;
 mod pins;
@@ -185,9 +186,12 @@ fn topics_grow() {
     let mut story = Story::begin();
     story.create("a", 1, 2, StorageClass::Disk);
     let topic = TopicId([1; 16]);
-    let mut grow = |total, assigned| match story.tell(Command::AddPartitions { topic, total, assigned }) {
-        Reply::Grown(result) => result,
-        other => panic!("{other:?}"),
+    let mut grow = |total, lists: Option<usize>| {
+        let assigned = lists.map(|count| vec![None; count]);
+        match story.tell(Command::AddPartitions { topic, total, assigned }) {
+            Reply::Grown(result) => result,
+            other => panic!("{other:?}"),
+        }
     };
     assert_eq!(grow(2, None), Err(GrowError::Has(2)));
     assert_eq!(grow(5, Some(2)), Err(GrowError::Assigned { added: 3, assigned: 2 }));

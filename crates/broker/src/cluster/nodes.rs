@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use klamm_cluster::{Cluster, TopicPartition};
-use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass};
+use klamm_cluster::{Cluster, NewTopic, TopicPartition};
+use klamm_model::{BrokerId, Epoch, Offset, PartitionId, ShardId, StorageClass};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::ShardState;
 use tokio::time::timeout;
@@ -179,6 +179,17 @@ impl Broker {
         }
         live.sort_unstable();
         live
+    }
+
+    /// How many replicas Metadata lists for a topic that was created, or would list for one that was only validated.
+    pub(crate) fn replica_count(&self, new: &NewTopic) -> i16 {
+        let (image, id) = (self.parts.image.load(), PartitionId { topic: new.id, index: 0 });
+        // A fork may still be in its source's storage class.
+        let own = image.partition(id).map(|place| place.shard);
+        let own = own.filter(|shard| image.class_of(*shard) == Some(new.class));
+        let Some(shard) = own.or_else(|| image.shard_for(new.class)) else { return 1 };
+        let replicas = self.led(id, &TopicPartition { shard, reserved_end: Offset::MAX }).replicas;
+        i16::try_from(replicas.len()).unwrap_or(i16::MAX)
     }
 
     /// Who leads a partition.

@@ -1,6 +1,8 @@
-//! CreateTopics v2-7. Configurations are checked and kept; assignments may name this broker only.
+//! CreateTopics v2-7. Configurations are checked and kept. An assignment chooses the leaders (`cluster/assignments.rs`), except of a fork.
+//! v5: the response has the number of replicas that Metadata lists, which may differ from the factor that was asked for.
 
 use klamm_cluster::{NewTopic, topic_config::Configs};
+use klamm_model::BrokerId;
 use klamm_protocol::{
     CreateTopicsRequest, CreateTopicsResponse, ErrorCode, Uuid,
     create_topics::{CreatableTopic, CreatableTopicConfigs, CreatableTopicResult},
@@ -77,7 +79,8 @@ async fn create(
         }
         match &fork {
             Some(fork) => broker.fork_topic(fork, plan.clone()).await?,
-            None => broker.create_topic(plan.clone()).await?,
+            None if topic.assignments.is_empty() => broker.create_topic(plan.clone()).await?,
+            None => Box::pin(broker.create_assigned(plan.clone(), lists(topic))).await?,
         }
         incoming.charge(Quota::Mutations, plan.partitions.into());
         audit::topic_created(incoming, &plan);
@@ -118,6 +121,13 @@ fn partitions(incoming: &Incoming, topic: &CreatableTopic<'_>) -> Result<i32, To
     Ok(i32::try_from(indexes.len()).unwrap_or(i32::MAX))
 }
 
+/// The replicas of an assignment, by partition.
+fn lists(topic: &CreatableTopic<'_>) -> Vec<Vec<BrokerId>> {
+    let mut assignments: Vec<_> = topic.assignments.iter().collect();
+    assignments.sort_unstable_by_key(|assignment| assignment.partition_index);
+    assignments.into_iter().map(|assignment| assignment.broker_ids.clone()).collect()
+}
+
 fn refused<'a>(topic: CreatableTopic<'a>, (error_code, why): TopicError) -> CreatableTopicResult<'a> {
     CreatableTopicResult {
         name: topic.name,
@@ -156,7 +166,7 @@ fn made<'a>(incoming: &Incoming, topic: CreatableTopic<'a>, new: &NewTopic) -> C
         topic_id: Uuid(new.id.0),
         error_message: None,
         num_partitions: new.partitions,
-        replication_factor: 1,
+        replication_factor: incoming.broker.replica_count(new),
         configs: Some(rows.map(config).collect()),
         ..Default::default()
     }

@@ -1,4 +1,4 @@
-//! CreatePartitions v0-3 (KIP-195).
+//! CreatePartitions v0-3 (KIP-195). An assignment chooses the leaders (`cluster/assignments.rs`).
 
 use klamm_cluster::{Command, GrowError, Reply};
 use klamm_model::TopicName;
@@ -76,12 +76,21 @@ async fn grow(
     }
     incoming.admit_mutation()?;
     let failed = |_| errors::unfinished("the partitions may have been created");
-    let change = Command::AddPartitions { topic: topic.id, total: asked.count, assigned };
+    let assignment = asked
+        .assignments
+        .as_ref()
+        .map(|lists| broker.assign(topic.class, lists.iter().map(|list| list.broker_ids.clone()).collect()));
+    let shards = assignment.as_ref().map(|assignment| assignment.shards.clone());
+    let change = Command::AddPartitions { topic: topic.id, total: asked.count, assigned: shards };
     match broker.change(topic.id, change).await.map_err(failed)? {
         Reply::Grown(result) => {
             result.map_err(refused)?;
             incoming.charge(Quota::Mutations, f64::from(asked.count) - topic.partitions.len() as f64);
             audit::partitions_added(incoming, &topic, asked.count);
+            if let Some(assignment) = assignment {
+                let first = asked.count - assignment.shards.len() as i32;
+                broker.pin_leaders(topic.id, first, assignment).await;
+            }
             Ok(())
         }
         _ => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),

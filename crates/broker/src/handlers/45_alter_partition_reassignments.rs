@@ -3,7 +3,7 @@
 //! If all partitions of a shard go to one broker, the shard goes there instead, and nothing is copied. Either way the shard is pinned, so
 //! that the controller does not undo the reassignment. Metadata lists the replicas in the order of the list.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use klamm_cluster::{Cluster, Command, Reply, ShardRole, Topic};
 use klamm_model::{BrokerId, PartitionId, ShardId, StorageClass};
@@ -14,7 +14,6 @@ use klamm_protocol::{
     },
 };
 use klamm_shard::Ack;
-use tokio::time::timeout;
 
 use crate::{
     auth::authorizer::{Operation, Resource},
@@ -26,9 +25,6 @@ use crate::{
         errors,
     },
 };
-
-/// How long the response waits for shards that go to another broker; ListPartitionReassignments does not show them.
-const TRANSFER_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -50,7 +46,8 @@ pub(crate) async fn handle<'a>(
     for topic in request.topics {
         response.responses.push(reassign(incoming, &mut seats, topic).await);
     }
-    await_transfers(incoming, &transfers).await;
+    // ListPartitionReassignments does not show shards that go to another broker.
+    incoming.wait_for(incoming.broker.await_pins(&transfers)).await;
     Ok(response)
 }
 
@@ -73,20 +70,6 @@ fn leaders(
         }
     }
     leaders
-}
-
-/// Waits until the shards are served by the brokers that they were pinned to.
-async fn await_transfers(incoming: &Incoming, transfers: &BTreeMap<ShardId, BrokerId>) {
-    let image = &incoming.broker.parts.image;
-    let is_pending = || {
-        let image = image.load();
-        transfers.iter().any(|(shard, to)| {
-            image.pin_of(*shard) == Some(*to) && image.owner(*shard).is_none_or(|(owner, _)| owner != *to)
-        })
-    };
-    let mut changes = image.changes();
-    let served = async { while is_pending() && changes.changed().await.is_ok() {} };
-    let _ = incoming.wait_for(timeout(TRANSFER_MAX, served)).await;
 }
 
 /// The shards of partitions, with the owners and the numbers of partitions that they have or are about to get.

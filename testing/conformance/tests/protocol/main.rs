@@ -5,6 +5,7 @@
 mod access;
 mod addresses;
 mod admin;
+mod assignments;
 mod broker_keys;
 mod by_id;
 mod compaction;

@@ -1,0 +1,116 @@
+//! Manual assignments and the replication factor in responses, on clusters.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use klamm_conformance::{Raw, Server, not_run};
+use klamm_protocol::create_partitions::{CreatePartitionsAssignment, CreatePartitionsTopic};
+use klamm_protocol::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicResult};
+use klamm_protocol::{CreatePartitionsRequest, CreateTopicsRequest, ErrorCode};
+use klamm_testing::servers::{self, free_port};
+
+fn eventually(mut look: impl FnMut() -> Result<(), String>) {
+    let deadline = Instant::now() + Duration::from_secs(90);
+    while let Err(found) = look() {
+        assert!(Instant::now() < deadline, "timed out: {found}");
+        thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Brokers with the ids from 1 on, once each of them leads a partition.
+fn start(count: usize, arguments: &[&str]) -> Vec<Server> {
+    let start = |id: usize| {
+        let node = format!("node.id={id}");
+        Server::start(&[arguments, &["-c", node.as_str()][..]].concat())
+    };
+    let brokers: Vec<Server> = thread::scope(|scope| {
+        let starting: Vec<_> = (1..=count).map(|id| scope.spawn(move || start(id))).collect();
+        starting.into_iter().map(|broker| broker.join().expect("it starts")).collect()
+    });
+    let (mut raw, mut probes) = (Raw::connect(brokers[0].addr()), 0);
+    eventually(|| {
+        probes += 1;
+        let name = format!("probe-{probes}");
+        create(&mut raw, counted(&name, count as i32, -1), false);
+        let mut leaders: Vec<_> = raw.topic(&name).partitions.iter().map(|one| one.leader_id).collect();
+        leaders.sort_unstable();
+        if leaders.iter().copied().eq(1..=count as i32) {
+            Ok(())
+        } else {
+            Err(format!("leaders {leaders:?}"))
+        }
+    });
+    brokers
+}
+
+fn on_disks(count: usize) -> Vec<Server> {
+    let peers: Vec<_> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+    start(count, &["--cluster", peers.join(",").as_str()])
+}
+
+fn counted(name: &str, num_partitions: i32, replication_factor: i16) -> CreatableTopic<'_> {
+    CreatableTopic { name: name.into(), num_partitions, replication_factor, ..Default::default() }
+}
+
+/// The request names the last partition first.
+fn assigned<'a>(name: &'a str, lists: &[Vec<i32>]) -> CreatableTopic<'a> {
+    let list = |(index, brokers): (usize, &Vec<i32>)| CreatableReplicaAssignment {
+        partition_index: index as i32,
+        broker_ids: brokers.clone(),
+    };
+    CreatableTopic {
+        assignments: lists.iter().enumerate().rev().map(list).collect(),
+        ..counted(name, -1, -1)
+    }
+}
+
+fn create(raw: &mut Raw, topic: CreatableTopic<'_>, validate_only: bool) -> CreatableTopicResult<'static> {
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only };
+    raw.ask(7, &request).topics.remove(0)
+}
+
+fn grow(raw: &mut Raw, name: &str, count: i32, lists: &[Vec<i32>]) -> ErrorCode {
+    let lists = lists.iter().map(|brokers| CreatePartitionsAssignment { broker_ids: brokers.clone() });
+    let topic = CreatePartitionsTopic { name: name.into(), count, assignments: Some(lists.collect()) };
+    let request = CreatePartitionsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: false };
+    raw.ask(3, &request).results[0].error_code
+}
+
+/// Waits until Metadata has these replicas, and the first of each list leads.
+fn await_replicas(raw: &mut Raw, name: &str, lists: &[Vec<i32>]) {
+    let wanted: Vec<_> = lists.iter().map(|list| (list[0], list.clone())).collect();
+    eventually(|| {
+        let partitions = raw.topic(name).partitions;
+        let found: Vec<_> = partitions.into_iter().map(|one| (one.leader_id, one.replica_nodes)).collect();
+        if found == wanted { Ok(()) } else { Err(format!("leaders and replicas are {found:?}")) }
+    });
+}
+
+fn obeys_assignments(brokers: &[Server]) {
+    let mut raw = Raw::connect(brokers[1].addr());
+    for (name, factor, validate_only) in [("three", 3, true), ("three", 3, false), ("default", -1, false)] {
+        let made = create(&mut raw, counted(name, 1, factor), validate_only);
+        assert_eq!((made.error_code, made.replication_factor), (ErrorCode::NONE, 3), "{name}");
+    }
+    assert_eq!(raw.topic("default").partitions[0].replica_nodes.len(), 3);
+
+    let lists = [vec![3, 2, 1], vec![3, 1, 2], vec![2, 3, 1], vec![1, 3, 2], vec![3, 2, 1]];
+    let made = create(&mut raw, assigned("placed", &lists[..3]), false);
+    assert_eq!((made.error_code, made.replication_factor), (ErrorCode::NONE, 3));
+    await_replicas(&mut raw, "placed", &lists[..3]);
+    assert_eq!(grow(&mut raw, "placed", 5, &lists[3..]), ErrorCode::NONE);
+    await_replicas(&mut raw, "placed", &lists);
+}
+
+#[test]
+fn assignments_are_obeyed_on_own_disks() {
+    obeys_assignments(&on_disks(3));
+}
+
+#[test]
+fn assignments_are_obeyed_over_a_shared_store() {
+    match servers::Server::redis(&[]) {
+        Ok(redis) => obeys_assignments(&start(3, &["--store", redis.url().as_str()])),
+        Err(why) => not_run(&format!("assignments over redis: {why}")),
+    }
+}
