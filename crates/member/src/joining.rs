@@ -26,7 +26,7 @@ const TURN_LOOK: Duration = Duration::from_millis(50);
 const TAKEN_MAX: Duration = Duration::from_secs(8);
 /// The longest wait after a lost race for shard 0.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-const FULL: &str = "its disk is full";
+const FULL: &str = "its disk has no storage space";
 /// The pause after the store did not answer.
 const RETRY: Duration = Duration::from_secs(1);
 /// How many shards the groups of a shared store are spread over.

@@ -55,6 +55,8 @@ fn remedy(why: &str) -> &'static str {
     // Data of a later release is whole, and its error says what to do.
     if is_newer(why) {
         ""
+    } else if why.contains("no storage space") || why.contains("No space left") {
+        "; free some space and start again"
     } else {
         "; restore it from a backup, run `klamm storage salvage` on a damaged folder, or start over with another directory or store"
     }
@@ -70,4 +72,10 @@ fn hint(error: &io::Error) -> &'static str {
         }
         _ => "",
     }
+}
+
+#[test]
+fn a_full_disk_is_not_called_damaged() {
+    assert_eq!(remedy("its disk has no storage space"), "; free some space and start again");
+    assert!(remedy("a checksum does not match").contains("backup"));
 }
