@@ -473,7 +473,9 @@ impl Group {
         }
     }
 
+    /// In a task of its own: if the shutdown were dropped, each later call of `openraft` would panic.
     pub(crate) async fn stop(&self) {
-        let _ = self.raft.shutdown().await;
+        let raft = self.raft.clone();
+        let _ = tokio::spawn(async move { raft.shutdown().await }).await;
     }
 }
