@@ -27,6 +27,7 @@ mod restarts;
 mod retention;
 mod selecting;
 mod sessions;
+mod share_groups;
 mod stored;
 mod topics;
 mod transactions;

@@ -1,0 +1,130 @@
+//! Share groups (KIP-932): every version of their APIs.
+
+use klamm_conformance::{Raw, unique};
+use klamm_protocol::{
+    AlterShareGroupOffsetsRequest, ApiKey, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
+    ErrorCode, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupDescribeRequest,
+    ShareGroupHeartbeatRequest,
+    alter_share_group_offsets::{AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic},
+    delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic,
+    describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup,
+    share_acknowledge::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch},
+    share_fetch::{FetchPartition, FetchTopic},
+};
+use klamm_records::{BatchBuilder, Compression};
+
+const ACCEPT: i8 = 1;
+
+/// A group at the start of a topic with one record, and its member `m`.
+struct Queue<'a> {
+    raw: &'a mut Raw,
+    group: String,
+    topic: String,
+}
+
+impl<'a> Queue<'a> {
+    fn new(raw: &'a mut Raw, version: i16) -> Self {
+        let (group, topic) = (unique("queue"), unique("jobs"));
+        raw.create(&topic, 1, &[]);
+        let mut batch = BatchBuilder::new(Compression::default());
+        batch.push(-1, None, Some(b"job"), &[]);
+        raw.append(&topic, 0, batch.build().expect("it is small"));
+        let partitions = vec![AlterShareGroupOffsetsRequestPartition::default()];
+        let topics =
+            vec![AlterShareGroupOffsetsRequestTopic { topic_name: topic.clone().into(), partitions }];
+        let altered =
+            raw.ask(version, &AlterShareGroupOffsetsRequest { group_id: group.clone().into(), topics });
+        assert_eq!(altered.responses[0].partitions[0].error_code, ErrorCode::NONE);
+        Self { raw, group, topic }
+    }
+
+    /// The member's epoch.
+    fn join(&mut self, version: i16) -> i32 {
+        let request = ShareGroupHeartbeatRequest {
+            group_id: self.group.clone().into(),
+            member_id: "m".into(),
+            subscribed_topic_names: Some(vec![self.topic.clone().into()]),
+            ..Default::default()
+        };
+        self.raw.ask(version, &request).member_epoch
+    }
+
+    /// The acquired ranges with their delivery counts.
+    fn fetch(&mut self, version: i16) -> Vec<(i64, i64, i16)> {
+        let topic_id = self.raw.topic_id(&self.topic);
+        let request = ShareFetchRequest {
+            group_id: Some(self.group.clone().into()),
+            member_id: Some("m".into()),
+            max_wait_ms: 10_000,
+            min_bytes: 1,
+            max_records: 10,
+            batch_size: 10,
+            topics: vec![FetchTopic { topic_id, partitions: vec![FetchPartition::default()] }],
+            ..Default::default()
+        };
+        let response = self.raw.ask(version, &request);
+        let acquired = &response.responses[0].partitions[0].acquired_records;
+        acquired.iter().map(|range| (range.first_offset, range.last_offset, range.delivery_count)).collect()
+    }
+
+    fn accept(&mut self, version: i16) -> ErrorCode {
+        let acknowledgement_batches =
+            vec![AcknowledgementBatch { acknowledge_types: vec![ACCEPT], ..Default::default() }];
+        let partitions = vec![AcknowledgePartition { partition_index: 0, acknowledgement_batches }];
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(self.group.clone().into()),
+            member_id: Some("m".into()),
+            share_session_epoch: 1,
+            topics: vec![AcknowledgeTopic { topic_id: self.raw.topic_id(&self.topic), partitions }],
+            ..Default::default()
+        };
+        self.raw.ask(version, &request).responses[0].partitions[0].error_code
+    }
+
+    /// Start offset and lag of each partition.
+    fn offsets(&mut self, version: i16) -> Vec<(i64, i64)> {
+        let groups =
+            vec![DescribeShareGroupOffsetsRequestGroup { group_id: self.group.clone().into(), topics: None }];
+        let response = self.raw.ask(version, &DescribeShareGroupOffsetsRequest { groups });
+        let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|partition| (partition.start_offset, partition.lag)).collect()
+    }
+}
+
+/// Whether the API is one of share groups.
+pub(crate) fn exercise(raw: &mut Raw, api: ApiKey, version: i16, what: &str) -> bool {
+    match api {
+        ApiKey::ShareGroupHeartbeat => assert_eq!(Queue::new(raw, 0).join(version), 2, "{what}"),
+        ApiKey::ShareGroupDescribe => {
+            let mut queue = Queue::new(raw, 0);
+            let epoch = queue.join(1);
+            let request =
+                ShareGroupDescribeRequest { group_ids: vec![queue.group.into()], ..Default::default() };
+            let found = &queue.raw.ask(version, &request).groups[0];
+            assert_eq!((&*found.group_state, found.members[0].member_epoch), ("Stable", epoch), "{what}");
+        }
+        ApiKey::ShareFetch => assert_eq!(Queue::new(raw, 0).fetch(version), [(0, 0, 1)], "{what}"),
+        ApiKey::ShareAcknowledge => {
+            let mut queue = Queue::new(raw, 0);
+            queue.fetch(1);
+            assert_eq!((queue.accept(version), queue.offsets(1)[0].1), (ErrorCode::NONE, 0), "{what}");
+        }
+        ApiKey::DescribeShareGroupOffsets => {
+            assert_eq!(
+                Queue::new(raw, 0).offsets(version),
+                [(0, if version >= 1 { 1 } else { -1 })],
+                "{what}"
+            );
+        }
+        ApiKey::AlterShareGroupOffsets => assert_eq!(Queue::new(raw, version).offsets(1), [(0, 1)], "{what}"),
+        ApiKey::DeleteShareGroupOffsets => {
+            let mut queue = Queue::new(raw, 0);
+            let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: queue.topic.clone().into() }];
+            let request = DeleteShareGroupOffsetsRequest { group_id: queue.group.clone().into(), topics };
+            assert_eq!(queue.raw.ask(version, &request).responses[0].error_code, ErrorCode::NONE, "{what}");
+            assert_eq!(queue.offsets(1), [], "{what}");
+        }
+        _ => return false,
+    }
+    true
+}
