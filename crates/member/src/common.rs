@@ -95,6 +95,7 @@ impl Common {
     /// This broker was not fenced at that time.
     pub(crate) fn confirm_membership(&self, at: Duration) {
         *self.confirmed.lock() = at;
+        self.parts.set_unfenced_until(at + crate::timing::SUSPECT);
     }
 
     /// For how long this broker may have been fenced.

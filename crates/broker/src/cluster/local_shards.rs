@@ -6,6 +6,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicI32, Ordering},
     },
+    time::Duration,
 };
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -50,6 +51,8 @@ struct Served {
     tunables: ArcSwapOption<Tunables>,
     /// Whether this broker has not heard of the controller for so long that others may have its shards.
     is_cut_off: AtomicBool,
+    /// See [`Parts::set_unfenced_until`].
+    unfenced_until: parking_lot::Mutex<Option<Duration>>,
     /// A broker that has ended, though the cluster's state does not say so yet; -1 for none.
     lost: AtomicI32,
 }
@@ -113,6 +116,16 @@ impl Parts {
     /// See [`Self::is_cut_off`].
     pub fn set_cut_off(&self, is_cut_off: bool) {
         self.served.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
+    /// The controller gives none of this broker's shards away unasked before this time (monotonic).
+    pub fn set_unfenced_until(&self, until: Duration) {
+        *self.served.unfenced_until.lock() = Some(until);
+    }
+
+    /// Whether the controller may have given this broker's shards away.
+    pub(crate) fn may_be_fenced(&self, now: Duration) -> bool {
+        self.served.unfenced_until.lock().is_some_and(|until| now >= until)
     }
 
     /// This broker's replica of a shard lacks entries, or has caught up.

@@ -1,8 +1,12 @@
 //! Answers that must not be old. A broker learns from the others that its shards may be another's. One that is alone learns it only
 //! from the store: so it writes to shard 0 before such an answer, at most once in a while.
+//!
+//! A controller whose connections a broker seems to refuse fences it before that broker counts itself as cut off. In between, the broker
+//! writes to the shards themselves.
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use klamm_cluster::Command;
 use klamm_shard::ShardError;
 use tokio::{sync::Mutex, time::timeout};
@@ -26,7 +30,7 @@ impl Freshness {
     pub(crate) async fn prove(&self, broker: &Broker) -> Result<(), ShardError> {
         let parts = &broker.parts;
         let is_alone = parts.image.load().brokers().filter(|broker| broker.is_live()).count() < 2;
-        let Ok(cluster) = parts.cluster() else { return Ok(()) };
+        let Ok(cluster) = parts.cluster() else { return prove_as_follower(broker).await };
         if parts.others().is_none() || !is_alone {
             return Ok(());
         }
@@ -38,4 +42,17 @@ impl Freshness {
         }
         Ok(())
     }
+}
+
+/// The handlers refuse the requests of a broker that is cut off.
+async fn prove_as_follower(broker: &Broker) -> Result<(), ShardError> {
+    let parts = &broker.parts;
+    if parts.is_cut_off() || !parts.may_be_fenced(broker.env.clock.monotonic()) {
+        return Ok(());
+    }
+    let (partitions, groups) = (parts.shards(), parts.groups());
+    let partitions = try_join_all(partitions.values().map(|served| served.shard.proven()));
+    let groups = try_join_all(groups.values().map(|served| served.shard.proven()));
+    let both = futures_util::future::try_join(partitions, groups);
+    timeout(WRITE_MAX, both).await.map_err(|_| ShardError::Busy)?.map(drop)
 }
