@@ -84,7 +84,23 @@ impl Client {
         let assigns = told.leader == told.member_id && !told.skip_assignment;
         let assignments = if assigns { self.assign(&told.members).await? } else { Vec::new() };
         let protocol = told.protocol_name.as_deref().unwrap_or(PROTOCOL);
-        self.sync(&options.group, member, protocol, assignments).await
+        let joined = self.sync(&options.group, member, protocol, assignments).await?;
+        // A static member gets its predecessor's assignment, whatever has changed since.
+        let (Joined::Assigned(partitions), Some(_)) = (&joined, &member.instance) else { return Ok(joined) };
+        if partitions.iter().any(|of| !options.topics.contains(&of.topic)) {
+            self.leave(&options.group, member).await?;
+            member.id.clear();
+            return Ok(Joined::Again);
+        }
+        if told.skip_assignment {
+            let fresh = self.assign(&told.members).await?;
+            let own = fresh.iter().find(|one| *one.member_id == *member.id);
+            let own = own.map(|own| assigned(&own.assignment)).transpose()?.unwrap_or_default();
+            if own.iter().collect::<BTreeSet<_>>() != partitions.iter().collect() {
+                return Ok(Joined::Again);
+            }
+        }
+        Ok(joined)
     }
 
     /// Gives the assignments that the leader made, none if it is another; gets its own.

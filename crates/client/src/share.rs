@@ -66,6 +66,9 @@ pub struct ShareOptions {
     pub bytes_max: usize,
     /// How long a broker waits for records (`fetch.max.wait.ms`). 500 ms by default.
     pub wait_max: Duration,
+    /// Whether it asks one broker at a time, so that it acquires no more than one poll returns. Records that it acquires and does not
+    /// process use up their deliveries. False by default.
+    pub fetches_in_turn: bool,
 }
 
 impl ShareOptions {
@@ -78,6 +81,7 @@ impl ShareOptions {
             acquire_mode: AcquireMode::default(),
             bytes_max: 50 << 20,
             wait_max: Duration::from_millis(500),
+            fetches_in_turn: false,
         }
     }
 }
@@ -117,6 +121,8 @@ pub struct ShareConsumer {
     inbox: Inbox,
     /// Whether the program has renewed a record since acknowledgements were last sent.
     renews: bool,
+    /// How many fetches it has made in turn.
+    turns: usize,
 }
 
 impl ShareConsumer {
@@ -135,6 +141,7 @@ impl ShareConsumer {
             calls: JoinSet::new(),
             inbox: Inbox::default(),
             renews: false,
+            turns: 0,
         }
     }
 
@@ -289,9 +296,21 @@ impl ShareConsumer {
                 .entry(*broker)
                 .or_insert_with(|| Session::new(*broker, &self.options.group, &self.member));
         }
-        let mut calls = Vec::new();
+        let (mut calls, mut options, mut waiting) = (Vec::new(), self.options.clone(), BTreeSet::new());
+        if options.fetches_in_turn && !wanted.is_empty() {
+            waiting = wanted.keys().copied().collect();
+            options.wait_max /= u32::try_from(wanted.len()).unwrap_or(u32::MAX);
+            if self.calls.is_empty() {
+                self.turns += 1;
+                let chosen = wanted.keys().nth(self.turns % wanted.len());
+                waiting.retain(|broker| Some(broker) != chosen);
+            }
+        }
         for (broker, session) in &mut self.sessions {
-            let call = session.fetch(wanted.remove(broker).unwrap_or_default(), &self.options, now);
+            let call = match waiting.contains(broker) {
+                true => session.acknowledge(),
+                false => session.fetch(wanted.remove(broker).unwrap_or_default(), &options, now),
+            };
             calls.extend(call.map(|call| (*broker, call)));
         }
         self.start(calls);

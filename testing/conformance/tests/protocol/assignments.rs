@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use klamm_conformance::{Raw, Server, not_run};
+use klamm_conformance::{Raw, Server, batch, not_run, run_klamm};
 use klamm_protocol::create_partitions::{CreatePartitionsAssignment, CreatePartitionsTopic};
 use klamm_protocol::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicResult};
 use klamm_protocol::{CreatePartitionsRequest, CreateTopicsRequest, ErrorCode};
@@ -105,6 +105,34 @@ fn obeys_assignments(brokers: &[Server]) {
 #[test]
 fn assignments_are_obeyed_on_own_disks() {
     obeys_assignments(&on_disks(3));
+}
+
+/// A record that is acquired and released five times is not delivered again.
+#[test]
+fn a_share_consumer_with_a_count_uses_up_no_deliveries_at_other_leaders() {
+    let brokers = on_disks(3);
+    let klamm = |words: &[&str]| {
+        let output = run_klamm(&[words, &["-b", brokers[0].addr()]].concat(), &[]).expect_success("klamm");
+        String::from_utf8(output).expect("it is text")
+    };
+    let (mut raw, lists) = (Raw::connect(brokers[0].addr()), [vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]]);
+    assert_eq!(create(&mut raw, assigned("jobs", &lists), false).error_code, ErrorCode::NONE);
+    await_replicas(&mut raw, "jobs", &lists);
+    let mut wanted = Vec::new();
+    for (index, broker) in (0..).zip(&brokers) {
+        let values = [0, 1, 2].map(|offset| format!("{index}-{offset}"));
+        let mut leader = Raw::connect(broker.addr());
+        eventually(|| match leader.produce("jobs", index, batch(&values)).error_code {
+            ErrorCode::NONE => Ok(()),
+            code => Err(format!("{code:?}")),
+        });
+        wanted.extend(values.map(|value| value + "\n"));
+    }
+    klamm(&["group", "reset", "w", "--share", "-t", "jobs", "--to", "earliest", "--execute"]);
+    let mut read: Vec<_> =
+        wanted.iter().map(|_| klamm(&["consume", "jobs", "--share-group", "w", "-c", "1"])).collect();
+    read.sort();
+    assert_eq!(read, wanted);
 }
 
 #[test]

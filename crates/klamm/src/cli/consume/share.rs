@@ -1,7 +1,7 @@
 //! Reads as a member of a share group. It accepts each record that its reader has taken, and releases the others at the end.
 //!
 //! Contract: a record counts as taken as it does in `group`. While the reader is busy, the locks of the waiting records are renewed.
-//! Each release raises a record's delivery count, so no broker is asked for more records than are still to be written.
+//! Each release raises a record's delivery count, so it acquires no more records than are still to be written.
 
 use std::{num::NonZeroUsize, time::Duration};
 
@@ -31,6 +31,7 @@ pub(super) async fn run(
     }
     let mut options = ShareOptions::new(group, [args.topic.as_str()]);
     options.acquire_mode = AcquireMode::RecordLimit;
+    options.fetches_in_turn = printer.is_pipe() || printer.room() < usize::MAX;
     // A program behind a pipe may take long for a record, and other members should get the next ones.
     let default = if printer.is_pipe() { 1 } else { options.records_max };
     let records_max = args.max_records.map_or(default, NonZeroUsize::get);
@@ -145,6 +146,7 @@ impl Worker<'_> {
     /// Whether the group is done with all records of the topic, also with those of other members.
     async fn has_no_lag(&self, topic: &str) -> Result<bool, Stop> {
         let offsets = self.client.share_offsets(self.group).await?;
-        Ok(offsets.iter().all(|one| one.of.topic != topic || one.lag.is_none_or(|lag| lag == 0)))
+        // A lag is unknown while a leader does not respond.
+        Ok(offsets.iter().all(|one| one.of.topic != topic || one.lag == Some(0)))
     }
 }

@@ -27,6 +27,16 @@ fn a_static_member_resumes_in_both_protocols() {
 }
 
 #[test]
+fn a_static_member_with_another_topic_gets_that_topic() {
+    let broker = Broker::start();
+    for topic in ["a", "b"] {
+        broker.good(&format!("produce|{topic}|-q"), &format!("of {topic}\n"));
+        let consume = format!("consume|{topic}|-g|g|--instance-id|x|--from-beginning|-c|1");
+        assert_eq!(broker.good(&consume, ""), format!("of {topic}\n"));
+    }
+}
+
+#[test]
 fn a_share_group_delivers_again_what_the_reader_left() {
     let broker = Broker::start();
     broker.good("produce|t|-q", "1\n2\n3\n4\n5\n");
