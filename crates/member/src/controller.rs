@@ -439,6 +439,9 @@ impl Controller {
         let round_trip = heartbeat.silence.saturating_sub(held);
         // All responses share the phase of the controller's checks.
         let hold = PERIOD.saturating_sub(round_trip).min(phase::until_next(&*common.env.clock));
+        // A controller that is cut off may have been replaced. A response this late confirms no membership, so the follower checks with
+        // the store that its shards are its own.
+        let hold = if common.parts.is_cut_off() { SUSPECT } else { hold };
         let _ = timeout(hold, news).await;
         self.held.lock().insert(from, common.env.clock.monotonic().saturating_sub(now));
         Heard::State(self.cluster.durable())

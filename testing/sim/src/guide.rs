@@ -12,6 +12,8 @@ use crate::{
 
 /// After so many connections in a row to one broker, a client tries the next. Real ones leave a broker that does not respond.
 const STREAK_MAX: u32 = 6;
+/// By this time the faults of every run are over.
+const CALM_MS: u64 = 40_000;
 
 /// Where clients reach a broker.
 pub(crate) fn address(broker: usize) -> String {
@@ -54,6 +56,10 @@ impl Guide {
             if let Ok(client) = Client::connect(&self.name, &address, &self.net, &self.log).await {
                 self.found = Some(broker);
                 return client;
+            }
+            // Most brokers may never start again, and each attempt at one takes a whole timeout.
+            if last != Some(broker) && self.log.millis() > CALM_MS {
+                self.found = last;
             }
             self.pause(50).await;
         }
