@@ -71,10 +71,11 @@ pub(super) const DEAD_LETTERS: &[&str] = &[
     "a leaves",
 ];
 
-/// The second member gets long locks, so that a busy machine does not let them expire.
+/// The first locks outlast the first member's poll on a busy machine: Java's client fetches ahead, and would get the records again itself.
+/// The second member's locks must not expire at all.
 pub(super) const LOCK_TIMEOUT: &[&str] = &[
     "create",
-    "set share.record.lock.duration.ms=1000",
+    "set share.record.lock.duration.ms=6000",
     "append abc",
     "a joins",
     "a holds 0-2#1",
