@@ -45,6 +45,9 @@ async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_not_settled_by_what_held_before_a_change() {
     let three = Three::new().await;
+    // A group begins with its first write.
+    let blobs = three.backend(0).blobs();
+    retried(|| blobs.put("shard-0000/a", vec!["a".into()])).await;
     let operator = Operator::new(Env::os(), three.addresses.clone(), "a secret");
     let settled =
         || retried(|| async { operator.is_settled().await?.then_some(()).ok_or("not yet".to_owned()) });
