@@ -30,7 +30,7 @@ fn a_static_member_resumes_in_both_protocols() {
 fn a_static_member_with_another_topic_gets_that_topic() {
     let broker = Broker::start();
     for topic in ["a", "b"] {
-        broker.good(&format!("produce|{topic}|-q"), &format!("of {topic}\n"));
+        broker.good(&format!("produce|{topic}|-q"), format!("of {topic}\n"));
         let consume = format!("consume|{topic}|-g|g|--instance-id|x|--from-beginning|-c|1");
         assert_eq!(broker.good(&consume, ""), format!("of {topic}\n"));
     }
