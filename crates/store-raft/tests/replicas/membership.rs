@@ -5,6 +5,7 @@ use std::time::Duration;
 use klamm_env::Env;
 use klamm_model::ShardId;
 use klamm_store_raft::Operator;
+use klamm_testing::TempDir;
 use tokio::time::{sleep, timeout};
 
 use crate::{DEADLINE, Three, founding::disk_of, retried};
@@ -41,22 +42,31 @@ async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
     retried(|| operator.retire(disk, true)).await;
 }
 
-/// `klamm cluster replace-disk` and `remove` say by this that another disk may go.
+/// `klamm cluster replace-disk` waits until the new disk is listed, and then says by this that another disk may go.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_is_not_settled_by_what_held_before_a_change() {
-    let three = Three::new().await;
+    let mut three = Three::new().await;
     // A group begins with its first write.
     let blobs = three.backend(0).blobs();
     retried(|| blobs.put("shard-0000/a", vec!["a".into()])).await;
-    let operator = Operator::new(Env::os(), three.addresses.clone(), "a secret");
-    let settled =
-        || retried(|| async { operator.is_settled().await?.then_some(()).ok_or("not yet".to_owned()) });
-    settled().await;
+    let operator = &Operator::new(Env::os(), three.addresses.clone(), "a secret");
+    let settled_with = |count: usize| async move {
+        let is_listed = || async move {
+            (operator.disks().await?.len() == count).then_some(()).ok_or("other disks".to_owned())
+        };
+        retried(is_listed).await;
+        retried(|| async { operator.is_settled().await?.then_some(()).ok_or("not settled".to_owned()) })
+            .await;
+    };
+    settled_with(3).await;
     let disk = disk_of(&three, 2).await;
-    retried(|| operator.retire(disk, false)).await;
-    settled().await;
-    let listed = (0..3).filter_map(|number| three.backend(number).replication(ShardId::CLUSTER)?.replicas());
-    for replicas in listed {
-        assert!(replicas.iter().all(|replica| replica.broker != 3), "{replicas:?}");
-    }
+    three.stop(2).await;
+    retried(|| operator.retire(disk, true)).await;
+    settled_with(2).await;
+    three.folders[2] = TempDir::fast();
+    three.restart(2).await;
+    settled_with(3).await;
+    let listed = |number| three.backend(number).replication(ShardId::CLUSTER)?.replicas();
+    let replicas = retried(|| async { (0..3).find_map(listed).ok_or("no leader") }).await;
+    assert_eq!(replicas.len(), 3, "{replicas:?}");
 }
