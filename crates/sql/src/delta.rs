@@ -34,6 +34,7 @@ pub(crate) use self::{
     properties::{Index, Properties},
     rewrite::redefine,
 };
+use crate::scans::nan::NanSafeTable;
 
 /// How often a write is tried while other processes write, too.
 const TRIES: u32 = 30;
@@ -147,7 +148,7 @@ pub(crate) async fn provider(
     table: &DeltaTable,
     state: &Arc<SessionState>,
 ) -> Result<Arc<dyn TableProvider>> {
-    table.table_provider().with_session(Arc::clone(state)).await
+    Ok(Arc::new(NanSafeTable(table.table_provider().with_session(Arc::clone(state)).await?)))
 }
 
 pub(crate) fn append(table: DeltaTable, rows: DataFrame, commit: CommitProperties) -> WriteBuilder {

@@ -12,6 +12,7 @@
 //! `start` makes an attempt at a statement, `guess` keeps what it assumes, and `attempts` makes another if the data don't fit their inferred columns.
 //! `json_parameter` makes parameters of JSON, and `framed` has the functions that decode by a schema registry.
 //! `topic`, `debezium`, `table` and `files` are the kinds of tables; `file_access` says which files are allowed. `continuous` runs materialized views.
+//! `scans` corrects the scans of files and tables, and `unpack` decompresses files.
 
 mod alter;
 mod attempts;
@@ -41,6 +42,7 @@ mod plan;
 mod planner;
 mod progress;
 mod resolve;
+mod scans;
 mod scope;
 mod session;
 mod shared;
@@ -53,6 +55,7 @@ mod syntax;
 mod table;
 mod threads;
 mod topic;
+mod unpack;
 mod usage;
 mod view_metrics;
 

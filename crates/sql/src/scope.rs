@@ -64,6 +64,7 @@ impl Scope {
             .with_config(config)
             .with_runtime_env(Arc::clone(runtime));
         let state = klamm_sql_core::exact::configure(state, &progress.warnings, progress.guesses.widening());
+        let state = crate::scans::configure(state, &progress.warnings);
         let context = SessionContext::new_with_state(state.with_query_planner(DeltaPlanner::new()).build());
         klamm_sql_core::functions::register(&context, &progress.warnings);
         if *caller != Caller::PROGRAM {

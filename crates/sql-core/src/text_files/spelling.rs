@@ -147,7 +147,7 @@ pub(super) struct Observed {
     has_words: bool,
     has_points: bool,
     has_commas: bool,
-    /// A cell that two spellings read differently, or that has spaces between digits.
+    /// A cell that two spellings read differently, or that has spaces or commas between digits.
     doubtful: Option<String>,
 }
 
@@ -224,8 +224,9 @@ impl Observed {
         }
         self.has_points |= cell.contains('.');
         self.has_commas |= cell.contains(',');
-        let is_doubtful =
-            values[2] != values[3] || values[1].as_ref().is_some_and(|one| one != cell.trim_ascii());
+        let is_doubtful = values[2] != values[3]
+            || values[1].as_ref().is_some_and(|one| one != cell.trim_ascii())
+            || values[0].is_some() && cell.contains(',');
         if is_doubtful && self.doubtful.is_none() {
             self.doubtful = Some(excerpt(cell.as_bytes()));
         }
@@ -274,6 +275,10 @@ impl Observed {
             _ if !self.has_values => plain,
             ([Some(_), ..] | [_, Some(_), ..], Some(stated), _) => spelled(stated),
             ([_, _, Some(_), _] | [.., Some(_)], _, Some(stated)) => spelled(stated),
+            // Without any fraction, `100,200,300` may as well be a list.
+            ([Some(point), None, ..], ..) if self.has_commas && !point.has_fractions => {
+                text("numbers", "decimal => '.' if its commas separate thousands")
+            }
             ([Some(_), None, ..], ..) => spelled(Spelling::Point),
             ([None, Some(comma), ..], ..) => match (comma.has_fractions, has_commas_between) {
                 (true, false) => spelled(Spelling::Comma),

@@ -22,6 +22,8 @@ const FALSE_POSITIVES: f64 = 0.02;
 /// A lookup decodes one page of each column, and its dictionary.
 const PAGE_ROWS: usize = 4096;
 const DICTIONARY_BYTES: usize = 64 << 10;
+const BELOW: [Operator; 2] = [Operator::Lt, Operator::LtEq];
+const ABOVE: [Operator; 2] = [Operator::Gt, Operator::GtEq];
 
 /// DataFusion consults Bloom filters for these types. Floats are left out: 0.0 and -0.0 have different hashes.
 fn has_bloom_filter(schema: &Schema, column: &str) -> bool {
@@ -45,8 +47,16 @@ impl Properties {
 
     /// What of an index lets a scan with these conditions skip rows.
     pub(crate) fn use_of(&self, index: &Index, schema: &Schema, filters: &[Expr]) -> Option<&'static str> {
-        let is_narrowed =
-            |column: &str, is_sorted| filters.iter().any(|filter| narrows(filter, column, is_sorted));
+        let is_narrowed = |column: &str, is_sorted: bool| {
+            let is_served =
+                |ranges: &[Operator]| filters.iter().any(|filter| narrows(filter, column, ranges));
+            match schema.field_with_name(column) {
+                _ if !is_sorted => is_served(&[]),
+                // A range with an open end may have a NaN, which statistics leave out.
+                Ok(field) if field.data_type().is_floating() => is_served(&BELOW) && is_served(&ABOVE),
+                _ => is_served(&[BELOW, ABOVE].concat()),
+            }
+        };
         let sorted = index.columns.first().filter(|first| Some(*first) == self.sort_order().first());
         method(
             sorted.is_some_and(|column| is_narrowed(column, true)),
@@ -102,20 +112,21 @@ fn method(is_sorted: bool, has_filter: bool) -> Option<&'static str> {
     }
 }
 
-/// Whether a condition confines the column to some constants, or to a range if it `is_sorted`.
-fn narrows(condition: &Expr, column: &str, is_sorted: bool) -> bool {
-    use Operator::{And, Eq, Gt, GtEq, Lt, LtEq, Or};
+/// Whether a condition confines the column to some constants, or to a range by one of `ranges`. Only a sorted column has those.
+fn narrows(condition: &Expr, column: &str, ranges: &[Operator]) -> bool {
+    use Operator::{And, Eq, Or};
+    let is_sorted = !ranges.is_empty();
     let is_column = |expr: &Expr| expr.try_as_col().is_some_and(|found| found.name == column);
     let is_constant = |expr: &Expr| expr.as_literal().is_some();
     match condition {
         Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
             let compares = is_column(left) && is_constant(right) || is_constant(left) && is_column(right);
             match op {
-                And => narrows(left, column, is_sorted) || narrows(right, column, is_sorted),
-                Or => narrows(left, column, is_sorted) && narrows(right, column, is_sorted),
+                And => narrows(left, column, ranges) || narrows(right, column, ranges),
+                Or => narrows(left, column, ranges) && narrows(right, column, ranges),
                 Eq => compares,
-                Lt | LtEq | Gt | GtEq => compares && is_sorted,
-                _ => false,
+                _ if is_column(left) => compares && ranges.contains(op),
+                _ => compares && op.swap().is_some_and(|op| ranges.contains(&op)),
             }
         }
         Expr::InList(list) => !list.negated && is_column(&list.expr) && list.list.iter().all(is_constant),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use datafusion::{
     arrow::{array::RecordBatch, util::display::array_value_to_string},
-    common::{Column, JoinType, not_impl_err, plan_err},
+    common::{Column, DFSchema, JoinType, not_impl_err, plan_err},
     datasource::MemTable,
     error::Result,
     execution::{
@@ -27,6 +27,7 @@ use super::Stored;
 use crate::{
     Access, ErrorKind,
     delta::{Properties, append, new, old, on_this_version, provider, upsert, writer_of},
+    scans::nan::hide_floats,
     scope::Scope,
 };
 
@@ -104,6 +105,8 @@ impl Writing<'_> {
                 return plan_err!("INSERT OR REPLACE needs a table with a primary key");
             }
             (InsertOp::Replace, Some(same_key)) => {
+                let stored = table.snapshot()?.snapshot().arrow_schema();
+                let same_key = hide_floats(same_key, &DFSchema::try_from_qualified_schema("old", &stored)?)?;
                 let (_, counts) = upsert(table, rows, same_key, lit(false), on_this_version())?.await?;
                 return Ok((counts.num_target_rows_inserted + counts.num_target_rows_updated) as u64);
             }
@@ -136,7 +139,7 @@ impl Writing<'_> {
     async fn change(&self, table: DeltaTable, change: &Change) -> Result<u64> {
         let rows = self.rows(&table).await?;
         let count = change.matching(rows.clone())?.count().await? as u64;
-        let condition = change.condition.clone().unwrap_or(lit(true));
+        let condition = hide_floats(change.condition.clone().unwrap_or(lit(true)), rows.schema())?;
         let writer = writer_of(&table)?;
         match &change.assignments {
             _ if count == 0 => {}

@@ -1,0 +1,85 @@
+//! Corrects the scans of files in a physical plan, whether `files`, DataFusion or delta-rs has planned them.
+//!
+//! Code map: `nan` keeps statistics from hiding a NaN, `int96` warns of times that are cut off, and `frames` reads all of a compressed file.
+
+mod frames;
+mod int96;
+pub(crate) mod nan;
+
+use std::sync::Arc;
+
+use datafusion::{
+    common::tree_node::{Transformed, TreeNode as _},
+    config::ConfigOptions,
+    datasource::{
+        physical_plan::{FileScanConfig, ParquetSource},
+        source::DataSourceExec,
+    },
+    error::Result,
+    execution::SessionStateBuilder,
+    physical_optimizer::{PhysicalOptimizerRule, optimizer::PhysicalOptimizer},
+    physical_plan::ExecutionPlan,
+};
+use klamm_sql_core::Warnings;
+
+/// Adds the rules to a session.
+pub(crate) fn configure(mut builder: SessionStateBuilder, warnings: &Arc<Warnings>) -> SessionStateBuilder {
+    let rules = &mut builder.physical_optimizers().get_or_insert_with(PhysicalOptimizer::new).rules;
+    rules.insert(0, Arc::new(Rule::Statistics));
+    rules.push(Arc::new(Rule::Readers(Arc::clone(warnings))));
+    builder
+}
+
+#[derive(Debug)]
+enum Rule {
+    /// Runs before any rule relies on statistics.
+    Statistics,
+    /// Runs when the scans have their final predicates and projections.
+    Readers(Arc<Warnings>),
+}
+
+impl Rule {
+    /// None if the scan stays as it is.
+    fn corrected(&self, scan: &FileScanConfig, options: &ConfigOptions) -> Result<Option<FileScanConfig>> {
+        Ok(match (self, scan.file_source.downcast_ref::<ParquetSource>()) {
+            (Self::Statistics, Some(_)) => nan::without_float_bounds(scan),
+            (Self::Statistics, None) => None,
+            (Self::Readers(warnings), Some(source)) => {
+                let mut scan = scan.clone();
+                let source = nan::with_safe_predicate(source, options)?;
+                scan.file_source = Arc::new(int96::with_warnings(source, warnings));
+                Some(scan)
+            }
+            (Self::Readers(_), None) => frames::with_all_frames(scan),
+        })
+    }
+}
+
+impl PhysicalOptimizerRule for Rule {
+    fn optimize(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        options: &ConfigOptions,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        let corrected = plan.transform_up(|node| {
+            let scan =
+                node.downcast_ref::<DataSourceExec>().and_then(|node| node.data_source().downcast_ref());
+            Ok(match scan.map(|scan| self.corrected(scan, options)).transpose()?.flatten() {
+                Some(scan) => Transformed::yes(DataSourceExec::from_data_source(scan) as _),
+                None => Transformed::no(node),
+            })
+        });
+        Ok(corrected?.data)
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            Self::Statistics => "scan_statistics",
+            Self::Readers(_) => "scan_readers",
+        }
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+}

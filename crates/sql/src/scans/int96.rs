@@ -1,0 +1,110 @@
+//! Parquet's `INT96` times have nanoseconds and any year, and no type of Arrow has both.
+//!
+//! Contract: a scan that reads such a column has a warning about what its unit loses, unless Spark wrote the file and the unit is Spark's own.
+
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use datafusion::{
+    datasource::{
+        listing::PartitionedFile,
+        physical_plan::{FileSource as _, ParquetFileReaderFactory, ParquetSource},
+    },
+    error::Result,
+    parquet::{
+        arrow::{arrow_reader::ArrowReaderOptions, async_reader::AsyncFileReader},
+        basic::Type,
+        errors::Result as ParquetResult,
+        file::metadata::{FileMetaData, ParquetMetaData},
+    },
+    physical_expr::utils::collect_columns,
+    physical_plan::metrics::ExecutionPlanMetricsSet,
+};
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
+use klamm_sql_core::{Warnings, excerpt};
+
+/// The same source, with readers that warn.
+pub(super) fn with_warnings(source: ParquetSource, warnings: &Arc<Warnings>) -> ParquetSource {
+    let unit = source.table_parquet_options().global.coerce_int96.as_deref().map(str::to_lowercase);
+    let (Some(unit), Some(inner)) = (unit, source.parquet_file_reader_factory().cloned()) else {
+        return source;
+    };
+    let projected = source.projection().into_iter().flat_map(|projection| projection.expr_iter());
+    let columns = projected.chain(source.filter()).flat_map(|expr| collect_columns(&expr));
+    let columns = columns.map(|column| column.name().to_owned()).collect();
+    let check = Arc::new(Check { unit, columns, warnings: Arc::clone(warnings) });
+    source.with_parquet_file_reader_factory(Arc::new(Factory { inner, check }))
+}
+
+#[derive(Debug)]
+struct Check {
+    /// As the option `coerce_int96` has it.
+    unit: String,
+    /// Those that the scan reads.
+    columns: BTreeSet<String>,
+    warnings: Arc<Warnings>,
+}
+
+impl Check {
+    fn warn(&self, file: &FileMetaData) {
+        let mut keys = file.key_value_metadata().into_iter().flatten();
+        let loss = match &*self.unit {
+            "ns" => {
+                "is read in nanoseconds: times before 1677 or after 2262 are wrong. Without the option coerce_int96 they are right"
+            }
+            "us" if keys.any(|pair| pair.key.starts_with("org.apache.spark.")) => return,
+            "us" => {
+                "is read in microseconds: any nanoseconds are cut off. An external table with OPTIONS (coerce_int96 'ns') keeps them, for the years 1678 to 2261"
+            }
+            _ => "is cut to the unit of the option coerce_int96",
+        };
+        for leaf in file.schema_descr().columns().iter().filter(|leaf| leaf.physical_type() == Type::INT96) {
+            if let Some(column) = leaf.path().parts().first().filter(|column| self.columns.contains(*column))
+            {
+                self.warnings
+                    .note(&format!("the column {} has INT96 times, and {loss}", excerpt(column.as_bytes())));
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Factory {
+    inner: Arc<dyn ParquetFileReaderFactory>,
+    check: Arc<Check>,
+}
+
+impl ParquetFileReaderFactory for Factory {
+    fn create_reader(
+        &self,
+        partition: usize,
+        file: PartitionedFile,
+        size_hint: Option<usize>,
+        metrics: &ExecutionPlanMetricsSet,
+    ) -> Result<Box<dyn AsyncFileReader + Send>> {
+        let inner = self.inner.create_reader(partition, file, size_hint, metrics)?;
+        Ok(Box::new(Reader { inner, check: Arc::clone(&self.check) }))
+    }
+}
+
+struct Reader {
+    inner: Box<dyn AsyncFileReader + Send>,
+    check: Arc<Check>,
+}
+
+impl AsyncFileReader for Reader {
+    fn get_bytes(&mut self, range: Range<u64>) -> BoxFuture<'_, ParquetResult<Bytes>> {
+        self.inner.get_bytes(range)
+    }
+
+    fn get_byte_ranges(&mut self, ranges: Vec<Range<u64>>) -> BoxFuture<'_, ParquetResult<Vec<Bytes>>> {
+        self.inner.get_byte_ranges(ranges)
+    }
+
+    fn get_metadata<'a>(
+        &'a mut self,
+        options: Option<&'a ArrowReaderOptions>,
+    ) -> BoxFuture<'a, ParquetResult<Arc<ParquetMetaData>>> {
+        self.inner.get_metadata(options).inspect_ok(|found| self.check.warn(found.file_metadata())).boxed()
+    }
+}
