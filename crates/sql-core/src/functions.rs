@@ -1,6 +1,6 @@
 //! The functions that Klamm adds to DataFusion's. `docs/sql/functions.md` lists them for users.
 //!
-//! Contract: a scalar function gives NULL for a row with a NULL argument.
+//! Contract: a scalar function gives NULL for a row with a NULL argument. The one that stands for `= ANY` has the rules in `quantified`.
 
 mod bounded;
 mod geography;
@@ -30,7 +30,7 @@ use datafusion::{
 };
 
 pub use crate::time::event_times;
-use crate::{Warnings, bytes, excerpt};
+use crate::{Warnings, bytes, excerpt, quantified};
 
 /// Adds the functions to a session. Windows count the rows that they leave out in `warnings`.
 pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
@@ -43,7 +43,7 @@ pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
             texts.as_string::<i32>().iter().map(|text| text.map(bytes::from_text)).collect::<BinaryArray>(),
         ))
     });
-    let own = [time, has_event_time(Arc::clone(warnings)), raw];
+    let own = [time, has_event_time(Arc::clone(warnings)), raw, quantified::equals_any()];
     for function in
         own.into_iter().chain(geography::all()).chain(learning::predictors()).chain(bounded::all(context))
     {

@@ -5,7 +5,7 @@
 //! [`text_files`] reads whole files of both. `json_syntax` has the JSON parser that they share.
 //! [`windows`] translates `TUMBLE`, `HOP` and `SESSION` to plain SQL, and [`names`] finds columns with capitals. [`Statement`] is the text of
 //! one statement, [`TableSchema`] a table that a program describes, and [`Change`] an `UPDATE` or a `DELETE`. [`Renderer`] writes rows as text
-//! or as Arrow. [`exact`] keeps literals, arithmetic and sums from changing values.
+//! or as Arrow. [`exact`] keeps literals, arithmetic and sums from changing values. `quantified` gives `ANY` its NULLs.
 
 pub mod bytes;
 pub mod cells;
@@ -19,6 +19,7 @@ mod json_syntax;
 pub mod names;
 pub mod number;
 pub mod operators;
+mod quantified;
 mod render;
 mod schema;
 mod statement;
@@ -29,6 +30,7 @@ pub mod windows;
 
 pub use change::Change;
 pub use column::{Fault, FaultKind};
+pub use quantified::EQUALS_ANY;
 pub use render::{Form, Renderer, as_text, terminal};
 pub use schema::{ColumnSchema, TableSchema, quoted};
 pub use statement::{Statement, join_constraint, spelled, visit};

@@ -71,21 +71,26 @@ impl VisitorMut for Calls {
             _ => return ControlFlow::Continue(()),
         };
         let (_, name) = FUNCTIONS.iter().find(|(known, _)| *known == sign).expect("it was found above");
-        let args = arguments.into_iter().map(|argument| FunctionArg::Unnamed(argument.into())).collect();
-        *expr = Expr::Function(Function {
-            name: Ident::new(*name).into(),
-            uses_odbc_syntax: false,
-            parameters: FunctionArguments::None,
-            args: FunctionArguments::List(FunctionArgumentList {
-                duplicate_treatment: None,
-                args,
-                clauses: Vec::new(),
-            }),
-            filter: None,
-            null_treatment: None,
-            over: None,
-            within_group: Vec::new(),
-        });
+        *expr = call(name, arguments);
         ControlFlow::Continue(())
     }
+}
+
+/// The call of a function.
+pub(crate) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
+    let args = arguments.into_iter().map(|argument| FunctionArg::Unnamed(argument.into())).collect();
+    Expr::Function(Function {
+        name: Ident::new(name).into(),
+        uses_odbc_syntax: false,
+        parameters: FunctionArguments::None,
+        args: FunctionArguments::List(FunctionArgumentList {
+            duplicate_treatment: None,
+            args,
+            clauses: Vec::new(),
+        }),
+        filter: None,
+        null_treatment: None,
+        over: None,
+        within_group: Vec::new(),
+    })
 }

@@ -4,13 +4,14 @@
 //! the newest events and of the last scan, and runs again if its own scan finds others (see `guess`).
 //!
 //! Code map: `event` reads a record, with the types in `connect`, and `shape` learns columns from it. `scan` sorts the events, and `current`
-//! folds those of a key.
+//! folds those of a key. `unseen` finds declared columns that no event has.
 
 mod connect;
 mod current;
 mod event;
 mod scan;
 mod shape;
+mod unseen;
 
 use std::{collections::VecDeque, fmt, sync::Arc};
 

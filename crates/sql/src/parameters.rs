@@ -21,7 +21,7 @@ use datafusion::{
     prelude::{cast, ident},
 };
 use klamm_sql_core::{
-    excerpt, json,
+    EQUALS_ANY, excerpt, json,
     number::{Number, not_finite},
 };
 
@@ -125,7 +125,9 @@ fn hints<'a>(expr: &'a Expr, schema: &DFSchema) -> Vec<(&'a Expr, Option<DataTyp
     match expr {
         Expr::Cast(cast) => vec![(&cast.expr, Some(cast.field.data_type().clone()))],
         // `ANY` and `ALL` are planned as these.
-        Expr::ScalarFunction(call) if let ("array_has", [list, item]) = (call.name(), &call.args[..]) => {
+        Expr::ScalarFunction(call)
+            if let ("array_has" | EQUALS_ANY, [list, item]) = (call.name(), &call.args[..]) =>
+        {
             let of_list = if let Ok(DataType::List(field)) = list.get_type(schema) {
                 Some(field.data_type().clone())
             } else {
@@ -159,7 +161,7 @@ fn with_values(plan: LogicalPlan, values: Vec<ScalarValue>) -> Result<LogicalPla
             value_of(expr, &values).map(ScalarValue::data_type).or_else(|| expr.get_type(schema).ok())
         };
         if let Expr::ScalarFunction(call) = &mut expr
-            && let ("array_has", [list, item]) = (call.func.name(), &call.args[..])
+            && let ("array_has" | EQUALS_ANY, [list, item]) = (call.func.name(), &call.args[..])
             && let (Some(DataType::List(listed)), Some(sought)) = (type_of(list), type_of(item))
             && (listed.data_type().is_decimal() || sought.is_decimal())
             && let Some(common) = comparison_coercion(listed.data_type(), &sought)

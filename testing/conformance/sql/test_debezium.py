@@ -213,3 +213,59 @@ def test_values_keep_their_meaning(broker):
     Changes(broker, "copied", [event("c", 1, {"n": 0.5}), *[event("u", 2, {"n": 2})] * 12])
     broker.sql("CREATE TABLE copy AS SELECT * FROM copied")
     assert broker.sql("SELECT sum(n) FROM copy") == [(2.5,)]
+
+
+@pytest.mark.parametrize("has_schemas", [False, True])
+def test_a_value_of_another_type_stops_the_query(shared_broker, has_schemas):
+    cases = [
+        ("INT", "string", "many!"),
+        ("INT", "double", 1.5),
+        ("SMALLINT", "int64", 2**40),
+        ("DECIMAL(3, 2)", "int32", 100),
+        ("BOOLEAN", "int32", 5),
+        ("DATE", "boolean", True),
+        ("TIME", "int32", 5),
+        ("INT[]", {"type": "array", "items": {"type": "string"}}, ["x"]),
+        ("STRUCT<a INT>", "int32", 5),
+        ("STRUCT<a INT>", struct({"a": "string"}), {"a": "x"}),
+    ]
+    declared, columns, values = ({f"c{at}": case[part] for at, case in enumerate(cases)} for part in range(3))
+    name, columns = f"misfits{int(has_schemas)}", columns if has_schemas else None
+    events = [event("c", 1, dict.fromkeys(values), columns), event("c", 2, values, columns)]
+    table = Changes(shared_broker, name, events, f"(id INT, {', '.join(map(' '.join, declared.items()))})")
+    for column in declared:
+        with pytest.raises(Refused, match=rf"column {column}\S* of {name} .*db.{name}\[0\] offset 1 .*declare"):
+            table.rows(column)
+
+
+def test_a_declared_column_that_no_event_has_is_reported(shared_broker):
+    events = [event("c", 1, {"userId": 1, "address": {"zip": 1}, "spare": None}), event("c", 2, {"late": 1})]
+    columns = "(id INT, userId INT, user_id INT, late INT, address STRUCT<zip INT, town TEXT>, spare STRUCT<a INT>)"
+    table = Changes(shared_broker, "misnamed", events, columns)
+    assert (table.rows("userId, late, spare"), table.warnings) == ([(1, None, None), (None, 1, None)], "")
+    assert table.rows("user_id, address") == [(None, {"zip": 1, "town": None}), (None, None)]
+    assert [line.split(" is NULL")[0] for line in table.warnings.splitlines()] == [
+        "the column user_id of misnamed",
+        "the column address.town of misnamed",
+    ]
+    assert "userId" in table.warnings
+
+
+def test_a_missing_default_is_reported_whatever_the_case_of_its_name(shared_broker):
+    events = [event("c", 1, {"n": 1}, {"n": "int32"}), event("c", 2, {"maxAge": 8}, {"maxAge": {"type": "int32", "default": 7}})]
+    table = Changes(shared_broker, "cased", events, "(id INT, maxAge INT)")
+    assert table.rows("maxAge") == [(None,), (8,)] and "default in the column maxage" in table.warnings
+
+
+def test_a_large_value_that_the_earlier_event_lacks_is_reported(shared_broker):
+    table = Changes(shared_broker, "lacking", [event("c", 1, {"n": 1}), event("u", 1, {"n": 2, "body": UNAVAILABLE})], "(id INT, body TEXT)")
+    assert table.rows("body") == [(None,)] and "REPLICA IDENTITY FULL" in table.warnings
+
+
+def test_long_integers_are_not_rounded_to_doubles(shared_broker):
+    events = [
+        event("c", 1, {"long": 2**53 + 1, "short": 2**53}, dict.fromkeys(["long", "short"], "int64")),
+        event("c", 2, {"long": 0.5, "short": 0.5}, dict.fromkeys(["long", "short"], "double")),
+    ]
+    table = Changes(shared_broker, "retyped", events)
+    assert table.rows("long, short") == [(str(2**53 + 1), 2**53), ("0.5", 0.5)] and "long of retyped is text" in table.warnings

@@ -238,3 +238,59 @@ def test_json_operators(klamm, postgres, shared_broker):
     assert shared_broker.sql("SELECT * FROM zips") == [("7", "b", "7", "v")]
     with pytest.raises(psycopg.Error, match="is no JSON"):
         klamm.execute("SELECT '{1' ->> 'a'")
+
+
+QUANTIFIED = [f"{sign} {word}" for sign in ["=", "<>", "<", "<=", ">", ">="] for word in ["ANY", "ALL"]]
+
+
+@pytest.mark.parametrize(("kind", "low", "high"), [("bigint", 1, 2), ("text", "a", "b"), ("numeric(5, 2)", Decimal("0.25"), Decimal("1.50"))])
+def test_any_and_all_have_three_values(klamm, postgres, kind, low, high):
+    def same(query, parameters=None):
+        ours, theirs = (connection.execute(query, parameters).fetchall() for connection in [klamm, postgres])
+        assert ours == theirs, (query, parameters)
+
+    def columns(left, right):
+        tests = [f"{left} {how}({right})" for how in QUANTIFIED] + [f"NOT ({left} = SOME({right}))"]
+        return ", ".join(f"{test} AS c{at}" for at, test in enumerate(tests))
+
+    def literal(value):
+        if isinstance(value, list):
+            return f"ARRAY[{', '.join(map(literal, value))}]::{kind}[]"
+        return "NULL" if value is None else f"'{value}'::{kind}"
+
+    lists = [None, [], [None], [low], [high, None], [low, high]]
+    pairs = [(value, items) for items in lists for value in [None, low, high]]
+    rows = ", ".join(f"({at}, {literal(value)}, {literal(items)})" for at, (value, items) in enumerate(pairs))
+    table = f"pairs_{kind[:4]}"
+    for connection in [klamm, postgres]:
+        connection.execute(f"CREATE TABLE {table} (id INT, x {kind}, l {kind}[])")
+        connection.execute(f"INSERT INTO {table} VALUES {rows}")
+    for left in ["x", f"NULL::{kind}", literal(low)]:
+        same(f"SELECT {columns(left, 'l')} FROM {table} ORDER BY id")
+    same(f"SELECT {columns('x', f'ARRAY[x, NULL]')} FROM {table} ORDER BY id")
+    for items in lists:
+        same(f"SELECT {columns('x', f'%(l)s::{kind}[]')} FROM {table} ORDER BY id", {"l": items})
+        same(f"SELECT x = ANY({literal(items)}) AS a, {literal(low)} = ANY({literal(items)}) AS b FROM {table} ORDER BY id")
+    for items in [[high, None], [high] * 5 + [None], []]:
+        for condition in ["x = ANY(%s)", "NOT (x = ANY(%s))", "(x = ANY(%s)) IS NULL"]:
+            same(f"SELECT id FROM {table} WHERE {condition} ORDER BY id", [items])
+    for connection in [klamm, postgres]:
+        connection.execute(f"DELETE FROM {table} WHERE NOT (x = ANY(%s))", [[high, None]])
+        connection.execute(f"DELETE FROM {table} WHERE NOT (x = ANY(l))")
+    same(f"SELECT id FROM {table} ORDER BY id")
+
+
+def test_any_is_a_lookup(shared_broker):
+    def plan(condition, *parameters):
+        return shared_broker.sql(f"EXPLAIN SELECT * FROM {condition}", parameters=parameters)
+
+    shared_broker.sql("CREATE TABLE indexed AS SELECT 1::int AS id")
+    shared_broker.sql("CREATE INDEX ON indexed (id)")
+    shared_broker.produce("keyed", [{"key": key, "value": '{"n": 1}'} for key in "ab"], "--json")
+    listed = plan("indexed WHERE id IN (1, 2, 5, 7, 9)")
+    assert listed[-1][0] == "index"
+    assert plan("indexed WHERE id = ANY($1)", [1, 2, 5, 7, 9]) == plan("indexed WHERE id = ANY(ARRAY[1, 2, 5, 7, 9])") == listed
+    assert plan("keyed WHERE _key = ANY($1)", ["a", "c"]) == plan("keyed WHERE _key IN ('a', 'c')")
+    assert shared_broker.sql("SELECT _key FROM keyed WHERE _key = ANY($1)", parameters=[["a", "c", "d", "e", None]]) == [("a",)]
+    # Stored views have this name for a column without an alias.
+    assert shared_broker.objects("SELECT n = ANY(ARRAY[1]) FROM keyed LIMIT 1") == [{"array_has(make_array(Int64(1)),keyed.n)": True}]

@@ -24,7 +24,7 @@ use super::{
     digits::{Digits, NUMERIC},
     times,
 };
-use crate::{excerpt, number::Number, visit};
+use crate::{excerpt, number::Number, quantified, visit};
 
 /// `FLOAT(p)` counts bits, as in the standard. `FLOAT` is a double, as in PostgreSQL.
 #[derive(Debug)]
@@ -46,11 +46,12 @@ impl TypePlanner for Floats {
     }
 }
 
-/// Gives the literals of a statement types that keep their values.
+/// Gives the literals of a statement types that keep their values, and makes `ANY` heed NULLs.
 ///
 /// # Errors
 /// If no type keeps one.
 pub fn rewrite(statement: &mut Statement) -> Result<()> {
+    let _ = visit(statement, &mut quantified::Rewriter);
     let mut literals = Literals::default();
     let mut pass = |literals: &mut Literals| visit(statement, literals).break_value().map_or(Ok(()), Err);
     pass(&mut literals)?;
@@ -84,6 +85,7 @@ pub fn floats_as_reals(statement: &mut Statement) -> bool {
 /// If it is wrong.
 pub fn plan_constant(state: &SessionState, sql: &str) -> Result<logical_expr::Expr> {
     let mut parsed = state.sql_to_expr_with_alias(sql, &state.config_options().sql_parser.dialect)?;
+    let _ = parsed.expr.visit(&mut quantified::Rewriter);
     parsed.expr.visit(&mut Literals::default()).break_value().map_or(Ok(()), Err)?;
     state.create_logical_expr_from_sql_expr(parsed, &DFSchema::empty())
 }

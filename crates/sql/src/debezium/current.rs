@@ -36,7 +36,7 @@ impl Version {
     fn following(mut self, earlier: Option<Self>) -> Self {
         let earlier = earlier.and_then(|earlier| earlier.row).unwrap_or_default();
         for (cell, earlier) in self.row.iter_mut().flatten().zip(earlier) {
-            if matches!(cell, Cell::Unchanged) {
+            if matches!(cell, Cell::Unchanged) && !matches!(earlier, Cell::Absent) {
                 *cell = earlier;
             }
         }

@@ -2,7 +2,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use datafusion::arrow::datatypes::Fields;
+use datafusion::arrow::datatypes::{DataType, Fields};
 use klamm_sql_core::excerpt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
@@ -10,6 +10,7 @@ use serde_json::{Value, value::RawValue};
 use super::{
     connect::{self, Object, Type, field_of, variable_decimal},
     shape::{Described, Shape},
+    unseen::Unseen,
 };
 
 /// Partitions are read in turns, and each may be at another version of the schema.
@@ -91,11 +92,14 @@ pub(super) struct Parser {
     /// The columns of the schemas that were met last, by their text.
     schemas: Vec<(String, BTreeMap<String, Described>)>,
     pub(super) shape: Shape,
+    /// Of the wanted columns, if they are declared.
+    pub(super) unseen: Unseen,
 }
 
 impl Parser {
     pub(super) fn new(wanted: Fields, declared: Option<Vec<Type>>, shape: Shape) -> Self {
-        Self { wanted, declared, schemas: Vec::new(), shape }
+        let unseen = if declared.is_some() { Unseen::new(&wanted) } else { Unseen::default() };
+        Self { wanted, declared, schemas: Vec::new(), shape, unseen }
     }
 
     /// The error says why the record is no event.
@@ -159,10 +163,16 @@ impl Parser {
             }
             return row;
         };
+        self.unseen.observe(after);
         let columns = self.wanted.iter().zip(declared).map(|(field, declared)| {
             let Some(value) = field_of(after, field.name()) else { return Cell::Absent };
             let name = after.iter().find(|(_, other)| std::ptr::eq(**other, value)).map(|(name, _)| name);
-            let kind = name.and_then(|name| described(name)).unwrap_or(declared);
+            // A plain number has no unit, whether it has a schema or not.
+            let is_time = matches!(field.data_type(), DataType::Time32(_) | DataType::Time64(_));
+            let kind = name
+                .and_then(|name| described(name))
+                .filter(|kind| !(is_time && matches!(kind, Type::Plain(_))));
+            let kind = kind.unwrap_or(declared);
             cell(value, |json| kind.plain(json, &mut (0, 0)))
         });
         columns.collect()

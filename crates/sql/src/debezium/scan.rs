@@ -88,16 +88,17 @@ impl Scan {
         try_unfold((self, records, parser), async |(scan, mut records, mut parser)| {
             match records.try_next().await? {
                 Some(batch) => Ok(Some((scan.parse(&batch, &mut parser)?, (scan, records, parser)))),
-                None => scan.conclude(parser.shape).map(|()| None),
+                None => scan.conclude(parser).map(|()| None),
             }
         })
     }
 
-    fn conclude(&self, shape: Shape) -> Result<()> {
+    fn conclude(&self, parser: Parser) -> Result<()> {
+        let (shape, unseen) = (parser.shape, parser.unseen);
         let Source { name, progress, .. } = &*self.source;
         self.source.confirm(&shape, self.assumed.fields())?;
         let remarks = self.wanted.fields().iter().flat_map(|field| shape.remarks(field.name(), name));
-        remarks.for_each(|remark| progress.warnings.note(&remark));
+        remarks.chain(unseen.remarks("", name)).for_each(|remark| progress.warnings.note(&remark));
         *self.shape.lock() = shape;
         Ok(())
     }

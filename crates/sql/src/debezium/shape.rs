@@ -36,6 +36,8 @@ struct Column {
     has_default: bool,
     kinds: BTreeSet<Type>,
     digits: Digits,
+    /// Whether it has an integer that a double may round.
+    has_long_integer: bool,
     /// Of the values without a schema, as the field `v`. None if all are NULL.
     inference: Option<Inference>,
     /// Whether one of them is base64 with padding, and whether one is no base64.
@@ -70,6 +72,7 @@ impl Shape {
         json: &str,
     ) -> Result<String, &'static str> {
         let Some(column) = self.column(name).filter(|_| json != "null") else { return Ok(json.to_owned()) };
+        column.has_long_integer = column.has_long_integer || has_long_integer(json);
         if let Some(kind) = kind {
             column.add(kind);
             return kind.plain(json, &mut column.digits);
@@ -85,8 +88,7 @@ impl Shape {
         let mut columns: Vec<_> = self.columns.iter().collect();
         columns.sort_by_key(|(_, column)| column.place.unwrap_or(usize::MAX));
         let field = |(name, column): (&String, &Column)| {
-            let data_type = column.types(keeps_times_as_text).into_iter().reduce(wider);
-            Field::new(name, data_type.unwrap_or(DataType::Utf8), true)
+            Field::new(name, column.data_type(keeps_times_as_text), true)
         };
         columns.into_iter().map(field).collect()
     }
@@ -102,7 +104,11 @@ impl Shape {
 
     /// Whether the source has a value for this column in rows whose events lack it.
     pub(super) fn has_default(&self, name: &str) -> bool {
-        self.columns.get(name).is_some_and(|column| column.has_default)
+        // SQL folds declared names to lower case.
+        let alike = || {
+            self.columns.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, column)| column)
+        };
+        self.columns.get(name).or_else(alike).is_some_and(|column| column.has_default)
     }
 
     /// The warnings for whoever reads this column.
@@ -111,7 +117,7 @@ impl Shape {
         let (subject, types) = (format!("the column {name} of {table}"), column.types(false));
         let inference = column.inference.as_ref().and_then(|inference| inference.field("v"));
         let mut remarks = inference.map(|inference| inference.remarks(&subject)).unwrap_or_default();
-        if types.len() > 1 && types.iter().cloned().reduce(wider) == Some(DataType::Utf8) {
+        if types.len() > 1 && column.data_type(false) == DataType::Utf8 {
             let types: Vec<_> = types.iter().map(ToString::to_string).collect();
             remarks.push(format!("{subject} is text, since its events have the types {}", types.join(", ")));
         }
@@ -135,6 +141,11 @@ impl Column {
         }
     }
 
+    fn data_type(&self, keeps_times_as_text: bool) -> DataType {
+        let types = self.types(keeps_times_as_text).into_iter();
+        types.reduce(|one, other| wider(one, other, self.has_long_integer)).unwrap_or(DataType::Utf8)
+    }
+
     fn types(&self, keeps_times_as_text: bool) -> BTreeSet<DataType> {
         let mut inference = self.inference.clone();
         inference.iter_mut().filter(|_| keeps_times_as_text).for_each(Inference::keep_times_as_text);
@@ -144,8 +155,16 @@ impl Column {
     }
 }
 
+/// Whether a number, or a list of them, has an integer beyond those that doubles all hold.
+fn has_long_integer(json: &str) -> bool {
+    let is_long = |item: &str| {
+        item.trim().parse::<i64>().is_ok_and(|number| number.unsigned_abs() > 1 << f64::MANTISSA_DIGITS)
+    };
+    !json.starts_with(['"', '{']) && json.split(['[', ',', ']']).any(is_long)
+}
+
 /// A type for the values of both. Text takes any.
-fn wider(one: DataType, other: DataType) -> DataType {
+fn wider(one: DataType, other: DataType, has_long_integer: bool) -> DataType {
     use DataType::{
         Date32, Decimal128, Decimal256, Float32, Float64, Int16, Int32, Int64, List, Time64, Timestamp, Utf8,
     };
@@ -153,6 +172,7 @@ fn wider(one: DataType, other: DataType) -> DataType {
     match (one.clone().min(other.clone()), one.max(other)) {
         (one, other) if one == other => one,
         (Int16 | Int32, wide @ (Int32 | Int64)) => wide,
+        (Int64, Float32 | Float64) if has_long_integer => Utf8,
         (Int16 | Int32 | Int64 | Float32, Float32 | Float64) => Float64,
         (Int16 | Int32 | Int64, wide @ (Decimal128(..) | Decimal256(..))) => wide,
         (Decimal128(_, one) | Decimal256(_, one), Decimal128(digits, other) | Decimal256(digits, other)) => {
@@ -164,9 +184,10 @@ fn wider(one: DataType, other: DataType) -> DataType {
         }
         (wide @ Timestamp(_, None), Date32) => wide,
         (Time64(_), wide @ Time64(_)) => wide,
-        (List(one), List(other)) => {
-            DataType::new_list(wider(one.data_type().clone(), other.data_type().clone()), true)
-        }
+        (List(one), List(other)) => DataType::new_list(
+            wider(one.data_type().clone(), other.data_type().clone(), has_long_integer),
+            true,
+        ),
         _ => Utf8,
     }
 }

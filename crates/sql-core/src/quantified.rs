@@ -1,0 +1,139 @@
+//! `x op ANY(list)` with SQL's three values. DataFusion has them for `ALL` only.
+//!
+//! Contract: it is true if the comparison is true for an item, and else NULL if it is NULL for one, or the list is NULL. So it is false for an
+//! empty list, whatever `x` is. `= ANY` of a constant list becomes `IN`, which indexes and filters serve.
+
+use std::{mem::replace, ops::ControlFlow, sync::Arc};
+
+use datafusion::{
+    arrow::{
+        array::{Array, AsArray as _, BooleanArray, make_comparator},
+        compute::{SortOptions, cast},
+        datatypes::DataType,
+    },
+    common::{ScalarValue, utils::take_function_args},
+    error::Result,
+    logical_expr::{
+        ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
+        simplify::{ExprSimplifyResult, SimplifyContext},
+    },
+    sql::sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, VisitorMut},
+};
+
+use crate::operators::call;
+
+/// The function that `x = ANY(list)` is planned as. It takes the list first.
+pub const EQUALS_ANY: &str = "equals_any";
+
+/// Rewrites `ANY` of a list. That of a subquery stays.
+pub(crate) struct Rewriter;
+
+impl VisitorMut for Rewriter {
+    type Break = ();
+
+    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+        let ast::Expr::AnyOp { left, compare_op, right, .. } = expr else { return ControlFlow::Continue(()) };
+        if matches!(**right, ast::Expr::Subquery(_)) {
+            return ControlFlow::Continue(());
+        }
+        let opposite = match compare_op {
+            Eq => None,
+            NotEq => Some(Eq),
+            Lt => Some(GtEq),
+            LtEq => Some(Gt),
+            Gt => Some(LtEq),
+            GtEq => Some(Lt),
+            _ => return ControlFlow::Continue(()),
+        };
+        let [left, right] = [left, right].map(|side| replace(&mut **side, ast::Expr::value(Value::Null)));
+        *expr = match opposite {
+            None => call(EQUALS_ANY, vec![right, left]),
+            Some(compare_op) => {
+                let all = ast::Expr::AllOp { left: Box::new(left), compare_op, right: Box::new(right) };
+                ast::Expr::Nested(Box::new(ast::Expr::UnaryOp {
+                    op: UnaryOperator::Not,
+                    expr: Box::new(all),
+                }))
+            }
+        };
+        ControlFlow::Continue(())
+    }
+}
+
+pub(crate) fn equals_any() -> ScalarUDF {
+    EqualsAny(Signature::array_and_element(Volatility::Immutable)).into()
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct EqualsAny(Signature);
+
+impl ScalarUDFImpl for EqualsAny {
+    fn name(&self) -> &str {
+        EQUALS_ANY
+    }
+
+    /// A column without an alias has DataFusion's name, which stored views rely on.
+    fn schema_name(&self, args: &[Expr]) -> Result<String> {
+        let names: Vec<_> = args.iter().map(|arg| arg.schema_name().to_string()).collect();
+        Ok(format!("array_has({})", names.join(",")))
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.0
+    }
+
+    fn return_type(&self, _: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Boolean)
+    }
+
+    fn simplify(&self, args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
+        let [list, sought] = take_function_args(EQUALS_ANY, args)?;
+        let items = match list {
+            Expr::Literal(list, _) if list.is_null() => {
+                return Ok(ExprSimplifyResult::Simplified(lit(ScalarValue::Boolean(None))));
+            }
+            Expr::Literal(ScalarValue::List(list), _) => {
+                let items = list.value(0);
+                (0..items.len())
+                    .map(|at| ScalarValue::try_from_array(&items, at).map(lit))
+                    .collect::<Result<_>>()?
+            }
+            Expr::ScalarFunction(list) if list.name() == "make_array" => list.args,
+            list => return Ok(ExprSimplifyResult::Original(vec![list, sought])),
+        };
+        Ok(ExprSimplifyResult::Simplified(if items.is_empty() {
+            lit(false)
+        } else {
+            sought.in_list(items, false)
+        }))
+    }
+
+    fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let [lists, sought] = take_function_args(EQUALS_ANY, call.args)?;
+        let sought = sought.into_array(call.number_rows)?;
+        // A constant list is not repeated for each row.
+        let lists = cast(&lists.into_array(1)?, &DataType::new_large_list(sought.data_type().clone(), true))?;
+        let lists = lists.as_list::<i64>();
+        let compare = make_comparator(lists.values(), &sought, SortOptions::default())?;
+        let (null_items, null_sought) = (lists.values().logical_nulls(), sought.logical_nulls());
+        let result = |row: usize| {
+            let list = row % lists.len();
+            if lists.is_null(list) {
+                return None;
+            }
+            let mut result = Some(false);
+            for item in lists.value_offsets()[list] as usize..lists.value_offsets()[list + 1] as usize {
+                if null_sought.as_ref().is_some_and(|nulls| nulls.is_null(row))
+                    || null_items.as_ref().is_some_and(|nulls| nulls.is_null(item))
+                {
+                    result = None;
+                } else if compare(item, row).is_eq() {
+                    return Some(true);
+                }
+            }
+            result
+        };
+        Ok(ColumnarValue::Array(Arc::new((0..sought.len()).map(result).collect::<BooleanArray>())))
+    }
+}
