@@ -11,8 +11,11 @@ import duckdb
 import pyarrow
 import pyarrow.fs
 import pytest
+import test_files
 from harness import Refused
-from test_files import ask, broker, parquet, save, zstd  # noqa: F401
+from test_files import ask, parquet, save, zstd
+
+broker = test_files.broker
 
 # In each row group, page and file that has a NaN, the statistics show one other value.
 VALUES = [1.0, math.nan, 1.0, 1.0, 3.0, math.nan, 7.0, None]
@@ -90,7 +93,7 @@ def test_a_range_of_floats_still_skips_row_groups(broker):
     assert passing == broker.sql(f"SELECT sum(CAST(x < 0 AS INT)) FROM {source}")
 
 
-@pytest.mark.parametrize("change", ["DELETE FROM {} WHERE x = 1", "DELETE FROM {} WHERE s.x > 5", "UPDATE {} SET id = id + 10 WHERE x <> 1"])
+@pytest.mark.parametrize("change", ["DELETE FROM {} WHERE x = 1", "DELETE FROM {} WHERE s.x > 5", "UPDATE {} SET id = -id WHERE x <> 1"])
 def test_changes_find_and_keep_nan(broker, rows, reference, change):
     broker.sql(change.format(table_of(broker, rows, "changed")))
     reference.sql(change.format("t"))
@@ -121,7 +124,7 @@ def test_int96_warns_of_its_unit(broker):
     times = pyarrow.array([1_123_456_789], "timestamp[ns]")
     fine = save(broker, "fine.parquet", parquet({"n": [1], "t": times, "l": pyarrow.ListArray.from_arrays([0, 1], times)}, **int96))
     broker.sql(f"CREATE EXTERNAL TABLE declared (n BIGINT, t TIMESTAMP) STORED AS PARQUET LOCATION {fine}")
-    for query in [f"SELECT t FROM {fine}", f"SELECT l FROM {fine}", f"SELECT n FROM {fine} WHERE t > '1970-01-01'", "SELECT t FROM declared"]:
+    for query in [f"SELECT t FROM {fine}", f"SELECT l FROM {fine}", f"SELECT n FROM {fine} WHERE t < now()", "SELECT t FROM declared"]:
         assert re.search("column [tl] .*INT96.*coerce_int96", ask(broker, query)[1]), query
     assert ask(broker, f"SELECT n FROM {fine}") == ([{"n": 1}], "")
     broker.sql(f"CREATE EXTERNAL TABLE nanos STORED AS PARQUET LOCATION {fine} OPTIONS (coerce_int96 'ns')")
