@@ -61,6 +61,29 @@ impl VisitorMut for Rewriter {
     }
 }
 
+/// `IN`, with the NULLs set apart. DataFusion merges the lists of one column as sets, in which it takes NULL for a value.
+pub(crate) fn in_list(sought: Expr, mut items: Vec<Expr>, is_negated: bool) -> Expr {
+    let count = items.len();
+    items.retain(|item| !is_null(item));
+    let has_null = items.len() < count;
+    let test = if items.is_empty() { lit(is_negated) } else { sought.in_list(items, is_negated) };
+    let unknown = lit(ScalarValue::Boolean(None));
+    match (has_null, is_negated) {
+        (false, _) => test,
+        (true, false) => test.or(unknown),
+        (true, true) => test.and(unknown),
+    }
+}
+
+/// Whether it is a NULL of any type, as a literal or a bound parameter.
+pub(crate) fn is_null(expr: &Expr) -> bool {
+    match expr {
+        Expr::Alias(alias) => is_null(&alias.expr),
+        Expr::Cast(cast) => is_null(&cast.expr),
+        _ => expr.as_literal().is_some_and(ScalarValue::is_null),
+    }
+}
+
 pub(crate) fn equals_any() -> ScalarUDF {
     EqualsAny(Signature::array_and_element(Volatility::Immutable)).into()
 }
@@ -102,11 +125,7 @@ impl ScalarUDFImpl for EqualsAny {
             Expr::ScalarFunction(list) if list.name() == "make_array" => list.args,
             list => return Ok(ExprSimplifyResult::Original(vec![list, sought])),
         };
-        Ok(ExprSimplifyResult::Simplified(if items.is_empty() {
-            lit(false)
-        } else {
-            sought.in_list(items, false)
-        }))
+        Ok(ExprSimplifyResult::Simplified(in_list(sought, items, false)))
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {

@@ -258,7 +258,7 @@ def test_a_missing_default_is_reported_whatever_the_case_of_its_name(shared_brok
 
 
 def test_a_large_value_that_the_earlier_event_lacks_is_reported(shared_broker):
-    table = Changes(shared_broker, "lacking", [event("c", 1, {"n": 1}), event("u", 1, {"n": 2, "body": UNAVAILABLE})], "(id INT, body TEXT)")
+    table = Changes(shared_broker, "lacking", [event("c", 1, {"n": 1}), event("u", 1, {"body": UNAVAILABLE})], "(id INT, body TEXT)")
     assert table.rows("body") == [(None,)] and "REPLICA IDENTITY FULL" in table.warnings
 
 

@@ -243,7 +243,7 @@ def test_json_operators(klamm, postgres, shared_broker):
 QUANTIFIED = [f"{sign} {word}" for sign in ["=", "<>", "<", "<=", ">", ">="] for word in ["ANY", "ALL"]]
 
 
-@pytest.mark.parametrize(("kind", "low", "high"), [("bigint", 1, 2), ("text", "a", "b"), ("numeric(5, 2)", Decimal("0.25"), Decimal("1.50"))])
+@pytest.mark.parametrize(("kind", "low", "high"), [("bigint", 1, 2), ("text", "a", "b"), ("numeric(5, 2)", Decimal("0.25"), Decimal(2))])
 def test_any_and_all_have_three_values(klamm, postgres, kind, low, high):
     def same(query, parameters=None):
         ours, theirs = (connection.execute(query, parameters).fetchall() for connection in [klamm, postgres])
@@ -267,13 +267,18 @@ def test_any_and_all_have_three_values(klamm, postgres, kind, low, high):
         connection.execute(f"INSERT INTO {table} VALUES {rows}")
     for left in ["x", f"NULL::{kind}", literal(low)]:
         same(f"SELECT {columns(left, 'l')} FROM {table} ORDER BY id")
-    same(f"SELECT {columns('x', f'ARRAY[x, NULL]')} FROM {table} ORDER BY id")
+    same(f"SELECT {columns('x', 'ARRAY[x, NULL]')} FROM {table} ORDER BY id")
     for items in lists:
         same(f"SELECT {columns('x', f'%(l)s::{kind}[]')} FROM {table} ORDER BY id", {"l": items})
         same(f"SELECT x = ANY({literal(items)}) AS a, {literal(low)} = ANY({literal(items)}) AS b FROM {table} ORDER BY id")
     for items in [[high, None], [high] * 5 + [None], []]:
         for condition in ["x = ANY(%s)", "NOT (x = ANY(%s))", "(x = ANY(%s)) IS NULL"]:
             same(f"SELECT id FROM {table} WHERE {condition} ORDER BY id", [items])
+    # The optimizer merges the lists of one column.
+    lows, highs = (", ".join([literal(value)] * 4) for value in [low, high])
+    merged = [f"x IN ({lows}) AND x NOT IN ({highs}, NULL)", f"x = ANY(ARRAY[{lows}]) AND NOT (x = ANY(ARRAY[{highs}, NULL]))"]
+    for condition in merged:
+        same(f"SELECT id FROM {table} WHERE {condition}")
     for connection in [klamm, postgres]:
         connection.execute(f"DELETE FROM {table} WHERE NOT (x = ANY(%s))", [[high, None]])
         connection.execute(f"DELETE FROM {table} WHERE NOT (x = ANY(l))")

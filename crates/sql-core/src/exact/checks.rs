@@ -1,8 +1,9 @@
-//! The rule after DataFusion's type coercion: it replaces the arithmetic, the casts and the sums that would wrap or cut off.
+//! The rule after DataFusion's type coercion: it replaces the arithmetic, the casts and the sums that would wrap or cut off, and the `IN`
+//! lists that would lose their NULLs.
 //!
 //! Invariant: no expression changes its type, its name or whether it may be NULL.
 
-use std::sync::Arc;
+use std::{mem::take, sync::Arc};
 
 use datafusion::{
     arrow::datatypes::{DataType, TimeUnit},
@@ -24,6 +25,7 @@ use super::{
     rewrite_node,
     sum::CheckedSum,
 };
+use crate::quantified;
 
 #[derive(Debug)]
 pub(super) struct Checks(pub(super) Reporter);
@@ -45,6 +47,13 @@ impl AnalyzerRule for Checks {
 impl Checks {
     fn expr(&self, mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
         let has_changed = match &mut expr {
+            Expr::InList(test) if test.list.iter().any(quantified::is_null) => {
+                return Transformed::yes(quantified::in_list(
+                    take(&mut test.expr),
+                    take(&mut test.list),
+                    test.negated,
+                ));
+            }
             Expr::AggregateFunction(call) => check_sum(&mut call.func, &call.params.args, schema),
             Expr::WindowFunction(call) => match &mut call.fun {
                 WindowFunctionDefinition::AggregateUDF(function) => {
