@@ -1,0 +1,46 @@
+// Numbers, sizes and times as text.
+import type { Int } from "./json";
+
+const grouped = new Intl.NumberFormat("en-US");
+const rounded = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 3 });
+const short = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 });
+
+/** All digits: 1,234,567. A dash for what is unknown. */
+export function count(value: Int | null | undefined): string {
+  return value == null ? "–" : grouped.format(value);
+}
+
+/** For rates and axes: 1.23M. */
+export function compact(value: Int): string {
+  return short.format(value);
+}
+
+/** "1 topic", "2 topics". */
+export function plural(value: Int, noun: string, many = `${noun}s`): string {
+  return `${count(value)} ${Number(value) === 1 ? noun : many}`;
+}
+
+function scaled(value: number, units: [string, number][]): string {
+  const [unit, size] = units.findLast(([, each]) => Math.abs(value) >= each) ?? units[0] ?? ["", 1];
+  return `${rounded.format(value / size)} ${unit}`;
+}
+
+export function bytes(value: Int | null | undefined): string {
+  return value == null ? "–" : scaled(Number(value), ["B", "KiB", "MiB", "GiB", "TiB", "PiB"].map((unit, power) => [unit, 1024 ** power]));
+}
+
+export function duration(ms: Int): string {
+  return scaled(Number(ms), [["ms", 1], ["s", 1000], ["min", 60_000], ["h", 3_600_000], ["d", 86_400_000]]);
+}
+
+/** Local time with milliseconds. What no calendar holds stays a number. */
+export function time(ms: Int): string {
+  const local = new Date(Number(ms) - new Date(Number(ms)).getTimezoneOffset() * 60_000);
+  return ms < 0 || Number.isNaN(local.getTime()) ? String(ms) : local.toISOString().replace("T", " ").slice(0, -1);
+}
+
+/** Kafka's messages begin in lower case and have no full stop. */
+export function sentence(text: string): string {
+  // A first word such as `retention.ms` is a name, and stays.
+  return text.replace(/^[a-z](?=[a-z']* )/, (first) => first.toUpperCase()).replace(/(?<![.!?])$/, ".");
+}

@@ -1,0 +1,43 @@
+// Who is logged in, and what this broker offers.
+import { call, get } from "./api";
+import { Store, useStore } from "./store";
+
+/** `GET /api/v1/session`. */
+export interface Session {
+  /** Null without a login. */
+  user: string | null;
+  login_required: boolean;
+  /** The kinds of login that are enabled. */
+  password_login: boolean;
+  token_login: boolean;
+  /** Everything but SQL and schemas needs this right. */
+  may_describe_cluster: boolean;
+  read_only: boolean;
+  sql: boolean;
+  version: string;
+}
+
+/** Null until the broker has responded. */
+export const session = new Store<Session | null>(null);
+
+export async function refreshSession(): Promise<void> {
+  session.set(await get<Session>("api/v1/session"));
+}
+
+export async function logIn(credentials: { user: string; password: string } | { token: string }): Promise<void> {
+  session.set(await call<Session>("POST", "api/v1/session", { body: credentials }));
+}
+
+/** Loads the page anew, so that nothing of the user's stays in its memory. */
+export async function logOut(): Promise<void> {
+  await call("DELETE", "api/v1/session");
+  sessionStorage.clear();
+  location.reload();
+}
+
+/** For pages, which are shown only once there is a session. */
+export function useSession(): Session {
+  const current = useStore(session);
+  if (!current) throw new Error("there is no session");
+  return current;
+}

@@ -1,0 +1,8 @@
+// STUB
+import type { VNode } from "preact";
+import { Page } from "../../ui/layout";
+
+/** `segments` are those of the URL behind the section's name. */
+export function Brokers({ segments }: { segments: string[] }): VNode {
+  return <Page title="Brokers">{segments.join("/")}</Page>;
+}

@@ -1,0 +1,108 @@
+// Line and bar charts, drawn by uPlot. The legend has the same numbers as text.
+import "uplot/dist/uPlot.min.css";
+import type { VNode } from "preact";
+import { useEffect, useRef, useState } from "preact/hooks";
+import uPlot from "uplot";
+import { useStore } from "../core/store";
+import { theme } from "../core/theme";
+import { Text } from "./text";
+
+const COLOURS = 6;
+
+export interface ChartProps {
+  label: string;
+  /** Ascending. Milliseconds since 1970, unless `formatX` is given. */
+  x: number[];
+  /** Null is a gap. */
+  series: { name: string; values: (number | null)[] }[];
+  format: (value: number) => string;
+  formatX?: (value: number) => string;
+  /** The x axis shows at least so much, up to the last point. */
+  spanMin?: number;
+  bars?: boolean;
+  height?: number;
+}
+
+function options(current: () => ChartProps, element: HTMLElement, onCursor: (index: number | null) => void): uPlot.Options {
+  const { series, formatX, bars, height = 170 } = current();
+  const colour = (name: string): string => getComputedStyle(element).getPropertyValue(`--${name}`).trim();
+  const axis = { stroke: colour("muted"), font: `11px ${colour("font")}`, ticks: { show: false } };
+  const clock = (ms: number): string => new Date(ms).toLocaleTimeString("en-GB");
+  const isLive = current().spanMin !== undefined;
+  const xValues = (_: uPlot, ticks: number[]): string[] => ticks.map(current().formatX ?? clock);
+  const xRange = (_: uPlot, min: number, max: number): [number, number] =>
+    bars ? [min - 0.5, max + 0.5] : [Math.min(min, max - (current().spanMin ?? 1)), max];
+  return {
+    width: element.clientWidth,
+    height,
+    ms: 1,
+    padding: [10, 24, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false, y: false } },
+    scales: {
+      x: { time: !formatX, range: xRange },
+      y: { range: (_, min, max) => [Math.min(0, min * 1.1), max > 0 ? max * 1.1 : 1] },
+    },
+    axes: [
+      { ...axis, grid: { show: false }, space: 90, size: 28, ...((formatX ?? isLive) && { values: xValues }) },
+      { ...axis, grid: { stroke: colour("line"), width: 1 }, space: 34, size: 76, values: (_, ticks) => ticks.map(current().format) },
+    ],
+    series: [
+      {},
+      ...series.map((_, index): uPlot.Series => {
+        const stroke = colour(`series-${index % COLOURS}`);
+        const share = 0.8 / series.length;
+        // Bars of several series stand side by side.
+        const left: uPlot.Series.BarsPathBuilderFacet = { unit: 1, values: () => current().x.map((at) => at - 0.4 + index * share) };
+        const size: uPlot.Series.BarsPathBuilderFacet = { unit: 1, values: () => [share] };
+        return bars
+          ? { stroke, fill: stroke, width: 0, points: { show: false }, paths: uPlot.paths.bars?.({ disp: { x0: left, size } }) }
+          : { stroke, fill: `${stroke}14`, width: 2, points: { show: current().x.length < 3 } };
+      }),
+    ],
+    hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx ?? null)] },
+  };
+}
+
+export function Chart(props: ChartProps): VNode {
+  const { label, x, series, format, formatX, bars } = props;
+  const element = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot | undefined>(undefined);
+  const latest = useRef(props);
+  latest.current = props;
+  const [cursor, setCursor] = useState<number | null>(null);
+  const data = (): uPlot.AlignedData => [x, ...series.map(({ values }) => values)];
+
+  useEffect(() => {
+    const target = element.current;
+    if (!target) return;
+    const chart = new uPlot(options(() => latest.current, target, setCursor), data(), target);
+    const observer = new ResizeObserver(() => chart.setSize({ width: target.clientWidth, height: chart.height }));
+    observer.observe(target);
+    plot.current = chart;
+    return () => {
+      observer.disconnect();
+      chart.destroy();
+    };
+  }, [useStore(theme), series.length, bars, !formatX, x.length < 3]);
+  useEffect(() => plot.current?.setData(data()), [x, series]);
+
+  const at = cursor ?? x.length - 1;
+  const position = cursor === null ? undefined : x[cursor];
+  return (
+    <figure class="chart" aria-label={label}>
+      <div ref={element} role="img" aria-label={label} />
+      <figcaption>
+        {series.map(({ name, values }, index) => {
+          const value = values[at];
+          return (
+            <span key={index} class={`series-${index % COLOURS}`}>
+              <Text value={name} /> <b>{value == null ? "–" : format(value)}</b>
+            </span>
+          );
+        })}
+        {position !== undefined && <em>{formatX ? formatX(position) : new Date(position).toLocaleString("en-GB")}</em>}
+      </figcaption>
+    </figure>
+  );
+}

@@ -1,0 +1,77 @@
+"""One browser and two brokers for all tests: one that is open, and one with logins. Each test has names of its own."""
+
+import shutil
+
+import pytest
+from playwright.sync_api import sync_playwright
+
+pytest.register_assert_rewrite("harness")
+from harness import Broker, Console  # noqa: E402
+
+SECURED = ["listen=SASL_PLAINTEXT://{address}", "sasl.first.user=admin:admin-secret"]
+
+
+def end(broker):
+    broker.kill()
+    assert "panic" not in broker.log(), broker.log()[-3000:]
+
+
+@pytest.fixture(scope="session")
+def browser():
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium"))
+
+
+@pytest.fixture(scope="session")
+def broker(tmp_path_factory):
+    broker = Broker(tmp_path_factory.mktemp("open"), "group.initial.rebalance.delay.ms=0")
+    yield broker
+    end(broker)
+
+
+@pytest.fixture(scope="session")
+def secured(tmp_path_factory):
+    """admin may do everything, viewer may describe the cluster, and guest may do nothing. Each password is NAME-secret."""
+    broker = Broker(tmp_path_factory.mktemp("secured"), *SECURED, login="admin:admin-secret")
+    for user in ["viewer", "guest"]:
+        broker.call("PUT", f"/api/v1/users/{user}", {"password": f"{user}-secret"})
+    broker.call("POST", "/api/v1/acls", [{"principal": "User:viewer", "permission": "allow", "operation": "describe", "resource": "cluster"}])
+    yield broker
+    end(broker)
+
+
+@pytest.fixture
+def start(tmp_path):
+    """Starts a broker for this test alone."""
+    brokers = []
+
+    def start(*configs, **more):
+        brokers.append(Broker(tmp_path / f"broker-{len(brokers)}", *configs, **more))
+        return brokers[-1]
+
+    yield start
+    for broker in brokers:
+        broker.kill()
+    for broker in brokers:
+        end(broker)
+
+
+@pytest.fixture
+def visit(browser):
+    """Opens a view of a broker's console in a new profile, as a user of `secured` if one is named."""
+    consoles = []
+
+    def visit(broker, view="", user=None, url=None):
+        consoles.append(console := Console(browser, url or broker.url))
+        console.open(view)
+        if user:
+            console.log_in(f"{user}:{user}-secret")
+        return console
+
+    yield visit
+    try:
+        for console in consoles:
+            console.check()
+    finally:
+        for console in consoles:
+            console.context.close()
