@@ -2,6 +2,7 @@
 //! the handlers that answer all clients. The OpenAPI description is made of the code.
 
 mod access;
+mod acl_check;
 mod cluster;
 mod configs;
 mod decoded;
@@ -85,6 +86,7 @@ pub(crate) fn router() -> Router<Watched> {
         .routes(routes!(access::users))
         .routes(routes!(access::set_user, access::delete_user))
         .routes(routes!(access::acls, access::add_acls, access::remove_acls))
+        .routes(routes!(acl_check::check_access))
         .routes(routes!(access::quotas, access::set_quotas));
     #[cfg(feature = "sql")]
     let router = router

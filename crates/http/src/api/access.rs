@@ -8,6 +8,8 @@ use utoipa::{IntoParams, ToSchema};
 use super::{Body, Path, Query, page::Page};
 use crate::{caller::Caller, problem::Problem};
 
+const SEARCH_CHARS_MAX: usize = 1000;
+
 /// A user.
 #[derive(Serialize, ToSchema)]
 pub(super) struct User {
@@ -58,11 +60,48 @@ fn anywhere() -> String {
 pub(super) struct About {
     /// Only those about this principal, such as `User:alice`.
     principal: Option<String>,
+    /// Only those that contain each of these words in one of their fields, in upper or lower case.
+    #[param(max_length = 1000)]
+    search: Option<String>,
     /// `next` of the page before.
     after: Option<String>,
     /// How many at most; 100 if it is not given.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
+}
+
+/// Which users or quotas.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Selection {
+    /// Only those that contain each of these words in a name, in upper or lower case.
+    #[param(max_length = 1000)]
+    search: Option<String>,
+    /// Only what comes after this name: `next` of the page before.
+    after: Option<String>,
+    /// How many at most; 100 if it is not given.
+    #[param(minimum = 1, maximum = 1000)]
+    limit: Option<usize>,
+}
+
+/// The words of a search, in lower case.
+struct Search(Vec<String>);
+
+impl Search {
+    fn new(text: Option<&str>) -> Result<Self, Problem> {
+        let text = text.unwrap_or_default();
+        if text.chars().count() > SEARCH_CHARS_MAX {
+            return Err(Problem::bad(format!("search is longer than {SEARCH_CHARS_MAX} characters")));
+        }
+        Ok(Self(text.split_whitespace().map(str::to_lowercase).collect()))
+    }
+
+    /// Whether each word occurs in one of the fields.
+    fn matches<'a>(&self, fields: impl IntoIterator<Item = &'a String>) -> bool {
+        let text = fields.into_iter().map(|field| field.to_lowercase()).collect::<Vec<_>>().join(" ");
+        self.0.iter().all(|word| text.contains(word))
+    }
 }
 
 /// How much a user or a client may do on each broker. Null is no limit.
@@ -117,11 +156,16 @@ pub(super) struct Quotas {
 }
 
 /// List the users who can log in
-#[utoipa::path(get, path = "/api/v1/users", tag = "access", params(Page), responses((status = 200, body = Users), Problem))]
-pub(super) async fn users(caller: Caller, Query(page): Query<Page>) -> Result<Json<Users>, Problem> {
+#[utoipa::path(get, path = "/api/v1/users", tag = "access", params(Selection), responses((status = 200, body = Users), Problem))]
+pub(super) async fn users(
+    caller: Caller,
+    Query(selection): Query<Selection>,
+) -> Result<Json<Users>, Problem> {
+    let search = Search::new(selection.search.as_deref())?;
+    let page = Page { after: selection.after, limit: selection.limit };
     let user = |user: klamm_client::ListedUser| User { name: user.name, mechanisms: user.mechanisms };
-    let (users, next) =
-        page.sorted(caller.client().users().await?.into_iter().map(user), |user| user.name.clone())?;
+    let found = caller.client().users().await?.into_iter().filter(|user| search.matches([&user.name]));
+    let (users, next) = page.sorted(found.map(user), |user| user.name.clone())?;
     Ok(Json(Users { users, next }))
 }
 
@@ -152,7 +196,7 @@ pub(super) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Res
 }
 
 impl Rule {
-    fn of(acl: &Acl) -> Self {
+    pub(super) fn of(acl: &Acl) -> Self {
         Self {
             principal: acl.principal.clone(),
             permission: acl.permission.name().to_lowercase(),
@@ -184,8 +228,12 @@ impl Rule {
 pub(super) async fn acls(caller: Caller, Query(about): Query<About>) -> Result<Json<Rules>, Problem> {
     let filter = AclFilter { principal: about.principal, ..AclFilter::default() };
     let page = Page { after: about.after, limit: about.limit };
-    let (acls, next) =
-        page.sorted(caller.client().acls(&filter).await?.into_iter(), |acl| format!("{acl:?}"))?;
+    let search = Search::new(about.search.as_deref())?;
+    let found = caller.client().acls(&filter).await?.into_iter().filter(|acl| {
+        let Rule { principal, permission, operation, resource, host } = &Rule::of(acl);
+        search.matches([principal, permission, operation, resource, host])
+    });
+    let (acls, next) = page.sorted(found, |acl| format!("{acl:?}"))?;
     Ok(Json(Rules { acls: acls.iter().map(Rule::of).collect(), next }))
 }
 
@@ -221,11 +269,19 @@ impl Limits {
 }
 
 /// List the quotas of users, clients and addresses
-#[utoipa::path(get, path = "/api/v1/quotas", tag = "access", params(Page), responses((status = 200, body = Quotas), Problem))]
-pub(super) async fn quotas(caller: Caller, Query(page): Query<Page>) -> Result<Json<Quotas>, Problem> {
-    let (quotas, next) =
-        page.sorted(caller.client().quotas().await?.into_iter(), |(owner, _)| format!("{owner:?}"))?;
-    Ok(Json(Quotas { quotas: quotas.into_iter().map(Limits::of).collect(), next }))
+#[utoipa::path(get, path = "/api/v1/quotas", tag = "access", params(Selection), responses((status = 200, body = Quotas), Problem))]
+pub(super) async fn quotas(
+    caller: Caller,
+    Query(selection): Query<Selection>,
+) -> Result<Json<Quotas>, Problem> {
+    let search = Search::new(selection.search.as_deref())?;
+    let page = Page { after: selection.after, limit: selection.limit };
+    let all = caller.client().quotas().await?.into_iter();
+    let found = all.map(|quota| (format!("{:?}", quota.0), Limits::of(quota))).filter(|(_, limits)| {
+        search.matches([&limits.user, &limits.client, &limits.address].into_iter().flatten())
+    });
+    let (quotas, next) = page.sorted(found, |(key, _)| key.clone())?;
+    Ok(Json(Quotas { quotas: quotas.into_iter().map(|(_, limits)| limits).collect(), next }))
 }
 
 /// Set all quotas of a user, a client or an address; what is not given is no longer limited
