@@ -3,7 +3,11 @@
 //! Contract: it is true if the comparison is true for an item, and else NULL if it is NULL for one, or the list is NULL. So it is false for an
 //! empty list, whatever `x` is. `= ANY` of a constant list becomes `IN`, which indexes and filters serve.
 
-use std::{mem::replace, ops::ControlFlow, sync::Arc};
+use std::{
+    mem::{replace, take},
+    ops::ControlFlow,
+    sync::Arc,
+};
 
 use datafusion::{
     arrow::{
@@ -11,10 +15,11 @@ use datafusion::{
         compute::{SortOptions, cast},
         datatypes::DataType,
     },
-    common::{ScalarValue, utils::take_function_args},
+    common::{ScalarValue, tree_node::TreeNode as _, utils::take_function_args},
     error::Result,
     logical_expr::{
-        ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
+        BinaryExpr, ColumnarValue, Expr, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
+        Volatility, binary_expr, lit,
         simplify::{ExprSimplifyResult, SimplifyContext},
     },
     sql::sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, VisitorMut},
@@ -72,6 +77,50 @@ pub(crate) fn in_list(sought: Expr, mut items: Vec<Expr>, is_negated: bool) -> E
         (false, _) => test,
         (true, false) => test.or(unknown),
         (true, true) => test.and(unknown),
+    }
+}
+
+/// Puts a neutral operand between two lists of one `x` in an `AND` or an `OR`, and returns whether it did. DataFusion would intersect them,
+/// and take an empty result for true or false even where `x` is NULL.
+pub(crate) fn keep_lists_apart(BinaryExpr { left, op, right }: &mut BinaryExpr) -> bool {
+    let (Some((sought, is_negated)), Some((other, is_other_negated))) = (list_test(left), list_test(right))
+    else {
+        return false;
+    };
+    let neutral = match op {
+        Operator::And => Operator::IsNotDistinctFrom,
+        Operator::Or if is_negated || is_other_negated => Operator::IsDistinctFrom,
+        _ => return false,
+    };
+    // Copies of nested conditions would multiply.
+    let is_condition =
+        |expr: &Expr| Ok(matches!(expr, Expr::BinaryExpr(both) if both.op.is_logic_operator()));
+    if sought != other || sought.is_volatile() || sought.exists(is_condition).unwrap_or(true) {
+        return false;
+    }
+    let neutral = binary_expr(sought.clone(), neutral, sought.clone());
+    **left = binary_expr(take(&mut **left), *op, neutral);
+    true
+}
+
+/// If the optimizer may make an `IN` of it: what that seeks, and whether it is negated.
+fn list_test(mut test: &Expr) -> Option<(&Expr, bool)> {
+    let (mut is_negated, mut is_in_or) = (false, false);
+    loop {
+        match test {
+            Expr::Not(inner) => (test, is_negated) = (&**inner, !is_negated),
+            Expr::BinaryExpr(BinaryExpr { op: Operator::Or, right, .. }) => {
+                (test, is_in_or) = (&**right, true)
+            }
+            Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) if is_in_or => {
+                return Some((if left.as_literal().is_some() { &**right } else { &**left }, is_negated));
+            }
+            Expr::InList(list) => return Some((&*list.expr, list.negated != is_negated)),
+            Expr::ScalarFunction(call) if call.name() == EQUALS_ANY => {
+                return Some((call.args.get(1)?, is_negated));
+            }
+            _ => return None,
+        }
     }
 }
 

@@ -14,6 +14,7 @@ pub(crate) mod natural;
 mod registry;
 mod sample;
 mod scan;
+mod unseen;
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -40,6 +41,7 @@ use self::{
     insert::TopicSink,
     learnt::Learner,
     scan::{Range, Scan},
+    unseen::Unseen,
 };
 pub(crate) use self::{
     decode::{DecodedRecords, Decoder, place},
@@ -210,6 +212,7 @@ impl TopicTable {
             learner: self.learner.clone(),
             has_pass: Arc::default(),
             limit: None,
+            unseen: None,
         })
     }
 
@@ -283,8 +286,12 @@ impl TableProvider for TopicTable {
             1 => 1,
             cores => READERS_PER_CORE * cores,
         };
-        let scan =
+        let mut scan =
             Scan { filter: bounds.filter(), limit, ..self.scan_of(projection, shared(ranges, readers))? };
+        if self.layout.format == Format::Json && self.layout.inference.is_none() && filters.is_empty() {
+            let unseen = Unseen::new(&self.name, self.fields(), scan.decoder.schema(), scan.shares.len());
+            scan.unseen = Some(Arc::new(unseen));
+        }
         if self.progress.guesses.writes() {
             scan.verify().await?;
         }

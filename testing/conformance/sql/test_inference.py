@@ -132,3 +132,26 @@ def test_learning_comes_to_an_end(broker):
 
     put(broker, "objects", *['{"s":{"a":1}}'] * 1100, '{"s":{"a":1,"b":2}}', *['{"s":{"a":1}}'] * 1100)
     assert broker.sql("SELECT count(DISTINCT s) FROM objects") == [(2,)]
+
+
+def test_a_number_is_no_time_of_day(broker):
+    put(broker, "clock", '{"t":"5"}', '{"t":5}', '{"t":"10:30:00"}')
+    broker.sql("CREATE TABLE clock (t TIME) WITH (format = 'json')")
+    rows, warnings = ask(broker, "SELECT t FROM clock ORDER BY _offset")
+    assert rows == [(None,), (None,), ("10:30:00",)]
+    assert "not fully decoded (see `_decode_error`): 2, such as clock[0] offset 0: field t is not a valid Time" in warnings
+
+
+def test_a_misspelt_column_is_reported(broker):
+    broker.klamm("topic", "create", "paid", "--partitions", "3")
+    broker.sql("CREATE TABLE paid (id INT, amuont INT, note TEXT, rare INT) WITH (format = 'json')")
+    assert ask(broker, "SELECT * FROM paid") == ([], "")
+    broker.produce("paid", [{"id": 1, "NOTE": None}], "--partition", "0")
+    assert ask(broker, "SELECT * FROM paid") == ([(1, None, None, None)], ""), "no field is left over"
+    broker.produce("paid", [{"id": 2, "amount": 5}], "--partition", "1")
+    broker.produce("paid", [{"id": 3, "rare": 1}], "--partition", "2")
+    assert ask(broker, "SELECT * FROM paid")[1] == (
+        "the column amuont of paid is NULL, since no record has such a field; check its name (one field without a column is amount)"
+    )
+    for query in ["SELECT id, note, rare FROM paid", "SELECT rare FROM paid WHERE _partition = 1", "SELECT rare FROM paid LIMIT 1"]:
+        assert ask(broker, query)[1] == "", query

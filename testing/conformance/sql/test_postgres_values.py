@@ -299,3 +299,22 @@ def test_any_is_a_lookup(shared_broker):
     assert shared_broker.sql("SELECT _key FROM keyed WHERE _key = ANY($1)", parameters=[["a", "c", "d", "e", None]]) == [("a",)]
     # Stored views have this name for a column without an alias.
     assert shared_broker.objects("SELECT n = ANY(ARRAY[1]) FROM keyed LIMIT 1") == [{"array_has(make_array(Int64(1)),keyed.n)": True}]
+
+
+def test_two_lists_of_one_column_keep_its_null(klamm, postgres):
+    for connection in [klamm, postgres]:
+        connection.execute("CREATE TABLE two_lists (id INT, n INT, m INT)")
+        connection.execute("INSERT INTO two_lists VALUES (1, NULL, 1), (2, 1, 1), (3, 5, 5), (4, 9, 1)")
+    for condition in [
+        "n IN (1, 2, 3, 4) AND n IN (5, 6, 7, 8)",
+        "n NOT IN (1, 2, 3, 4) OR n NOT IN (5, 6, 7, 8)",
+        "n IN (1, 2, 3, 4) AND n NOT IN (1, 2, 3, 4, 5)",
+        "NOT (n IN (1, 2, 3, 4, 5) OR n NOT IN (1, 2, 3, 4))",
+        "n + 1 IN (1, 2) AND n + 1 IN (5, 6) AND n + 1 IN (7, 8)",
+        "(n = 1 OR n = 2) AND (n = 5 OR n = 6)",
+        "n = ANY(ARRAY[1, 2, 3, 4]) AND n = ANY(ARRAY[5, 6, 7, 8])",
+        "n IN (m, 2, 3, 4) AND n IN (5, 6, 7, 8)",
+    ]:
+        for query in [f"SELECT {condition} AS c FROM two_lists", f"SELECT id FROM two_lists WHERE {condition}"]:
+            ours, theirs = (connection.execute(f"{query} ORDER BY id").fetchall() for connection in [klamm, postgres])
+            assert ours == theirs, query

@@ -51,6 +51,7 @@ pub(super) struct Scalars {
     /// Whether only NULL was observed.
     takes_nothing: bool,
     takes_anything: bool,
+    is_time_of_day: bool,
 }
 
 /// Other types are cast from these.
@@ -87,7 +88,14 @@ impl Scalars {
             _ => Values::Texts(vec![0], Vec::new()),
         };
         let takes_nothing = class == Some(&Class::Unknown);
-        Self { values, is_inferred: class.is_some(), takes_nothing, takes_anything: takes_anything(class) }
+        let is_time_of_day = matches!(data_type, DataType::Time32(_) | DataType::Time64(_));
+        Self {
+            values,
+            is_inferred: class.is_some(),
+            takes_nothing,
+            takes_anything: takes_anything(class),
+            is_time_of_day,
+        }
     }
 
     /// Reads the next value, which is not NULL, and adds it if it fits.
@@ -159,6 +167,8 @@ impl Scalars {
         let word = if is_lenient { text.trim_ascii() } else { text };
         match &mut self.values {
             Values::Texts(..) if self.takes_nothing => Fit::No,
+            // Arrow's cast would count it in the column's unit.
+            Values::Texts(..) if self.is_time_of_day && word.parse::<i64>().is_ok() => Fit::No,
             Values::Texts(ends, all) => push_bytes(ends, all, text.as_bytes()),
             Values::Bytes(ends, all) => push_bytes(ends, all, &bytes::from_text(text)),
             Values::Booleans(values) => {

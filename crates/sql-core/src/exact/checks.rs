@@ -54,6 +54,9 @@ impl Checks {
                     test.negated,
                 ));
             }
+            Expr::BinaryExpr(both @ BinaryExpr { op: Operator::And | Operator::Or, .. }) => {
+                quantified::keep_lists_apart(both)
+            }
             Expr::AggregateFunction(call) => check_sum(&mut call.func, &call.params.args, schema),
             Expr::WindowFunction(call) => match &mut call.fun {
                 WindowFunctionDefinition::AggregateUDF(function) => {

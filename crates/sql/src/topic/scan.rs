@@ -20,7 +20,7 @@ use datafusion::{
 use futures_util::stream::try_unfold;
 use klamm_client::{At, Client, Error, Fetched, Fetcher, Filter, Isolation, TopicPartition};
 
-use super::{Decoder, learnt::Learner};
+use super::{Decoder, learnt::Learner, unseen::Unseen};
 use crate::{error::of_broker, progress::Progress};
 
 /// A larger response would hold up the broker's other clients for longer.
@@ -47,6 +47,8 @@ pub(crate) struct Scan {
     pub(crate) has_pass: Arc<AtomicBool>,
     /// Rows beyond this number are not wanted.
     pub(crate) limit: Option<usize>,
+    /// Looks for misspelt columns, if they are declared and the whole topic is read.
+    pub(crate) unseen: Option<Arc<Unseen>>,
 }
 
 impl fmt::Debug for Scan {
@@ -115,8 +117,17 @@ impl DataSource for Scan {
     fn open(&self, reader: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let state = (Reader::new(self, reader), self.clone());
         let batches = try_unfold(state, async |(mut reader, scan)| {
-            let Some(fetched) = reader.read().await? else { return Ok(None) };
-            Ok(Some((scan.rows(&fetched).await?, (reader, scan))))
+            let Some(fetched) = reader.read().await? else {
+                if let Some(unseen) = scan.unseen.as_ref().filter(|_| reader.left > 0) {
+                    unseen.finish().iter().for_each(|remark| scan.progress.warnings.note(remark));
+                }
+                return Ok(None);
+            };
+            let rows = scan.rows(&fetched).await?;
+            if let Some(unseen) = &scan.unseen {
+                unseen.observe(&fetched.records, &rows);
+            }
+            Ok(Some((rows, (reader, scan))))
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(self.decoder.schema()), batches)))
     }
