@@ -10,6 +10,7 @@ mod groups;
 mod page;
 mod records;
 mod schemas;
+mod session;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
 mod storage;
@@ -68,6 +69,7 @@ pub(crate) fn router() -> Router<Watched> {
         .routes(routes!(health::live))
         .routes(routes!(health::started))
         .routes(routes!(health::ready))
+        .routes(routes!(session::show_session, session::begin_session, session::end_session))
         .routes(routes!(cluster::show))
         .routes(routes!(storage::stores))
         .routes(routes!(configs::show, configs::alter))

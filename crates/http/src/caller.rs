@@ -11,7 +11,7 @@ use axum::{
     middleware::Next,
     response::Response,
 };
-use klamm_broker::{INSIDE, Identity, Operation, Resource};
+use klamm_broker::{INSIDE, Identity, LoginError, Operation, Resource};
 use klamm_client::{Client, Options};
 use klamm_env::LogLimit;
 
@@ -22,7 +22,9 @@ pub(crate) const CLIENT_ID: &str = "http";
 /// After this time a call gives up.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Routes that reveal no data and change nothing. Health probes can't log in, and some can't choose their `Host`.
-const PUBLIC: [&str; 5] = ["/livez", "/startupz", "/readyz", "/api/v1/openapi.json", "/sql"];
+/// The routes of the session make their own checks.
+const PUBLIC: [&str; 6] =
+    ["/api/v1/session", "/livez", "/startupz", "/readyz", "/api/v1/openapi.json", "/sql"];
 
 static REFUSAL_LINES: LogLimit = LogLimit::of_clients();
 
@@ -38,39 +40,65 @@ pub(crate) async fn admit(
     let (mut head, body) = request.into_parts();
     let identity = log_in(&watched, &head).await?;
     head.extensions.insert(identity.clone());
+    head.extensions.insert(watched.console.guard(&head.headers));
     tokio::select! { biased;
         expired = identity.expired() => Err(expired.into()),
         response = next.run(Request::from_parts(head, body)) => Ok(response),
     }
 }
 
-/// Says who sent a request. Refuses it if it may come from a page of another site.
+/// Says who sent a request. Refuses it if it may come from a page of another site, or is a change by a read-only console.
 pub(crate) async fn log_in(watched: &Watched, head: &Parts) -> Result<Identity, Problem> {
-    let peer: &Arc<Peer> = head.extensions.get().expect("each connection has it");
-    let now = watched.env.clock.monotonic();
-    let refuse = |why: String| {
-        // Health probes still pass, so without this line nothing would show that a proxy is locked out.
-        if REFUSAL_LINES.allows(now) {
-            tracing::warn!(why, address = %peer.address, "HTTP request refused");
-        }
-        Problem::new(StatusCode::FORBIDDEN, why)
-    };
-    let headers = &head.headers;
-    if !head.method.is_safe() && is_cross_origin(headers) {
-        let why = "cross-origin requests may not make changes; a proxy must forward the Host header";
-        return Err(refuse(why.to_owned()));
+    check_origin(watched, head)?;
+    let identity = identify(watched, head).await?;
+    if !identity.is_authenticated() {
+        check_host(watched, head)?;
     }
-    let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let identity = peer.log_in(&watched.broker, authorization, now).await?;
-    if !identity.is_authenticated()
-        && let Some(host) = headers.get(header::HOST).map(|host| String::from_utf8_lossy(host.as_bytes()))
+    watched.console.guard(&head.headers).check_route(&head.method, head.uri.path())?;
+    Ok(identity)
+}
+
+/// By the console's cookie, or else by the header `Authorization`, which a browser may send for a proxy.
+pub(crate) async fn identify(watched: &Watched, head: &Parts) -> Result<Identity, LoginError> {
+    let (peer, now) = (peer(head), watched.env.clock.monotonic());
+    if let Some(identity) = watched.console.sessions.find(&head.headers, &watched.broker, peer.address, now) {
+        return Ok(identity);
+    }
+    let authorization = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    peer.log_in(&watched.broker, authorization, now).await
+}
+
+pub(crate) fn check_origin(watched: &Watched, head: &Parts) -> Result<(), Problem> {
+    if !head.method.is_safe() && is_cross_origin(&head.headers) {
+        let why = "cross-origin requests may not make changes; a proxy must forward the Host header";
+        return Err(refuse(watched, head, why.to_owned()));
+    }
+    Ok(())
+}
+
+/// For a request without a login.
+pub(crate) fn check_host(watched: &Watched, head: &Parts) -> Result<(), Problem> {
+    if let Some(host) = head.headers.get(header::HOST).map(|host| String::from_utf8_lossy(host.as_bytes()))
         && !watched.allowed_hosts.allows(&host)
     {
-        return Err(refuse(format!(
+        let why = format!(
             "the host {host:.255} is not served without a login; add it to http.allowed.hosts, or use localhost or an IP address"
-        )));
+        );
+        return Err(refuse(watched, head, why));
     }
-    Ok(identity)
+    Ok(())
+}
+
+pub(crate) fn peer(head: &Parts) -> &Peer {
+    head.extensions.get::<Arc<Peer>>().expect("each connection has it")
+}
+
+fn refuse(watched: &Watched, head: &Parts, why: String) -> Problem {
+    // Health probes still pass, so without this line nothing would show that a proxy is locked out.
+    if REFUSAL_LINES.allows(watched.env.clock.monotonic()) {
+        tracing::warn!(why, address = %peer(head).address, "HTTP request refused");
+    }
+    Problem::new(StatusCode::FORBIDDEN, why)
 }
 
 /// Someone who may see the cluster. What else they may do, the handlers of Kafka's protocol decide.

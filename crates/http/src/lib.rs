@@ -2,6 +2,7 @@
 //!
 //! | path | answer |
 //! |---|---|
+//! | `/` for browsers, `/console/` | the web console |
 //! | `/livez` | 200 as long as the process answers, also while the broker loads |
 //! | `/startupz` | 200 once the broker has started; until then 503, like all paths below |
 //! | `/readyz` | 200 if the broker serves its shards and its replicas have caught up, else 503 and the reasons |
@@ -15,6 +16,7 @@
 
 mod api;
 mod caller;
+mod console;
 mod cross_site;
 mod health;
 mod machine;
@@ -56,7 +58,11 @@ use tower::ServiceExt as _;
 #[cfg(feature = "sql")]
 pub use self::api::sql::Sql;
 use self::{caller::Caller, peer::Peer};
-pub use self::{cross_site::AllowedHosts, machine::Below};
+pub use self::{
+    console::{Console, ConsoleMode, PathPrefix},
+    cross_site::AllowedHosts,
+    machine::Below,
+};
 
 /// Connections beyond this number wait.
 const CONNECTIONS_MAX: usize = 1000;
@@ -86,6 +92,10 @@ pub struct Watched {
     pub env: Env,
     /// The names by which it may be called without a login.
     pub allowed_hosts: AllowedHosts,
+    /// Whether it is called by TLS.
+    pub has_tls: bool,
+    /// Its web console.
+    pub console: Arc<Console>,
     /// The schema registry that records are encoded and decoded with, if it is not the cluster's own.
     pub external_registry: Option<RegistryClient>,
     /// Its database, unless that is switched off.
@@ -105,13 +115,15 @@ impl Http {
 
     /// Serves all routes from now on: the broker has started. Only the first call counts.
     pub fn serve(&self, watched: Watched) {
+        let front = from_fn_with_state(Arc::clone(&watched.console), console::front);
         let router = Router::new()
             .route("/metrics", get(figures))
             .merge(api::router())
             .route_layer(from_fn_with_state(watched.clone(), caller::admit))
             .fallback_service(registry::beside_others.with_state(Arc::new(watched.clone())))
             .with_state(watched);
-        let _ = self.started.set(router);
+        // A layer of the router itself would run after the route is chosen, too late to take the prefix off.
+        let _ = self.started.set(Router::new().fallback_service(router).layer(front));
     }
 
     /// As [`Self::serve`], but only the schema registry and the health probes.

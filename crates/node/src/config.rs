@@ -8,6 +8,7 @@
 mod address;
 mod changing;
 mod cleaner;
+mod console;
 mod consumer_groups;
 mod environment;
 mod error;
@@ -184,6 +185,7 @@ impl Config {
         self.check_cleaner()?;
         self.check_consumer_groups()?;
         self.check_registry()?;
+        self.path_prefix()?;
         if self
             .klamm_format_level_initial
             .zip(self.klamm_format_level_max)

@@ -48,6 +48,7 @@ pub struct Klamm {
     env: Env,
     server: Arc<Server>,
     http: Option<Http>,
+    console_url: Option<String>,
     registry: Option<Http>,
     #[cfg(feature = "grpc")]
     grpc: Option<klamm_grpc::Grpc>,
@@ -120,6 +121,11 @@ impl Klamm {
     /// Where health and metrics are told by HTTP.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(Http::address)
+    }
+
+    /// Where a browser on this machine finds the web console, if it is served.
+    pub fn console_url(&self) -> Option<&str> {
+        self.console_url.as_deref()
     }
 
     /// The schema registry's own address (`registry`), if it has one. [`Self::http_address`] serves it, too.

@@ -1,13 +1,13 @@
 //! `/api/v1/groups`: classic, consumer and share groups. A share group's start offsets stand where the others have committed offsets.
 
-use axum::{Json, http::StatusCode};
+use axum::{Extension, Json, http::StatusCode};
 use klamm_broker::audit;
 use klamm_client::{At, Client, GroupDetails, GroupOffset, GroupType, MemberDetails, TopicPartition};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::{Body, Path, Query, page::Page};
-use crate::{caller::Caller, problem::Problem};
+use crate::{caller::Caller, console::read_only::Guard, problem::Problem};
 
 /// Which groups, and which part of their list.
 #[derive(Deserialize, IntoParams)]
@@ -286,8 +286,10 @@ pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Result<S
 pub(super) async fn reset(
     caller: Caller,
     Path(name): Path<String>,
+    Extension(guard): Extension<Guard>,
     Body(reset): Body<Reset>,
 ) -> Result<Json<Changes>, Problem> {
+    guard.check(reset.execute)?;
     let client = caller.client();
     let partitions = client.partitions(&reset.topic, reset.partition).await?;
     let prepared = Box::pin(client.prepare_reset(&name, &partitions, reset.share)).await?;

@@ -3,6 +3,7 @@
 //! Contract: a client that closes the connection cancels its statement, and so does the end of its login. `response` sends the rows.
 
 mod response;
+mod writes;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -18,7 +19,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::{Body, Path};
-use crate::{Watched, problem::Problem};
+use crate::{Watched, console::read_only::Guard, problem::Problem};
 
 /// What a broker with SQL serves.
 #[derive(Clone)]
@@ -55,6 +56,7 @@ pub(super) struct Asked {
 pub(super) async fn run(
     State(watched): State<Watched>,
     Extension(identity): Extension<Identity>,
+    Extension(guard): Extension<Guard>,
     Body(asked): Body<Asked>,
 ) -> Result<Response, Problem> {
     let sql =
@@ -72,7 +74,12 @@ pub(super) async fn run(
     let parameters = asked.parameters.iter().zip(1..).map(|(value, number)| {
         klamm_sql::raw_parameter(value).map_err(|why| Problem::bad(format!("the parameter ${number}: {why}")))
     });
-    let answer = session.run(statement, parameters.collect::<Result<_, _>>()?).await?;
+    let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
+    if guard.is_read_only {
+        let types = parameters.iter().map(|value| Some(value.data_type())).collect();
+        guard.check(writes::may_write(&session, &statement, types).await?)?;
+    }
+    let answer = session.run(statement, parameters).await?;
     Ok(response::respond(answer, form, identity).await?)
 }
 

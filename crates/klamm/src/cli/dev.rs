@@ -1,6 +1,6 @@
 //! `klamm dev`: a broker in memory. Nothing is kept.
 
-use std::net::SocketAddr;
+use std::{io::Write as _, net::SocketAddr};
 
 use clap::Args;
 use klamm::Env;
@@ -39,7 +39,14 @@ pub(super) async fn run(args: &DevArgs) -> Result<(), Stop> {
         ..ServeArgs::default()
     };
     let configured = serve.configure(&*env.disk).await?;
-    Box::pin(serve::broker(env, &serve, configured, |klamm, _| welcome(klamm.address()))).await
+    Box::pin(serve::broker(env, &serve, configured, |klamm, _| {
+        // `serve` logs this, but here the log has only warnings. Programs read standard output.
+        if let Some(url) = klamm.console_url() {
+            let _ = writeln!(std::io::stderr(), "The web console is at {url}");
+        }
+        welcome(klamm.address())
+    }))
+    .await
 }
 
 /// A line to copy for each client.

@@ -136,6 +136,10 @@ keys! {
     http: String, "http" = "127.0.0.1:8080", Kind::Optional(&Kind::Address);
     /// More host names for unauthenticated HTTP requests, comma-separated. .example.com: subdomains. *: any.
     http_allowed_hosts: String, "http.allowed.hosts" = "", Kind::Text;
+    /// The web console at the HTTP address. read-only: it makes no changes.
+    http_console: String, "http.console" = "on", Kind::Word(&["on", "read-only", "off"]);
+    /// A path below which HTTP is served, too, for a proxy that passes it on: /kafka.
+    http_path_prefix: String, "http.path.prefix" = "", Kind::Text;
     /// A further HTTP address with only the schema registry, such as 127.0.0.1:8081. Empty: disabled.
     registry: String, "registry" = "", Kind::Optional(&Kind::Address);
     /// Another schema registry for REST's records and for SQL: http(s)://USER:PASSWORD@HOST:PORT.

@@ -4,7 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use klamm_broker::{Broker, Compaction, Retention, Tiering};
 use klamm_env::{Env, Listener};
-use klamm_http::{Http, Watched};
+use klamm_http::{Console, Http, Watched};
 use klamm_member::{JoinError, Member};
 use klamm_model::{ShardId, StorageClass};
 use klamm_net::Server;
@@ -67,6 +67,9 @@ impl Klamm {
             let address = &config.http;
             tracing::info!(%address, %error, "nothing is served by HTTP; --http chooses another address");
         }
+        if let Some(url) = started.console_url() {
+            tracing::info!(url, "the web console is served");
+        }
         let Self { env, broker, stores, .. } = &started;
         tracing::info!(
             version = env!("CARGO_PKG_VERSION"),
@@ -95,6 +98,7 @@ impl Klamm {
         [http, registry]: [Option<Http>; 2],
     ) -> Result<Self, StartError> {
         let external_registry = config.external_registry(&env).await?;
+        let (console_mode, path_prefix) = (config.console_mode()?, config.path_prefix()?);
         let stores = Arc::new(stores);
         let start = Starting { config, stores: &stores };
         let settings = start.member(&listeners);
@@ -112,6 +116,7 @@ impl Klamm {
         let tunables = Tuning::tunables(config, id, &parts);
         let issuer = Issuer::start(&env, config, &parts.image.load()).map_err(StartError::Tokens)?;
         let tokens = issuer.as_ref().map(Issuer::tokens);
+        let logins = config.logins(&doors, tokens.clone());
         let broker =
             Broker::new(start.broker(id, &doors, tokens)?, tunables, env.clone(), authorizer, parts.clone());
         let broker = Arc::new(broker);
@@ -159,6 +164,8 @@ impl Klamm {
         if http.is_some() || registry.is_some() || !config.grpc.is_empty() {
             readiness::start(&stores, &parts, &mut tasks);
         }
+        let cluster = parts.image.load().id().map_or(0, u128::from_be_bytes);
+        let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, id));
         let tuning = Tuning::start(config.clone(), id, parts, &broker, &server, &stores);
         let seen = Seen::default();
         let below = Arc::new(OfBroker {
@@ -178,6 +185,8 @@ impl Klamm {
             below,
             external_registry,
             allowed_hosts: config.allowed_hosts(&config.http),
+            has_tls: config.http_ssl,
+            console,
             env: env.clone(),
             #[cfg(feature = "sql")]
             sql: sql.as_ref().map(|sql| sql.http.clone()),
@@ -198,6 +207,7 @@ impl Klamm {
         Ok(Self {
             env,
             server,
+            console_url: http.as_ref().and_then(|http| config.console_url(http.address())),
             http,
             registry,
             #[cfg(feature = "grpc")]

@@ -1,0 +1,44 @@
+//! The guard of `http.console=read-only`. It is no access control: a program without the console's cookie and header passes.
+//!
+//! Invariant: a method that is not safe is refused, unless [`may_only_read`] lists the route. Where the body decides, the handler
+//! takes the extension [`Guard`] and asks it.
+
+use axum::http::{Method, StatusCode};
+
+use crate::problem::Problem;
+
+/// Whether a request may make changes.
+#[derive(Clone, Copy)]
+pub(crate) struct Guard {
+    pub(crate) is_read_only: bool,
+}
+
+impl Guard {
+    /// Refuses a change in read-only mode.
+    pub(crate) fn check(self, is_change: bool) -> Result<(), Problem> {
+        match self.is_read_only && is_change {
+            true => Err(Problem::new(StatusCode::FORBIDDEN, "the console is read-only (http.console)")),
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses what is a change by its method and its path.
+    pub(crate) fn check_route(self, method: &Method, path: &str) -> Result<(), Problem> {
+        self.check(!(method.is_safe() || method == Method::POST && may_only_read(path)))
+    }
+}
+
+/// Whether a `POST` to this path can be one that changes nothing.
+fn may_only_read(path: &str) -> bool {
+    let segments: Vec<_> = path.split('/').skip(1).collect();
+    matches!(
+        segments[..],
+        ["api", "v1", "sql"]
+            | ["api", "v1", "acls", "check"]
+            | ["api", "v1", "groups", _, "reset"]
+            | ["compatibility", ..]
+            | ["subjects", _]
+            | ["contexts", _, "compatibility", ..]
+            | ["contexts", _, "subjects", _]
+    )
+}

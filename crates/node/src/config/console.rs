@@ -1,0 +1,41 @@
+//! What the configuration means for the web console.
+
+use std::net::SocketAddr;
+
+use klamm_http::{ConsoleMode, PathPrefix};
+
+use super::{Config, ConfigError};
+
+impl Config {
+    pub(crate) fn console_mode(&self) -> Result<ConsoleMode, ConfigError> {
+        match self.http_console.as_str() {
+            "on" => Ok(ConsoleMode::On),
+            "read-only" => Ok(ConsoleMode::ReadOnly),
+            "off" => Ok(ConsoleMode::Off),
+            // A program that embeds the broker sets fields, which nothing has checked.
+            other => Err(self.bad_console_value("http.console", other, "one of on, read-only, off")),
+        }
+    }
+
+    pub(crate) fn path_prefix(&self) -> Result<PathPrefix, ConfigError> {
+        let expected = "a path such as /kafka/prod, of letters, digits and -._~, that does not begin as one of the broker's routes";
+        PathPrefix::parse(&self.http_path_prefix)
+            .ok_or_else(|| self.bad_console_value("http.path.prefix", &self.http_path_prefix, expected))
+    }
+
+    /// Where a browser on this machine finds the console of the HTTP listener at `address`, unless it is off.
+    pub(crate) fn console_url(&self, address: SocketAddr) -> Option<String> {
+        let scheme = if self.http_ssl { "https" } else { "http" };
+        let host = match address.ip().is_unspecified() {
+            true => format!("localhost:{}", address.port()),
+            false => address.to_string(),
+        };
+        let (mode, prefix) = (self.console_mode().ok()?, self.path_prefix().ok()?);
+        (mode != ConsoleMode::Off).then(|| format!("{scheme}://{host}{}/", prefix.as_str()))
+    }
+
+    fn bad_console_value(&self, key: &'static str, value: &str, expected: &str) -> ConfigError {
+        let source = self.sources.of(key).clone();
+        ConfigError::BadValue { key, value: value.to_owned(), expected: expected.to_owned(), source }
+    }
+}
