@@ -109,6 +109,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-sql",
             "klamm-net",
             "klamm-broker",
+            "klamm-cluster",
             "klamm-client",
             "klamm-security",
             "klamm-store",

@@ -14,6 +14,8 @@ mod session;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
 mod storage;
+mod topic_list;
+mod topic_settings;
 mod topics;
 
 use axum::{
@@ -74,7 +76,10 @@ pub(crate) fn router() -> Router<Watched> {
         .routes(routes!(storage::stores))
         .routes(routes!(configs::show, configs::alter))
         .routes(routes!(configs::reload))
-        .routes(routes!(topics::list, topics::create))
+        .routes(routes!(topic_list::list, topics::create))
+        .routes(routes!(topic_settings::configs))
+        .routes(routes!(topic_settings::storage))
+        .routes(routes!(topic_settings::classes))
         .routes(routes!(topics::show, topics::alter, topics::delete))
         .routes(routes!(records::produce))
         .routes(routes!(records::read))

@@ -84,6 +84,8 @@ pub struct Http {
 pub struct Watched {
     /// The broker.
     pub broker: Arc<Broker>,
+    /// The storage classes for which it has a store.
+    pub storage_classes: Vec<klamm_model::StorageClass>,
     /// Its connections.
     pub server: Arc<Server>,
     /// Its stores and its machine.

@@ -8,29 +8,8 @@ use klamm_client::{At, Client, ConfigChange, ConfigOwner, Error, ErrorCode, NewT
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::{Body, Path, Query, page::Page};
+use super::{Body, Path, Query};
 use crate::{caller::Caller, problem::Problem};
-
-/// A page of topics.
-#[derive(Serialize, ToSchema)]
-pub(super) struct Topics {
-    /// The topics, by name.
-    topics: Vec<Listed>,
-    /// What to give as `after` for the next page. Null on the last page.
-    next: Option<String>,
-}
-
-/// A topic in a list.
-#[derive(Serialize, ToSchema)]
-#[schema(as = ListedTopic)]
-struct Listed {
-    /// Its name.
-    name: String,
-    /// Whether it is Kafka's own, such as `__consumer_offsets`.
-    internal: bool,
-    /// How many partitions it has.
-    partitions: usize,
-}
 
 /// A topic.
 #[derive(Serialize, ToSchema)]
@@ -100,18 +79,6 @@ pub(super) struct Change {
     /// Configurations to set; null takes one back to its default.
     #[serde(default)]
     configs: BTreeMap<String, Option<String>>,
-}
-
-/// List topics
-#[utoipa::path(get, path = "/api/v1/topics", tag = "topics", params(Page), responses((status = 200, body = Topics), Problem))]
-pub(super) async fn list(caller: Caller, Query(page): Query<Page>) -> Result<Json<Topics>, Problem> {
-    let (topics, next) = page.of(caller.client().topics().await?, |topic| &topic.name)?;
-    let listed = |topic: klamm_client::Topic| Listed {
-        name: topic.name,
-        internal: topic.internal,
-        partitions: topic.partitions.len(),
-    };
-    Ok(Json(Topics { topics: topics.into_iter().map(listed).collect(), next }))
 }
 
 /// Create a topic

@@ -181,6 +181,7 @@ impl Klamm {
         broker.set_table_store(None);
         let watched = Watched {
             broker: Arc::clone(&broker),
+            storage_classes: stores.plan.classes(),
             server: Arc::clone(&server),
             below,
             external_registry,

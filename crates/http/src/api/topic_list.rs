@@ -1,0 +1,169 @@
+//! `GET /api/v1/topics`: search, paging, and the details of the topics on one page.
+//!
+//! Invariant: offsets, sizes and configurations are requested only for the topics of the page, and for at most [`DETAILS_TIMEOUT`].
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::Json;
+use klamm_client::{At, Client, ConfigOwner, Metadata, Topic, TopicPartition};
+use klamm_cluster::topic_config::STORAGE_CLASS;
+use serde::{Deserialize, Serialize};
+use tokio::{task::JoinSet, time::timeout};
+use utoipa::{IntoParams, ToSchema};
+
+use super::{Query, page::Page};
+use crate::{caller::Caller, problem::Problem};
+
+/// The longest page with details.
+const DETAILS_MAX: usize = 100;
+/// A broker that does not respond must not hold up the list.
+const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Which topics to list.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Selection {
+    /// Only what comes after this name: `next` of the page before.
+    after: Option<String>,
+    /// How many at most; 100 if it is not given, and at most 100 with `details`.
+    #[param(minimum = 1, maximum = 1000)]
+    limit: Option<usize>,
+    /// Only topics whose name contains this, in upper or lower case.
+    search: Option<String>,
+    /// Add `total`, and `details` to each topic.
+    #[serde(default)]
+    details: bool,
+}
+
+/// A page of topics.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Topics {
+    /// The topics, by name.
+    topics: Vec<Listed>,
+    /// What to give as `after` for the next page. Null on the last page.
+    next: Option<String>,
+    /// With `details`: how many topics all pages have together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    total: Option<usize>,
+}
+
+/// A topic in a list.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListedTopic)]
+struct Listed {
+    /// Its name.
+    name: String,
+    /// Whether it is Kafka's own, such as `__consumer_offsets`.
+    internal: bool,
+    /// How many partitions it has.
+    partitions: usize,
+    /// Only with `details`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    details: Option<Details>,
+}
+
+/// The state of a topic. A value is null if the user may not see it, or if a leader did not report it in time.
+#[derive(Default, Serialize, ToSchema)]
+#[schema(as = TopicDetails)]
+struct Details {
+    /// The most replicas that a partition has.
+    replicas: usize,
+    /// How many partitions have a replica that is not in sync.
+    under_replicated: usize,
+    /// How many partitions have no leader.
+    offline: usize,
+    /// End offsets minus first offsets. It includes transaction markers, and what compaction removed.
+    records: Option<i64>,
+    /// The size of one replica of each partition.
+    bytes: Option<u64>,
+    /// Whether partitions are moving to another store.
+    moving: Option<bool>,
+    /// The configuration `klamm.storage.class`.
+    storage_class: Option<String>,
+    /// The configuration `cleanup.policy`.
+    cleanup_policy: Option<String>,
+}
+
+/// List topics
+#[utoipa::path(get, path = "/api/v1/topics", tag = "topics", params(Selection), responses((status = 200, body = Topics), Problem))]
+pub(super) async fn list(
+    caller: Caller,
+    Query(selection): Query<Selection>,
+) -> Result<Json<Topics>, Problem> {
+    let Selection { after, limit, search, details } = selection;
+    if let Some(limit) = limit.filter(|limit| details && *limit > DETAILS_MAX) {
+        return Err(Problem::bad(format!("limit is {limit}; expected 1 to {DETAILS_MAX} with details")));
+    }
+    let known = caller.client().refresh(None, false).await?;
+    let search = search.unwrap_or_default().to_ascii_lowercase();
+    let matches = |topic: &&Topic| search.is_empty() || topic.name.to_ascii_lowercase().contains(&search);
+    let found: Vec<_> = known.topics.values().filter(matches).collect();
+    let total = details.then_some(found.len());
+    let (page, next) = Page { after, limit }.of(found, |topic| &topic.name)?;
+    // A new client: each refresh copies the metadata that a client has, and the first one has all topics.
+    let mut described =
+        if details { describe(&caller.client(), &known, &page).await? } else { BTreeMap::new() };
+    let listed = |topic: &Topic| Listed {
+        name: topic.name.clone(),
+        internal: topic.internal,
+        partitions: topic.partitions.len(),
+        details: described.remove(&topic.name),
+    };
+    Ok(Json(Topics { topics: page.into_iter().map(listed).collect(), next, total }))
+}
+
+/// The details of these topics, by name.
+async fn describe(
+    client: &Client,
+    known: &Metadata,
+    topics: &[&Topic],
+) -> Result<BTreeMap<String, Details>, Problem> {
+    let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
+    client.refresh(Some(&names), false).await?;
+    let mut tasks = JoinSet::new();
+    for topic in topics {
+        let partitions = || topic.partitions.iter();
+        let details = Details {
+            replicas: partitions().map(|one| one.replicas.len()).max().unwrap_or(0),
+            under_replicated: partitions().filter(|one| one.isr.len() < one.replicas.len()).count(),
+            offline: partitions().filter(|one| !known.brokers.contains_key(&one.leader)).count(),
+            ..Details::default()
+        };
+        let (client, topic) = (client.clone(), Topic::clone(topic));
+        tasks.spawn(async move {
+            let mut details = details;
+            // What is missing at the deadline stays null.
+            let _ = timeout(DETAILS_TIMEOUT, measure(&client, &topic, &mut details)).await;
+            (topic.name, details)
+        });
+    }
+    Ok(tasks.join_all().await.into_iter().collect())
+}
+
+/// Fills in what the metadata does not have, as far as the requests succeed.
+async fn measure(client: &Client, topic: &Topic, details: &mut Details) {
+    for config in client.configs(&ConfigOwner::Topic(topic.name.clone())).await.unwrap_or_default() {
+        match config.name.as_str() {
+            STORAGE_CLASS => details.storage_class = config.value,
+            "cleanup.policy" => details.cleanup_policy = config.value,
+            _ => {}
+        }
+    }
+    if details.offline > 0 {
+        return;
+    }
+    let all: Vec<_> =
+        topic.partitions.iter().map(|one| TopicPartition::new(&topic.name, one.index)).collect();
+    if let Ok(first) = client.offsets(&all, At::Earliest, false).await
+        && let Ok(end) = client.offsets(&all, At::Latest, false).await
+    {
+        let counts = end.values().zip(first.values()).map(|(end, first)| end.saturating_sub(*first));
+        details.records = Some(counts.fold(0, i64::saturating_add));
+    }
+    if let Ok(places) = client.places(Some(&topic.name)).await {
+        let served: Vec<_> = places.iter().filter(|place| place.arriving.is_none()).collect();
+        details.moving = Some(served.len() < places.len());
+        details.bytes = (served.len() == all.len()).then(|| served.iter().map(|place| place.bytes).sum());
+    }
+}

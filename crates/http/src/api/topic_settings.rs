@@ -1,0 +1,86 @@
+//! How and where a topic is kept: its configuration with descriptions, its partitions' stores, and the storage classes to choose from.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use klamm_client::{ConfigOwner, Place};
+use klamm_cluster::topic_config::{CONFIGS, Config, Form, REPLICATION_FACTOR};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::Path;
+use crate::{caller::Caller, problem::Problem};
+
+/// A key of a topic's configuration.
+#[derive(Serialize, ToSchema)]
+#[schema(as = TopicConfig)]
+pub(super) struct Entry {
+    /// Its name.
+    name: &'static str,
+    /// The value in effect. Null if the cluster does not report it.
+    value: Option<String>,
+    /// Whether it was set for this topic.
+    own: bool,
+    /// What it does.
+    description: &'static str,
+    /// The values that it takes, if it takes one of a few.
+    choices: Vec<&'static str>,
+}
+
+/// A partition in a store.
+#[derive(Serialize, ToSchema)]
+#[schema(as = StoredPartition)]
+pub(super) struct Stored {
+    /// Its number.
+    partition: i32,
+    /// The folder or the URL.
+    store: String,
+    /// Its bytes there.
+    bytes: u64,
+    /// If it is moving there: how many offsets remain to be copied.
+    remaining: Option<i64>,
+}
+
+/// List all keys of a topic's configuration, with values and descriptions
+#[utoipa::path(get, path = "/api/v1/topics/{topic}/configs", tag = "topics", operation_id = "topic_configs",
+    params(("topic" = String, Path)), responses((status = 200, body = Vec<Entry>), Problem))]
+pub(super) async fn configs(caller: Caller, Path(topic): Path<String>) -> Result<Json<Vec<Entry>>, Problem> {
+    let reported = caller.client().configs(&ConfigOwner::Topic(topic)).await?;
+    let reported: BTreeMap<_, _> = reported.iter().map(|config| (config.name.as_str(), config)).collect();
+    let entry = |config: &Config| {
+        let (value, own) = match reported.get(config.name) {
+            Some(reported) => (reported.value.clone(), reported.own),
+            // DescribeConfigs leaves out Klamm's keys unless they are set. The default of the factor depends on the cluster.
+            None => ((config.name != REPLICATION_FACTOR).then(|| config.default.to_owned()), false),
+        };
+        let choices = match config.form {
+            Form::Bool => vec!["true", "false"],
+            Form::OneOf(words) => words.to_vec(),
+            _ => Vec::new(),
+        };
+        Entry { name: config.name, value, own, description: config.doc.trim_start(), choices }
+    };
+    Ok(Json(CONFIGS.iter().map(entry).collect()))
+}
+
+/// List where a topic's partitions are stored; one that moves is listed twice, one without a leader not at all
+#[utoipa::path(get, path = "/api/v1/topics/{topic}/storage", tag = "topics", operation_id = "topic_storage",
+    params(("topic" = String, Path)), responses((status = 200, body = Vec<Stored>), Problem))]
+pub(super) async fn storage(caller: Caller, Path(topic): Path<String>) -> Result<Json<Vec<Stored>>, Problem> {
+    let mut places = caller.client().places(Some(&topic)).await?;
+    places.sort_by_key(|place| (place.partition, place.arriving));
+    let stored = |place: Place| Stored {
+        partition: place.partition,
+        store: place.name,
+        bytes: place.bytes,
+        remaining: place.arriving,
+    };
+    Ok(Json(places.into_iter().map(stored).collect()))
+}
+
+/// List the storage classes that a topic may have on this broker
+#[utoipa::path(get, path = "/api/v1/storage/classes", tag = "cluster", operation_id = "storage_classes",
+    responses((status = 200, body = Vec<String>), Problem))]
+pub(super) async fn classes(caller: Caller) -> Json<Vec<&'static str>> {
+    Json(caller.watched.storage_classes.iter().map(|class| class.name()).collect())
+}
