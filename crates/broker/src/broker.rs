@@ -34,6 +34,7 @@ use crate::{
     registry::metrics::Responses,
     request::quotas::Accounts,
     share::sessions::ShareSessions,
+    snapshot::Host,
     transactions::CommitGate,
 };
 
@@ -104,6 +105,10 @@ pub struct Broker {
     pub(crate) table_store: OnceLock<Option<Arc<dyn TableStore>>>,
     /// Which of [`BrokerConfig::log_dirs`] has a shard, where its storage class may have several.
     pub(crate) shard_dirs: OnceLock<BTreeMap<ShardId, String>>,
+    /// When it started, by the monotonic clock.
+    pub(crate) started: Duration,
+    /// Asks the process around it.
+    pub(crate) host: OnceLock<Box<dyn Fn() -> Host + Send + Sync>>,
     /// Limits the log's lines about logins that failed.
     pub(crate) login_lines: LogLimit,
     /// Limits the log's lines about offsets of topics in memory that can't be reserved.
@@ -147,6 +152,8 @@ impl Broker {
             registry_responses: Responses::default(),
             table_store: OnceLock::new(),
             shard_dirs: OnceLock::new(),
+            started: env.clock.monotonic(),
+            host: OnceLock::new(),
             config,
             env,
             authorizer,

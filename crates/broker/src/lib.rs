@@ -21,6 +21,7 @@ mod produce;
 pub mod registry;
 mod request;
 mod share;
+pub mod snapshot;
 mod transactions;
 
 #[cfg(test)]

@@ -7,10 +7,12 @@ mod cluster;
 mod configs;
 mod decoded;
 mod groups;
+mod overview;
 mod page;
 mod records;
 mod schemas;
 mod session;
+mod settings;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
 mod storage;
@@ -74,8 +76,10 @@ pub(crate) fn router() -> Router<Watched> {
         .routes(routes!(session::show_session, session::begin_session, session::end_session))
         .routes(routes!(cluster::show))
         .routes(routes!(storage::stores))
+        .routes(routes!(overview::show))
         .routes(routes!(configs::show, configs::alter))
         .routes(routes!(configs::reload))
+        .routes(routes!(settings::list_settings))
         .routes(routes!(topic_list::list, topics::create))
         .routes(routes!(topic_settings::configs))
         .routes(routes!(topic_settings::storage))

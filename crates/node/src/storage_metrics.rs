@@ -5,11 +5,13 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
+use klamm_broker::snapshot::{FirstListener, Host};
 use klamm_env::Space;
 use klamm_http::Below;
+use klamm_net::Server;
 use klamm_store::Usage;
 
-use crate::{stores::Stores, watch::Seen};
+use crate::{config::Door, stores::Stores, watch::Seen};
 
 /// The stores of a broker, and what was seen of its disk.
 pub(crate) struct OfBroker {
@@ -33,5 +35,25 @@ impl Below for OfBroker {
 
     fn space(&self) -> Option<Space> {
         *self.seen.lock()
+    }
+}
+
+/// Tells a broker's snapshots of its first listener, its connections and its disk. It does not keep the server alive.
+pub(crate) fn host(
+    server: &Arc<Server>,
+    seen: &Seen,
+    door: Option<&Door>,
+) -> impl Fn() -> Host + Send + Sync + use<> {
+    let listener = door.zip(server.local_addresses().first()).map(|(door, local)| FirstListener {
+        address: door.advertised.clone().unwrap_or_else(|| local.to_string()),
+        has_tls: door.protocol.has_tls(),
+        has_sasl: door.protocol.has_sasl(),
+    });
+    let listener = listener.unwrap_or_default();
+    let (server, seen) = (Arc::downgrade(server), Arc::clone(seen));
+    move || Host {
+        connections: server.upgrade().map_or(0, |server| server.counts().open),
+        space: *seen.lock(),
+        listener: listener.clone(),
     }
 }

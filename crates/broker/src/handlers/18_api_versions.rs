@@ -16,6 +16,7 @@ use crate::{
         apis::served,
         context::{Incoming, Stop},
     },
+    snapshot,
 };
 
 /// The node id of a client that expects no particular broker.
@@ -43,6 +44,10 @@ pub(crate) async fn handle<'a>(
     let mut api_keys: Vec<_> = served().iter().map(|served| row(served.key)).collect();
     if &*incoming.client.name == klamm_backup_api::CLIENT_ID {
         let (api_key, version) = (klamm_backup_api::API_KEY, klamm_backup_api::API_VERSION);
+        api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
+    }
+    if &*incoming.client.name == snapshot::CLIENT_ID {
+        let (api_key, version) = snapshot::API;
         api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
     }
     if request.client_software_name == wire::SOFTWARE_NAME {

@@ -37,6 +37,7 @@ use crate::{
         restoring,
     },
     share::sessions::ConnectionSessions,
+    snapshot,
 };
 
 /// Requests that only the controller answers. A Metadata request is one if it may create a topic.
@@ -230,6 +231,9 @@ impl Session {
         if !is_raw && wire::is_call(&frame) {
             return (false, Either::Left(self.call_registry(frame)));
         }
+        if !is_raw && snapshot::wire::is_call(&frame) {
+            return (false, Either::Left(self.call_snapshot(&frame)));
+        }
         let (overlaps, taken) = match is_raw {
             true => (false, Err(self.take_token(&frame))),
             false => match self.take_up(frame) {
@@ -283,6 +287,20 @@ impl Session {
             }
             (None, _) => "a call of the schema registry came before the client logged in",
             (_, None) => "a malformed call of the schema registry",
+        };
+        future::ready(self.refuse(why.to_owned())).boxed()
+    }
+
+    /// Takes up a call of the private API for snapshots.
+    fn call_snapshot(&self, frame: &[u8]) -> BoxFuture<'static, Answer> {
+        let principal = self.login.principal(self.broker.env.clock.monotonic());
+        let why = match (principal, snapshot::wire::parse(frame)) {
+            (Some(principal), Some(correlation_id)) => {
+                let broker = Arc::clone(&self.broker);
+                return snapshot::wire::respond(broker, principal, self.peer.ip(), correlation_id).boxed();
+            }
+            (None, _) => "a call for a snapshot came before the client logged in",
+            (_, None) => "a malformed call for a snapshot",
         };
         future::ready(self.refuse(why.to_owned())).boxed()
     }

@@ -17,7 +17,7 @@ use crate::{Watched, caller::Caller, problem::Problem};
 #[serde(deny_unknown_fields)]
 pub(super) struct Whose {
     /// A broker's id. Without it: what was set for all brokers.
-    broker: Option<i32>,
+    pub(super) broker: Option<i32>,
 }
 
 type Configs = BTreeMap<String, Option<String>>;

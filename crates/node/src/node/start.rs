@@ -19,7 +19,7 @@ use crate::{
     dynamic_config::Tuning,
     jwks::Issuer,
     service::KafkaService,
-    storage_metrics::OfBroker,
+    storage_metrics::{self, OfBroker},
     stores::{Connect, Patience, Plan, ReadOnlyStores, StoreError, Stores, connect},
     watch::{Seen, Watch},
 };
@@ -113,6 +113,7 @@ impl Klamm {
         folder_format::start(&stores, &parts, &mut tasks).await;
         let authorizer = start.authorizer(&listeners, &parts);
         let doors: Vec<_> = listeners.iter().map(|(door, _)| door).collect();
+        let first_door = doors.first().map(|door| (*door).clone());
         let tunables = Tuning::tunables(config, id, &parts);
         let issuer = Issuer::start(&env, config, &parts.image.load()).map_err(StartError::Tokens)?;
         let tokens = issuer.as_ref().map(Issuer::tokens);
@@ -168,6 +169,7 @@ impl Klamm {
         let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, id));
         let tuning = Tuning::start(config.clone(), id, parts, &broker, &server, &stores);
         let seen = Seen::default();
+        broker.set_host(storage_metrics::host(&server, &seen, first_door.as_ref()));
         let below = Arc::new(OfBroker {
             stores: Arc::clone(&stores),
             seen: Arc::clone(&seen),

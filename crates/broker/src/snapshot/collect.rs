@@ -1,0 +1,159 @@
+//! Makes a snapshot, in time linear in the partitions and the committed offsets.
+
+use std::{collections::BTreeMap, net::IpAddr, path::Path};
+
+use klamm_env::Space;
+use klamm_model::{PartitionId, StorageClass};
+use klamm_protocol::ApiKey;
+
+use super::messages::{ClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicRanges};
+use crate::{Broker, Operation, Principal, Resource};
+
+/// What only the process around a broker knows.
+#[derive(Debug, Default)]
+pub struct Host {
+    /// Open connections of Kafka clients.
+    pub connections: u64,
+    /// The space of the data directory's disk.
+    pub space: Option<Space>,
+    /// The first listener.
+    pub listener: FirstListener,
+}
+
+/// How clients reach a broker's first listener.
+#[derive(Debug, Clone, Default)]
+pub struct FirstListener {
+    /// What it advertises, or else where it listens, as `host:port`.
+    pub address: String,
+    /// Whether it uses TLS.
+    pub has_tls: bool,
+    /// Whether clients log in by SASL.
+    pub has_sasl: bool,
+}
+
+/// Whether the caller may describe a resource.
+type Sees<'a> = &'a (dyn Fn(Resource<'_>) -> bool + Sync);
+
+impl Broker {
+    /// Says where snapshots get their [`Host`]. Only the first call counts.
+    pub fn set_host(&self, host: impl Fn() -> Host + Send + Sync + 'static) {
+        let _ = self.host.set(Box::new(host));
+    }
+
+    /// This broker's metrics, for a caller who may describe the cluster.
+    pub async fn snapshot(&self, principal: &Principal, from: IpAddr) -> Snapshot {
+        let host = self.host.get().map(|host| host()).unwrap_or_default();
+        let disk = self.fullest_disk(host.space).await;
+        let sees: Sees<'_> = &|resource| self.may(principal, from, Operation::Describe, resource);
+        let requests = self.request_figures();
+        let latency = |api| requests.iter().find(|of| of.api == api).map(|of| of.times.steps.clone());
+        let (storage, topics) = self.led_partitions(sees);
+        let mut snapshot = Snapshot {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_ms: self.env.clock.monotonic().saturating_sub(self.started).as_millis() as u64,
+            unready: self.unready(),
+            connections: host.connections,
+            disk,
+            produce_latency: latency(ApiKey::Produce).unwrap_or_default(),
+            fetch_latency: latency(ApiKey::Fetch).unwrap_or_default(),
+            storage,
+            topics,
+            groups: self.group_offsets(sees),
+            ..Snapshot::default()
+        };
+        for traffic in self.traffic_figures() {
+            if traffic.is_overflow() || sees(Resource::Topic(&traffic.topic)) {
+                snapshot.produced_bytes += traffic.bytes_in;
+                snapshot.produced_records += traffic.records_in;
+                snapshot.fetched_bytes += traffic.bytes_out;
+                snapshot.fetched_records += traffic.records_out;
+            }
+        }
+        snapshot
+    }
+
+    async fn fullest_disk(&self, of_data: Option<Space>) -> Option<DiskSpace> {
+        let mut all = Vec::from_iter(of_data);
+        for (class, name) in &self.config.log_dirs {
+            if *class == StorageClass::Disk {
+                all.extend(self.env.disk.space(Path::new(name)).await.ok());
+            }
+        }
+        let free = |space: &Space| space.usable as f64 / space.total as f64;
+        let fullest =
+            all.into_iter().filter(|space| space.total > 0).min_by(|a, b| free(a).total_cmp(&free(b)))?;
+        Some(DiskSpace { total: fullest.total, usable: fullest.usable })
+    }
+
+    fn led_partitions(&self, sees: Sees<'_>) -> (Vec<ClassUsage>, Vec<TopicRanges>) {
+        let image = self.parts.image.load();
+        let (mut classes, mut topics) = (BTreeMap::<_, (u64, u64)>::new(), Vec::new());
+        for topic in image.topics() {
+            let name = topic.name.as_str();
+            if !sees(Resource::Topic(name)) {
+                continue;
+            }
+            let mut ranges = TopicRanges { name: name.to_owned(), ..TopicRanges::default() };
+            for (index, place) in (0..).zip(&topic.partitions) {
+                let id = PartitionId { topic: topic.id, index };
+                let Some(view) = self.parts.shard(place.shard).and_then(|shard| shard.view.get(id)) else {
+                    continue;
+                };
+                let marks = view.watermarks();
+                ranges.indexes.push(index);
+                ranges.starts.push(marks.log_start);
+                ranges.ends.push(marks.high_watermark);
+                let class = image.class_of(place.shard).unwrap_or(topic.class);
+                let (partitions, bytes) = classes.entry(class.name()).or_default();
+                *partitions += 1;
+                *bytes += view.bytes();
+            }
+            if !ranges.indexes.is_empty() {
+                topics.push(ranges);
+            }
+        }
+        let usage = |(class, (partitions, bytes)): (&str, _)| ClassUsage {
+            class: class.to_owned(),
+            partitions,
+            bytes,
+        };
+        (classes.into_iter().map(usage).collect(), topics)
+    }
+
+    fn group_offsets(&self, sees: Sees<'_>) -> Vec<GroupOffsets> {
+        let mut all = Vec::new();
+        let mut add = |name: String,
+                       members: usize,
+                       positions: &mut dyn Iterator<Item = (Position, Option<u64>)>| {
+            if !sees(Resource::Group(&name)) {
+                return;
+            }
+            let mut group = GroupOffsets { name, members: members as u64, ..GroupOffsets::default() };
+            for (position, lag) in positions.filter(|(position, _)| sees(Resource::Topic(&position.topic))) {
+                match lag {
+                    Some(lag) => group.local_lag = group.local_lag.saturating_add(lag),
+                    None => group.remote.push(position),
+                }
+            }
+            all.push(group);
+        };
+        for group in self.group_figures() {
+            // A negative offset stands for none.
+            let committed = group.offsets.into_iter().filter(|(_, _, offset, _)| *offset >= 0);
+            let mut positions = committed.map(|(topic, index, offset, lag)| {
+                (Position { topic, index, offset, done: None }, lag.map(i64::unsigned_abs))
+            });
+            add(group.name, group.members, &mut positions);
+        }
+        for group in self.share_group_figures() {
+            let mut positions = group.partitions.into_iter().map(|one| {
+                (
+                    Position { topic: one.topic, index: one.index, offset: one.start, done: Some(one.done) },
+                    one.lag,
+                )
+            });
+            add(group.name, group.members, &mut positions);
+        }
+        all
+    }
+}

@@ -1,0 +1,100 @@
+//! The cluster's brokers and the state of its partitions, by this broker's copy of the metadata. No other broker is asked.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use klamm_model::{BrokerId, PartitionId};
+use klamm_protocol::Uuid;
+
+use super::collect::FirstListener;
+use crate::{Broker, Operation, Principal, Resource};
+
+/// The cluster. The counts are of the topics that the caller may describe.
+#[derive(Debug, Clone, Default)]
+pub struct Topology {
+    /// The cluster's id.
+    pub id: Option<String>,
+    /// Its controller.
+    pub controller: BrokerId,
+    /// This broker's first listener.
+    pub listener: FirstListener,
+    /// Its registered brokers, by id.
+    pub members: Vec<Member>,
+    /// The count of topics.
+    pub topics: usize,
+    /// The count of partitions.
+    pub partitions: usize,
+    /// How many of them have no leader.
+    pub offline: usize,
+    /// How many of them have a replica that is not in sync.
+    pub under_replicated: usize,
+}
+
+/// A registered broker.
+#[derive(Debug, Clone)]
+pub struct Member {
+    /// Its id.
+    pub id: BrokerId,
+    /// Where its first listener is reached, as `host:port`.
+    pub address: String,
+    /// Its rack.
+    pub rack: Option<String>,
+    /// Whether it is not fenced.
+    pub is_live: bool,
+    /// How many partitions it leads.
+    pub partitions: usize,
+}
+
+impl Broker {
+    /// The cluster as a caller may see it.
+    pub fn topology(&self, principal: &Principal, from: IpAddr) -> Topology {
+        let image = self.parts.image.load();
+        let id = image.id().map(|id| Uuid(id).to_string());
+        let listener = self.host.get().map(|host| host().listener).unwrap_or_default();
+        let mut topology = Topology { id, listener, controller: self.controller_id(), ..Topology::default() };
+        // The partitions of a shard have the same leader and the same replicas.
+        let (mut shards, mut leaders) = (BTreeMap::new(), BTreeMap::<_, usize>::new());
+        for topic in image.topics() {
+            let name = topic.name.as_str();
+            if !self.may(principal, from, Operation::Describe, Resource::Topic(name)) {
+                continue;
+            }
+            topology.topics += 1;
+            topology.partitions += topic.partitions.len();
+            for (index, place) in (0..).zip(&topic.partitions) {
+                let (leader, lacks_replica) = *shards.entry(place.shard).or_insert_with(|| {
+                    let led = self.led(PartitionId { topic: topic.id, index }, place);
+                    let here = self.parts.serves(place.shard).then_some(self.config.id);
+                    (here.or(led.leader.map(|(leader, _)| leader)), led.in_sync.len() < led.replicas.len())
+                });
+                topology.under_replicated += usize::from(lacks_replica);
+                match leader {
+                    Some(leader) => *leaders.entry(leader).or_default() += 1,
+                    None => topology.offline += 1,
+                }
+            }
+        }
+        for broker in image.brokers() {
+            let (id, (host, port)) = (broker.registration.id, broker.registration.address(""));
+            let is_bare_ipv6 = host.contains(':') && !host.starts_with('[');
+            topology.members.push(Member {
+                id,
+                address: if is_bare_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") },
+                rack: broker.registration.rack.as_ref().map(ToString::to_string),
+                is_live: broker.is_live(),
+                partitions: leaders.get(&id).copied().unwrap_or(0),
+            });
+        }
+        // A broker without a cluster does not register.
+        if image.broker(self.config.id).is_none() {
+            topology.members.push(Member {
+                id: self.config.id,
+                address: topology.listener.address.clone(),
+                rack: self.config.rack.clone(),
+                is_live: true,
+                partitions: leaders.get(&self.config.id).copied().unwrap_or(0),
+            });
+            topology.members.sort_by_key(|member| member.id);
+        }
+        topology
+    }
+}

@@ -1,0 +1,127 @@
+//! `/api/v1/overview`: the whole cluster, from the snapshots of its brokers.
+//!
+//! Contract: only topics and groups that the caller may describe count. Nothing is kept between calls, and no broker is waited for
+//! longer than [`WAIT_MAX`].
+
+mod health;
+mod lag;
+mod types;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use axum::Json;
+use klamm_broker::{
+    INSIDE,
+    snapshot::{self, Member, Snapshot},
+};
+use klamm_client::{Client, Options};
+use tokio::task::JoinSet;
+
+use self::types::{
+    BrokerMetrics, BrokerOverview, BrokerState, ClassStorage, DiskUsage, KafkaListener, Overview,
+};
+use crate::{caller::Caller, problem::Problem};
+
+/// A broker that takes longer counts as unresponsive.
+const WAIT_MAX: Duration = Duration::from_millis(1500);
+
+/// A broker's snapshot, or its state and why there is none.
+type Polled = Result<Snapshot, (BrokerState, String)>;
+
+/// Show the cluster's health, its brokers and their counters, its lag and its storage
+#[utoipa::path(get, path = "/api/v1/overview", operation_id = "overview", tag = "cluster", responses((status = 200, body = Overview), Problem))]
+pub(super) async fn show(caller: Caller) -> Json<Overview> {
+    let broker = &caller.watched.broker;
+    let (principal, from) = (&caller.identity.principal, caller.identity.address.ip());
+    let mut topology = broker.topology(principal, from);
+    let mut calls = JoinSet::new();
+    for id in topology.members.iter().filter(|one| one.is_live && one.id != broker.id()).map(|one| one.id) {
+        let options = Options {
+            bootstrap: vec![INSIDE.to_owned()],
+            client_id: snapshot::CLIENT_ID.to_owned(),
+            ..Options::default()
+        };
+        let client = Client::new(broker.inside(principal.clone(), from), options);
+        calls.spawn(async move { (id, poll(&client, id).await) });
+    }
+    let own = broker.snapshot(principal, from).await;
+    let mut polled: BTreeMap<_, _> = calls.join_all().await.into_iter().collect();
+    polled.insert(broker.id(), Ok(own));
+
+    let snapshots: Vec<_> = polled.values().flatten().collect();
+    let (totals, storage) = (lag::totals(&snapshots), storage(&snapshots));
+    let members = std::mem::take(&mut topology.members);
+    let brokers: Vec<_> =
+        members.into_iter().map(|member| describe(polled.remove(&member.id), member)).collect();
+    let is_silent = |one: &BrokerOverview| one.metrics.is_none() && one.state != BrokerState::Gone;
+    Json(Overview {
+        health: health::assess(&topology, &brokers),
+        partial: topology.offline > 0 || brokers.iter().any(is_silent),
+        cluster_id: topology.id,
+        controller: topology.controller,
+        broker: broker.id(),
+        listener: KafkaListener {
+            address: topology.listener.address,
+            tls: topology.listener.has_tls,
+            sasl: topology.listener.has_sasl,
+        },
+        topics: topology.topics,
+        partitions: topology.partitions,
+        offline_partitions: topology.offline,
+        under_replicated_partitions: topology.under_replicated,
+        records: totals.records,
+        groups: totals.groups,
+        lag: totals.lag,
+        lagging_groups: totals.lagging,
+        latency_bounds_s: klamm_env::STEPS_S.to_vec(),
+        brokers,
+        storage,
+    })
+}
+
+async fn poll(client: &Client, id: i32) -> Polled {
+    let call = Box::pin(client.call_extension(id, snapshot::API, Vec::new(), 2 * WAIT_MAX));
+    match tokio::time::timeout(WAIT_MAX, call).await {
+        Ok(Ok(Some(response))) => snapshot::decode(&response)
+            .map_err(|code| (BrokerState::Unknown, format!("it sent no metrics: {}", code.name()))),
+        Ok(Ok(None)) => Err((BrokerState::Unknown, "its release sends no metrics; upgrade it".to_owned())),
+        Ok(Err(error)) => Err((BrokerState::Unresponsive, error.to_string())),
+        Err(_) => Err((BrokerState::Unresponsive, format!("no response within {} ms", WAIT_MAX.as_millis()))),
+    }
+}
+
+fn describe(polled: Option<Polled>, member: Member) -> BrokerOverview {
+    let (state, reasons, metrics) = match polled {
+        None => (BrokerState::Gone, vec!["it has stopped, or sends no heartbeats".to_owned()], None),
+        Some(Err((state, why))) => (state, vec![why], None),
+        Some(Ok(snapshot)) => {
+            let state = if snapshot.unready.is_empty() { BrokerState::Ready } else { BrokerState::Unready };
+            let metrics = BrokerMetrics {
+                version: snapshot.version,
+                uptime_ms: snapshot.uptime_ms,
+                connections: snapshot.connections,
+                disk: snapshot.disk.map(|disk| DiskUsage { size_bytes: disk.total, free_bytes: disk.usable }),
+                produced_bytes: snapshot.produced_bytes,
+                produced_records: snapshot.produced_records,
+                fetched_bytes: snapshot.fetched_bytes,
+                fetched_records: snapshot.fetched_records,
+                produce_latency: snapshot.produce_latency,
+                fetch_latency: snapshot.fetch_latency,
+            };
+            (state, snapshot.unready, Some(metrics))
+        }
+    };
+    let Member { id, address, rack, partitions, .. } = member;
+    BrokerOverview { id, address, rack, partitions, state, reasons, metrics }
+}
+
+fn storage(snapshots: &[&Snapshot]) -> Vec<ClassStorage> {
+    let mut classes = BTreeMap::new();
+    for usage in snapshots.iter().flat_map(|snapshot| &snapshot.storage) {
+        let empty = || ClassStorage { class: usage.class.clone(), partitions: 0, bytes: 0 };
+        let sum = classes.entry(&usage.class).or_insert_with(empty);
+        sum.partitions += usage.partitions;
+        sum.bytes += usage.bytes;
+    }
+    classes.into_values().collect()
+}

@@ -1,0 +1,53 @@
+//! Joins the coordinators' offsets with the leaders' high watermarks. Pure.
+//!
+//! Contract: a partition or a group that two brokers report, as during a handover, counts once.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use klamm_broker::snapshot::{Position, Snapshot};
+
+use super::types::LaggingGroup;
+
+const LAGGING_MAX: usize = 5;
+
+pub(super) struct Totals {
+    pub(super) records: u64,
+    pub(super) groups: usize,
+    pub(super) lag: u64,
+    pub(super) lagging: Vec<LaggingGroup>,
+}
+
+pub(super) fn totals(snapshots: &[&Snapshot]) -> Totals {
+    let mut ranges = BTreeMap::new();
+    for topic in snapshots.iter().flat_map(|snapshot| &snapshot.topics) {
+        for (index, (start, end)) in topic.indexes.iter().zip(topic.starts.iter().zip(&topic.ends)) {
+            ranges.insert((topic.name.as_str(), *index), (*start, *end));
+        }
+    }
+    let lag_at = |position: &Position| {
+        let (start, end) = *ranges.get(&(position.topic.as_str(), position.index))?;
+        // A share group's lag leaves out deleted records.
+        let reached =
+            position.done.map_or(position.offset, |done| position.offset.saturating_add(done).max(start));
+        Some(distance(reached, end))
+    };
+    let mut groups = BTreeMap::new();
+    for group in snapshots.iter().flat_map(|snapshot| &snapshot.groups) {
+        let lag = group.remote.iter().filter_map(lag_at).fold(group.local_lag, u64::saturating_add);
+        groups.insert(group.name.as_str(), (group.members, lag));
+    }
+    let mut lagging: Vec<_> = groups.iter().filter(|(_, (_, lag))| *lag > 0).collect();
+    lagging.sort_by_key(|(_, (_, lag))| Reverse(*lag));
+    Totals {
+        records: ranges.values().map(|(start, end)| distance(*start, *end)).fold(0, u64::saturating_add),
+        groups: groups.len(),
+        lag: groups.values().map(|(_, lag)| *lag).fold(0, u64::saturating_add),
+        lagging: (lagging.into_iter().take(LAGGING_MAX))
+            .map(|(name, &(members, lag))| LaggingGroup { name: (*name).to_owned(), members, lag })
+            .collect(),
+    }
+}
+
+fn distance(from: i64, to: i64) -> u64 {
+    u64::try_from(to.saturating_sub(from)).unwrap_or(0)
+}

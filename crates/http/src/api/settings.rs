@@ -1,0 +1,67 @@
+//! `/api/v1/configs/details`: the brokers' configuration with each key's description, default and origin.
+//!
+//! Contract: values come from DescribeConfigs, with the caller's rights. Descriptions and defaults are those of this broker's release.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use klamm_client::{ConfigEntry, ConfigOwner};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::{Query, configs::Whose};
+use crate::{caller::Caller, problem::Problem};
+
+/// A key of the brokers' configuration.
+#[derive(Serialize, ToSchema)]
+pub(super) struct BrokerSetting {
+    /// Its name.
+    name: String,
+    /// Its value. Null if it has none, is a secret, or is not set for all brokers.
+    value: Option<String>,
+    /// `broker` or `cluster` if a client set it for this broker or for all; null if it is as at the start.
+    set_for: Option<&'static str>,
+    /// Its value if nobody sets it.
+    default: Option<String>,
+    /// Whether it can change while the broker runs.
+    dynamic: bool,
+    /// Whether it is a secret.
+    sensitive: bool,
+    /// What it is for.
+    description: Option<&'static str>,
+}
+
+/// Describe each key of a broker's configuration, or those that can be set for all running brokers
+#[utoipa::path(get, path = "/api/v1/configs/details", tag = "cluster", params(Whose),
+    responses((status = 200, body = Vec<BrokerSetting>), Problem))]
+pub(super) async fn list_settings(
+    caller: Caller,
+    Query(whose): Query<Whose>,
+) -> Result<Json<Vec<BrokerSetting>>, Problem> {
+    let (client, tunables) = (caller.client(), caller.watched.broker.tunables());
+    let known: BTreeMap<_, _> = tunables.settings.iter().map(|setting| (setting.name, setting)).collect();
+    let for_all = client.configs(&ConfigOwner::Brokers).await?;
+    let for_all: BTreeMap<_, _> = for_all.into_iter().map(|entry| (entry.name, entry.value)).collect();
+    let entries = match whose.broker {
+        Some(id) => client.configs(&ConfigOwner::Broker(id)).await?,
+        None => {
+            let dynamic = known.values().filter(|setting| setting.is_dynamic);
+            let mut all: BTreeMap<_, _> = dynamic.map(|setting| (setting.name.to_owned(), None)).collect();
+            all.extend(for_all.clone());
+            all.into_iter().map(|(name, value)| ConfigEntry { name, value, own: false }).collect()
+        }
+    };
+    let describe = |ConfigEntry { name, value, own }| {
+        let setting = known.get(name.as_str());
+        BrokerSetting {
+            value,
+            set_for: if own { Some("broker") } else { for_all.contains_key(&name).then_some("cluster") },
+            default: setting.filter(|setting| !setting.sensitive).and_then(|setting| setting.default.clone()),
+            dynamic: setting.is_some_and(|setting| setting.is_dynamic),
+            sensitive: setting.is_some_and(|setting| setting.sensitive),
+            description: setting.map(|setting| setting.doc),
+            name,
+        }
+    };
+    Ok(Json(entries.into_iter().map(describe).collect()))
+}
