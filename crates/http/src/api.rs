@@ -19,6 +19,7 @@ mod storage;
 mod topic_list;
 mod topic_settings;
 mod topics;
+mod transactions;
 
 use axum::{
     Json, Router,
@@ -91,6 +92,8 @@ pub(crate) fn router() -> Router<Watched> {
         .routes(routes!(groups::list))
         .routes(routes!(groups::show, groups::delete))
         .routes(routes!(groups::reset))
+        .routes(routes!(groups::diagnosis::diagnose))
+        .routes(routes!(transactions::abort))
         .routes(routes!(groups::show_offsets))
         .routes(routes!(groups::delete_offsets))
         .routes(routes!(configs::show_group_configs, configs::alter_group_configs))

@@ -1,5 +1,10 @@
 //! `/api/v1/groups`: classic, consumer and share groups. A share group's start offsets stand where the others have committed offsets.
 
+pub(super) mod diagnosis;
+mod facts;
+mod findings;
+mod summaries;
+
 use axum::{Extension, Json, http::StatusCode};
 use klamm_broker::audit;
 use klamm_client::{At, Client, GroupDetails, GroupOffset, GroupType, MemberDetails, TopicPartition};
@@ -21,6 +26,12 @@ pub(super) struct Selection {
     limit: Option<usize>,
     /// Only groups of this kind: `classic`, `consumer` or `share`.
     kind: Option<String>,
+    /// Only groups whose name contains this, in any case.
+    search: Option<String>,
+    /// Only groups that have offsets in this topic. `lag` then counts this topic alone.
+    topic: Option<String>,
+    /// Adds `total`, and each group's `members` and `lag`.
+    details: Option<bool>,
 }
 
 /// Which partitions of a topic.
@@ -40,6 +51,9 @@ pub(super) struct Groups {
     groups: Vec<Listed>,
     /// What to give as `after` for the next page. Null on the last page.
     next: Option<String>,
+    /// With `details`: how many groups all pages have together.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    total: Option<usize>,
 }
 
 /// A group in a list.
@@ -52,6 +66,12 @@ struct Listed {
     state: String,
     /// Its kind: `classic`, `consumer` or `share`.
     kind: String,
+    /// With `details`: how many members it has. Left out if the user may not describe the group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    members: Option<usize>,
+    /// With `details`: its lag in the topics that the user may describe. Left out if it has no offsets there, or a partition is offline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lag: Option<i64>,
 }
 
 /// A group.
@@ -188,7 +208,7 @@ pub(super) async fn list(
     caller: Caller,
     Query(selection): Query<Selection>,
 ) -> Result<Json<Groups>, Problem> {
-    let Selection { after, limit, kind } = selection;
+    let Selection { after, limit, kind, search, topic, details } = selection;
     let client = caller.client();
     let mut all = match kind {
         None => client.groups().await?,
@@ -199,12 +219,32 @@ pub(super) async fn list(
             client.groups_of_type(group_type).await?
         }
     };
+    if let Some(search) = search.map(|search| search.to_lowercase()) {
+        all.retain(|group| group.id.to_lowercase().contains(&search));
+    }
     all.sort_by(|a, b| a.id.cmp(&b.id));
-    let page = Page { after, limit };
-    let (groups, next) = page.of(all, |group| &group.id)?;
-    let listed =
-        |group: klamm_client::ListedGroup| Listed { name: group.id, state: group.state, kind: group.kind };
-    Ok(Json(Groups { groups: groups.into_iter().map(listed).collect(), next }))
+    let mut summaries = summaries::Summaries::new(&caller, &client, topic.as_deref())?;
+    if topic.is_some() {
+        summaries.load(&all).await?;
+        all.retain(|group| summaries.has_offsets(&group.id));
+    }
+    let details = details.unwrap_or(false);
+    let total = details.then_some(all.len());
+    let (groups, next) = Page { after, limit }.of(all, |group| &group.id)?;
+    if details {
+        if topic.is_none() {
+            summaries.load(&groups).await?;
+        }
+        Box::pin(summaries.complete(&groups)).await?;
+    }
+    let listed = |group: klamm_client::ListedGroup| Listed {
+        members: summaries.members(&group.id).filter(|_| details),
+        lag: summaries.lag(&group.id).filter(|_| details),
+        name: group.id,
+        state: group.state,
+        kind: group.kind,
+    };
+    Ok(Json(Groups { groups: groups.into_iter().map(listed).collect(), next, total }))
 }
 
 /// Show a group, its members and how far it is

@@ -1,0 +1,32 @@
+//! `/api/v1/groups/{group}/diagnosis`: why a group does not advance. It changes nothing.
+
+use axum::Json;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::{
+    facts,
+    findings::{self, Finding},
+};
+use crate::{api::Path, caller::Caller, problem::Problem};
+
+/// What holds a group back.
+#[derive(Serialize, ToSchema)]
+#[schema(as = GroupDiagnosis)]
+pub(crate) struct Diagnosis {
+    /// The observed findings, then the possible ones.
+    findings: Vec<Finding>,
+    /// What could not be checked for lack of rights.
+    unchecked: Vec<String>,
+}
+
+/// Find out why a group does not advance
+#[utoipa::path(get, path = "/api/v1/groups/{group}/diagnosis", tag = "groups", params(("group" = String, Path)),
+    responses((status = 200, body = Diagnosis), Problem))]
+pub(crate) async fn diagnose(caller: Caller, Path(name): Path<String>) -> Result<Json<Diagnosis>, Problem> {
+    let client = caller.client();
+    let group = client.group_details(&name).await?;
+    let group = group.ok_or_else(|| Problem::missing(format!("there is no group {name}")))?;
+    let facts = Box::pin(facts::gather(&caller, &client, &name, group)).await?;
+    Ok(Json(Diagnosis { findings: findings::of(&facts), unchecked: facts.unchecked }))
+}

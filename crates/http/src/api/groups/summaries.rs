@@ -1,0 +1,207 @@
+//! Member counts and lag of many groups, as far as the caller may describe the groups and their topics.
+//!
+//! The groups that this broker coordinates come from its metrics, in one pass. Other groups are requested from their coordinators, many
+//! at a time. The ends of partitions that other brokers lead take one request to each leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::http::StatusCode;
+use klamm_broker::{Operation, Resource};
+use klamm_client::{At, Client, Error, ErrorCode, GroupType, ListedGroup, TopicPartition};
+use tokio::task::JoinSet;
+
+use crate::{caller::Caller, problem::Problem};
+
+/// How many groups are requested from other brokers at a time.
+const CONCURRENT_MAX: usize = 64;
+
+/// How far a group is with a partition.
+pub(super) struct Progress {
+    pub(super) of: TopicPartition,
+    /// The committed offset; of a share group, the start offset.
+    pub(super) offset: i64,
+    /// None until the end of the partition is known.
+    pub(super) lag: Option<i64>,
+}
+
+#[derive(Default)]
+struct Summary {
+    members: Option<usize>,
+    offsets: Vec<Progress>,
+}
+
+/// What has been loaded, by group.
+pub(super) struct Summaries<'a> {
+    caller: &'a Caller,
+    client: &'a Client,
+    /// The only topic that counts.
+    topic: Option<&'a str>,
+    groups: BTreeMap<String, Summary>,
+}
+
+impl<'a> Summaries<'a> {
+    pub(super) fn new(
+        caller: &'a Caller,
+        client: &'a Client,
+        topic: Option<&'a str>,
+    ) -> Result<Self, Problem> {
+        match topic {
+            Some(topic) if !caller.may(Operation::Describe, Resource::Topic(topic)) => {
+                Err(Problem::new(StatusCode::FORBIDDEN, format!("not authorized to describe topic {topic}")))
+            }
+            _ => Ok(Self { caller, client, topic, groups: BTreeMap::new() }),
+        }
+    }
+
+    /// Loads the offsets of these groups.
+    pub(super) async fn load(&mut self, groups: &[ListedGroup]) -> Result<(), Problem> {
+        let caller = self.caller;
+        let visible =
+            groups.iter().filter(|group| caller.may(Operation::Describe, Resource::Group(&group.id)));
+        let mut missing: BTreeMap<_, _> = visible.map(|group| (group.id.as_str(), group)).collect();
+        for group in caller.watched.broker.group_figures() {
+            if missing.remove(group.name.as_str()).is_some() {
+                let offsets = group.offsets.into_iter().map(|(topic, partition, offset, lag)| Progress {
+                    of: TopicPartition { topic, partition },
+                    offset,
+                    lag,
+                });
+                self.insert(group.name, Some(group.members), offsets.collect());
+            }
+        }
+        for group in caller.watched.broker.share_group_figures() {
+            // Only a partition's leader can count a share group's lag.
+            let is_counted = group.partitions.iter().all(|one| one.lag.is_some());
+            if is_counted && missing.remove(group.name.as_str()).is_some() {
+                let offsets = group.partitions.into_iter().map(|one| Progress {
+                    of: TopicPartition { topic: one.topic, partition: one.index },
+                    offset: one.start,
+                    lag: one.lag.and_then(|lag| lag.try_into().ok()),
+                });
+                self.insert(group.name, Some(group.members), offsets.collect());
+            }
+        }
+        let request = |client: Client, group: ListedGroup| async move {
+            progress(&client, &group.id, group.group_type() == Some(GroupType::Share)).await
+        };
+        for (name, offsets) in for_each(self.client, missing.into_values().collect(), request).await? {
+            self.insert(name, None, offsets);
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, name: String, members: Option<usize>, mut offsets: Vec<Progress>) {
+        offsets.retain(|one| match self.topic {
+            Some(topic) => one.of.topic == topic,
+            None => self.caller.may(Operation::Describe, Resource::Topic(&one.of.topic)),
+        });
+        self.groups.insert(name, Summary { members, offsets });
+    }
+
+    /// Keeps only these groups, and requests the member counts and the lag that they still lack.
+    pub(super) async fn complete(&mut self, groups: &[ListedGroup]) -> Result<(), Problem> {
+        self.groups = groups.iter().filter_map(|group| self.groups.remove_entry(&group.id)).collect();
+        let uncounted =
+            |group: &&ListedGroup| self.groups.get(&group.id).is_some_and(|one| one.members.is_none());
+        let uncounted = groups.iter().filter(uncounted).collect();
+        let request =
+            |client: Client, group: ListedGroup| async move { client.group_details(&group.id).await };
+        for (name, details) in for_each(self.client, uncounted, request).await? {
+            self.groups.entry(name).or_default().members = details.map(|details| details.members.len());
+        }
+
+        let unknown = self.groups.values().flat_map(|group| &group.offsets).filter(|one| one.lag.is_none());
+        let mut unknown: BTreeSet<_> = unknown.map(|one| one.of.clone()).collect();
+        let mut topics: Vec<_> = unknown.iter().map(|of| of.topic.clone()).collect();
+        topics.dedup();
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let metadata = self.client.refresh(Some(&topics), false).await?;
+        let leader = |of: &TopicPartition| {
+            let partitions = &metadata.topics.get(&of.topic)?.partitions;
+            Some(partitions[partitions.binary_search_by_key(&of.partition, |one| one.index).ok()?].leader)
+        };
+        unknown.retain(|of| leader(of).is_some_and(|leader| leader >= 0));
+        let ends = self.client.offsets(&unknown, At::Latest, false).await?;
+        for group in self.groups.values_mut() {
+            // Nothing is left to read in a partition that is gone.
+            group.offsets.retain(|one| one.lag.is_some() || leader(&one.of).is_some());
+            for one in &mut group.offsets {
+                one.lag = one.lag.or_else(|| Some((ends.get(&one.of)? - one.offset).max(0)));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_offsets(&self, group: &str) -> bool {
+        self.groups.get(group).is_some_and(|group| !group.offsets.is_empty())
+    }
+
+    pub(super) fn members(&self, group: &str) -> Option<usize> {
+        self.groups.get(group)?.members
+    }
+
+    /// None unless the group has offsets, and the lag of each is known.
+    pub(super) fn lag(&self, group: &str) -> Option<i64> {
+        let offsets = &self.groups.get(group).filter(|group| !group.offsets.is_empty())?.offsets;
+        offsets.iter().map(|one| one.lag).sum()
+    }
+}
+
+/// A group's offsets, from its coordinator. Empty if the group is gone.
+pub(super) async fn progress(client: &Client, group: &str, is_share: bool) -> Result<Vec<Progress>, Error> {
+    let all: Result<Vec<_>, _> = if is_share {
+        let all = Box::pin(client.share_offsets(group)).await;
+        all.map(|all| {
+            all.into_iter().map(|one| Progress { of: one.of, offset: one.start, lag: one.lag }).collect()
+        })
+    } else {
+        let all = Box::pin(client.committed(group, None)).await;
+        all.map(|all| all.into_iter().map(|(of, offset)| Progress { of, offset, lag: None }).collect())
+    };
+    match all {
+        Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(Vec::new()),
+        all => all,
+    }
+}
+
+/// The responses to a request for each group, by name. Leaves out the groups for which the caller is not authorized.
+async fn for_each<T, F>(
+    client: &Client,
+    groups: Vec<&ListedGroup>,
+    request: impl Fn(Client, ListedGroup) -> F,
+) -> Result<Vec<(String, T)>, Problem>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, Error>> + Send + 'static,
+{
+    let mut all = Vec::new();
+    for chunk in groups.chunks(CONCURRENT_MAX) {
+        let mut running = JoinSet::new();
+        for &group in chunk {
+            let (name, response) = (group.id.clone(), Box::pin(request(client.clone(), group.clone())));
+            running.spawn(async move { (name, response.await) });
+        }
+        for (name, response) in running.join_all().await {
+            match response {
+                Err(error) if is_denied(&error) => {}
+                response => all.push((name, response?)),
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Whether a request failed for lack of a right.
+pub(super) fn is_denied(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        Some(
+            ErrorCode::GROUP_AUTHORIZATION_FAILED
+                | ErrorCode::TOPIC_AUTHORIZATION_FAILED
+                | ErrorCode::CLUSTER_AUTHORIZATION_FAILED
+                | ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+        )
+    )
+}
