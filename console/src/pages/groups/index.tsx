@@ -1,8 +1,10 @@
-// STUB
+// Groups: `#/groups`, and `#/groups/NAME[/members|diagnosis]`.
+import "./groups.css";
 import type { VNode } from "preact";
-import { Page } from "../../ui/layout";
+import { GroupPage } from "./group";
+import { GroupsPage } from "./list";
 
 /** `segments` are those of the URL behind the section's name. */
-export function Groups({ segments }: { segments: string[] }): VNode {
-  return <Page title="Groups">{segments.join("/")}</Page>;
+export function Groups({ segments: [name, tab = ""] }: { segments: string[] }): VNode {
+  return name === undefined ? <GroupsPage /> : <GroupPage key={name} name={name} tab={tab} />;
 }
