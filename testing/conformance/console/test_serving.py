@@ -139,7 +139,7 @@ def test_cookie_logs_in_on_all_routes(secured, guarded):
         plain, scripted = send(secured, "GET", path), send(secured, "GET", path, SCRIPT)
         assert (plain.status, scripted.status) == (401, 401)
         assert plain.headers["WWW-Authenticate"] and not scripted.headers["WWW-Authenticate"]
-    assert send(secured, "GET", SESSION, {"Host": "rebound.example.com"}).status == 403
+    assert {send(secured, method, SESSION, {"Host": "rebound.example.com"}).status for method in ["GET", "POST", "DELETE"]} == {403}
     for body in [{}, {"user": "admin"}, {"user": "admin", "password": "admin-secret", "token": "x"}, {"token": 1}]:
         assert send(secured, "POST", SESSION, body=body).status == 400
     assert log_in(secured, "admin", {"Origin": "http://other.example.com"}).status == 403

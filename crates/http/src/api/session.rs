@@ -50,11 +50,7 @@ enum Credentials {
 /// Show who is logged in; this needs no login
 #[utoipa::path(get, path = "/api/v1/session", tag = "session", responses((status = 200, body = Session), Problem))]
 pub(super) async fn show_session(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
-    check(&watched, &head)?;
-    let identity = caller::identify(&watched, &head).await.ok();
-    if !identity.as_ref().is_some_and(Identity::is_authenticated) {
-        caller::check_host(&watched, &head)?;
-    }
+    let identity = admit(&watched, &head).await?;
     Ok(describe(&watched, identity.as_ref()).into_response())
 }
 
@@ -66,7 +62,7 @@ pub(super) async fn begin_session(
     head: Parts,
     mut request: Request,
 ) -> Result<Response, Problem> {
-    check(&watched, &head)?;
+    admit(&watched, &head).await?;
     DefaultBodyLimit::max(BODY_BYTES_MAX).apply(&mut request);
     let Json(credentials) = Json::<Credentials>::from_request(request, &()).await?;
     let proof = match &credentials {
@@ -85,16 +81,22 @@ pub(super) async fn begin_session(
 #[utoipa::path(delete, path = "/api/v1/session", tag = "session",
     responses((status = 204, description = "The cookie logs in no more"), Problem))]
 pub(super) async fn end_session(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
-    check(&watched, &head)?;
+    admit(&watched, &head).await?;
     let cookie = watched.console.sessions.end(&head.headers, is_https(&watched, &head.headers));
     Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response())
 }
 
-fn check(watched: &Watched, head: &Parts) -> Result<(), Problem> {
+/// None for a caller that has to log in first.
+async fn admit(watched: &Watched, head: &Parts) -> Result<Option<Identity>, Problem> {
     if watched.console.mode == ConsoleMode::Off {
         return Err(Problem::missing("this broker serves no console: http.console is off"));
     }
-    caller::check_origin(watched, head)
+    caller::check_origin(watched, head)?;
+    let identity = caller::identify(watched, head).await.ok();
+    if !identity.as_ref().is_some_and(Identity::is_authenticated) {
+        caller::check_host(watched, head)?;
+    }
+    Ok(identity)
 }
 
 /// Whether the browser's own connection uses TLS.

@@ -95,7 +95,8 @@ pub(super) fn with_names(route: &str) -> String {
 #[test]
 fn each_http_route_needs_its_rights() {
     let broker = Fixture::secured(&[]).with_orders();
-    for route in routes(&broker) {
+    // The console's login needs no right; testing/conformance/console tests it.
+    for route in routes(&broker).into_iter().filter(|route| !route.ends_with("/api/v1/session")) {
         assert!(route == "POST /api/v1/sql" || HTTP.iter().any(|row| row.0 == route), "{route} has no row");
     }
     for &(route, body, shows, rights) in HTTP {
