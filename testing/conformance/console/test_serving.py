@@ -165,7 +165,8 @@ def test_sessions_are_bounded_and_rights_follow_the_address(secured):
     other = cookie_of(log_in(secured, "guest"))
     cookies = [cookie_of(log_in(secured, "roamer")) for _ in range(33)]
     assert [user_of(secured, cookie) for cookie in [other, *cookies]] == ["guest", None, *["roamer"] * 32]
-    assert [send(secured, "GET", "/api/v1/cluster", cookies[-1], source=source).status for source in ["127.0.0.1", "127.0.0.2"]] == [200, 401]
+    statuses = [send(secured, "GET", "/api/v1/cluster", cookies[-1], source=source).status for source in ["127.0.0.1", "127.0.0.2"]]
+    assert statuses == [200, 401]
 
 
 def test_sessions_end_with_their_login(guarded, start, visit):
@@ -229,7 +230,7 @@ def test_read_only_refuses_changes_of_the_console_alone(guarded):
         "DROP TABLE numbers",
         "PAUSE one",
     ]
-    queries = ["SELECT * FROM numbers", "SHOW TABLES", "DESCRIBE numbers", "EXPLAIN INSERT INTO numbers SELECT 5", "EXPLAIN ANALYZE SELECT 1"]
+    queries = ["SELECT * FROM numbers", "SHOW TABLES", "DESCRIBE numbers", "EXPLAIN DELETE FROM numbers", "EXPLAIN ANALYZE SELECT 1"]
     changes = [
         ("POST", "/api/v1/topics", {"name": "refused"}),
         ("DELETE", "/api/v1/topics/kept", None),
