@@ -3,6 +3,7 @@
 
 mod access;
 mod acl_check;
+mod browse;
 mod cluster;
 mod configs;
 mod decoded;
@@ -30,7 +31,10 @@ use utoipa::{
     Modify, OpenApi,
     openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme},
 };
-use utoipa_axum::{router::OpenApiRouter, routes};
+use utoipa_axum::{
+    router::{OpenApiRouter, UtoipaMethodRouterExt as _},
+    routes,
+};
 
 use crate::{Watched, health, problem::Problem};
 
@@ -86,9 +90,14 @@ pub(crate) fn router() -> Router<Watched> {
         .routes(routes!(topic_settings::storage))
         .routes(routes!(topic_settings::classes))
         .routes(routes!(topics::show, topics::alter, topics::delete))
-        .routes(routes!(records::produce))
+        .routes(
+            routes!(records::produce).layer(axum::extract::DefaultBodyLimit::max(records::BODY_BYTES_MAX)),
+        )
         .routes(routes!(records::read))
         .routes(routes!(decoded::read_decoded))
+        .routes(routes!(browse::scan_records))
+        .routes(routes!(browse::tail_records))
+        .routes(routes!(browse::show_record))
         .routes(routes!(groups::list))
         .routes(routes!(groups::show, groups::delete))
         .routes(routes!(groups::reset))

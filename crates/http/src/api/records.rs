@@ -10,7 +10,7 @@ use klamm_client::{
     At, Fetcher, Filter, Isolation, Origin, Producer, ProducerOptions, Record, TopicPartition, json,
 };
 use klamm_registry_client::Encoders;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::{Value, value::RawValue};
 use utoipa::{IntoParams, ToSchema};
 
@@ -23,6 +23,11 @@ use crate::{caller::Caller, problem::Problem};
 
 /// An answer ends once its records have so many bytes.
 pub(super) const BYTES_MAX: usize = 8 << 20;
+
+/// Of a request that writes records. A record of 20 MiB fits in base64.
+pub(super) const BODY_BYTES_MAX: usize = 32 << 20;
+/// Of such a request. Each record takes memory, however short its JSON is.
+const RECORDS_MAX: usize = 1_000_000;
 
 /// A partition that has more, and gives nothing in so many fetches of half a second each, has no leader.
 const IDLE_MAX: u32 = 10;
@@ -63,7 +68,7 @@ pub(super) struct Records {
 #[derive(ToSchema)]
 #[schema(as = Record)]
 #[expect(dead_code, reason = "it describes what klamm_client::json writes")]
-struct Read {
+pub(super) struct Read {
     topic: String,
     partition: i32,
     offset: i64,
@@ -89,10 +94,37 @@ struct Read {
 pub(super) struct New {
     /// The records.
     #[schema(value_type = Vec<Write>)]
+    #[serde(deserialize_with = "bounded")]
     records: Vec<Box<RawValue>>,
     /// The schemas that keys and values are encoded with.
     #[serde(default, deserialize_with = "object")]
     encode: Option<Encode>,
+}
+
+/// Reads a list of up to [`RECORDS_MAX`] records.
+fn bounded<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Box<RawValue>>, D::Error> {
+    struct Bounded;
+    impl<'de> de::Visitor<'de> for Bounded {
+        type Value = Vec<Box<RawValue>>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a sequence")
+        }
+
+        fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+            let mut records = Vec::new();
+            while let Some(record) = list.next_element()? {
+                if records.len() == RECORDS_MAX {
+                    return Err(de::Error::custom(format!(
+                        "a request may have {RECORDS_MAX} records at most"
+                    )));
+                }
+                records.push(record);
+            }
+            Ok(records)
+        }
+    }
+    input.deserialize_seq(Bounded)
 }
 
 /// A record to write. Bytes that are no text are given as `key_base64` and `value_base64`.

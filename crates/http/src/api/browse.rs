@@ -1,0 +1,266 @@
+//! Browsing a topic: previews of its records in bounded steps, a live tail, and one record in full.
+//!
+//! Contract: the broker keeps nothing between requests, so a caller cancels by not asking again.
+
+mod cursor;
+mod preview;
+mod scan;
+
+use std::{collections::BTreeMap, ops::Range, time::Duration};
+
+use axum::Json;
+use klamm_client::{At, Client, Filter, Isolation, TopicPartition, json};
+use klamm_schema::Side;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::{IntoParams, ToSchema};
+
+use self::{
+    cursor::Cursor,
+    preview::{DecodedPayload, Previewer, RecordPreview},
+    scan::Scan,
+};
+use super::{Path, Query, page::limited, records::Read};
+use crate::{caller::Caller, problem::Problem};
+
+/// How long a tail waits for records.
+const TAIL_WAIT: Duration = Duration::from_secs(2);
+/// How often it looks at the partitions' ends meanwhile. A waiting fetch would read the records that the tail skips.
+const TAIL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What to scan.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ScanQuery {
+    /// Only this partition.
+    #[param(minimum = 0)]
+    partition: Option<i32>,
+    /// Newest first.
+    #[serde(default)]
+    backward: bool,
+    /// Only records at this offset or later, in each partition.
+    #[param(minimum = 0)]
+    offset: Option<i64>,
+    /// Only records from the first of this time on, in milliseconds since 1970.
+    #[param(minimum = 0)]
+    time: Option<i64>,
+    /// Only records that this holds for before they are decoded, such as `header.region = 'eu'`.
+    r#where: Option<String>,
+    /// How many at most; 100 if it is not given.
+    #[param(minimum = 1, maximum = 1000)]
+    limit: Option<usize>,
+    /// Those of open and aborted transactions, too.
+    #[serde(default)]
+    uncommitted: bool,
+    /// `cursor` of the step before, whose other parameters are repeated.
+    cursor: Option<String>,
+}
+
+/// A step of a scan.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ScanStep {
+    /// What was found. There may be none, though the scan is not over.
+    records: Vec<RecordPreview>,
+    /// How many offsets this step has covered.
+    scanned: i64,
+    /// How many are left.
+    remaining: i64,
+    /// Where to go on; null at the end.
+    cursor: Option<String>,
+}
+
+/// Scan a topic's records, a bounded step at a time
+#[utoipa::path(get, path = "/api/v1/topics/{topic}/scan", tag = "records", operation_id = "scan_records",
+    params(("topic" = String, Path), ScanQuery), responses((status = 200, body = ScanStep), Problem))]
+pub(super) async fn scan_records(
+    caller: Caller,
+    Path(topic): Path<String>,
+    Query(query): Query<ScanQuery>,
+) -> Result<Json<ScanStep>, Problem> {
+    let ScanQuery { partition, backward, offset, time, r#where, limit, uncommitted, cursor } = query;
+    if offset.is_some() && time.is_some() {
+        return Err(Problem::bad("offset and time exclude each other"));
+    }
+    if offset.or(time).is_some_and(|start| start < 0) {
+        return Err(Problem::bad("offset and time must not be negative"));
+    }
+    let (client, cursor) = (caller.client(), parse_cursor(cursor)?);
+    let (isolation, filter, limit) = (isolation(uncommitted), parse_filter(r#where)?, limited(limit)?);
+    let partitions = client.partitions(&topic, partition).await?;
+    let mut stored = stored(&client, &partitions, uncommitted).await?;
+    let before = if let Some(mut cursor) = cursor {
+        for (partition, range) in &mut cursor.unread {
+            let unknown =
+                || Problem::bad(format!("the cursor names partition {partition}, which is not scanned"));
+            *range = clamp(range, stored.get(partition).ok_or_else(unknown)?);
+        }
+        cursor
+    } else {
+        let starts = match time {
+            Some(ms) => client.offsets(&partitions, At::Time(ms), !uncommitted).await?,
+            None => partitions.into_iter().map(|of| (of, offset.unwrap_or(0))).collect(),
+        };
+        for (of, start) in starts {
+            stored.entry(of.partition).and_modify(|range| *range = clamp(&(start..i64::MAX), range));
+        }
+        Cursor::new(stored)
+    };
+    let unread = before.remaining();
+    let scan = Scan { client: &client, topic: &topic, isolation, filter, backward, limit };
+    let (records, after) = Box::pin(scan.step(before)).await?;
+    let (records, remaining) = (Previewer::new(&caller, &topic).previews(records).await, after.remaining());
+    let cursor = (remaining > 0).then(|| after.to_string());
+    Ok(Json(ScanStep { records, scanned: unread - remaining, remaining, cursor }))
+}
+
+/// What to follow.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct TailQuery {
+    /// Only this partition.
+    #[param(minimum = 0)]
+    partition: Option<i32>,
+    /// Only records that this holds for before they are decoded, such as `header.region = 'eu'`.
+    r#where: Option<String>,
+    /// How many at most; 100 if it is not given.
+    #[param(minimum = 1, maximum = 1000)]
+    limit: Option<usize>,
+    /// Those of open and aborted transactions, too.
+    #[serde(default)]
+    uncommitted: bool,
+    /// `cursor` of the response before. Without it, the response comes at once, and has only a cursor for the topic's end.
+    cursor: Option<String>,
+}
+
+/// What has arrived since a cursor.
+#[derive(Serialize, ToSchema)]
+pub(super) struct TailStep {
+    /// The newest records, newest first.
+    records: Vec<RecordPreview>,
+    /// How many offsets have arrived. Transaction markers have offsets, too.
+    arrived: i64,
+    /// How many of them were passed over unread.
+    skipped: i64,
+    /// Where to go on.
+    cursor: String,
+}
+
+/// Wait up to two seconds for new records, and get the newest of them
+#[utoipa::path(get, path = "/api/v1/topics/{topic}/tail", tag = "records", operation_id = "tail_records",
+    params(("topic" = String, Path), TailQuery), responses((status = 200, body = TailStep), Problem))]
+pub(super) async fn tail_records(
+    caller: Caller,
+    Path(topic): Path<String>,
+    Query(query): Query<TailQuery>,
+) -> Result<Json<TailStep>, Problem> {
+    let TailQuery { partition, r#where, limit, uncommitted, cursor } = query;
+    let (client, cursor) = (caller.client(), parse_cursor(cursor)?);
+    let (isolation, filter, limit) = (isolation(uncommitted), parse_filter(r#where)?, limited(limit)?);
+    let partitions = client.partitions(&topic, partition).await?;
+    let deadline = client.env().clock.monotonic() + TAIL_WAIT;
+    let new = loop {
+        let mut new = Cursor::new(stored(&client, &partitions, uncommitted).await?);
+        for (partition, range) in &mut new.unread {
+            // A partition that the cursor lacks was added since.
+            let seen = cursor
+                .as_ref()
+                .map_or(range.end, |cursor| cursor.unread.get(partition).map_or(0, |seen| seen.end));
+            *range = clamp(&(seen..i64::MAX), range);
+        }
+        if cursor.is_none() || new.remaining() > 0 || client.env().clock.monotonic() >= deadline {
+            break new;
+        }
+        tokio::time::sleep(TAIL_INTERVAL).await;
+    };
+    let ends = new.unread.iter().map(|(partition, range)| (*partition, range.end..range.end));
+    let (cursor, arrived) = (Cursor::new(ends.collect()).to_string(), new.remaining());
+    let scan = Scan { client: &client, topic: &topic, isolation, filter, backward: true, limit };
+    let (records, rest) = Box::pin(scan.step(new)).await?;
+    let records = Previewer::new(&caller, &topic).previews(records).await;
+    Ok(Json(TailStep { records, arrived, skipped: rest.remaining(), cursor }))
+}
+
+/// Which records count.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct RecordQuery {
+    /// Those of open and aborted transactions, too.
+    #[serde(default)]
+    uncommitted: bool,
+}
+
+/// A record in full.
+#[derive(Serialize, ToSchema)]
+pub(super) struct RecordDetails {
+    /// Its exact bytes.
+    #[schema(value_type = Read)]
+    record: Value,
+    /// Null unless the key has Confluent's framing.
+    decoded_key: Option<DecodedPayload>,
+    /// Null unless the value has Confluent's framing.
+    decoded_value: Option<DecodedPayload>,
+}
+
+/// Read the record at an offset, as it is stored and as its schemas decode it
+#[utoipa::path(get, path = "/api/v1/topics/{topic}/partitions/{partition}/offsets/{offset}", tag = "records", operation_id = "show_record",
+    params(("topic" = String, Path), ("partition" = i32, Path), ("offset" = i64, Path), RecordQuery),
+    responses((status = 200, body = RecordDetails), Problem))]
+pub(super) async fn show_record(
+    caller: Caller,
+    Path((topic, partition, offset)): Path<(String, i32, i64)>,
+    Query(RecordQuery { uncommitted }): Query<RecordQuery>,
+) -> Result<Json<RecordDetails>, Problem> {
+    let (client, of) = (caller.client(), TopicPartition::new(&topic, partition));
+    let partitions = client.partitions(&topic, Some(partition)).await?;
+    let mut unread = stored(&client, &partitions, uncommitted).await?;
+    unread.values_mut().for_each(|range| *range = clamp(&(offset..offset.saturating_add(1)), range));
+    let scan = Scan {
+        client: &client,
+        topic: &topic,
+        isolation: isolation(uncommitted),
+        filter: None,
+        backward: false,
+        limit: 1,
+    };
+    let Some((_, record)) = Box::pin(scan.step(Cursor::new(unread))).await?.0.pop() else {
+        return Err(Problem::missing(format!(
+            "{of} has no record at offset {offset}: it was deleted, is not written or committed, or is a transaction marker"
+        )));
+    };
+    let mut previewer = Previewer::new(&caller, &topic);
+    let decoded_key = previewer.decode(&record, Side::Key).await;
+    let decoded_value = previewer.decode(&record, Side::Value).await;
+    Ok(Json(RecordDetails { record: json::write(&of, &record), decoded_key, decoded_value }))
+}
+
+fn isolation(uncommitted: bool) -> Isolation {
+    if uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
+}
+
+fn parse_filter(text: Option<String>) -> Result<Option<Filter>, Problem> {
+    text.map(|text| text.parse::<Filter>()).transpose().map_err(|error| Problem::bad(error.to_string()))
+}
+
+fn parse_cursor(text: Option<String>) -> Result<Option<Cursor>, Problem> {
+    let invalid = |_| Problem::bad("the cursor is invalid; pass the one of the response before, unchanged");
+    text.map(|text| text.parse()).transpose().map_err(invalid)
+}
+
+/// The offsets that each partition has for a reader.
+async fn stored(
+    client: &Client,
+    partitions: &[TopicPartition],
+    uncommitted: bool,
+) -> Result<BTreeMap<i32, Range<i64>>, Problem> {
+    let starts = client.offsets(partitions, At::Earliest, !uncommitted).await?;
+    let ends = client.offsets(partitions, At::Latest, !uncommitted).await?;
+    Ok(partitions.iter().map(|of| (of.partition, starts[of]..ends[of].max(starts[of]))).collect())
+}
+
+/// The part of `range` that lies in `bounds`.
+fn clamp(range: &Range<i64>, bounds: &Range<i64>) -> Range<i64> {
+    range.start.clamp(bounds.start, bounds.end)..range.end.clamp(bounds.start, bounds.end)
+}

@@ -1,0 +1,146 @@
+//! Records for people to look at: cut short, and decoded by the registry where they have Confluent's framing. JSON stays text.
+
+use klamm_client::Record;
+use klamm_registry_client::{Error, RegistryClient};
+use klamm_schema::{Framed, SchemaId, Side};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::{api::schemas, caller::Caller};
+
+/// How much of a text a preview has.
+const TEXT_BYTES_MAX: usize = 256;
+/// How much of binary data a preview has.
+const BINARY_BYTES_MAX: usize = 64;
+
+/// A record, cut short.
+#[derive(Serialize, ToSchema)]
+pub(super) struct RecordPreview {
+    partition: i32,
+    offset: i64,
+    /// Milliseconds since 1970.
+    timestamp: i64,
+    /// Null if the record has none.
+    key: Option<PayloadPreview>,
+    /// Null if the record has none.
+    value: Option<PayloadPreview>,
+    /// How many headers it has.
+    headers: usize,
+}
+
+/// The beginning of a key or value.
+#[derive(Serialize, ToSchema)]
+struct PayloadPreview {
+    /// The size of all of it, as it is stored.
+    bytes: usize,
+    format: PreviewFormat,
+    text: String,
+    /// Whether `text` is only the beginning.
+    truncated: bool,
+    /// Why it could not be decoded, though it begins like data with a schema.
+    error: Option<String>,
+}
+
+/// What a preview's text is: UTF-8 as it is stored, hexadecimal bytes, or JSON by a schema.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum PreviewFormat {
+    Text,
+    Hex,
+    Schema,
+}
+
+/// A key or value in Confluent's framing.
+#[derive(Serialize, ToSchema)]
+pub(super) struct DecodedPayload {
+    /// The id of its schema; null if it names the schema by a GUID.
+    schema_id: Option<i32>,
+    /// JSON text, with all digits of its numbers.
+    json: Option<String>,
+    /// Why there is no `json`.
+    error: Option<String>,
+}
+
+/// Decodes the records of one response.
+pub(super) struct Previewer<'a> {
+    registry: RegistryClient,
+    topic: &'a str,
+    /// Why the registry failed. It is not asked again, so that a response waits for it once.
+    failure: Option<String>,
+}
+
+impl<'a> Previewer<'a> {
+    pub(super) fn new(caller: &Caller, topic: &'a str) -> Self {
+        Self { registry: schemas::registry(caller), topic, failure: None }
+    }
+
+    pub(super) async fn previews(mut self, records: Vec<(i32, Record)>) -> Vec<RecordPreview> {
+        let mut previews = Vec::new();
+        for (partition, record) in records {
+            previews.push(RecordPreview {
+                partition,
+                offset: record.offset,
+                timestamp: record.timestamp_ms,
+                key: self.preview(&record, Side::Key).await,
+                value: self.preview(&record, Side::Value).await,
+                headers: record.headers.len(),
+            });
+            tokio::task::consume_budget().await;
+        }
+        previews
+    }
+
+    /// None if the side is null or has no framing.
+    pub(super) async fn decode(&mut self, record: &Record, side: Side) -> Option<DecodedPayload> {
+        let bytes = payload(record, side)?;
+        let header = record.headers.iter().rfind(|(name, _)| name == side.header());
+        let header = header.and_then(|(_, id)| id.as_deref());
+        let schema_id = match Framed::parse(bytes, header).map(|framed| framed.id) {
+            Ok(SchemaId::Id(id)) => Some(id),
+            Err(_) if header.is_none() => return None,
+            _ => None,
+        };
+        let decoded = match &self.failure {
+            Some(why) => Err(why.clone()),
+            None => {
+                match Box::pin(self.registry.decode(&side.subject(self.topic), bytes, header, None)).await {
+                    Ok(json) => Ok(json),
+                    Err(error @ (Error::Record(_) | Error::Invalid(_) | Error::Refused { .. })) => {
+                        Err(error.to_string())
+                    }
+                    Err(error) => Err(self.failure.insert(error.to_string()).clone()),
+                }
+            }
+        };
+        Some(DecodedPayload { schema_id, error: decoded.as_ref().err().cloned(), json: decoded.ok() })
+    }
+
+    async fn preview(&mut self, record: &Record, side: Side) -> Option<PayloadPreview> {
+        let bytes = payload(record, side)?;
+        let (json, error) =
+            self.decode(record, side).await.map(|decoded| (decoded.json, decoded.error)).unwrap_or_default();
+        let (format, (text, truncated)) = match (json, std::str::from_utf8(bytes)) {
+            (Some(json), _) => (PreviewFormat::Schema, cut(&json)),
+            (None, Ok(text)) if error.is_none() => (PreviewFormat::Text, cut(text)),
+            _ => {
+                let pairs: Vec<_> =
+                    bytes.iter().take(BINARY_BYTES_MAX).map(|byte| format!("{byte:02x}")).collect();
+                (PreviewFormat::Hex, (pairs.join(" "), bytes.len() > BINARY_BYTES_MAX))
+            }
+        };
+        Some(PayloadPreview { bytes: bytes.len(), format, text, truncated, error })
+    }
+}
+
+fn payload(record: &Record, side: Side) -> Option<&[u8]> {
+    match side {
+        Side::Key => record.key.as_deref(),
+        Side::Value => record.value.as_deref(),
+    }
+}
+
+/// The beginning of a text, and whether there is more.
+fn cut(text: &str) -> (String, bool) {
+    let beginning = (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default();
+    (beginning.to_owned(), beginning.len() < text.len())
+}
