@@ -35,7 +35,8 @@ def secured(tmp_path_factory):
     broker = Broker(tmp_path_factory.mktemp("secured"), *SECURED, login="admin:admin-secret")
     for user in ["viewer", "guest"]:
         broker.call("PUT", f"/api/v1/users/{user}", {"password": f"{user}-secret"})
-    broker.call("POST", "/api/v1/acls", [{"principal": "User:viewer", "permission": "allow", "operation": "describe", "resource": "cluster"}])
+    acl = {"principal": "User:viewer", "permission": "allow", "operation": "describe", "resource": "cluster"}
+    broker.call("POST", "/api/v1/acls", [acl])
     yield broker
     end(broker)
 
