@@ -1,13 +1,10 @@
-// STUB
+// Topics: `#/topics` and `#/topics/NAME[/records|partitions|groups|configuration]`.
 import type { VNode } from "preact";
-import { get, path } from "../../core/api";
-import { useQuery } from "../../core/query";
-import { Page } from "../../ui/layout";
-import { Loaded } from "../../ui/states";
-import { Records } from "../records";
+import { TopicList } from "./list";
+import { TopicPage } from "./topic";
+import "./topics.css";
 
 /** `segments` are those of the URL behind the section's name. */
-export function Topics({ segments: [name = "none"] }: { segments: string[] }): VNode {
-  const topic = useQuery((signal) => get<{ partitions: unknown[] }>(path`api/v1/topics/${name}`, {}, signal), [name]);
-  return <Page title={name}><Loaded query={topic}>{({ partitions }) => <Records topic={name} partitions={partitions.length} />}</Loaded></Page>;
+export function Topics({ segments: [name, tab = "records"] }: { segments: string[] }): VNode {
+  return name === undefined ? <TopicList /> : <TopicPage name={name} tab={tab} />;
 }

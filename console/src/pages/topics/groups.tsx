@@ -1,0 +1,48 @@
+// The groups that read a topic, with their lag in it.
+import type { VNode } from "preact";
+import { get } from "../../core/api";
+import { count } from "../../core/format";
+import type { Int } from "../../core/json";
+import { useQuery } from "../../core/query";
+import { href, useParameter } from "../../core/router";
+import { Badge, Card } from "../../ui/layout";
+import { Empty, Loaded } from "../../ui/states";
+import { type Column, Pager, Table } from "../../ui/table";
+import { Text } from "../../ui/text";
+import { REFRESH_MS } from "./api";
+
+interface Group {
+  name: string;
+  state: string;
+  kind: string;
+  members?: number | null;
+  lag?: Int | null;
+}
+
+const COLUMNS: Column<Group>[] = [
+  { title: "Group", kind: "wide", cell: ({ name }) => <a href={href(["groups", name])}><Text value={name} /></a> },
+  { title: "State", cell: ({ state }) => <Badge tone={state === "Stable" ? "good" : state === "Empty" ? "neutral" : "warning"}>{state}</Badge> },
+  { title: "Kind", cell: ({ kind }) => kind },
+  { title: "Members", kind: "number", cell: ({ members }) => count(members) },
+  { title: "Lag in this topic", kind: "number", cell: ({ lag }) => count(lag) },
+];
+
+export function TopicGroups({ topic }: { topic: string }): VNode {
+  const after = useParameter("after");
+  const parameters = { topic, details: true, limit: 50, after: after || null };
+  const load = (signal: AbortSignal): Promise<{ groups: Group[]; next: string | null; total?: Int }> => get("api/v1/groups", parameters, signal);
+  const list = useQuery(load, [topic, after], { everyMs: REFRESH_MS });
+  const empty = <Empty icon="groups" title="No groups">No group that you may describe reads this topic.</Empty>;
+  return (
+    <Card flush>
+      <Loaded query={list}>
+        {({ groups, next, total }) => (
+          <>
+            <Table label="Groups" columns={COLUMNS} rows={groups} rowKey={({ name }) => name} empty={empty} />
+            <Pager next={next} shown={groups.length} total={total} />
+          </>
+        )}
+      </Loaded>
+    </Card>
+  );
+}

@@ -1,0 +1,72 @@
+// The list of topics. The broker searches and pages it: one request for each page.
+import type { VNode } from "preact";
+import { useState } from "preact/hooks";
+import { get } from "../../core/api";
+import { bytes, count, plural } from "../../core/format";
+import { useQuery } from "../../core/query";
+import { href, useParameter } from "../../core/router";
+import { ChangeButton } from "../../ui/button";
+import { Search } from "../../ui/fields";
+import { Badge, Card, Page } from "../../ui/layout";
+import { Empty, Loaded } from "../../ui/states";
+import { type Column, Pager, Table } from "../../ui/table";
+import { Text } from "../../ui/text";
+import { type ListedTopic, REFRESH_MS } from "./api";
+import { CreateTopic } from "./create";
+
+const PAGE_SIZE = 50;
+
+interface TopicPage {
+  topics: ListedTopic[];
+  next: string | null;
+  total: number;
+}
+
+function Name({ topic: { name, internal, details } }: { topic: ListedTopic }): VNode {
+  return (
+    <div class="row">
+      <a href={href(["topics", name])}><Text value={name} /></a>
+      {internal && <Badge>Internal</Badge>}
+      {details.cleanup_policy?.includes("compact") && <Badge>Compacted</Badge>}
+      {details.moving && <Badge tone="info">Moving</Badge>}
+      {details.under_replicated > 0 && <Badge tone="warning">{count(details.under_replicated)} under-replicated</Badge>}
+      {details.offline > 0 && <Badge tone="bad">{count(details.offline)} offline</Badge>}
+    </div>
+  );
+}
+
+const COLUMNS: Column<ListedTopic>[] = [
+  { title: "Name", kind: "wide", cell: (topic) => <Name topic={topic} /> },
+  { title: "Partitions", kind: "number", cell: ({ partitions }) => count(partitions) },
+  { title: "Replicas", kind: "number", cell: ({ details }) => count(details.replicas) },
+  { title: "Records", kind: "number", cell: ({ details }) => count(details.records) },
+  { title: "Size", kind: "number", cell: ({ details }) => bytes(details.bytes) },
+  { title: "Storage class", cell: ({ details }) => details.storage_class ?? "–" },
+];
+
+export function TopicList(): VNode {
+  const [search, after] = [useParameter("search").trim(), useParameter("after")];
+  const [isCreating, setCreating] = useState(false);
+  const parameters = { search: search || null, after: after || null, limit: PAGE_SIZE, details: true };
+  const options = { everyMs: REFRESH_MS, keepPrevious: true };
+  const list = useQuery((signal) => get<TopicPage>("api/v1/topics", parameters, signal), [search, after], options);
+  const total = list.data && <span class="topic-total" role="status">{plural(list.data.total, "topic")}</span>;
+  let empty = <Empty icon="topics" title="No topics">There are none yet, or none that you may describe.</Empty>;
+  if (after) empty = <Empty title="No more topics" />;
+  else if (search) empty = <Empty title="No topic matches">No name contains <Text value={search} />.</Empty>;
+  return (
+    <Page title="Topics" actions={<ChangeButton kind="primary" icon="plus" onClick={() => setCreating(true)}>Create topic</ChangeButton>}>
+      <Card flush actions={<><Search label="Search topics" />{total}</>}>
+        <Loaded query={list}>
+          {(page) => (
+            <>
+              <Table label="Topics" columns={COLUMNS} rows={page.topics} rowKey={({ name }) => name} empty={empty} />
+              <Pager next={page.next} shown={page.topics.length} total={page.total} />
+            </>
+          )}
+        </Loaded>
+      </Card>
+      {isCreating && <CreateTopic onClose={() => setCreating(false)} />}
+    </Page>
+  );
+}
