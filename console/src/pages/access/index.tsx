@@ -1,8 +1,28 @@
-// STUB
+// Users, their rights and their quotas.
 import type { VNode } from "preact";
-import { Page } from "../../ui/layout";
+import { href } from "../../core/router";
+import { Card, Page, Tabs } from "../../ui/layout";
+import { Empty } from "../../ui/states";
+import { Acls } from "./acls";
+import { Check } from "./check";
+import { Quotas } from "./quotas";
+import { Users } from "./users";
+import "./access.css";
+
+const TABS = [
+  { name: "users", title: "Users", View: Users },
+  { name: "acls", title: "ACLs", View: Acls },
+  { name: "quotas", title: "Quotas", View: Quotas },
+  { name: "check", title: "Check", View: Check },
+];
 
 /** `segments` are those of the URL behind the section's name. */
-export function Access({ segments }: { segments: string[] }): VNode {
-  return <Page title="Access">{segments.join("/")}</Page>;
+export function Access({ segments: [current = "users"] }: { segments: string[] }): VNode {
+  const tab = TABS.find(({ name }) => name === current);
+  return (
+    <Page title="Access">
+      <Tabs label="Access" tabs={TABS.map(({ name, title }) => [title, href(["access", name]), name === current])} />
+      {tab ? <tab.View /> : <Card><Empty title="The console has no such page." /></Card>}
+    </Page>
+  );
 }

@@ -1,0 +1,63 @@
+// The API's lists of users, rules and quotas.
+import { type Parameters, get } from "../../core/api";
+import { type Query, useQuery } from "../../core/query";
+import { useParameter } from "../../core/router";
+
+export interface User {
+  name: string;
+  mechanisms: string[];
+}
+
+export interface Rule {
+  principal: string;
+  permission: "allow" | "deny";
+  operation: string;
+  resource: string;
+  host: string;
+}
+
+/** Whom a quota is for. `*` stands for each that has none of its own. */
+export interface Entity {
+  user: string | null;
+  client: string | null;
+  address: string | null;
+}
+
+export type RateName = "produce" | "fetch" | "requests" | "mutations" | "connections";
+export type Quota = Entity & Record<RateName, number | bigint | null>;
+
+interface Entries {
+  users: User;
+  acls: Rule;
+  quotas: Quota;
+}
+
+type ListPage<K extends keyof Entries> = Record<K, Entries[K][]> & { next: string | null };
+
+const REFRESH_MS = 10_000;
+
+/** The page of a list that the URL's `search` and `after` name. */
+export function useList<K extends keyof Entries>(list: K, filter: Parameters = {}): Query<ListPage<K>> {
+  const query = { search: useParameter("search") || null, after: useParameter("after") || null, ...filter };
+  const load = (signal: AbortSignal): Promise<ListPage<K>> => get(`api/v1/${list}`, query, signal);
+  return useQuery(load, Object.values(query), { keepPrevious: true, everyMs: REFRESH_MS });
+}
+
+/** Whether one of the entries that `search` finds is the one that is meant. The API replaces entries without asking. */
+export async function exists<K extends keyof Entries>(list: K, search: string, isMeant: (entry: Entries[K]) => boolean): Promise<boolean> {
+  let after: string | null = null;
+  do {
+    const page: ListPage<K> = await get(`api/v1/${list}`, { search, after, limit: 1000 });
+    const entries: Entries[K][] = page[list];
+    if (entries.some(isMeant)) return true;
+    after = page.next;
+  } while (after !== null);
+  return false;
+}
+
+/** The principals of the users whose names contain what was typed. They are only suggestions, so a failure shows none. */
+export function usePrincipals(typed: string): string[] {
+  const search = typed.replace(/^User:/i, "");
+  const { data } = useQuery((signal) => get<ListPage<"users">>("api/v1/users", { search, limit: 20 }, signal), [search], { keepPrevious: true });
+  return data?.users.map(({ name }) => `User:${name}`) ?? [];
+}
