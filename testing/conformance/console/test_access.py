@@ -182,14 +182,15 @@ def test_quotas_and_a_cluster_without_an_authorizer(broker, visit):
     console = visit(broker, "access/quotas?search=access-")
 
     def limits():
-        return [(each["produce"], each["fetch"], each["requests"]) for each in broker.call("GET", "/api/v1/quotas?search=access-")["quotas"]]
+        quotas = broker.call("GET", "/api/v1/quotas?search=access-")["quotas"]
+        return [(each["produce"], each["fetch"], each["requests"]) for each in quotas]
 
     console.click("Set quota")
     console.click("User and client id")
     fill(console, {"User": "access-app", "Client id": client, "Produce": "fast", "Fetch": "1000001", "Request time": "12.5"})
     console.field("Fetch unit").select_option(label="B/s")
     console.click("Save")
-    console.sees("Produce must be a number above 0")
+    console.sees("Produce must be a number from 0 up")
     fill(console, {"Produce": "1.5"})
     console.audit("access-set-quota")
     submit(console, "Save")

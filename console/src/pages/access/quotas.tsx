@@ -35,7 +35,7 @@ function RemoveQuota({ quota, onDone, onClose }: { quota: Quota; onDone: () => v
     toast("Removed the quota.");
     onDone();
   };
-  // A client id may be empty, and an empty name would confirm itself.
+  // A blank name would confirm itself.
   const name = [user, client, address].find((each) => each?.trim()) ?? entityText(quota);
   return (
     <FormDialog title={`Remove the quota of ${entityText(quota)}`} action="Remove" confirm={name} onSubmit={submit} onClose={onClose}>

@@ -41,8 +41,8 @@ export function toTyped({ unit }: Rate, value: Int | null | undefined): Typed {
 export function fromTyped({ title, unit, isWhole }: Rate, { amount, power }: Typed): number | null {
   if (!amount.trim()) return null;
   const value = Number(amount) * 1024 ** power;
-  if (!/^\d*\.?\d+(e[+-]?\d+)?$/.test(amount.trim()) || !Number.isFinite(value) || value === 0) {
-    throw new Error(`${title} must be a number above 0, or empty for no limit.`);
+  if (!/^\d*\.?\d+(e[+-]?\d+)?$/.test(amount.trim()) || !Number.isFinite(value)) {
+    throw new Error(`${title} must be a number from 0 up, or empty for no limit.`);
   }
   if (isWhole && !Number.isInteger(value)) throw new Error(`${title} must be a whole number${unit === null ? " of bytes. Choose a smaller unit" : ""}.`);
   return value;
