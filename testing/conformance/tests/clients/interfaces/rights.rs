@@ -45,6 +45,7 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("GET /api/v1/users", "", "admin", ""),
     ("PUT /api/v1/users/{user}", r#"{"password":"wonderland"}"#, "", "alter:cluster"),
     ("GET /api/v1/acls", "", "", ""),
+    ("POST /api/v1/acls/check", r#"{"principal":"User:x","operation":"read","resource":"topic:x"}"#, "no_rule", ""),
     ("POST /api/v1/acls", RULES, "", "alter:cluster"),
     ("GET /api/v1/quotas", "", "", "describeconfigs:cluster"),
     ("PUT /api/v1/quotas", r#"{"user":"alice","produce":1000}"#, "", "alterconfigs:cluster"),
