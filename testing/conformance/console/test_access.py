@@ -175,6 +175,10 @@ def test_a_rule_is_removed_alone_and_markup_stays_text(cluster, visit):
     eventually(lambda: len(console.rows("Rules")), 6)
     allowed = [check(cluster, user, *each)[0] for each in [("describe", "cluster"), ("describe", "topic:any"), ("read", "topic:any")]]
     assert allowed == [True, True, False]
+    cluster.call("POST", "/api/v1/acls", [rule(user, "allow", "create", "cluster")])
+    console.open(f"access/check?principal={segment(own['principal'])}&operation=create&resource=topic:any")
+    console.page.get_by_role("link", name="Check the cluster").click()
+    console.sees("has the right Create on the cluster")
 
 
 def test_quotas_and_a_cluster_without_an_authorizer(broker, visit):
@@ -202,7 +206,7 @@ def test_quotas_and_a_cluster_without_an_authorizer(broker, visit):
     fill(console, {"User": "access-app", "Client id": client, "Produce": "1"})
     console.click("Save")
     console.sees("already. Edit it in the list.")
-    console.click("Cancel")
+    submit(console, "Cancel")
     console.click(f"Edit the quota of user access-app, client id {client}")
     fill(console, {"Request time": ""})
     submit(console, "Save")

@@ -56,11 +56,16 @@ function Verdict({ question, result }: { question: Question; result: Result }): 
     <>
       <Notice tone={result.allowed ? "good" : "bad"} title={result.allowed ? "Allowed" : "Denied"} actions={result.reason !== "no_authorizer" && rules}>
         <p>
-          <strong><Text value={question.principal} /></strong> {result.allowed ? "may" : "may not"} do {operationTitle(question.operation)} on
-          the {kindTitle(kind).toLowerCase()} {name && <strong><Text value={name} /></strong>} from {result.host}.
+          <strong><Text value={question.principal} /></strong> {result.allowed ? "has" : "lacks"} the right {operationTitle(question.operation)} on
+          the {kindTitle(kind).toLowerCase()} {name && <strong><Text value={name} /></strong>} when connecting from {result.host}.
         </p>
         <p>{explanation(result, question.operation)}</p>
       </Notice>
+      {!result.allowed && kind === "topic" && ["create", "delete"].includes(question.operation) && (
+        <Notice actions={<a class="button" href={href(["access", "check"], { ...question, resource: "cluster" })}>Check the cluster</a>}>
+          {operationTitle(question.operation)} on the cluster also suffices, for every topic.
+        </Notice>
+      )}
       {result.rules.length > 0 && <Card flush title="Matching rules"><Rules label="Matching rules" rules={result.rules} /></Card>}
     </>
   );

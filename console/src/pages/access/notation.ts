@@ -3,7 +3,7 @@
 const KINDS = {
   topic: { title: "Topic", operations: ["Read", "Write", "Create", "Delete", "Alter", "Describe", "DescribeConfigs", "AlterConfigs"] },
   group: { title: "Group", operations: ["Read", "Delete", "Describe", "DescribeConfigs", "AlterConfigs"] },
-  cluster: { title: "Cluster", operations: ["Describe", "Alter", "Create", "DescribeConfigs", "AlterConfigs", "IdempotentWrite", "ClusterAction"] },
+  cluster: { title: "Cluster", operations: ["Describe", "Alter", "Create", "Delete", "DescribeConfigs", "AlterConfigs", "IdempotentWrite", "ClusterAction"] },
   transactionalid: { title: "Transactional id", operations: ["Write", "Describe", "TwoPhaseCommit"] },
   delegationtoken: { title: "Delegation token", operations: ["Describe"] },
   user: { title: "User", operations: ["CreateTokens", "DescribeTokens"] },
