@@ -61,6 +61,7 @@ def test_a_subject_is_registered_checked_compared_and_deleted(broker, visit):
         console.click("Change level")
         console.field("Level").select_option(label=choice)
         console.click("Save")
+        expect(console.dialog).to_have_count(0)
         console.sees(f"Compatibility: {level}")
 
     console.open(f"schemas/{segment(referred)}")
@@ -68,10 +69,12 @@ def test_a_subject_is_registered_checked_compared_and_deleted(broker, visit):
     console.page.get_by_role("link", name=subject).last.click()
     console.click("Delete version 2")
     console.confirm(subject, "Delete")
+    expect(console.dialog).to_have_count(0)
     console.sees("Delete version 1")
     assert broker.call("GET", route) == [1]
     console.click("Delete subject")
     console.confirm(subject, "Delete")
+    expect(console.dialog).to_have_count(0)
     console.click("Deleted")
     console.page.get_by_role("link", name=subject).click()
     console.click("Delete subject permanently")
@@ -93,7 +96,7 @@ def test_subjects_are_searched_and_paged_without_a_call_for_each(broker, visit):
     console.click("Next")
     rest = [["paged-50-value", "Avro", "1"], ["paged-json", "JSON Schema", "1"], [":.other:paged-proto", "Protobuf", "2"]]
     eventually(lambda: [row[:3] for row in console.rows("Subjects")], rest)
-    assert len([url for url in requests if "/api/v1/" not in url]) == 1
+    assert len([url for url in requests if "/schemas" in url or "/subjects" in url]) == 1
     console.page.get_by_role("link", name=":.other:paged-proto").click()
     console.sees("string item = 1;")
 

@@ -54,6 +54,7 @@ def test_a_url_runs_nothing_and_deleting_needs_the_name(broker, visit):
     insert = 'INSERT INTO "sql_Kept" VALUES (2)'
     console = visit(broker, f"sql?search=sql_kept&statement={segment(insert)}")
     expect(console.field("Statement")).to_have_value(insert)
+    expect(console.page.get_by_role("list", name="Tables and topics")).to_contain_text("sql_Kept")
     console.sees("Each topic is a table.")
     for statement in [
         '/* a /* nested */ comment */ delete -- all\nfrom "sql_Kept"',
