@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 
 def fill(broker, topic, counts):
     """Creates a topic with so many records in each partition. The record at offset N is N minutes after 2017-07-14 02:40 UTC."""
-    broker.call("POST", "/api/v1/topics", {"name": topic, "partitions": len(counts)})
+    broker.call("POST", "/api/v1/topics", {"name": topic, "partitions": len(counts), "configs": {"retention.ms": "-1"}})
     produce(broker, topic, counts)
 
 

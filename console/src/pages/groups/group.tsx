@@ -6,7 +6,7 @@ import { count } from "../../core/format";
 import { useQuery } from "../../core/query";
 import { href } from "../../core/router";
 import { ChangeButton } from "../../ui/button";
-import { Badge, Page, Stats, Tabs } from "../../ui/layout";
+import { Badge, Notice, Page, Stats, Tabs } from "../../ui/layout";
 import { Loaded } from "../../ui/states";
 import { Text } from "../../ui/text";
 import type { Group } from "./api";
@@ -34,7 +34,8 @@ function Summary({ group }: { group: Group }): VNode {
 
 export function GroupPage({ name, tab }: { name: string; tab: string }): VNode {
   const query = useQuery((signal) => get<Group>(path`api/v1/groups/${name}`, {}, signal), [name], { everyMs: REFRESH_MS });
-  const group = query.error instanceof ApiError && query.error.status === 404 ? undefined : query.data;
+  const status = query.error instanceof ApiError ? query.error.status : undefined;
+  const group = status === 404 ? undefined : query.data;
   const [samples, setSamples] = useState<Sample[]>([]);
   const [change, setChange] = useState<Change>();
   const [changes, setChanges] = useState(0);
@@ -65,6 +66,9 @@ export function GroupPage({ name, tab }: { name: string; tab: string }): VNode {
         <Loaded query={{ ...query, data: group }}>
           {(loaded) => (current === "members" ? <MembersTab group={loaded} /> : <LagTab group={loaded} samples={samples} onChange={setChange} />)}
         </Loaded>
+      )}
+      {status === 503 && current !== "diagnosis" && (
+        <Notice>A partition of the group may be offline. <a href={url("diagnosis")}>The diagnosis</a> can tell which.</Notice>
       )}
       {change && <ChangeDialog name={name} group={group} change={change} onClose={close} />}
     </Page>
