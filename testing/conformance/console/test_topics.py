@@ -47,7 +47,8 @@ def test_the_broker_searches_and_pages_the_list(broker, visit):
     console.audit("topics")
     assert not [url for url in requests if f"{TOPICS}/" in url]
     console.field("Search topics").fill("__consumer_off")
-    eventually(lambda: [row[0].startswith("__consumer_offsetsInternal") for row in console.rows("Topics")], [True])
+    # Its end offset is far above the number of its records.
+    eventually(lambda: [(row[0], row[3]) for row in console.rows("Topics")], [("__consumer_offsetsInternalCompacted", "–")])
     console.field("Search topics").fill(MARKUP)
     console.sees(f"No name contains {MARKUP}")
     for deleted in admin.delete_topics([topic.topic for topic in new]).values():
@@ -129,7 +130,7 @@ def test_partitions_groups_schema_and_forks(broker, visit):
     offset, time = ("Before an offset", "Offset", "2"), ("Before a time", "Time", "2020-01-01T00:00")
     for name, until, end in [("all", None, 5), ("offset", offset, 2), ("time", time, 0)]:
         console.open("topics/tp-orders/partitions")
-        expect(console.page.get_by_role("heading", name="tp-orders")).to_be_visible()
+        expect(console.page.get_by_role("heading", name="tp-orders", exact=True)).to_be_visible()
         console.click("Fork")
         console.field("Name of the fork").fill(f"tp-{name}")
         if until:
@@ -137,7 +138,7 @@ def test_partitions_groups_schema_and_forks(broker, visit):
             console.field(until[1]).fill(until[2])
         console.screenshot("topic-fork")
         console.click("Fork")
-        expect(console.page.get_by_role("heading", name=f"tp-{name}")).to_be_visible()
+        expect(console.page.get_by_role("heading", name=f"tp-{name}", exact=True)).to_be_visible()
         assert [each["end"] for each in broker.call("GET", f"{TOPICS}/tp-{name}")["partitions"]] == [end, 0]
 
 
@@ -172,13 +173,13 @@ def test_a_user_without_rights_sees_why(secured, visit):
     console.click("Create")
     refused(console, "Not allowed")
     console.open("topics/tr-visible/configuration")
-    expect(console.page.get_by_role("heading", name="tr-visible")).to_be_visible()
+    expect(console.page.get_by_role("heading", name="tr-visible", exact=True)).to_be_visible()
     console.sees("Not allowed")
     console.click("Delete")
     console.confirm("tr-visible", "Delete")
     refused(console, "Not allowed")
     console.open("topics/tr-hidden")
-    expect(console.page.get_by_role("heading", name="tr-hidden")).to_be_visible()
+    expect(console.page.get_by_role("heading", name="tr-hidden", exact=True)).to_be_visible()
     console.sees("Not allowed")
     for route in ["configs", "storage"]:
         assert secured.request("GET", f"{TOPICS}/tr-hidden/{route}", login="viewer:viewer-secret")[0] == 403

@@ -63,6 +63,11 @@ export function useStorageClasses(): Query<string[]> {
   return useQuery((signal) => get<string[]>("api/v1/storage/classes", {}, signal), []);
 }
 
+/** The broker generates `__consumer_offsets` from the groups' state. It has no store, and its offsets do not count records. */
+export function isGenerated(topic: string): boolean {
+  return topic === "__consumer_offsets";
+}
+
 /** Null if one of the values is. */
 export function sum(values: (Int | null)[]): bigint | null {
   return values.reduce<bigint | null>((total, value) => (total === null || value === null ? null : total + BigInt(value)), 0n);

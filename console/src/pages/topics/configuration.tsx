@@ -96,7 +96,11 @@ export function Configuration({ topic, onChange }: { topic: string; onChange: ()
   return (
     <Card flush actions={filters}>
       <Loaded query={configs}>
-        {(all) => <Table label="Configuration" columns={columns} rows={all.filter(isShown).sort(ownFirst)} rowKey={({ name }) => name} empty={empty} />}
+        {(all) => (
+          <div class="topic-configs">
+            <Table label="Configuration" columns={columns} rows={all.filter(isShown).sort(ownFirst)} rowKey={({ name }) => name} empty={empty} />
+          </div>
+        )}
       </Loaded>
       {edit && <EditConfig topic={topic} edit={edit} onChange={changed} onClose={() => setEdit(undefined)} />}
     </Card>

@@ -5,10 +5,11 @@ import { count } from "../../core/format";
 import type { Int } from "../../core/json";
 import { useQuery } from "../../core/query";
 import { href, useParameter } from "../../core/router";
-import { Badge, Card } from "../../ui/layout";
+import { Card } from "../../ui/layout";
 import { Empty, Loaded } from "../../ui/states";
 import { type Column, Pager, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
+import { State } from "../groups/state";
 import { REFRESH_MS } from "./api";
 
 interface Group {
@@ -21,7 +22,7 @@ interface Group {
 
 const COLUMNS: Column<Group>[] = [
   { title: "Group", kind: "wide", cell: ({ name }) => <a href={href(["groups", name])}><Text value={name} /></a> },
-  { title: "State", cell: ({ state }) => <Badge tone={state === "Stable" ? "good" : state === "Empty" ? "neutral" : "warning"}>{state}</Badge> },
+  { title: "State", cell: ({ state }) => <State state={state} /> },
   { title: "Kind", cell: ({ kind }) => kind },
   { title: "Members", kind: "number", cell: ({ members }) => count(members) },
   { title: "Lag in this topic", kind: "number", cell: ({ lag }) => count(lag) },

@@ -11,7 +11,7 @@ import { Badge, Card, Page } from "../../ui/layout";
 import { Empty, Loaded } from "../../ui/states";
 import { type Column, Pager, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
-import { type ListedTopic, REFRESH_MS } from "./api";
+import { type ListedTopic, REFRESH_MS, isGenerated } from "./api";
 import { CreateTopic } from "./create";
 
 const PAGE_SIZE = 50;
@@ -39,9 +39,9 @@ const COLUMNS: Column<ListedTopic>[] = [
   { title: "Name", kind: "wide", cell: (topic) => <Name topic={topic} /> },
   { title: "Partitions", kind: "number", cell: ({ partitions }) => count(partitions) },
   { title: "Replicas", kind: "number", cell: ({ details }) => count(details.replicas) },
-  { title: "Records", kind: "number", cell: ({ details }) => count(details.records) },
+  { title: "Records", kind: "number", cell: ({ name, details }) => count(isGenerated(name) ? null : details.records) },
   { title: "Size", kind: "number", cell: ({ details }) => bytes(details.bytes) },
-  { title: "Storage class", cell: ({ details }) => details.storage_class ?? "–" },
+  { title: "Storage class", cell: ({ name, details }) => (isGenerated(name) ? null : details.storage_class) ?? "–" },
 ];
 
 export function TopicList(): VNode {

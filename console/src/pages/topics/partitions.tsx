@@ -10,7 +10,7 @@ import { Badge, Card, Notice } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
 import { toast } from "../../ui/toast";
-import { type Partition, type Stored, type Topic, recordsOf } from "./api";
+import { type Partition, type Stored, type Topic, isGenerated, recordsOf } from "./api";
 import { parseCount } from "./create";
 
 function State({ partition: { leader, replicas, in_sync }, isMoving }: { partition: Partition; isMoving: boolean }): VNode {
@@ -30,7 +30,7 @@ export function Partitions({ topic, stored }: { topic: Topic; stored: Stored[] }
     { title: "In sync", cell: ({ in_sync }) => in_sync.join(", ") || "–" },
     { title: "First offset", kind: "number", cell: ({ first }) => count(first) },
     { title: "End offset", kind: "number", cell: ({ end }) => count(end) },
-    { title: "Records", kind: "number", cell: (row) => count(recordsOf(row)) },
+    { title: "Records", kind: "number", cell: (row) => count(isGenerated(topic.name) ? null : recordsOf(row)) },
     { title: "Size", kind: "number", cell: ({ partition }) => bytes(served.get(partition)?.bytes) },
     { title: "Store", kind: "wide", cell: ({ partition }) => <span class="muted"><Text value={served.get(partition)?.store ?? "–"} /></span> },
   ];

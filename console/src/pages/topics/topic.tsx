@@ -12,7 +12,7 @@ import { Badge, Card, Notice, Page, Stats, Tabs } from "../../ui/layout";
 import { Empty, Failure, Loaded } from "../../ui/states";
 import { toast } from "../../ui/toast";
 import { Records } from "../records";
-import { REFRESH_MS, STORAGE_CLASS, type Stored, type Topic, recordsOf, sum } from "./api";
+import { REFRESH_MS, STORAGE_CLASS, type Stored, type Topic, isGenerated, recordsOf, sum } from "./api";
 import { Configuration, readable } from "./configuration";
 import { ForkTopic } from "./create";
 import { TopicGroups } from "./groups";
@@ -22,7 +22,8 @@ import { AddPartitions, Partitions } from "./partitions";
 const MOVING_REFRESH_MS = 1000;
 const TABS = [["records", "Records"], ["partitions", "Partitions"], ["groups", "Groups"], ["configuration", "Configuration"]] as const;
 
-function Summary({ topic: { partitions, configs }, stored }: { topic: Topic; stored: Stored[] }): VNode {
+function Summary({ topic: { name, partitions, configs }, stored }: { topic: Topic; stored: Stored[] }): VNode {
+  if (isGenerated(name)) return <Notice>The broker generates this internal topic from the groups' state. It is not stored.</Notice>;
   const served = stored.filter(({ remaining }) => remaining === null);
   const [policy, retention] = [configs["cleanup.policy"], configs["retention.ms"]];
   const kept = retention == null ? "–" : (readable("retention.ms", retention) ?? `${retention} ms`);
@@ -102,7 +103,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): VNode {
     topic.reload();
     storage.reload();
   };
-  const actions = shown && (
+  const actions = shown && !isGenerated(name) && (
     <>
       <SchemaLink topic={name} />
       <ChangeButton icon="plus" onClick={() => setDialog("partitions")}>Add partitions</ChangeButton>
