@@ -73,7 +73,7 @@ struct Details {
     under_replicated: usize,
     /// How many partitions have no leader.
     offline: usize,
-    /// End offsets minus first offsets. It includes transaction markers, and what compaction removed.
+    /// End offsets minus first offsets. It includes transaction markers, and what compaction removed. Null for an internal topic.
     records: Option<i64>,
     /// The size of one replica of each partition.
     bytes: Option<u64>,
@@ -150,7 +150,8 @@ async fn measure(client: &Client, topic: &Topic, details: &mut Details) {
             _ => {}
         }
     }
-    if details.offline > 0 {
+    // The offsets of `__consumer_offsets` do not count records, and asking for them makes the broker derive it from all groups.
+    if details.offline > 0 || topic.internal {
         return;
     }
     let all: Vec<_> =
