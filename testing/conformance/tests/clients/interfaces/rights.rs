@@ -13,6 +13,8 @@ use super::wire::{OK, PERMISSION_DENIED, UNAUTHENTICATED, field};
 const RULES: &str =
     r#"[{"principal":"User:x","permission":"allow","operation":"read","resource":"topic:x"}]"#;
 
+const NO_TRANSACTION: &str = "has no open transaction";
+
 /// The route, the body, what a success shows, and the rights beyond `describe:cluster`. Deletions come last.
 #[rustfmt::skip]
 const HTTP: &[(&str, &str, &str, &str)] = &[
@@ -21,6 +23,9 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("GET /metrics", "", "kafka_consumergroup_lag{", "describe:topic describe:group"),
     ("GET /api/v1/cluster", "", "", ""),
     ("GET /api/v1/storage", "", "", ""),
+    ("GET /api/v1/storage/classes", "", "memory", ""),
+    ("GET /api/v1/overview", "", "billing", "describe:group describe:topic"),
+    ("GET /api/v1/configs/details", "", "", "describeconfigs:cluster"),
     ("GET /api/v1/configs", "", "", "describeconfigs:cluster"),
     ("PATCH /api/v1/configs", r#"{"num.partitions":"2"}"#, "", "alterconfigs:cluster"),
     ("POST /api/v1/reload", "", "", "alterconfigs:cluster"),
@@ -33,6 +38,15 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("POST /api/v1/topics/{topic}/records", r#"{"records":[{"value":"ink"}]}"#, "", "write:topic"),
     ("GET /api/v1/topics/{topic}/partitions/{partition}/records", "", "pen", "read:topic"),
     ("GET /api/v1/topics/{topic}/partitions/{partition}/records/decoded", "", "value_error", "read:topic"),
+    ("GET /api/v1/topics/{topic}/partitions/{partition}/offsets/{offset}", "", "", "read:topic"),
+    ("GET /api/v1/topics/{topic}/scan", "", "pen", "read:topic"),
+    // Without a cursor it reads no record, and only says where the partitions end.
+    ("GET /api/v1/topics/{topic}/tail", "", "cursor", "describe:topic"),
+    ("GET /api/v1/topics/{topic}/configs", "", "retention.ms", "describeconfigs:topic"),
+    ("GET /api/v1/topics/{topic}/storage", "", "bytes", "describe:topic"),
+    // There is no such transaction, which only a reader of the topic learns.
+    ("POST /api/v1/transactions/abort", r#"{"topic":"orders","partition":0,"producer":1,"offset":0}"#, NO_TRANSACTION, "read:topic"),
+    ("GET /api/v1/groups/{group}/diagnosis", "", "orders", "describe:group describe:topic"),
     // As in Kafka, whoever may describe the cluster may list all groups.
     ("GET /api/v1/groups", "", "billing", ""),
     ("GET /api/v1/groups/{group}", "", "orders", "describe:group describe:topic"),
@@ -89,7 +103,13 @@ pub(super) fn routes(broker: &Fixture) -> BTreeSet<String> {
 }
 
 pub(super) fn with_names(route: &str) -> String {
-    let names = [("{topic}", "orders"), ("{partition}", "0"), ("{group}", "billing"), ("{user}", "alice")];
+    let names = [
+        ("{topic}", "orders"),
+        ("{partition}", "0"),
+        ("{offset}", "0"),
+        ("{group}", "billing"),
+        ("{user}", "alice"),
+    ];
     names.into_iter().fold(route.to_owned(), |route, (parameter, name)| route.replace(parameter, name))
 }
 
@@ -105,7 +125,7 @@ fn each_http_route_needs_its_rights() {
             let (status, body) = broker.http(login, &format!("{} {body}", with_names(route)));
             let is_denied =
                 matches!(status, 401 | 403) || status == 422 && body.to_lowercase().contains("authoriz");
-            assert!(status < 300 || is_denied, "{route}: {status} {body}");
+            assert!(status < 300 || is_denied || body.contains(NO_TRANSACTION), "{route}: {status} {body}");
             !is_denied && body.contains(shows)
         });
     }
