@@ -283,9 +283,11 @@ def test_bad_prefix_is_refused(prefix, tmp_path):
 def test_behind_a_proxy(strips, secured, guarded, visit):
     broker = secured if strips else guarded
     broker.call("POST", "/subjects/proxied/versions", {"schema": '"string"'})
+    broker.call("POST", "/api/v1/topics", {"name": "proxied"})
     with proxy(broker, "/kafka/prod", strips) as url:
-        console = visit(broker, "schemas", "admin", f"{url}/kafka/prod")
-        console.sees("proxied")
+        console = visit(broker, "topics/proxied", "admin", f"{url}/kafka/prod")
+        expect(console.page.get_by_role("heading", name="proxied")).to_be_visible()
+        assert "proxied" in console.page.evaluate("fetch('subjects').then(response => response.json())")
         if not strips:
             console.page.goto(f"{url}/kafka/prod#/schemas")
             expect(console.page).to_have_url(f"{url}/kafka/prod/#/schemas")
