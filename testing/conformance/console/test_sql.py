@@ -40,10 +40,15 @@ def test_an_incomplete_result_says_so(broker, visit):
     console.sees("1 to 100 of 10,000")
     run(console, "SELECT repeat('x', 1000000) FROM generate_series(1, 20)")
     console.sees("The result is cut at 16 MiB.")
-    # JSON has no form for the time in the second batch of rows.
-    run(console, "SELECT value, to_timestamp_seconds(value / 9000 * 9000000000000000) AS far FROM generate_series(1, 9999) ORDER BY 1")
+
+    def failure():
+        # JSON has no form for the time in the second batch of rows.
+        run(console, "SELECT value, to_timestamp_seconds(value / 9000 * 9000000000000000) AS far FROM generate_series(1, 9999) ORDER BY 1")
+        return console.page.get_by_role("alert").inner_text()
+
+    # A browser that lags drops what it has not read when the connection breaks off, and the page can only report the break.
+    eventually(lambda: "far" in failure())
     console.sees("The statement failed after 8,192 rows.")
-    expect(console.page.get_by_role("alert")).to_contain_text("far")
     run(console, "SELECT max(value % 7) FROM generate_series(1, 1000000000000)")
     console.click("Cancel")
     console.sees("Cancelled")
