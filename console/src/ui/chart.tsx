@@ -30,6 +30,9 @@ function options(current: () => ChartProps, element: HTMLElement, onCursor: (ind
   const clock = (ms: number): string => new Date(ms).toLocaleTimeString("en-GB");
   const isLive = current().spanMin !== undefined;
   const xValues = (_: uPlot, ticks: number[]): string[] => ticks.map(current().formatX ?? clock);
+  // Each bar gets its label if there is room. uPlot's own labels of times have the date in a second line.
+  const labelWidth = (): number => 16 + 6 * Math.max(1, ...current().x.map((at) => current().formatX?.(at).length ?? 0));
+  const xTicks = bars ? { space: labelWidth, size: 28, incrs: [1, 2, 5, 10, 20, 50, 100, 200] } : { space: 90, size: (formatX ?? isLive) ? 28 : 42 };
   const xRange = (_: uPlot, min: number, max: number): [number, number] =>
     bars ? [min - 0.5, max + 0.5] : [Math.min(min, max - (current().spanMin ?? 1)), max];
   return {
@@ -44,7 +47,7 @@ function options(current: () => ChartProps, element: HTMLElement, onCursor: (ind
       y: { range: (_, min, max) => [Math.min(0, min * 1.1), max > 0 ? max * 1.1 : 1] },
     },
     axes: [
-      { ...axis, grid: { show: false }, space: 90, size: 28, ...((formatX ?? isLive) && { values: xValues }) },
+      { ...axis, grid: { show: false }, ...xTicks, ...((formatX ?? isLive) && { values: xValues }) },
       { ...axis, grid: { stroke: colour("line"), width: 1 }, space: 34, size: 76, values: (_, ticks) => ticks.map(current().format) },
     ],
     series: [

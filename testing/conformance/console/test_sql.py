@@ -114,7 +114,7 @@ def test_a_topic_is_queried_charted_and_followed_by_a_view(broker, visit):
 
 def test_a_user_without_rights_sees_why(secured, visit):
     console = visit(secured, "sql", "guest")
-    console.sees("There are none that you may describe.")
+    console.sees("None yet, or none that you may describe.")
     run(console, "CREATE TABLE sql_denied (id BIGINT)")
     expect(console.page.get_by_role("alert")).to_contain_text("Not allowed")
 

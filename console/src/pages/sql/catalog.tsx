@@ -18,7 +18,7 @@ export function Catalog({ tables, onChoose }: { tables: Query<Relation[]>; onCho
   const search = useParameter("search").trim().toLowerCase();
   const list = (all: Relation[]): VNode => {
     const matches = all.filter(({ name }) => name?.toLowerCase().includes(search));
-    if (matches.length === 0) return <small>{all.length > 0 ? "No name matches the search." : "There are none that you may describe."}</small>;
+    if (matches.length === 0) return <small>{all.length > 0 ? "No name matches the search." : "None yet, or none that you may describe."}</small>;
     return (
       <>
         <ul aria-label="Tables and topics">
