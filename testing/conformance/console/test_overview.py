@@ -26,7 +26,7 @@ def fill(broker, topic, group, partitions=1):
     broker.klamm("topic", "create", topic, "--partitions", str(partitions))
     lines = "".join(f'{{"value":"v","partition":{index % partitions}}}\n' for index in range(10 * partitions))
     broker.klamm("produce", topic, "--json", lines=lines)
-    broker.klamm("group", "reset", group, "--topic", topic, "--to-earliest", "--execute")
+    broker.klamm("group", "reset", group, "--topic", topic, "--to", "earliest", "--execute")
 
 
 def test_an_empty_broker_shows_commands_that_work_and_then_its_traffic(start, visit):
