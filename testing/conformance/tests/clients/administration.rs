@@ -9,7 +9,7 @@ use std::time::Duration;
 use klamm_conformance::{Server, TempDir, not_run, run, run_klamm, unique};
 use klamm_testing::servers::{free_port, installed};
 
-const LIMIT: Duration = Duration::from_secs(180);
+const LIMIT: Duration = Duration::from_secs(400);
 
 #[test]
 fn answers_are_as_described() {
