@@ -218,6 +218,21 @@ def test_tail_pauses_and_skips_ahead(broker, visit):
     console.sees("1,002 arrived · 900 skipped")
     shows(console, [str(n) for n in range(999, 899, -1)])
 
+    # A request that is never answered ends only if the page gives it up.
+    held = []
+    console.page.route("**/tail?*", lambda route: held.append(route))
+    eventually(lambda: console.page.evaluate("true") and bool(held))
+    hide = """value => {
+        Object.defineProperty(document, "hidden", {value, configurable: true});
+        document.dispatchEvent(new Event("visibilitychange"));
+    }"""
+    with console.page.expect_event("requestfailed", lambda request: "/tail?" in request.url):
+        console.page.evaluate(hide, True)
+    console.page.unroute("**/tail?*")
+    produce(broker, topic, [{"value": "while hidden"}])
+    console.page.evaluate(hide, False)
+    console.sees("while hidden")
+
 
 def test_user_without_rights_sees_why(secured, visit):
     topic = "records-secret"

@@ -51,7 +51,7 @@ export function Controls({ selection, partitions, onApply }: Props): VNode {
       <div class="record-search">
         <Input
           label={isCondition ? "Condition" : "Contains"}
-          placeholder={isCondition ? "header.region = 'eu' and key like 'order-%'" : "Text, with upper and lower case as stored"}
+          placeholder={isCondition ? "header.region = 'eu' and key like 'order-%'" : "Case-sensitive text"}
           value={draft.search}
           onChange={(search) => edit({ search })}
         />

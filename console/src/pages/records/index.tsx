@@ -35,11 +35,11 @@ export function Records({ topic, partitions }: { topic: string; partitions: numb
   const key = JSON.stringify([topic, selected, cursor, round]);
   return (
     <Card flush>
-      <div class="record-head">
-        <Controls selection={selection} partitions={partitions} onApply={apply} />
-        <ChangeButton kind="primary" icon="plus" onClick={() => setProducing({})}>Produce</ChangeButton>
+      <Controls selection={selection} partitions={partitions} onApply={apply} />
+      <div class="record-list">
+        <div class="record-produce"><ChangeButton kind="primary" icon="plus" onClick={() => setProducing({})}>Produce</ChangeButton></div>
+        {isLive ? <Tail key={key} topic={topic} selection={selection} /> : <Scan key={key} topic={topic} selection={selection} cursor={cursor} />}
       </div>
-      {isLive ? <Tail key={key} topic={topic} selection={selection} /> : <Scan key={key} topic={topic} selection={selection} cursor={cursor} />}
       {record !== null && <RecordDialog key={record} topic={topic} id={record} uncommitted={selection.uncommitted !== ""} onEdit={edit} onClose={closeRecord} />}
       {producing && (
         <ProduceDialog
