@@ -21,10 +21,12 @@ export interface ChartProps {
   spanMin?: number;
   bars?: boolean;
   height?: number;
+  /** The room for the labels of the y axis, in pixels. */
+  axisWidth?: number;
 }
 
 function options(current: () => ChartProps, element: HTMLElement, onCursor: (index: number | null) => void): uPlot.Options {
-  const { series, formatX, bars, height = 170 } = current();
+  const { series, formatX, bars, axisWidth = 76, height = 170 } = current();
   const colour = (name: string): string => getComputedStyle(element).getPropertyValue(`--${name}`).trim();
   const axis = { stroke: colour("muted"), font: `11px ${colour("font")}`, ticks: { show: false } };
   const clock = (ms: number): string => new Date(ms).toLocaleTimeString("en-GB");
@@ -48,7 +50,7 @@ function options(current: () => ChartProps, element: HTMLElement, onCursor: (ind
     },
     axes: [
       { ...axis, grid: { show: false }, ...xTicks, ...((formatX ?? isLive) && { values: xValues }) },
-      { ...axis, grid: { stroke: colour("line"), width: 1 }, space: 34, size: 76, values: (_, ticks) => ticks.map(current().format) },
+      { ...axis, grid: { stroke: colour("line"), width: 1 }, space: 26, size: axisWidth, values: (_, ticks) => ticks.map(current().format) },
     ],
     series: [
       {},

@@ -34,9 +34,9 @@ function isChanged({ set_for, value, default: preset }: Setting): boolean {
   return set_for !== null || (value !== null && preset !== null && value !== preset);
 }
 
-function Value({ setting: { value, sensitive }, broker }: { setting: Setting; broker: Owner }): VNode {
+function Value({ setting: { value, sensitive, default: preset } }: { setting: Setting }): VNode {
   if (sensitive) return <span class="absent">secret</span>;
-  if (value === null) return <span class="absent">{broker === null ? "as each broker has it" : "not set"}</span>;
+  if (value === null) return <span class="muted broker-value">not set{preset && <small> · default <Text value={preset} /></small>}</span>;
   return <span class="mono broker-value"><Text value={value} /></span>;
 }
 
@@ -86,7 +86,7 @@ export function Configuration({ broker }: { broker: Owner }): VNode {
       kind: "wide",
       cell: ({ name, description }) => <div class="broker-key"><span class="mono"><Text value={name} /></span> <small>{description}</small></div>,
     },
-    { title: "Value", cell: (setting) => <Value setting={setting} broker={broker} /> },
+    { title: "Value", cell: (setting) => <Value setting={setting} /> },
     { title: "Set", cell: (setting) => <Origin setting={setting} /> },
     {
       title: "Actions",

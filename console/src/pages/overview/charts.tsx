@@ -18,15 +18,16 @@ function frame({ points }: History): { x: number[]; spanMin: number; height: num
 
 export function Throughput({ history }: { history: History }): VNode {
   const unit = useParameter("throughput") === "records" ? "records" : "bytes";
-  const series = [
-    { name: "Produced", values: history.points.map((each) => each[`produced_${unit}`]) },
-    { name: "Fetched", values: history.points.map((each) => each[`fetched_${unit}`]) },
-  ];
+  const rates = { Produced: history.points.map((each) => each[`produced_${unit}`]), Fetched: history.points.map((each) => each[`fetched_${unit}`]) };
+  // Drawn in KiB, MiB and so on, the axis has round ticks.
+  const highest = Math.max(1, ...Object.values(rates).flat().map(Number));
+  const scale = unit === "bytes" ? 1024 ** Math.floor(Math.log2(highest) / 10) : 1;
+  const series = Object.entries(rates).map(([name, values]) => ({ name, values: values.map((rate) => (rate === null ? null : rate / scale)) }));
   const choose = (throughput: string): void => setParameters({ throughput });
   const choice = <Segments label="Unit of throughput" value={unit} options={[["bytes", "Bytes"], ["records", "Records"]]} onChange={choose} />;
   return (
     <Card title="Throughput" actions={choice}>
-      <Chart label="Throughput" {...frame(history)} series={series} format={(rate) => `${unit === "bytes" ? bytes(rate) : compact(rate)}/s`} />
+      <Chart label="Throughput" {...frame(history)} series={series} format={(rate) => `${unit === "bytes" ? bytes(rate * scale) : compact(rate)}/s`} />
     </Card>
   );
 }
@@ -38,7 +39,7 @@ export function Latency({ history }: { history: History }): VNode {
   const choice = <Segments label="Requests" value={api} options={[["produce", "Produce"], ["fetch", "Fetch"]]} onChange={choose} />;
   return (
     <Card title="Latency" actions={choice}>
-      <Chart label="Latency" {...frame(history)} series={series} format={duration} />
+      <Chart label="Latency" {...frame(history)} series={series} format={duration} axisWidth={56} />
     </Card>
   );
 }
@@ -51,7 +52,7 @@ export function Lag({ history }: { history: History }): VNode {
   return (
     <Card title="Consumer lag" actions={<a href={href(["groups"])}>All groups</a>}>
       <div class="overview-lag">
-        <Chart label="Lag" {...frame(history)} series={series} format={compact} />
+        <Chart label="Lag" {...frame(history)} series={series} format={compact} axisWidth={44} />
         {lagging.length === 0 ? (
           <p class="muted">{none}</p>
         ) : (

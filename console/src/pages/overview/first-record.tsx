@@ -42,8 +42,8 @@ export function FirstRecord({ cluster }: { cluster: Cluster }): VNode {
       <Card title="Send the first record" actions={<Segments label="Tool" value={tool} options={options} onChange={(each) => setParameters({ tool: each })} />}>
         <div class="stack">
           <p class="muted">
-            {user === null ? "No topic has a record yet." : "No topic that you may describe has a record."} Run this in a terminal, and the
-            record appears here. Any Kafka client works with the same address.
+            {user === null ? "No topic has a record yet." : "No topic that you may describe has a record."} Send one from a terminal, and this
+            page counts it. Any Kafka client works with the same address.
           </p>
           <Code label="Command" text={commands(cluster.listener, user)[tool]} />
         </div>
