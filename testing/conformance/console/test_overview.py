@@ -132,7 +132,8 @@ def test_only_what_the_user_may_describe_counts(secured, visit):
     fill(secured, "overview-hidden", "overview-hidden")
 
     def allow(resource):
-        secured.call("POST", "/api/v1/acls", [{"principal": "User:overseer", "permission": "allow", "operation": "describe", "resource": resource}])
+        rule = {"principal": "User:overseer", "permission": "allow", "operation": "describe", "resource": resource}
+        secured.call("POST", "/api/v1/acls", [rule])
 
     def counts():
         seen = overview(secured, "overseer:overseer-secret")
