@@ -85,9 +85,15 @@ fn topics<'a>(
 ) -> Vec<DescribeLogDirsTopic<'a>> {
     let is_here = |shard: ShardId| has_shard(broker, image, class, name, shard);
     let mut topics = Vec::new();
-    for topic in image.topics() {
-        let wanted = asked.map(|asked| asked.get(topic.name.as_str()));
-        let Some(wanted) = wanted.map_or(Some(None), |of_topic| of_topic.map(Some)) else { continue };
+    // A request that names topics costs nothing for the others.
+    let selected: Vec<_> = match asked {
+        Some(asked) => asked
+            .iter()
+            .filter_map(|(name, indexes)| Some((image.topic_named(name)?, Some(indexes))))
+            .collect(),
+        None => image.topics().map(|topic| (topic, None)).collect(),
+    };
+    for (topic, wanted) in selected {
         let mut partitions = Vec::new();
         for (index, partition) in (0..).zip(&topic.partitions) {
             if wanted.is_some_and(|indexes| !indexes.contains(&index)) {
