@@ -5,6 +5,7 @@ import urllib.parse
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer
+from confluent_kafka.admin import AclBinding, AdminClient
 from harness import MARKUP, WAIT_SECONDS, eventually, segment
 from playwright.sync_api import expect
 
@@ -247,3 +248,16 @@ def test_everyone_is_allowed_where_no_rule_is(start):
     assert check(broker, "ANONYMOUS", "write", "topic:ruled") == (False, "no_rule", [])
     assert check(broker, "root", "write", "topic:ruled") == (True, "super_user", [deny])
     assert [may_produce(broker.client(), topic) for topic in ["free", "ruled"]] == [True, False]
+
+
+def test_a_literal_name_with_a_star_is_no_prefix(secured):
+    admin = AdminClient(secured.client())
+    for pattern, name in [("literal", "star-*"), ("prefixed", "star-")]:
+        [created] = admin.create_acls([AclBinding("group", name, pattern, "User:star", "*", "read", "allow")]).values()
+        created.result()
+    prefix = rule("star", "allow", "read", "group:star-*")
+    literal = prefix | {"literal": True}
+    assert sorted(rules_of(secured, "star"), key=len) == [prefix, literal]
+    secured.call("DELETE", "/api/v1/acls", [literal])
+    assert rules_of(secured, "star") == [prefix]
+    secured.call("DELETE", "/api/v1/acls", [prefix])

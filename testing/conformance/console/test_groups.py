@@ -110,7 +110,7 @@ def test_offsets_are_reset_with_a_preview_and_deleted(broker, visit):
     console.field("Offset").fill("4")
     eventually(lambda: [row[2] for row in console.rows("Preview")], ["4"])
     console.confirm(group, "Reset")
-    console.sees("Reset 1 offset.")
+    expect(console.dialog).to_have_count(0)
     assert committed(broker, group) == [4, 1]
 
     console.page.get_by_role("link", name="Lag", exact=True).click()

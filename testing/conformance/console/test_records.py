@@ -189,6 +189,17 @@ def test_produces_and_sends_again(broker, visit):
     assert stored(broker, topic, 3) == stored(broker, topic, 2) | {"key": None}
 
 
+def test_hex_digits_never_become_text(broker, visit):
+    create(broker, topic := "records-hex", [{"value_base64": "/wA="}])
+    for kind in ["text", "schema"]:
+        console = visit(broker, f"topics/{topic}/records?record=0-0")
+        expect(console.dialog).to_be_visible()
+        console.click("Edit and send again")
+        expect(console.field("Value")).to_have_value("ff 00")
+        console.field("Value format").select_option(kind)
+        expect(console.field("Value")).to_have_value("")
+
+
 def test_large_record_is_shown_in_parts_and_sent_again(broker, visit):
     topic, value = "records-large", "x" * (3 << 20) + "the end"
     create(broker, topic, [{"value": value}], **{"max.message.bytes": str(4 << 20)})

@@ -44,7 +44,7 @@ def test_an_incomplete_result_says_so(broker, visit):
     def failure():
         # JSON has no form for the time in the second batch of rows.
         run(console, "SELECT value, to_timestamp_seconds(value / 9000 * 9000000000000000) AS far FROM generate_series(1, 9999) ORDER BY 1")
-        return console.page.get_by_role("alert").inner_text()
+        return console.page.get_by_role("main").get_by_role("alert").inner_text()
 
     # A browser that lags drops what it has not read when the connection breaks off, and the page can only report the break.
     eventually(lambda: "far" in failure())

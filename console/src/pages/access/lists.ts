@@ -14,6 +14,8 @@ export interface Rule {
   operation: string;
   resource: string;
   host: string;
+  /** The `*` at the end of the resource is part of its name. */
+  literal?: boolean;
 }
 
 /** Whom a quota is for. `*` stands for each that has none of its own. */

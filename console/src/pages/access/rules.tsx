@@ -6,12 +6,12 @@ import { Text } from "../../ui/text";
 import type { Rule } from "./lists";
 import { kindTitle, operationTitle, splitResource } from "./notation";
 
-function Resource({ resource }: { resource: string }): VNode {
+function Resource({ rule: { resource, literal } }: { rule: Rule }): VNode {
   const [kind, name] = splitResource(resource);
   if (kind === "cluster") return <>Cluster</>;
   return (
     <>
-      <span class="muted">{kindTitle(kind)}</span> <Text value={name} /> {name.endsWith("*") && <Badge>{name === "*" ? "all" : "prefix"}</Badge>}
+      <span class="muted">{kindTitle(kind)}</span> <Text value={name} /> {name.endsWith("*") && <Badge>{name === "*" ? "all" : literal ? "literal" : "prefix"}</Badge>}
     </>
   );
 }
@@ -20,7 +20,7 @@ const COLUMNS: Column<Rule>[] = [
   { title: "Principal", cell: ({ principal }) => <span class="access-name"><Text value={principal} /> {principal === "User:*" && <Badge>everyone</Badge>}</span> },
   { title: "Permission", cell: ({ permission }) => (permission === "deny" ? <Badge tone="bad">Deny</Badge> : <Badge tone="good">Allow</Badge>) },
   { title: "Operation", cell: ({ operation }) => operationTitle(operation) },
-  { title: "Resource", kind: "wide", cell: ({ resource }) => <Resource resource={resource} /> },
+  { title: "Resource", kind: "wide", cell: (rule) => <Resource rule={rule} /> },
   { title: "Host", cell: ({ host }) => (host === "*" ? <span class="muted">any</span> : <span class="access-name"><Text value={host} /></span>) },
 ];
 

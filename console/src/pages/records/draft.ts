@@ -54,13 +54,15 @@ function typedBytes({ format, text, lineEnd }: Draft): Bytes | null {
   return format === "hex" ? fromHex(text ?? "") : fromText((text ?? "").replaceAll("\n", lineEnd));
 }
 
-/** The same data in another format. Where that can't express it, the text stays for the user to change. */
+/** The same data in another format. Where that can't express it, text stays for the user to change, but hex digits never become text. */
 export function converted(draft: Draft, format: Format): Draft {
   const { original } = draft;
   if (format === "null") return blank(format);
+  if (format === "schema" && draft.format === "hex" && !original?.json) return blank(format);
   if (format === "schema") return original?.json ? { ...draft, format, text: original.json } : { ...draft, format, original: undefined };
   const bytes = original?.bytes ?? typedBytes(draft);
   const shown = bytes && (format === "hex" ? { text: toHex(bytes) } : asText(bytes));
+  if (draft.format === "hex" && bytes && !shown) return blank(format);
   return shown ? { ...draft, format, ...shown } : { ...draft, format, original: undefined };
 }
 

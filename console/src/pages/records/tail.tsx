@@ -1,6 +1,6 @@
 // The live tail. Rows and renderings per second are bounded whatever arrives: the broker skips ahead, and says how far.
 import type { VNode } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useLayoutEffect, useState } from "preact/hooks";
 import { ApiError, get, path, toError } from "../../core/api";
 import { count } from "../../core/format";
 import { Store, useStore } from "../../core/store";
@@ -36,7 +36,8 @@ export function Tail({ topic, selection }: { topic: string; selection: Selection
   const [isPaused, setPaused] = useState(false);
   const { rows, arrived, skipped, cursor, error } = state;
   const isStopped = useStore(hidden) || isPaused || (error !== undefined && !mayPass(error));
-  useEffect(() => {
+  // Before the paint: once "Paused" is shown, no response may add rows.
+  useLayoutEffect(() => {
     if (isStopped) return;
     const stop = new AbortController();
     const step = async (): Promise<State> => {

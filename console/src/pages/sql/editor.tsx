@@ -82,7 +82,8 @@ export function Editor(): VNode {
     }
   };
   const start = (): void => {
-    const sql = text.slice(area.current?.selectionStart, area.current?.selectionEnd).trim() || text.trim();
+    // The selection counts in the text area's own value, whose line ends are all LF.
+    const sql = (area.current?.value ?? text).slice(area.current?.selectionStart, area.current?.selectionEnd).trim() || text.trim();
     if (stop || !sql) return;
     save();
     const name = destroyedObject(sql);

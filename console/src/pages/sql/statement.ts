@@ -3,7 +3,7 @@
 /** Comments, texts, quoted names, words, and single signs. The broker runs what is in a comment that begins with `!`. */
 const TOKEN = /--[^\n]*|\/\*(?:!\d*)?|\*\/|'[^']*'|\$(\w*)\$[^]*?(?:\$\1\$|$)|(?:"[^"]*")+|`[^`]*`|[\p{L}\p{N}_$#@]+|\S/uy;
 /** Verbs that another statement may follow. */
-const WRAPPERS = ["explain", "with", "prepare"];
+const WRAPPERS = ["explain", "describe", "desc", "with", "prepare"];
 const VERBS = ["drop", "delete", "truncate", "update", "create", "insert"];
 /** Words between a verb and its object's name. */
 const FILLERS = /^(or|replace|overwrite|into|from|only|temp|temporary|external|unbounded|materialized|table|view|index|function|schema|if|not|exists)$/i;

@@ -1,7 +1,9 @@
 //! `/api/v1/users`, `/api/v1/acls` and `/api/v1/quotas`.
 
 use axum::{Json, http::StatusCode};
-use klamm_security::{ANY, Acl, AclFilter, Named, Operation, Permission, Quota, QuotaOwner, resource};
+use klamm_security::{
+    ANY, Acl, AclFilter, Named, Operation, Pattern, Permission, Quota, QuotaOwner, resource,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -47,6 +49,9 @@ pub(super) struct Rule {
     /// The address from which the user connects; `*` for any.
     #[serde(default = "anywhere")]
     host: String,
+    /// A `*` at the end of the resource is part of its name. Only listed where that is so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    literal: bool,
 }
 
 fn anywhere() -> String {
@@ -203,6 +208,7 @@ impl Rule {
             operation: acl.operation.name().to_lowercase(),
             resource: acl.resource_text(),
             host: acl.host.clone(),
+            literal: acl.pattern == Pattern::Literal && acl.name != ANY && acl.name.ends_with(ANY),
         }
     }
 
@@ -210,10 +216,14 @@ impl Rule {
         let bad = |what: &str, value: &str| Problem::bad(format!("{value:?} is not a valid {what}"));
         let (resource, pattern, name) =
             resource(&self.resource).ok_or_else(|| bad("resource", &self.resource))?;
+        let (pattern, name) = match pattern {
+            Pattern::Prefixed if self.literal => (Pattern::Literal, format!("{name}{ANY}")),
+            _ => (pattern, name.to_owned()),
+        };
         Ok(Acl {
             resource,
             pattern,
-            name: name.to_owned(),
+            name,
             principal: self.principal.clone(),
             host: self.host.clone(),
             operation: Operation::named(&self.operation).ok_or_else(|| bad("operation", &self.operation))?,
@@ -230,7 +240,7 @@ pub(super) async fn acls(caller: Caller, Query(about): Query<About>) -> Result<J
     let page = Page { after: about.after, limit: about.limit };
     let search = Search::new(about.search.as_deref())?;
     let found = caller.client().acls(&filter).await?.into_iter().filter(|acl| {
-        let Rule { principal, permission, operation, resource, host } = &Rule::of(acl);
+        let Rule { principal, permission, operation, resource, host, .. } = &Rule::of(acl);
         search.matches([principal, permission, operation, resource, host])
     });
     let (acls, next) = page.sorted(found, |acl| format!("{acl:?}"))?;
