@@ -27,6 +27,9 @@ interface Setting {
 /** A broker's id; null for all brokers. */
 type Owner = number | null;
 
+/** A broker applies a change a moment after it is acknowledged, so one reload may still show the old value. */
+const REFRESH_MS = 2000;
+
 /** These limit what all topics without a value of their own keep, so a change can delete records. */
 const DELETES_RECORDS = /^log\.(local\.)?(retention\.(ms|minutes|hours|bytes)|cleanup\.policy)$/;
 
@@ -71,7 +74,7 @@ function Change({ setting, broker, onClose, onDone }: { setting: Setting; broker
 }
 
 export function Configuration({ broker }: { broker: Owner }): VNode {
-  const query = useQuery((signal) => get<Setting[]>("api/v1/configs/details", { broker }, signal), [broker]);
+  const query = useQuery((signal) => get<Setting[]>("api/v1/configs/details", { broker }, signal), [broker], { everyMs: REFRESH_MS });
   const [edited, setEdited] = useState<Setting>();
   const [search, show] = [useParameter("search").trim().toLowerCase(), useParameter("show")];
   const filters: [string, string][] = [["", "All"], ["changed", "Changed"]];
