@@ -1,0 +1,51 @@
+//! How controllers reach a KlammCluster: its HTTP address, its authority and the operator's login.
+
+use k8s_openapi::api::core::v1::Secret;
+
+use crate::cluster::KlammCluster;
+use crate::context::Context;
+use crate::rest::{Login, Rest};
+
+/// The super user as which the operator logs in. Its password is in the Secret `CLUSTER-admin`.
+pub const ADMIN_USER: &str = "klamm-admin";
+
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    #[error("there is no KlammCluster {0} in this namespace")]
+    NoCluster(String),
+    #[error("the Secret {name} {problem}")]
+    Secret { name: String, problem: String },
+    #[error(transparent)]
+    Kubernetes(#[from] kube::Error),
+}
+
+/// A client for the cluster's Service. Nothing is sent yet: brokers that are down show in its calls.
+pub async fn connect(context: &Context, namespace: &str, cluster: &str) -> Result<Rest, ConnectError> {
+    let found = context.api::<KlammCluster>(namespace).get_opt(cluster).await?;
+    let spec = found.ok_or_else(|| ConnectError::NoCluster(cluster.to_owned()))?.spec;
+    let mut login = None;
+    if spec.authentication {
+        let password = secret_value(context, namespace, &format!("{cluster}-admin"), "password").await?;
+        login = Some(Login { user: ADMIN_USER.to_owned(), password: String::from_utf8_lossy(&password).into() });
+    }
+    let Some(tls) = &spec.tls else {
+        return Ok(Rest::new(format!("http://{cluster}.{namespace}.svc:8080"), None, login).expect("no authority"));
+    };
+    let ca = secret_value(context, namespace, &tls.secret_name, "ca.crt").await?;
+    Rest::new(format!("https://{cluster}.{namespace}.svc:8080"), Some(&ca), login).map_err(|error| {
+        ConnectError::Secret { name: tls.secret_name.clone(), problem: format!("has a bad ca.crt: {error}") }
+    })
+}
+
+/// One key of a Secret.
+pub async fn secret_value(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+    key: &str,
+) -> Result<Vec<u8>, ConnectError> {
+    let problem = |problem: String| ConnectError::Secret { name: name.to_owned(), problem };
+    let secret = context.api::<Secret>(namespace).get_opt(name).await?;
+    let mut data = secret.ok_or_else(|| problem("does not exist".into()))?.data.unwrap_or_default();
+    data.remove(key).map(|value| value.0).ok_or_else(|| problem(format!("has no key {key}")))
+}

@@ -1,0 +1,81 @@
+//! What all controllers share: the API client, the watched scope, events and the writing of a status.
+
+use k8s_openapi::NamespaceResourceScope;
+use kube::api::{Patch, PatchParams};
+use kube::runtime::events::{Event, EventType, Recorder, Reporter};
+use kube::{Api, Client, Resource, ResourceExt};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+/// The operator's name as a field manager, in labels and in events.
+pub const MANAGER: &str = "klamm-operator";
+
+/// The API server refuses a longer note.
+const NOTE_BYTES_MAX: usize = 1024;
+
+/// A namespaced kind with a Rust type.
+pub trait Namespaced:
+    Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + std::fmt::Debug
+{
+}
+impl<K> Namespaced for K where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + std::fmt::Debug
+{
+}
+
+pub struct Context {
+    pub client: Client,
+    /// The only namespace that is watched; `None` for all.
+    namespace: Option<String>,
+    /// Tells this process from other replicas of the operator.
+    identity: String,
+}
+
+impl Context {
+    pub fn new(client: Client, namespace: Option<String>, identity: String) -> Self {
+        Self { client, namespace, identity }
+    }
+
+    /// The objects of a kind that controllers watch.
+    pub fn watched<K: Namespaced>(&self) -> Api<K> {
+        match &self.namespace {
+            Some(namespace) => self.api(namespace),
+            None => Api::all(self.client.clone()),
+        }
+    }
+
+    pub fn api<K: Namespaced>(&self, namespace: &str) -> Api<K> {
+        Api::namespaced(self.client.clone(), namespace)
+    }
+
+    /// Logs a change and records it as an event. Call it for changes only, not in each pass.
+    pub async fn event<K: Namespaced>(&self, object: &K, kind: EventType, reason: &str, note: &str) {
+        let name = format!("{} {}/{}", K::kind(&()), object.namespace().unwrap_or_default(), object.name_any());
+        match kind {
+            EventType::Normal => tracing::info!("{name}: {reason}: {note}"),
+            EventType::Warning => tracing::warn!("{name}: {reason}: {note}"),
+        }
+        let event = Event {
+            type_: kind,
+            reason: reason.to_owned(),
+            note: Some(note[..note.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()),
+            action: "Reconcile".to_owned(),
+            secondary: None,
+        };
+        // A recorder that is kept would fold events of one reason into a series, and drop their notes.
+        let reporter = Reporter { controller: MANAGER.to_owned(), instance: Some(self.identity.clone()) };
+        let recorder = Recorder::new(self.client.clone(), reporter);
+        if let Err(error) = recorder.publish(&event, &object.object_ref(&())).await {
+            tracing::debug!("{name}: the event was not recorded: {error}");
+        }
+    }
+
+    /// Replaces the object's status by server-side apply: fields that `status` leaves out are removed.
+    pub async fn set_status<K: Namespaced>(&self, object: &K, status: &impl Serialize) -> kube::Result<()> {
+        let patch = json!({ "apiVersion": K::api_version(&()), "kind": K::kind(&()), "status": status });
+        let api = self.api::<K>(&object.namespace().unwrap_or_default());
+        let parameters = PatchParams::apply(MANAGER).force();
+        api.patch_status(&object.name_any(), &parameters, &Patch::Apply(patch)).await.map(drop)
+    }
+}

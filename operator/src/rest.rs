@@ -1,0 +1,125 @@
+//! A client of the brokers' REST API (docs/http.md). No error and no `Debug` output has the password.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use http::{Method, Request, header};
+use http_body_util::{BodyExt, Full, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
+
+#[derive(Debug, thiserror::Error)]
+pub enum RestError {
+    #[error("can't reach {url}: {cause}")]
+    Unreachable { url: String, cause: String },
+    /// The broker's status, and its `error`.
+    #[error("{message} (HTTP {status})")]
+    Refused { status: u16, message: String },
+    #[error("{url} gave a response that the operator does not understand: {cause}")]
+    Malformed { url: String, cause: String },
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("it has no usable certificate in PEM")]
+pub struct BadAuthority;
+
+#[derive(Clone)]
+pub struct Login {
+    pub user: String,
+    pub password: String,
+}
+
+/// Cheap to clone. Clones share connections, on which a broker verifies the password only once a minute.
+#[derive(Clone)]
+pub struct Rest {
+    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    /// Such as `https://events.prod.svc:8080`.
+    base_url: String,
+    login: Option<Login>,
+}
+
+impl Rest {
+    pub fn new(base_url: String, ca_pem: Option<&[u8]>, login: Option<Login>) -> Result<Self, BadAuthority> {
+        let mut roots = rustls::RootCertStore::empty();
+        if let Some(pem) = ca_pem
+            && roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten()).0 == 0
+        {
+            return Err(BadAuthority);
+        }
+        let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let connector =
+            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
+        Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), base_url, login })
+    }
+
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, RestError> {
+        self.call(Method::GET, path, None).await
+    }
+
+    /// Calls `path`, such as `/api/v1/topics`, which must be encoded for a URL. An empty response is `null`.
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<T, RestError> {
+        let body = self.send(method, path, body).await?;
+        serde_json::from_slice(if body.is_empty() { b"null" } else { &body })
+            .map_err(|error| RestError::Malformed { url: self.base_url.clone(), cause: error.to_string() })
+    }
+
+    /// As `call`, for a response that need not be JSON.
+    pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Bytes, RestError> {
+        let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base_url));
+        if let Some(Login { user, password }) = &self.login {
+            let encoded = BASE64_STANDARD.encode(format!("{user}:{password}"));
+            request = request.header(header::AUTHORIZATION, format!("Basic {encoded}"));
+        }
+        if body.is_some() {
+            request = request.header(header::CONTENT_TYPE, "application/json");
+        }
+        let exchange = async {
+            let request = request.body(Full::from(body.map(Value::to_string).unwrap_or_default()))?;
+            let (head, body) = self.client.request(request).await?.into_parts();
+            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?.to_bytes();
+            Ok::<_, Box<dyn std::error::Error + Send + Sync>>((head.status, body))
+        };
+        let unreachable = |cause| RestError::Unreachable { url: self.base_url.clone(), cause };
+        let (status, body) = tokio::time::timeout(CALL_TIMEOUT, exchange)
+            .await
+            .map_err(|_| unreachable(format!("no response in {} s", CALL_TIMEOUT.as_secs())))?
+            .map_err(|error| unreachable(root_cause(&*error)))?;
+        if status.is_success() {
+            return Ok(body);
+        }
+        let message = serde_json::from_slice::<Value>(&body)
+            .ok()
+            .and_then(|json| json["error"].as_str().map(str::to_owned))
+            .unwrap_or_else(|| String::from_utf8_lossy(&body).trim().chars().take(500).collect());
+        Err(RestError::Refused { status: status.as_u16(), message })
+    }
+}
+
+fn root_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}
