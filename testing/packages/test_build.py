@@ -44,7 +44,8 @@ def test_builds_the_dist_profile_with_sql_on_request(tmp_path):
 def test_one_binary_gives_the_same_packages(tmp_path):
     binary = stand_in(tmp_path)
     call(BUILD, "--binary", binary, "--out", tmp_path / "first", SOURCE_DATE_EPOCH="1")
-    call("sh", "-c", 'umask 077; exec "$@"', "sh", BUILD, "--binary", binary, "--out", tmp_path / "second", SOURCE_DATE_EPOCH="1", TZ="EST5")
+    other_umask = ["sh", "-c", 'umask 077; exec "$@"', "sh"]
+    call(*other_umask, BUILD, "--binary", binary, "--out", tmp_path / "second", SOURCE_DATE_EPOCH="1", TZ="EST5")
     first, second = ((tmp_path / name / "SHA256SUMS").read_text().splitlines() for name in ("first", "second"))
     assert len(first) == 4 and first == second
 

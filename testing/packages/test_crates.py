@@ -33,7 +33,8 @@ def test_packages_every_crate_of_the_product_and_no_other(crates):
 
 def test_packages_have_all_sources(crates):
     for manifest in ROOT.glob("crates/*/Cargo.toml"):
-        sources = {str(path.relative_to(manifest.parent)) for pattern in ("src/**/*.rs", "build.rs") for path in manifest.parent.glob(pattern)}
+        crate = manifest.parent
+        sources = {str(path.relative_to(crate)) for pattern in ("src/**/*.rs", "build.rs") for path in crate.glob(pattern)}
         assert sources - set(crates[tomllib.loads(manifest.read_text())["package"]["name"]]) == set(), manifest
 
 
