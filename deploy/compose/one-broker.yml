@@ -2,7 +2,7 @@
 # Clients on this machine connect to 127.0.0.1:9092.
 services:
   broker:
-    build: { context: ../.., dockerfile: deploy/Dockerfile }
+    build: { context: ../.., dockerfile: deploy/Dockerfile, args: [KLAMM_COMMIT] }
     image: klamm
     ports: ["127.0.0.1:9092:9092", "127.0.0.1:8080:8080"]
     environment: { KLAMM_ADVERTISED_ADDRESS: "127.0.0.1:9092" }

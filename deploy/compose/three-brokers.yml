@@ -1,8 +1,8 @@
 # Three brokers over an S3 server: docker compose -f deploy/compose/three-brokers.yml up
 # Clients on this machine connect to 127.0.0.1:9092, 9093 or 9094.
 x-broker: &broker
-  build: { context: ../.., dockerfile: deploy/Dockerfile }
   image: klamm
+  pull_policy: never
   depends_on: { bucket: { condition: service_completed_successfully } }
   stop_grace_period: 60s
   environment: &environment
@@ -15,18 +15,21 @@ x-broker: &broker
     AWS_ALLOW_HTTP: "true"
 
 services:
+  # MinIO has withdrawn its images from Docker Hub. These are its own, too.
   s3:
-    image: minio/minio
+    image: quay.io/minio/minio
     command: server /data
     environment: { MINIO_ROOT_USER: klamm-local, MINIO_ROOT_PASSWORD: klamm-local }
     volumes: ["s3:/data"]
   bucket:
-    image: minio/mc
+    image: quay.io/minio/mc
     depends_on: [s3]
     entrypoint: >
       sh -c "until mc alias set s3 http://s3:9000 klamm-local klamm-local; do sleep 1; done; mc mb -p s3/klamm"
   broker1:
     <<: *broker
+    # For all three: several builds of one tag collide.
+    build: { context: ../.., dockerfile: deploy/Dockerfile, args: [KLAMM_COMMIT] }
     ports: ["127.0.0.1:9092:9092"]
     environment: { <<: *environment, KLAMM_ADVERTISED_ADDRESS: "127.0.0.1:9092", KLAMM_PEER_HOST: broker1 }
   broker2:

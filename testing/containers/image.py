@@ -1,0 +1,115 @@
+"""Images as folders: the last stage of deploy/Dockerfile, and stand-ins for MinIO's. The base is a few programs of this machine.
+
+The tests have one user id, so a file that is not the image's user's has no write permission instead of another owner.
+"""
+
+import json
+import shlex
+import shutil
+from dataclasses import dataclass, field
+from pathlib import Path
+
+CHECKOUT = Path(__file__).resolve().parents[2]
+# Each is in debian:bookworm-slim. A script that needs another one fails here.
+PROGRAMS = "awk base64 bash cat cut env grep head hostname paste perl sed sleep sort tr true".split()
+FOLDERS = "dev proc root usr/bin usr/sbin usr/local/bin etc var/lib".split()
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+@dataclass
+class Image:
+    root: Path
+    env: dict[str, str] = field(default_factory=lambda: {"PATH": PATH, "HOME": "/root"})
+    entrypoint: list[str] = field(default_factory=list)
+    user: int = 0
+    workdir: str = "/"
+    exposed: list[int] = field(default_factory=list)
+    # Files that are too large to copy, by their path in the image.
+    mounted: dict[str, Path] = field(default_factory=dict)
+
+    def path(self, inside: str) -> Path:
+        return self.root / inside.lstrip("/")
+
+
+def base(root: Path) -> Image:
+    image = Image(root)
+    for folder in [*FOLDERS, "tmp"]:
+        image.path(folder).mkdir(parents=True)
+    image.path("bin").symlink_to("usr/bin")
+    image.path("dev/fd").symlink_to("/proc/self/fd")
+    for name in PROGRAMS:
+        shutil.copy(f"/usr/bin/{name}" if Path(f"/usr/bin/{name}").exists() else f"/bin/{name}", image.path("usr/bin"))
+    shutil.copy(shutil.which("dash") or "/bin/sh", image.path("usr/bin/sh"))
+    image.path("etc/nsswitch.conf").write_text("hosts: files\n")
+    return image
+
+
+def of_program(root: Path, program: Path) -> Image:
+    """An image whose entry point is this program."""
+    image = base(root)
+    image.mounted[f"/usr/bin/{program.name}"] = program
+    image.entrypoint = [program.name]
+    return image
+
+
+def last_stage(dockerfile: Path) -> list[tuple[str, str]]:
+    lines = [line for line in dockerfile.read_text().replace("\\\n", " ").splitlines() if line.strip() and not line.startswith("#")]
+    instructions = [(name, rest) for name, _, rest in (line.partition(" ") for line in lines)]
+    return instructions[max(index for index, (name, _) in enumerate(instructions) if name == "FROM") :]
+
+
+def build(root: Path, binary: Path) -> Image:
+    """Follows the Dockerfile, with `binary` for what its first stage compiles. What it does not understand is an error."""
+    image, owned = base(root), {root / "tmp"}
+    for name, rest in last_stage(CHECKOUT / "deploy/Dockerfile"):
+        match name, shlex.split(rest):
+            case "FROM", ["debian:bookworm-slim"]:
+                pass
+            case "RUN", _:
+                for command in rest.split("&&"):
+                    owned |= run(image, shlex.split(command))
+            case "COPY", ["--from=build", source, target]:
+                image.mounted[target + Path(source).name if target.endswith("/") else target] = binary
+            case "COPY", ["--chown=klamm", *sources, target]:
+                owned |= copy(image, sources, target)
+            case "COPY", [*sources, target]:
+                copy(image, sources, target)
+            case "USER", [user]:
+                image.user = int(user)
+            case "WORKDIR", [folder]:
+                image.workdir = folder
+            case "ENV", pairs:
+                image.env |= dict(pair.split("=", 1) for pair in pairs)
+            case "EXPOSE", ports:
+                image.exposed += map(int, ports)
+            case "ENTRYPOINT", _:
+                image.entrypoint = json.loads(rest)
+            case _:
+                raise NotImplementedError(f"{name} {rest}")
+    for path in {root, *root.rglob("*")} - owned:
+        if not path.is_symlink():
+            path.chmod(path.stat().st_mode & ~0o222)
+    return image
+
+
+def run(image: Image, command: list[str]) -> set[Path]:
+    """The effect of a command of RUN. Returns the folders that it gives to the user."""
+    match command:
+        case ["apt-get", *_] | ["rm", "-rf", "/var/lib/apt/lists/*"]:
+            folders = []
+        case ["useradd", "--system", "--uid", _, "--create-home", "--home-dir", home, "klamm"]:
+            image.env["HOME"], folders = home, [home]
+        case ["install", "-d", "-o", "klamm", *named]:
+            folders = named
+        case _:
+            raise NotImplementedError(f"RUN {shlex.join(command)}")
+    for folder in folders:
+        image.path(folder).mkdir(parents=True, exist_ok=True)
+    return {image.path(folder) for folder in folders}
+
+
+def copy(image: Image, sources: list[str], target: str) -> set[Path]:
+    is_folder = target.endswith("/")
+    assert is_folder or len(sources) == 1, f"COPY of several files to {target} needs a slash at its end"
+    (image.path(target) if is_folder else image.path(target).parent).mkdir(parents=True, exist_ok=True)
+    return {Path(shutil.copy(CHECKOUT / source, image.path(target))) for source in sources}
