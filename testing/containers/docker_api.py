@@ -99,6 +99,8 @@ class Handler(BaseHTTPRequestHandler):
                 self.reply(200, {"Id": name, "Created": LONG_AGO, "Os": "linux", "Architecture": "amd64", "Config": config})
             case "GET", ["containers", "json"]:
                 self.reply(200, [])
+            case "GET", ["networks"]:
+                self.reply(200, [{"Id": "bridge", "Name": "bridge"}])
             case "POST", [_, "prune"]:
                 self.reply(200, {})
             case "POST", ["containers", "create"]:
