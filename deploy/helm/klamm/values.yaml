@@ -1,17 +1,45 @@
+# docs/helm.md explains these values.
+
 # Brokers. On disks of their own, at least three keep what one of them loses.
 replicas: 3
 
 image: { repository: klamm, tag: latest, pullPolicy: IfNotPresent }
+imagePullSecrets: []
 
-# Where everything is kept, such as s3://BUCKET/PREFIX. Nothing: on the brokers' own disks, by default three copies of each record.
+# Where everything is kept, such as s3://BUCKET/PREFIX. Empty: on the brokers' own disks, by default three copies of each record.
 store: ""
 # The name of a Secret whose keys become variables, such as AWS_ACCESS_KEY_ID and KLAMM_SASL_FIRST_USER.
 secret: ""
 
-# The disk of each broker, if store is nothing.
+# The disk of each broker, if store is empty.
 disk: { size: 20Gi, class: "" }
+# A Secret with the key by which brokers on their own disks authenticate each other. Empty: the control plane generates one.
+clusterSecret: { name: "", key: secret }
 
 # Configuration keys, such as: num.partitions: 6
 config: {}
 
+# A Secret with tls.crt and tls.key. It turns TLS on for Kafka clients and HTTP. caKey names its key with trusted certificates, such as ca.crt.
+tls: { secret: "", caKey: "" }
+
+# The name is by default that of the release.
+serviceAccount: { create: true, name: "", annotations: {}, automountToken: false }
+
+# Whether brokers must be on different nodes: required, preferred or none. Empty: required on disks, preferred over a store.
+antiAffinity: ""
+
 resources: { requests: { cpu: 250m, memory: 256Mi }, limits: { memory: 1Gi } }
+
+# These go to the pods as they are.
+podLabels: {}
+podAnnotations: {}
+podSecurityContext: { runAsNonRoot: true, runAsUser: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch, seccompProfile: { type: RuntimeDefault } }
+nodeSelector: {}
+tolerations: []
+affinity: {}
+# Empty: spread over zones where possible.
+topologySpreadConstraints: []
+priorityClassName: ""
+env: []
+volumes: []
+volumeMounts: []

@@ -42,6 +42,7 @@ class Container:
         self._state: Object = {"waiting": {"reason": "ContainerCreating"}}
         self._last_state: Object = {}
         self._starts = 0
+        self._log_start = 0
         self._is_started = False
         self._not_before = 0.0
         self._probed: dict[str, float] = {}
@@ -68,6 +69,7 @@ class Container:
         except NotYet as missing:
             self._state = {"waiting": {"reason": missing.args[0], "message": missing.args[1]}}
             return
+        self._log_start = self._log.stat().st_size if self._log.exists() else 0
         self._process = spawn(self.launch.command, self._log, self.launch.env, self.launch.cwd)
         self._starts += 1
         self._state, self.exit_code = {"running": {"startedAt": now()}}, None
@@ -153,6 +155,8 @@ class Container:
         code = self._process.returncode
         self.exit_code = code if code >= 0 else 128 - code
         ended = {"exitCode": self.exit_code, "reason": "Error" if code else "Completed", "finishedAt": now()}
+        if code and self.spec["terminationMessagePolicy"] == "FallbackToLogsOnError":
+            ended["message"] = self._log.read_bytes()[self._log_start :][-2048:].decode(errors="replace")
         self._state = {"terminated": {**self._state["running"], **ended}}
         self._process, self.is_ready, self._is_started = None, False, False
         self._not_before = time.monotonic() + min(self._starts - 1, BACKOFF_SECONDS_MAX)

@@ -1,6 +1,7 @@
 """Stands in for the kubelets of all nodes, for the pods of one namespace."""
 
 import signal
+import subprocess
 import threading
 import traceback
 from collections.abc import Callable
@@ -10,7 +11,7 @@ from .api import ApiError, Informer
 from .network import Dns, Subnet
 from .plane import Plane
 from .pod import Entry, Host, Pod
-from .processes import program
+from .processes import program, run
 from .services import Services
 from .volumes import CLAIM, Claims
 
@@ -54,6 +55,12 @@ class Kubelet:
         for each in list(self._pods.values()):
             for container in each.containers if each.name == pod else []:
                 container.signal(number)
+
+    def exec(self, pod: str, *command: str, check: bool = True) -> subprocess.CompletedProcess[str]:
+        """As `kubectl exec`: runs a command with the variables and files of the pod's first container."""
+        launch = self._pods[self._host.api.get("Pod", pod, self._host.namespace)["metadata"]["uid"]].containers[0].launch
+        assert launch, f"{pod} has not started"
+        return run([launch.paths(word) for word in command], launch.env, launch.cwd, check=check)
 
     def hold(self, pod: str) -> None:
         self._host.held.add(pod)

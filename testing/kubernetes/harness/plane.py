@@ -18,7 +18,8 @@ from .waiting import wait
 # Names the folder of a running control plane.
 VARIABLE = "STANDIN_PLANE"
 ZONES = ["zone-a", "zone-b", "zone-c"]
-CONTROLLERS = "statefulset,deployment,replicaset,job,garbagecollector,serviceaccount,namespace,disruption,pvc-protection,pv-protection"
+CONTROLLERS = """statefulset deployment replicaset job garbagecollector serviceaccount serviceaccount-token namespace disruption
+    pvc-protection pv-protection""".split()
 
 
 class Plane:
@@ -91,7 +92,7 @@ def running() -> Iterator[Plane]:
         )
         wait("the API server", is_up, 300)
         common = "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false --kube-api-qps=200 --kube-api-burst=400"
-        start("kube-controller-manager", f"{common} --controllers={CONTROLLERS}")
+        start("kube-controller-manager", f"{common} --controllers={','.join(CONTROLLERS)} --service-account-private-key-file=accounts.key")
         start("kube-scheduler", common)
         for number in range(2 * len(ZONES)):
             plane.api.create(_node(f"node-{number}", ZONES[number % len(ZONES)], subnet.address()))

@@ -1,0 +1,100 @@
+{{- /* The brokers' configuration as variables. Templates return JSON, since they can return only text. */ -}}
+
+{{- /* A value as the broker reads it. Helm has each number of a values file as a float64. */ -}}
+{{- define "klamm.text" -}}
+  {{- if kindIs "string" . -}}
+    {{- . -}}
+  {{- else if kindIs "slice" . -}}
+    {{- range $index, $item := . }}{{ if $index }},{{ end }}{{ include "klamm.text" $item }}{{ end -}}
+  {{- else -}}
+    {{- toJson . -}}
+  {{- end -}}
+{{- end -}}
+
+{{- /* A map with each value as text, for labels and annotations. */ -}}
+{{- define "klamm.texts" -}}
+  {{- $texts := dict -}}
+  {{- range $key, $value := . }}{{ $_ := set $texts $key (include "klamm.text" $value) }}{{ end -}}
+  {{- toJson $texts -}}
+{{- end -}}
+
+{{- /* Adds the keys of .config to the map .into. `--set config.num.partitions=6` gives nested maps. */ -}}
+{{- define "klamm.flatten" -}}
+  {{- range $part, $value := .config -}}
+    {{- $key := print $.prefix $part -}}
+    {{- $variable := print "KLAMM_" ($key | trimPrefix "klamm." | upper | replace "." "_") -}}
+    {{- if kindIs "map" $value -}}
+      {{- include "klamm.flatten" (dict "config" $value "prefix" (print $key ".") "into" $.into) -}}
+    {{- else if hasKey $.into $variable -}}
+      {{- fail (printf "config sets %s twice; keep one of the keys" $variable) -}}
+    {{- else if and (kindIs "float64" $value) (ge (maxf $value (mulf $value -1)) 9007199254740992.0) -}}
+      {{- fail (printf "config: %s is too large for a YAML number; put it in quotes" $key) -}}
+    {{- else if not (kindIs "invalid" $value) -}}
+      {{- $_ := set $.into $variable (include "klamm.text" $value) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
+{{- /* The variables that have a text: {"plain": {…}, "secret": {…}}. Those of `config` override the chart's. */ -}}
+{{- define "klamm.settings" -}}
+  {{- $name := .Release.Name -}}
+  {{- $host := printf "$(POD_NAME).%s-brokers" $name -}}
+  {{- $namespace := .Release.Namespace -}}
+  {{- $all := dict
+    "KLAMM_ADVERTISED_ADDRESS" (printf "%s.%s.svc:9092" $host $namespace)
+    "KLAMM_PEER_HOST" $host
+    "KLAMM_PEER_LISTEN" "0.0.0.0:9093"
+    "KLAMM_HTTP_ALLOWED_HOSTS" (printf "%s.%s,%s-brokers.%s,%s.%s" $name $namespace $name $namespace $host $namespace) -}}
+  {{- with .Values.store }}{{ $_ := set $all "KLAMM_STORE" . }}{{ end -}}
+  {{- if (.Values.tls).secret -}}
+    {{- $_ := set $all "KLAMM_SSL_CERTIFICATE_LOCATION" "/etc/klamm/tls/tls.crt" -}}
+    {{- $_ := set $all "KLAMM_SSL_KEY_LOCATION" "/etc/klamm/tls/tls.key" -}}
+    {{- $_ := set $all "KLAMM_LISTEN" "SSL://0.0.0.0:9092" -}}
+    {{- $_ := set $all "KLAMM_HTTP_SSL" "true" -}}
+    {{- with .Values.tls.caKey }}{{ $_ := set $all "KLAMM_SSL_CA_LOCATION" (print "/etc/klamm/tls/" .) }}{{ end -}}
+  {{- else if (.Values.tls).caKey -}}
+    {{- fail "tls.caKey needs tls.secret, the Secret that has this key" -}}
+  {{- end -}}
+  {{- $given := dict -}}
+  {{- include "klamm.flatten" (dict "config" .Values.config "prefix" "" "into" $given) -}}
+  {{- range $variable, $text := $given }}{{ $_ := set $all $variable $text }}{{ end -}}
+
+  {{- $settings := dict "plain" dict "secret" dict -}}
+  {{- $hidden := "^KLAMM_(STORE(_META|_LOG|_INDEX)?|REGISTRY_URL)$|_(PASSWORD|SECRET|SASL_.*_USERS?|KEYSTORE_KEY|CERTIFICATE_CHAIN|CERTIFICATES)$" -}}
+  {{- range $variable, $text := $all -}}
+    {{- $isSecret := or (regexMatch $hidden $variable) (regexMatch "://[^/]*@" $text) -}}
+    {{- /* Kubernetes expands $(NAME) only in the pod's own text. */ -}}
+    {{- $isReference := regexMatch `\$\([A-Za-z_]\w*\)` $text -}}
+    {{- $_ := set (and $isSecret (not $isReference) | ternary $settings.secret $settings.plain) $variable $text -}}
+  {{- end -}}
+  {{- toJson $settings -}}
+{{- end -}}
+
+{{- /* The container's `env`. What a text may refer to comes before it. */ -}}
+{{- define "klamm.env" -}}
+  {{- $name := .Release.Name -}}
+  {{- $settings := include "klamm.settings" . | fromJson -}}
+  {{- $sources := dict -}}
+  {{- if not .Values.store -}}
+    {{- range $variable := list "KLAMM_CLUSTER_SEEDS" "KLAMM_CLUSTER_BOOTSTRAP_EXPECT" -}}
+      {{- $_ := set $sources $variable (dict "configMapKeyRef" (dict "name" (print $name "-seeds") "key" $variable)) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- with (include "klamm.clusterSecret" . | fromJson).reference }}{{ $_ := set $sources "KLAMM_CLUSTER_SECRET" (dict "secretKeyRef" .) }}{{ end -}}
+  {{- range $variable, $_ := $settings.secret -}}
+    {{- $_ := set $sources $variable (dict "secretKeyRef" (dict "name" (print $name "-settings") "key" $variable)) -}}
+  {{- end -}}
+
+  {{- $env := list (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) -}}
+  {{- range .Values.env -}}
+    {{- if or (eq .name "POD_NAME" "KLAMM_HTTP_SSL") (hasKey $sources .name) (hasKey $settings.plain .name) -}}
+      {{- fail (printf "env sets %s, which belongs to the chart or to config; set its key in config only" .name) -}}
+    {{- end -}}
+    {{- $env = append $env . -}}
+  {{- end -}}
+  {{- range $variable, $source := $sources -}}
+    {{- if not (hasKey $settings.plain $variable) }}{{ $env = append $env (dict "name" $variable "valueFrom" $source) }}{{ end -}}
+  {{- end -}}
+  {{- range $variable, $text := $settings.plain }}{{ $env = append $env (dict "name" $variable "value" $text) }}{{ end -}}
+  {{- toYaml $env -}}
+{{- end -}}

@@ -1,0 +1,22 @@
+{{- $name := .Release.Name -}}
+{{- with (include "klamm.settings" . | fromJson).secret }}
+---
+# The settings that may contain a password.
+apiVersion: v1
+kind: Secret
+metadata: { name: {{ $name }}-settings, labels: {{ include "klamm.labels" $ }} }
+data:
+  {{- range $variable, $text := . }}
+  {{ $variable }}: {{ b64enc $text | quote }}
+  {{- end }}
+{{- end }}
+{{- if not .Values.store }}
+---
+# These change with the number of brokers. They are not in the pod template, so scaling restarts no broker.
+apiVersion: v1
+kind: ConfigMap
+metadata: { name: {{ $name }}-seeds, labels: {{ include "klamm.labels" . }} }
+data:
+  KLAMM_CLUSTER_SEEDS: "{{ range $i := until (int .Values.replicas) }}{{ if $i }},{{ end }}{{ $name }}-{{ $i }}.{{ $name }}-brokers:9093{{ end }}"
+  KLAMM_CLUSTER_BOOTSTRAP_EXPECT: "{{ int .Values.replicas }}"
+{{- end }}

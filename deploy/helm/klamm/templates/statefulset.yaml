@@ -1,0 +1,88 @@
+{{- include "klamm.checkScaleIn" . -}}
+{{- $name := .Release.Name -}}
+{{- $settings := include "klamm.settings" . | fromJson -}}
+{{- $scheme := get $settings.plain "KLAMM_HTTP_SSL" | lower | eq "true" | ternary "HTTPS" "HTTP" -}}
+{{- $labels := include "klamm.texts" .Values.podLabels | fromJson -}}
+{{- if hasKey $labels "app" }}{{ fail "podLabels.app is the label by which the chart selects its pods; use another one" }}{{ end -}}
+{{- $annotations := include "klamm.texts" .Values.podAnnotations | fromJson -}}
+{{- with $settings.secret -}}
+  {{- /* Restarts the brokers when a secret setting changes. derivePassword is salted scrypt: a plain hash would let readers guess passwords. */ -}}
+  {{- $_ := set $annotations "checksum/settings" (derivePassword 1 "maximum" (toJson .) $name $.Release.Namespace | sha256sum) -}}
+{{- end -}}
+{{- $volumes := .Values.volumes | default list -}}
+{{- $mounts := prepend (.Values.volumeMounts | default list) (dict "name" "data" "mountPath" "/var/lib/klamm") -}}
+{{- if .Values.store }}{{ $volumes = append $volumes (dict "name" "data" "emptyDir" dict) }}{{ end -}}
+{{- with (.Values.tls).secret -}}
+  {{- $volumes = append $volumes (dict "name" "tls" "secret" (dict "secretName" .)) -}}
+  {{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/etc/klamm/tls" "readOnly" true) -}}
+{{- end -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: { name: {{ quote $name }}, labels: {{ include "klamm.labels" . }} }
+spec:
+  serviceName: {{ $name }}-brokers
+  replicas: {{ int .Values.replicas }}
+  podManagementPolicy: Parallel
+  selector: { matchLabels: { app: {{ quote $name }} } }
+  template:
+    metadata:
+      labels: {{ merge $labels (include "klamm.labels" . | fromJson) | toJson }}
+      {{- with $annotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
+    spec:
+      # A broker that stops gives its partitions to the others first.
+      terminationGracePeriodSeconds: 90
+      # The variables of a service whose name begins with klamm would look like settings.
+      enableServiceLinks: false
+      {{- with (include "klamm.serviceAccount" . | fromJson).name }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      securityContext: {{ .Values.podSecurityContext | default (dict "runAsNonRoot" true "runAsUser" 10001 "fsGroup" 10001) | toJson }}
+      {{- with include "klamm.affinity" . | fromJson }}
+      affinity: {{ toJson . }}
+      {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson . }}
+      {{- else }}
+      topologySpreadConstraints:
+        - { topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, labelSelector: { matchLabels: { app: {{ quote $name }} } } }
+      {{- end }}
+      {{- range $field := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
+      {{- with get $.Values $field }}
+      {{ $field }}: {{ toJson . }}
+      {{- end }}
+      {{- end }}
+      containers:
+        - name: klamm
+          image: "{{ .Values.image.repository }}:{{ include "klamm.text" .Values.image.tag }}"
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- with .Values.secret }}
+          envFrom: [{ secretRef: { name: {{ quote . }} } }]
+          {{- end }}
+          env:
+            {{- include "klamm.env" . | nindent 12 }}
+          ports: [{ name: kafka, containerPort: 9092 }, { name: peers, containerPort: 9093 }, { name: http, containerPort: 8080 }]
+          # /livez answers while a broker loads or waits for its peers, so a long start is not killed.
+          startupProbe: { httpGet: { path: /livez, port: http, scheme: {{ $scheme }} }, periodSeconds: 2, failureThreshold: 150 }
+          # A rolling update goes on once this broker's replicas have caught up.
+          readinessProbe: { httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }, periodSeconds: 5 }
+          livenessProbe: { httpGet: { path: /livez, port: http, scheme: {{ $scheme }} }, periodSeconds: 20, failureThreshold: 6 }
+          # The pod's status says why a broker did not start.
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{ .Values.resources | default dict | toJson }}
+          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+          volumeMounts: {{ toJson $mounts }}
+      {{- with $volumes }}
+      volumes: {{ toJson . }}
+      {{- end }}
+  {{- if not .Values.store }}
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.disk.class }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources: { requests: { storage: {{ include "klamm.text" .Values.disk.size | quote }} } }
+  {{- end }}

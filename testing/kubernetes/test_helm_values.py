@@ -1,0 +1,207 @@
+"""What the chart renders for given values, without a cluster."""
+
+import base64
+import json
+
+import pytest
+import yaml
+from harness.processes import ROOT, run, tool
+
+
+def template(values, *flags, check=True):
+    command = [tool("helm"), "template", "demo", "deploy/helm/klamm", "--values", "-", *flags]
+    return run(command, {"KUBECONFIG": "/dev/null"}, ROOT, json.dumps(values), check)
+
+
+def render(values, *flags):
+    """The objects by kind and name."""
+    objects = filter(None, yaml.load_all(template(values, *flags).stdout, yaml.CSafeLoader))
+    return {(each["kind"], each["metadata"]["name"]): each for each in objects}
+
+
+def pod(objects):
+    return objects["StatefulSet", "demo"]["spec"]["template"]
+
+
+def broker(objects):
+    return pod(objects)["spec"]["containers"][0]
+
+
+def env(objects):
+    """Variables as their text or their source. Server-side apply refuses a name that occurs twice."""
+    variables = {each["name"]: each.get("value", each.get("valueFrom")) for each in broker(objects)["env"]}
+    assert len(variables) == len(broker(objects)["env"])
+    return variables
+
+
+def secret_value(objects, variable):
+    reference = env(objects)[variable]["secretKeyRef"]
+    return base64.b64decode(objects["Secret", reference["name"]]["data"][reference["key"]]).decode()
+
+
+@pytest.mark.parametrize("values", [{}, {"store": "postgres://klamm:hunter2@db/klamm"}])
+def test_renders_the_same_each_time(values):
+    assert template(values).stdout == template(values).stdout
+
+
+def test_takes_the_cluster_secret_from_a_given_secret():
+    objects = render({"clusterSecret": {"name": "mine", "key": "peers"}})
+    assert env(objects)["KLAMM_CLUSTER_SECRET"] == {"secretKeyRef": {"name": "mine", "key": "peers"}}
+    assert not [name for kind, name in objects if kind == "Secret"]
+
+
+SECRETS = {
+    "store.meta": "redis://:hunter2@cache:6379",
+    "store.index": "postgres://db/klamm?password=hunter2",
+    "registry.url": "https://me:hunter2@registry",
+    "sasl.first.user": "admin:hunter2",
+    "sasl.initial.users": "alice:hunter2",
+    "listener.name.outside.sasl.plain.users": "bob:hunter2",
+    "ssl.keystore.password": "hunter2",
+    "ssl.keystore.key": "hunter2\nhunter2",
+    "cluster.secret": "hunter2" * 3,
+}
+
+
+def test_passwords_are_only_in_a_secret():
+    store = "postgres://klamm:hunter2@db/klamm"
+    values = {"store": store, "config": SECRETS}
+    assert "hunter2" not in template(values).stdout
+    objects = render(values)
+    for key, value in {**SECRETS, "store": store}.items():
+        assert secret_value(objects, "KLAMM_" + key.upper().replace(".", "_")) == value
+
+
+def test_every_key_that_the_broker_hides_is_in_the_secret():
+    rows = (ROOT / "docs/configuration.md").read_text().splitlines()
+    hidden = [row.split("`")[1] for row in rows if "it is never shown" in row]
+    assert len(hidden) > 10
+    assert "hunter2" not in template({"config": dict.fromkeys(hidden, "hunter2")}).stdout
+
+
+def test_a_new_password_restarts_the_brokers():
+    assert pod(render({"store": "redis://:old@cache"})) != pod(render({"store": "redis://:new@cache"}))
+
+
+def test_references_to_variables_are_still_expanded():
+    store, address = "postgres://klamm:$(PASSWORD)@db/klamm", "$(POD_NAME).example.com:9092"
+    variables = env(render({"store": store, "secret": "db", "config": {"advertised.address": address}}))
+    assert (variables["KLAMM_STORE"], variables["KLAMM_ADVERTISED_ADDRESS"]) == (store, address)
+    assert next(iter(variables)) == "POD_NAME"
+
+
+def test_configuration_values_keep_their_meaning():
+    config = {
+        "log.cleaner.min.cleanable.ratio": 0.5,
+        "message.max.bytes": 10485760,
+        "log.retention.bytes": -1,
+        "log.retention.ms": "9223372036854775807",
+        "auto.create.topics.enable": False,
+        "group.initial.rebalance.delay.ms": 0,
+        "klamm.log": "debug",
+        "sasl.enabled.mechanisms": ["PLAIN", "SCRAM-SHA-256"],
+    }
+    variables = env(render({"config": config}, "--set", "config.num.partitions=6"))
+    assert {(name, value) for name, value in variables.items() if isinstance(value, str)} >= {
+        ("KLAMM_LOG_CLEANER_MIN_CLEANABLE_RATIO", "0.5"),
+        ("KLAMM_MESSAGE_MAX_BYTES", "10485760"),
+        ("KLAMM_LOG_RETENTION_BYTES", "-1"),
+        ("KLAMM_LOG_RETENTION_MS", "9223372036854775807"),
+        ("KLAMM_AUTO_CREATE_TOPICS_ENABLE", "false"),
+        ("KLAMM_GROUP_INITIAL_REBALANCE_DELAY_MS", "0"),
+        ("KLAMM_LOG", "debug"),
+        ("KLAMM_SASL_ENABLED_MECHANISMS", "PLAIN,SCRAM-SHA-256"),
+        ("KLAMM_NUM_PARTITIONS", "6"),
+    }
+
+
+@pytest.mark.parametrize(
+    ("values", "rule"),
+    [({}, "required"), ({"store": "s3://bucket"}, "preferred"), ({"antiAffinity": "preferred"}, "preferred")],
+)
+def test_brokers_avoid_each_others_nodes(values, rule):
+    assert list(pod(render(values))["spec"]["affinity"]["podAntiAffinity"]) == [f"{rule}DuringSchedulingIgnoredDuringExecution"]
+
+
+def test_own_affinity_adds_to_the_charts():
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    other = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "db"}}}
+    terms = pod(render({"affinity": {"podAntiAffinity": {required: [other]}}}))["spec"]["affinity"]["podAntiAffinity"][required]
+    assert [term["labelSelector"]["matchLabels"]["app"] for term in terms] == ["db", "demo"]
+    assert "affinity" not in pod(render({"antiAffinity": "none"}))["spec"]
+
+
+def test_pods_have_a_service_account():
+    role = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/klamm"}
+    objects = render({"serviceAccount": {"annotations": role}})
+    assert pod(objects)["spec"]["serviceAccountName"] == "demo"
+    assert objects["ServiceAccount", "demo"]["metadata"]["annotations"] == role
+    objects = render({"serviceAccount": {"create": False, "name": "mine"}})
+    assert pod(objects)["spec"]["serviceAccountName"] == "mine"
+    assert not objects.keys() & {("ServiceAccount", "demo"), ("ServiceAccount", "mine")}
+
+
+def test_pods_take_labels_and_annotations():
+    objects = render({"podLabels": {"azure.workload.identity/use": True}, "podAnnotations": {"prometheus.io/port": 8080}})
+    assert pod(objects)["metadata"]["labels"].items() >= {("azure.workload.identity/use", "true"), ("app", "demo")}
+    assert pod(objects)["metadata"]["annotations"]["prometheus.io/port"] == "8080"
+    assert objects["StatefulSet", "demo"]["spec"]["selector"] == {"matchLabels": {"app": "demo"}}
+
+
+@pytest.mark.parametrize(
+    ("values", "scheme"),
+    [
+        ({}, "HTTP"),
+        ({"config": {"http.ssl": True}}, "HTTPS"),
+        ({"config": {"http": {"ssl": "true"}}}, "HTTPS"),
+        ({"tls": {"secret": "tls"}}, "HTTPS"),
+        ({"tls": {"secret": "tls"}, "config": {"http.ssl": False}}, "HTTP"),
+    ],
+)
+def test_probes_follow_http_ssl(values, scheme):
+    container = broker(render(values))
+    assert {container[f"{probe}Probe"]["httpGet"].get("scheme", "HTTP") for probe in ("startup", "readiness", "liveness")} == {scheme}
+
+
+def test_scaling_restarts_no_broker():
+    assert pod(render({"replicas": 3})) == pod(render({"replicas": 5}))
+
+
+def test_values_of_the_first_chart_still_work():
+    image = {"repository": "example.com/klamm", "tag": 2, "pullPolicy": "Always"}
+    disk = {"size": "1Ti", "class": "fast"}
+    objects = render({"replicas": "5", "image": image, "secret": "aws", "disk": disk, "config": None, "resources": {"limits": None}})
+    spec = objects["StatefulSet", "demo"]["spec"]
+    claim = {"accessModes": ["ReadWriteOnce"], "storageClassName": "fast", "resources": {"requests": {"storage": "1Ti"}}}
+    assert (spec["replicas"], spec["serviceName"]) == (5, "demo-brokers")
+    assert spec["volumeClaimTemplates"] == [{"metadata": {"name": "data"}, "spec": claim}]
+    assert (broker(objects)["image"], broker(objects)["imagePullPolicy"]) == ("example.com/klamm:2", "Always")
+    assert broker(objects)["envFrom"] == [{"secretRef": {"name": "aws"}}]
+    assert "limits" not in broker(objects)["resources"]
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"replica": 5}, "'replica' not allowed"),
+        ({"replicas": -1}, "/replicas"),
+        ({"disk": {"size": "20GB"}}, "/disk/size"),
+        ({"antiAffinity": "hard"}, "/antiAffinity"),
+        ({"podLabels": {"app": "other"}}, "podLabels.app"),
+        ({"config": {"log.retention.ms": 9223372036854775807}}, "log.retention.ms is too large for a YAML number; put it in quotes"),
+        ({"config": {"num.partitions": 1, "num": {"partitions": 2}}}, "KLAMM_NUM_PARTITIONS twice"),
+        ({"config": {"klamm.log": "info"}, "env": [{"name": "KLAMM_LOG", "value": "debug"}]}, "env sets KLAMM_LOG"),
+        ({"tls": {"caKey": "ca.crt"}}, "tls.caKey needs tls.secret"),
+        ({"serviceAccount": {"create": False, "annotations": {"a": "b"}}}, "serviceAccount.annotations"),
+    ],
+)
+def test_refuses_bad_values(values, message):
+    done = template(values, check=False)
+    assert done.returncode != 0
+    assert message in done.stderr
+
+
+def test_the_manual_has_every_value():
+    manual = (ROOT / "docs/helm.md").read_text()
+    values = yaml.safe_load((ROOT / "deploy/helm/klamm/values.yaml").read_text())
+    assert [name for name in values if f"`{name}`" not in manual and f"`{name}." not in manual] == []
