@@ -1,31 +1,166 @@
-//! The KlammCluster controller.
+//! The KlammCluster controller: when passes run, and how their results become conditions and events.
+//!
+//! It sets no finalizer. Kubernetes deletes what a cluster owns, and claims and Secrets stay.
+
+mod claims;
+mod config;
+mod names;
+mod objects;
+mod observed;
+mod pass;
+mod plan;
+mod program;
+mod secrets;
+mod services;
+mod spec;
+mod steps;
+mod workload;
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use kube::CustomResource;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use futures_util::StreamExt;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::ResourceExt;
+use kube::runtime::controller::{self, Action, Controller};
+use kube::runtime::events::EventType;
+use kube::runtime::reflector::ObjectRef;
+use kube::runtime::watcher;
 
-use crate::context::Context;
+use self::plan::Decision;
+use self::program::ProgramError;
+use self::spec::ClusterStatus;
+pub use self::spec::{KlammCluster, definition};
+use crate::condition;
+use crate::context::{Context, Namespaced};
 
-#[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
-#[kube(group = "klamm.io", version = "v1alpha1", kind = "KlammCluster", namespaced)]
-#[serde(rename_all = "camelCase")]
-pub struct ClusterSpec {
-    pub image: String,
-    pub replicas: u32,
-    #[serde(default)]
-    pub authentication: bool,
-    pub tls: Option<Tls>,
+/// Brokers' health, Secrets and Services are not watched. These are the times between passes without an event.
+const AFTER_STEP: Duration = Duration::from_millis(100);
+const WHILE_WAITING: Duration = Duration::from_secs(2);
+const WHILE_STALLED: Duration = Duration::from_secs(5);
+const WHILE_READY: Duration = Duration::from_secs(30);
+
+/// Why a pass ended early. The texts are a condition's reason and its message.
+#[derive(Debug)]
+enum Failure {
+    Waiting(&'static str, String),
+    Stalled(&'static str, String),
 }
 
-#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Tls {
-    pub secret_name: String,
+impl From<kube::Error> for Failure {
+    fn from(error: kube::Error) -> Self {
+        match error {
+            kube::Error::Api(status) if matches!(status.code, 400 | 403 | 422) => {
+                Self::Stalled("Refused", status.message)
+            }
+            // Such as an eviction that the disruption budget does not allow yet.
+            kube::Error::Api(status) => Self::Waiting("Retrying", status.message),
+            error => Self::Waiting("Retrying", error.to_string()),
+        }
+    }
+}
+
+impl From<ProgramError> for Failure {
+    fn from(error: ProgramError) -> Self {
+        match error {
+            ProgramError::Unfinished(_) => Self::Waiting("Retrying", error.to_string()),
+            ProgramError::Failed(..) => Self::Stalled("CommandFailed", format!("{error}. It is tried again")),
+        }
+    }
 }
 
 /// Runs the controller. It does not end.
-pub async fn run(_context: Arc<Context>) {
-    std::future::pending().await
+pub async fn run(context: Arc<Context>) {
+    let labelled = || watcher::Config::default().labels(names::CLUSTER_LABEL);
+    let retry = |cluster: Arc<KlammCluster>, error: &kube::Error, _| {
+        tracing::warn!(
+            "KlammCluster {}/{}: {error}",
+            cluster.namespace().unwrap_or_default(),
+            cluster.name_any()
+        );
+        Action::requeue(WHILE_STALLED)
+    };
+    Controller::new(context.watched::<KlammCluster>(), watcher::Config::default())
+        .watches(context.watched::<StatefulSet>(), labelled(), cluster_of)
+        .watches(context.watched::<Pod>(), labelled(), cluster_of)
+        .watches(context.watched::<PersistentVolumeClaim>(), labelled(), cluster_of)
+        .with_config(controller::Config::default().debounce(Duration::from_millis(200)))
+        .run(reconcile, retry, context)
+        .for_each(|result| async {
+            if let Err(controller::Error::QueueError(error)) = result {
+                tracing::warn!("a watch for KlammClusters failed, and is tried again: {error}");
+            }
+        })
+        .await;
+}
+
+fn cluster_of<K: Namespaced>(object: K) -> Option<ObjectRef<KlammCluster>> {
+    Some(ObjectRef::new(object.labels().get(names::CLUSTER_LABEL)?).within(&object.namespace()?))
+}
+
+async fn reconcile(cached: Arc<KlammCluster>, context: Arc<Context>) -> kube::Result<Action> {
+    let api = context.api::<KlammCluster>(&cached.namespace().unwrap_or_default());
+    let cluster = api.get_opt(&cached.name_any()).await?;
+    let Some(cluster) = cluster.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()) else {
+        return Ok(Action::await_change());
+    };
+    let mut status = cluster.status.clone().unwrap_or_default();
+    let decision = match Box::pin(pass::run(&context, &cluster, &mut status)).await {
+        Ok(decision) => decision,
+        Err(Failure::Waiting(reason, message)) => Decision::Wait(reason, message),
+        Err(Failure::Stalled(reason, message)) => Decision::Stall(reason, message),
+    };
+    if let Some((kind, reason, note)) = record(&cluster, &decision, &mut status) {
+        context.event(&cluster, kind, reason, &note).await;
+    }
+    if cluster.status.as_ref() != Some(&status) {
+        context.set_status(&cluster, &status).await?;
+    }
+    Ok(Action::requeue(match decision {
+        Decision::Take(_) => AFTER_STEP,
+        Decision::Wait(..) => WHILE_WAITING,
+        Decision::Stall(..) => WHILE_STALLED,
+        Decision::Done => WHILE_READY,
+    }))
+}
+
+/// Sets the conditions, and returns the event that is due. Waiting has none.
+fn record(
+    cluster: &KlammCluster,
+    decision: &Decision,
+    status: &mut ClusterStatus,
+) -> Option<(EventType, &'static str, String)> {
+    let (reason, message) = match decision {
+        Decision::Take(step) => steps::describe(step),
+        Decision::Wait(reason, message) | Decision::Stall(reason, message) => (*reason, message.clone()),
+        Decision::Done => {
+            ("Ready", "all brokers run the current spec, and all replicas are in sync".to_owned())
+        }
+    };
+    let (is_done, is_stalled) = (*decision == Decision::Done, matches!(decision, Decision::Stall(..)));
+    let (ready, replicas, generation) =
+        (status.ready_replicas, cluster.spec.replicas, cluster.metadata.generation);
+    status.observed_generation = generation;
+    let mut set = |kind, value, reason, message: &str| {
+        condition::set(&mut status.conditions, kind, value, reason, message, generation)
+    };
+    let is_news = set("Ready", is_done, reason, &message);
+    set("Progressing", !is_done && !is_stalled, reason, &message);
+    set(
+        "Stalled",
+        is_stalled,
+        if is_stalled { reason } else { "NotStalled" },
+        if is_stalled { &message } else { "" },
+    );
+    // A broker is ready only while it reaches the controller, so one that is shows a quorum.
+    let available = if ready > 0 { "BrokersReady" } else { "NoBrokerReady" };
+    set(
+        "Available",
+        ready > 0,
+        available,
+        &format!("{ready} brokers are ready, and the spec has {replicas}"),
+    );
+    let kind = if is_stalled { EventType::Warning } else { EventType::Normal };
+    (is_news && !matches!(decision, Decision::Wait(..))).then_some((kind, reason, message))
 }

@@ -26,10 +26,13 @@ pub async fn connect(context: &Context, namespace: &str, cluster: &str) -> Resul
     let mut login = None;
     if spec.authentication {
         let password = secret_value(context, namespace, &format!("{cluster}-admin"), "password").await?;
-        login = Some(Login { user: ADMIN_USER.to_owned(), password: String::from_utf8_lossy(&password).into() });
+        login =
+            Some(Login { user: ADMIN_USER.to_owned(), password: String::from_utf8_lossy(&password).into() });
     }
     let Some(tls) = &spec.tls else {
-        return Ok(Rest::new(format!("http://{cluster}.{namespace}.svc:8080"), None, login).expect("no authority"));
+        return Ok(
+            Rest::new(format!("http://{cluster}.{namespace}.svc:8080"), None, login).expect("no authority")
+        );
     };
     let ca = secret_value(context, namespace, &tls.secret_name, "ca.crt").await?;
     Rest::new(format!("https://{cluster}.{namespace}.svc:8080"), Some(&ca), login).map_err(|error| {

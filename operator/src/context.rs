@@ -20,7 +20,10 @@ pub trait Namespaced:
 {
 }
 impl<K> Namespaced for K where
-    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + std::fmt::Debug
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+        + Clone
+        + DeserializeOwned
+        + std::fmt::Debug
 {
 }
 
@@ -51,7 +54,8 @@ impl Context {
 
     /// Logs a change and records it as an event. Call it for changes only, not in each pass.
     pub async fn event<K: Namespaced>(&self, object: &K, kind: EventType, reason: &str, note: &str) {
-        let name = format!("{} {}/{}", K::kind(&()), object.namespace().unwrap_or_default(), object.name_any());
+        let name =
+            format!("{} {}/{}", K::kind(&()), object.namespace().unwrap_or_default(), object.name_any());
         match kind {
             EventType::Normal => tracing::info!("{name}: {reason}: {note}"),
             EventType::Warning => tracing::warn!("{name}: {reason}: {note}"),

@@ -1,14 +1,19 @@
 //! The CustomResourceDefinitions, as `klamm-operator crds` prints them and `deploy/operator/crds.yml` has them.
 
-use kube::CustomResourceExt;
-
 /// All definitions, as YAML documents.
 pub fn manifest() -> String {
-    let definitions = [crate::cluster::KlammCluster::crd()];
+    let definitions = [crate::cluster::definition(), crate::topic::definition(), crate::user::definition()];
     let mut text = "# Generated: klamm-operator crds > deploy/operator/crds.yml\n".to_owned();
     for definition in definitions {
         text += "---\n";
         text += &serde_saphyr::to_string(&definition).expect("a definition is plain data");
     }
     text
+}
+
+#[cfg(test)]
+#[test]
+fn the_manifest_is_current() {
+    let committed = include_str!("../../deploy/operator/crds.yml");
+    assert!(manifest() == committed, "run: klamm-operator crds > deploy/operator/crds.yml");
 }

@@ -1,18 +1,25 @@
 //! The Kubernetes operator: the command line, and the controllers under one lease.
 
+mod admin;
 mod cluster;
 mod condition;
 mod connection;
 mod context;
 mod crds;
+mod lease;
 mod rest;
+mod topic;
+mod user;
 
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::context::Context;
+use crate::lease::Election;
 
 /// Runs Klamm clusters, topics and users on Kubernetes.
 #[derive(Parser)]
@@ -23,6 +30,14 @@ struct Arguments {
     /// Watch only this namespace, and not all.
     #[arg(long, env = "KLAMM_OPERATOR_NAMESPACE", global = true)]
     namespace: Option<String>,
+    /// After how long another replica takes over from one that has died.
+    #[arg(long, value_name = "SECONDS", default_value_t = 15, global = true)]
+    #[arg(value_parser = clap::value_parser!(u64).range(2..=3600))]
+    lease_seconds: u64,
+    /// How often all topics and users are compared with their cluster.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, global = true)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=86400))]
+    resync_seconds: u64,
 }
 
 #[derive(Subcommand)]
@@ -34,8 +49,8 @@ enum Command {
 }
 
 /// Runs all controllers. It does not end.
-async fn controllers(context: Arc<Context>) {
-    tokio::join!(cluster::run(context.clone()));
+async fn controllers(context: Arc<Context>, resync: Duration) {
+    tokio::join!(cluster::run(context.clone()), admin::run(context, resync));
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -46,14 +61,45 @@ async fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-    match kube::Client::try_default().await {
-        Ok(client) => {
-            controllers(Arc::new(Context::new(client, arguments.namespace, "operator".into()))).await;
-            ExitCode::SUCCESS
-        }
+    match run(arguments).await {
+        Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("klamm-operator: {error}");
             ExitCode::FAILURE
         }
     }
+}
+
+/// Runs the controllers whenever this process has the lease, until SIGTERM or SIGINT.
+async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let client = kube::Client::try_default().await?;
+    // A container that restarts in its pod has the lease again at once.
+    let identity = std::env::var("POD_NAME").unwrap_or_else(|_| {
+        format!("process-{}-{}", std::process::id(), k8s_openapi::jiff::Timestamp::now().as_nanosecond())
+    });
+    let leases = kube::Api::default_namespaced(client.clone());
+    let mut election = Election::new(leases, identity.clone(), Duration::from_secs(arguments.lease_seconds));
+    let namespace = arguments.namespace.filter(|name| !name.is_empty());
+    let context = Arc::new(Context::new(client, namespace, identity.clone()));
+    let resync = Duration::from_secs(arguments.resync_seconds);
+    let lead = async {
+        loop {
+            tracing::info!("{identity} waits for the lease");
+            let since = election.acquire().await;
+            tracing::info!("{identity} leads");
+            tokio::select! {
+                () = Box::pin(controllers(context.clone(), resync)) => unreachable!("controllers do not end"),
+                () = election.hold(since) => tracing::warn!("{identity} has lost the lease"),
+            }
+        }
+    };
+    tokio::select! {
+        _ = lead => {}
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    // If this fails, the lease expires.
+    let _ = tokio::time::timeout(Duration::from_secs(5), election.release()).await;
+    Ok(())
 }

@@ -1,0 +1,172 @@
+//! Turns `spec.config` into environment variables, and refuses what must not be there. Pure.
+//!
+//! No message has a value of the configuration, since that may be a secret.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use super::spec::ClusterSpec;
+
+/// Keys that the operator sets, or on whose defaults it relies, and what to use instead. `*` stands for any end.
+const RESERVED: &[(&str, &str)] = &[
+    (
+        "listen advertised.address listener.security.protocol.map listener.name.internal.*",
+        "use spec.listeners",
+    ),
+    ("ssl.certificate.* ssl.key.* ssl.ca.* ssl.keystore.* ssl.truststore.* http.ssl", "use spec.tls"),
+    ("ssl.client.auth", "the operator has no client certificate; use listener.name.NAME.ssl.client.auth"),
+    ("insecure sasl.first.user", "use spec.authentication"),
+    ("store store.log data", "use spec.store or spec.storage"),
+    ("broker.rack", "use spec.zones"),
+    ("node.id cluster.* peer.* http config", "the operator sets it"),
+];
+
+/// Keys whose whole value is a secret, also after `listener.name.NAME.`.
+const SECRET: &[&str] = &["password", "keystore.key", "sasl.initial.users", "sasl.plain.users"];
+
+/// The variable of a configuration key (docs/configuration.md).
+fn variable(key: &str) -> String {
+    format!("KLAMM_{}", key.strip_prefix("klamm.").unwrap_or(key).to_uppercase().replace('.', "_"))
+}
+
+fn reserved(name: &str) -> Option<&'static str> {
+    let is_match = |pattern: &str| match pattern.strip_suffix('*') {
+        Some(prefix) => name.starts_with(&variable(prefix)),
+        None => name == variable(pattern),
+    };
+    RESERVED.iter().find(|(patterns, _)| patterns.split(' ').any(is_match)).map(|(_, advice)| *advice)
+}
+
+/// The names in `$(NAME)`, which the kubelet replaces. `$$` is a dollar sign.
+fn references(value: &str) -> impl Iterator<Item = &str> {
+    let starts = value.split("$$").flat_map(|part| part.split("$(").skip(1));
+    starts.filter_map(|rest| Some(rest.split_once(')')?.0))
+}
+
+fn is_reference(value: &str) -> bool {
+    references(value).next().is_some_and(|name| value == format!("$({name})"))
+}
+
+fn has_password(value: &str) -> bool {
+    let in_authority = value.split("://").skip(1).filter_map(|rest| {
+        let (user_info, _) = rest.split('/').next()?.rsplit_once('@')?;
+        Some(user_info.split_once(':')?.1)
+    });
+    let in_query = value.split("password=").skip(1).filter_map(|rest| rest.split(['&', ',']).next());
+    in_authority.chain(in_query).any(|password| !is_reference(password))
+}
+
+/// The variables for `spec.config` and `spec.store`. `secret_keys` are those of `spec.envSecret`.
+pub fn variables(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, String> {
+    if let Some((key, advice)) = secret_keys.iter().find_map(|key| Some((key, reserved(key)?))) {
+        return Err(format!("the Secret of spec.envSecret must not have the key {key}: {advice}"));
+    }
+    let mut variables = BTreeMap::new();
+    for (key, value) in &spec.config {
+        let value = match value {
+            IntOrString::Int(number) => number.to_string(),
+            IntOrString::String(text) => text.clone(),
+        };
+        check_key(spec, key, &value)
+            .and_then(|()| check_value(&value, secret_keys))
+            .map_err(|problem| format!("spec.config has {key}: {problem}"))?;
+        if variables.insert(variable(key), value).is_some() {
+            return Err(format!("spec.config has {key} twice, with and without klamm. before it"));
+        }
+    }
+    if let Some(store) = &spec.store {
+        check_value(store, secret_keys).map_err(|problem| format!("spec.store: {problem}"))?;
+        variables.insert(variable("store"), store.clone());
+    }
+    Ok(variables)
+}
+
+const USE_SECRET: &str = "put the secret into the Secret of spec.envSecret, and write $(NAME) in its place";
+
+fn check_key(spec: &ClusterSpec, key: &str, value: &str) -> Result<(), String> {
+    let name = variable(key);
+    let problem =
+        if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.')) {
+            "keys consist of small letters, digits and dots"
+        } else if let Some(advice) = reserved(&name) {
+            advice
+        } else if SECRET.iter().any(|end| key.ends_with(end)) && !is_reference(value) {
+            USE_SECRET
+        } else if name == variable("sasl.enabled.mechanisms") && !value.contains("SCRAM-SHA-256") {
+            "the operator logs in by SCRAM-SHA-256; add it, or use listener.name.NAME.sasl.enabled.mechanisms"
+        } else if name == variable("authorization") && value == "acls" && !spec.authentication {
+            "ACLs would lock the operator out of a cluster without spec.authentication"
+        } else {
+            return Ok(());
+        };
+    Err(problem.to_owned())
+}
+
+fn check_value(value: &str, secret_keys: &[&str]) -> Result<(), String> {
+    if has_password(value) {
+        return Err(USE_SECRET.to_owned());
+    }
+    match references(value).find(|name| !secret_keys.contains(name)) {
+        Some(name) => Err(format!("$({name}) is not a key of the Secret of spec.envSecret")),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn convert(config: Value, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, String> {
+        variables(
+            &serde_json::from_value(json!({ "image": "klamm", "config": config })).unwrap(),
+            secret_keys,
+        )
+    }
+
+    #[test]
+    fn keys_become_variables() {
+        let config = json!({
+            "num.partitions": 6,
+            "klamm.shards.min": "5",
+            "http.console": "off",
+            "registry.url": "https://app:$(PASSWORD)@registry:8081",
+            "store.meta": "postgres://app@db:5432/klamm?password=$(PASSWORD)&schema=a",
+            "listener.name.outside.sasl.plain.users": "$(PASSWORD)",
+        });
+        let variables = convert(config, &["PASSWORD"]).unwrap();
+        assert_eq!(variables.len(), 6);
+        assert_eq!((&*variables["KLAMM_NUM_PARTITIONS"], &*variables["KLAMM_SHARDS_MIN"]), ("6", "5"));
+    }
+
+    #[test]
+    fn refusals_name_the_key_and_never_the_secret() {
+        for (key, value, expected) in [
+            ("listen", "0.0.0.0:1", "spec.listeners"),
+            ("klamm.store", "s3://b", "spec.store"),
+            ("cluster.bootstrap.expect", "1", "the operator sets it"),
+            ("ssl.client.auth", "required", "no client certificate"),
+            ("NUM_PARTITIONS", "1", "small letters"),
+            ("sasl.enabled.mechanisms", "PLAIN", "SCRAM-SHA-256"),
+            ("authorization", "acls", "lock the operator out"),
+            ("sasl.plain.users", "a:hunter2", "envSecret"),
+            ("listener.name.outside.ssl.key.password", "hunter2", "envSecret"),
+            ("registry.url", "https://a:hunter2@registry", "envSecret"),
+            ("store.meta", "redis://:hunter2@redis", "envSecret"),
+            ("store.meta", "postgres://db/klamm?password=hunter2", "envSecret"),
+            ("store.meta", "$(TYPO)", "$(TYPO) is not a key"),
+        ] {
+            let message = convert(json!({ key: value }), &[]).unwrap_err();
+            assert!(message.contains(key) && message.contains(expected), "{message}");
+            assert!(!message.contains("hunter2"), "{message}");
+        }
+    }
+
+    #[test]
+    fn the_secret_can_not_set_reserved_keys() {
+        assert!(convert(json!({}), &["KLAMM_CLUSTER_BOOTSTRAP_EXPECT"]).is_err());
+        assert!(convert(json!({}), &["KLAMM_REGISTRY_URL", "AWS_ACCESS_KEY_ID"]).is_ok());
+    }
+}

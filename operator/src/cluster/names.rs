@@ -1,0 +1,107 @@
+//! The names, labels and addresses of a cluster's objects. Users and stored objects depend on all of them.
+
+use std::collections::BTreeMap;
+
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+use super::spec::{BrokerId, KlammCluster};
+use crate::context::MANAGER;
+
+pub const CLUSTER_LABEL: &str = "klamm.io/cluster";
+pub const BROKER_LABEL: &str = "klamm.io/broker";
+/// On a StatefulSet and its pod: a hash of the pod's template.
+pub const REVISION: &str = "klamm.io/revision";
+/// On a claim: `member`, `leaving` or `removed`.
+pub const MEMBERSHIP: &str = "klamm.io/membership";
+
+pub const KAFKA_PORT: i32 = 9092;
+pub const PEER_PORT: i32 = 9093;
+pub const HTTP_PORT: i32 = 8080;
+
+pub struct Names {
+    pub cluster: String,
+    pub namespace: String,
+    pub uid: String,
+}
+
+impl Names {
+    pub fn of(cluster: &KlammCluster) -> Self {
+        Self {
+            cluster: cluster.name_any(),
+            namespace: cluster.namespace().unwrap_or_default(),
+            uid: cluster.uid().unwrap_or_default(),
+        }
+    }
+
+    pub fn stateful_set(&self, broker: BrokerId) -> String {
+        format!("{}-{broker}", self.cluster)
+    }
+
+    pub fn pod(&self, broker: BrokerId) -> String {
+        format!("{}-{broker}-0", self.cluster)
+    }
+
+    pub fn claim(&self, broker: BrokerId) -> String {
+        format!("data-{}-{broker}", self.cluster)
+    }
+
+    pub fn headless_service(&self) -> String {
+        format!("{}-brokers", self.cluster)
+    }
+
+    /// A listener's Service for one broker, or that to bootstrap.
+    pub fn listener_service(&self, listener: &str, broker: Option<BrokerId>) -> String {
+        let suffix = broker.map(|id| format!("-{id}")).unwrap_or_default();
+        format!("{}-{listener}{suffix}", self.cluster)
+    }
+
+    pub fn admin_secret(&self) -> String {
+        format!("{}-admin", self.cluster)
+    }
+
+    pub fn cluster_secret(&self) -> String {
+        format!("{}-cluster", self.cluster)
+    }
+
+    pub fn host(&self, broker: BrokerId) -> String {
+        format!("{}.{}.{}.svc", self.pod(broker), self.headless_service(), self.namespace)
+    }
+
+    pub fn bootstrap(&self) -> String {
+        format!("{}.{}.svc:{KAFKA_PORT}", self.cluster, self.namespace)
+    }
+
+    pub fn seeds(&self, brokers: impl Iterator<Item = BrokerId>) -> String {
+        brokers.map(|id| format!("{}:{PEER_PORT}", self.host(id))).collect::<Vec<_>>().join(",")
+    }
+
+    /// The labels that select the cluster's objects, or one broker's.
+    pub fn selector(&self, broker: Option<BrokerId>) -> BTreeMap<String, String> {
+        let all = [
+            ("app.kubernetes.io/managed-by", Some(MANAGER.to_owned())),
+            ("app.kubernetes.io/name", Some("klamm".to_owned())),
+            (CLUSTER_LABEL, Some(self.cluster.clone())),
+            (BROKER_LABEL, broker.map(|id| id.to_string())),
+        ];
+        all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
+    }
+
+    /// Without `blockOwnerDeletion`: nothing holds a deletion up.
+    pub fn owner(&self) -> Value {
+        json!({
+            "apiVersion": "klamm.io/v1alpha1", "kind": "KlammCluster",
+            "name": self.cluster, "uid": self.uid, "controller": true,
+        })
+    }
+
+    /// The metadata of an object that is deleted with the cluster.
+    pub fn metadata(&self, name: &str, broker: Option<BrokerId>) -> Value {
+        json!({ "name": name, "labels": self.selector(broker), "ownerReferences": [self.owner()] })
+    }
+}
+
+/// The broker that an object belongs to.
+pub fn broker_of(object: &impl ResourceExt) -> Option<BrokerId> {
+    object.labels().get(BROKER_LABEL)?.parse().ok()
+}

@@ -1,0 +1,116 @@
+//! Reads and writes a cluster's objects. It reads from the API server and not from a cache: a stale pod could look ready.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::{Api, ResourceExt};
+use serde_json::{Value, json};
+
+use super::Failure;
+use super::names::{CLUSTER_LABEL, Names, broker_of};
+use super::observed::BrokerObjects;
+use super::spec::BrokerId;
+use crate::context::{Context, MANAGER, Namespaced};
+
+pub struct Objects<'a> {
+    pub context: &'a Context,
+    pub names: &'a Names,
+}
+
+impl Objects<'_> {
+    pub fn api<K: Namespaced>(&self) -> Api<K> {
+        self.context.api(&self.names.namespace)
+    }
+
+    pub async fn list<K: Namespaced>(&self) -> kube::Result<Vec<K>> {
+        let labels = format!("app.kubernetes.io/managed-by={MANAGER},{CLUSTER_LABEL}={}", self.names.cluster);
+        Ok(self.api().list(&ListParams::default().labels(&labels)).await?.items)
+    }
+
+    /// The objects of brokers 1 to `replicas`, and of all others that have some.
+    pub async fn brokers(
+        &self,
+        replicas: i32,
+        has_disks: bool,
+    ) -> kube::Result<BTreeMap<BrokerId, BrokerObjects>> {
+        let (sets, pods, claims) = tokio::try_join!(
+            self.list::<StatefulSet>(),
+            self.list::<Pod>(),
+            self.list::<PersistentVolumeClaim>()
+        )?;
+        let mut brokers: BTreeMap<_, _> = (1..=replicas).map(|id| (id, BrokerObjects::default())).collect();
+        for (id, set) in by_broker(sets, |id| self.names.stateful_set(id)) {
+            brokers.entry(id).or_default().set = Some(set);
+        }
+        for (id, pod) in by_broker(pods, |id| self.names.pod(id)) {
+            brokers.entry(id).or_default().pod = Some(pod);
+        }
+        if has_disks {
+            for (id, claim) in by_broker(claims, |id| self.names.claim(id)) {
+                brokers.entry(id).or_default().claim = Some(claim);
+            }
+            // A claim that somebody restored has its name, and maybe no labels. It must not count as lost.
+            for (id, broker) in brokers.iter_mut().filter(|(_, broker)| broker.claim.is_none()) {
+                broker.claim = self.api().get_opt(&self.names.claim(*id)).await?;
+            }
+        }
+        Ok(brokers)
+    }
+
+    /// Creates or updates an object. One of that name that does not belong to the cluster is left alone.
+    pub async fn apply<K: Namespaced>(&self, object: &Value) -> Result<K, Failure> {
+        let (api, name) = (self.api::<K>(), object["metadata"]["name"].as_str().expect("objects have names"));
+        if let Some(found) = api.get_opt(name).await?
+            && found.labels().get(CLUSTER_LABEL) != Some(&self.names.cluster)
+        {
+            let message = format!(
+                "the {} {name} belongs to something else; delete it, or give the cluster another name",
+                K::kind(&())
+            );
+            return Err(Failure::Stalled("NameTaken", message));
+        }
+        Ok(api.patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).await?)
+    }
+
+    /// Applies a merge patch to this very object, and not to a later one of its name.
+    pub async fn merge<K: Namespaced>(&self, object: &K, mut patch: Value) -> kube::Result<()> {
+        patch["metadata"]["uid"] = json!(object.uid());
+        self.api::<K>()
+            .patch(&object.name_any(), &PatchParams::default(), &Patch::Merge(patch))
+            .await
+            .map(drop)
+    }
+
+    /// Deletes this very object, if there is one.
+    pub async fn delete<K: Namespaced>(&self, object: Option<&K>) -> kube::Result<()> {
+        let Some(object) = object else { return Ok(()) };
+        let preconditions = Preconditions { uid: object.uid(), resource_version: None };
+        self.api::<K>()
+            .delete(&object.name_any(), &DeleteParams::background().preconditions(preconditions))
+            .await
+            .map(drop)
+    }
+
+    /// Deletes this very pod, if the disruption budget allows it.
+    pub async fn evict(&self, pod: &Pod) -> kube::Result<()> {
+        let eviction = json!({
+            "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod.name_any() },
+            "deleteOptions": { "preconditions": { "uid": pod.uid() } },
+        });
+        let api = self.api::<Pod>();
+        api.create_subresource::<_, Value>("eviction", &pod.name_any(), &PostParams::default(), &eviction)
+            .await
+            .map(drop)
+    }
+}
+
+/// A copy with the same labels, such as a pod of `kubectl debug` or a cloned claim, has another name.
+fn by_broker<K: Namespaced>(
+    all: Vec<K>,
+    name: impl Fn(BrokerId) -> String,
+) -> impl Iterator<Item = (BrokerId, K)> {
+    all.into_iter()
+        .filter_map(move |one| Some((broker_of(&one).filter(|id| name(*id) == one.name_any())?, one)))
+}

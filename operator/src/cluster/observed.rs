@@ -1,0 +1,279 @@
+//! What the planner knows of a cluster, and how that is read from Kubernetes' objects. Pure.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{self as core, PersistentVolumeClaim};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
+use serde::Deserialize;
+
+use super::claims::{self, Membership};
+use super::names::REVISION;
+use super::spec::{BrokerId, ClusterSpec};
+
+/// A pod that is not ready for this long needs a person.
+const START_S_MAX: i64 = 600;
+/// Most drivers grow a mounted file system within this time. The others need a new pod.
+const RESIZE_S_MAX: i64 = 180;
+
+pub struct Observed {
+    /// Those of the spec, and all others of which something is left.
+    pub brokers: BTreeMap<BrokerId, Broker>,
+    /// What the brokers say, or why they say nothing.
+    pub overview: Result<Overview, String>,
+    /// Asked for only while all pods are ready and current.
+    pub levels: Result<Levels, String>,
+    /// Whether the status has a cluster id.
+    pub has_begun: bool,
+}
+
+#[derive(Default)]
+pub struct Broker {
+    pub claim: Option<Claim>,
+    pub set: Option<Set>,
+    pub pod: Option<Pod>,
+    /// A Service whose address the broker must advertise, and that has none yet.
+    pub pending_service: Option<String>,
+}
+
+pub struct Claim {
+    pub membership: Membership,
+    pub is_terminating: bool,
+    pub is_small: bool,
+}
+
+/// A broker's StatefulSet.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Set {
+    Outdated,
+    /// Its controller has not seen the new template, and would make a pod from the old one.
+    Updating,
+    Current,
+}
+
+pub struct Pod {
+    /// False if it needs a restart.
+    pub is_current: bool,
+    pub state: PodState,
+}
+
+#[derive(Debug, PartialEq)]
+pub enum PodState {
+    Starting,
+    /// The broker answers `/livez`, so its image and configuration work. It loads, or waits for others.
+    Alive,
+    /// Ready for less than `minReadySeconds`.
+    Warming,
+    Ready,
+    Failing(String),
+    Terminating,
+}
+
+/// The part of `/api/v1/overview` that the operator needs.
+#[derive(Deserialize)]
+pub struct Overview {
+    pub cluster_id: Option<String>,
+    pub controller: BrokerId,
+    pub offline_partitions: u64,
+    pub under_replicated_partitions: u64,
+    pub brokers: Vec<Registered>,
+}
+
+#[derive(Deserialize)]
+pub struct Registered {
+    pub id: BrokerId,
+    /// `ready`, `unready`, `unresponsive`, `gone` or `unknown`.
+    pub state: String,
+}
+
+/// What `klamm cluster upgrade` prints.
+#[derive(Clone, Copy, Deserialize)]
+pub struct Levels {
+    pub level: i32,
+    /// Where a raise would go.
+    pub target_level: i32,
+}
+
+impl Broker {
+    pub fn is_ready(&self) -> bool {
+        matches!(self.state(), Some(PodState::Ready | PodState::Warming))
+    }
+
+    pub fn is_alive(&self) -> bool {
+        self.is_ready() || self.state() == Some(&PodState::Alive)
+    }
+
+    /// Whether it runs the current spec, or will when its pod starts.
+    pub fn is_current(&self) -> bool {
+        self.set.is_some_and(|set| set != Set::Outdated) && self.pod.as_ref().is_none_or(|pod| pod.is_current)
+    }
+
+    pub fn state(&self) -> Option<&PodState> {
+        self.pod.as_ref().map(|pod| &pod.state)
+    }
+
+    pub fn membership(&self) -> Option<Membership> {
+        self.claim.as_ref().map(|claim| claim.membership)
+    }
+
+    /// `revision` is the desired one; without it, all counts as current. `owner` is the cluster's uid.
+    pub fn read(
+        objects: &BrokerObjects,
+        spec: &ClusterSpec,
+        owner: &str,
+        revision: Option<&str>,
+        now: Timestamp,
+    ) -> Self {
+        let has_revision = |all: &BTreeMap<String, String>| {
+            revision.is_none() || all.get(REVISION).map(String::as_str) == revision
+        };
+        let claim = objects.claim.as_ref().map(|claim| Claim {
+            membership: Membership::of(claim),
+            is_terminating: claim.metadata.deletion_timestamp.is_some(),
+            is_small: spec.storage.as_ref().is_some_and(|storage| claims::is_small(storage, claim)),
+        });
+        let set = objects.set.as_ref().map(|set| {
+            let is_intact = set.spec.as_ref().is_some_and(|spec| spec.replicas == Some(1))
+                && set.owner_references().iter().any(|one| one.uid == owner);
+            if !has_revision(set.annotations()) || (!is_intact && revision.is_some()) {
+                Set::Outdated
+            } else if set.status.as_ref().and_then(|status| status.observed_generation)
+                < set.metadata.generation
+            {
+                Set::Updating
+            } else {
+                Set::Current
+            }
+        });
+        let pod = objects.pod.as_ref().map(|pod| Pod {
+            is_current: has_revision(pod.annotations())
+                && !objects.claim.as_ref().is_some_and(|claim| resize_needs_restart(claim, pod, now)),
+            state: pod_state(pod, spec.min_ready_seconds.into(), now),
+        });
+        Self { claim, set, pod, pending_service: None }
+    }
+}
+
+/// A broker's objects, as the API server has them.
+#[derive(Default)]
+pub struct BrokerObjects {
+    pub claim: Option<PersistentVolumeClaim>,
+    pub set: Option<StatefulSet>,
+    pub pod: Option<core::Pod>,
+}
+
+fn age_s(time: Option<&Time>, now: Timestamp) -> i64 {
+    time.map_or(0, |time| now.duration_since(time.0).as_secs().max(0))
+}
+
+fn resize_needs_restart(claim: &PersistentVolumeClaim, pod: &core::Pod, now: Timestamp) -> bool {
+    let conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions
+        .filter(|one| one.type_ == "FileSystemResizePending" && one.status == "True")
+        .map(|one| age_s(one.last_transition_time.as_ref(), now))
+        .any(|age| age > RESIZE_S_MAX && age < age_s(pod.metadata.creation_timestamp.as_ref(), now))
+}
+
+fn pod_state(pod: &core::Pod, min_ready_s: i64, now: Timestamp) -> PodState {
+    if pod.metadata.deletion_timestamp.is_some() {
+        return PodState::Terminating;
+    }
+    let Some(status) = &pod.status else { return PodState::Starting };
+    let condition = |kind: &str| status.conditions.iter().flatten().find(|one| one.type_ == kind);
+    let ready = condition("Ready");
+    let since =
+        ready.and_then(|one| one.last_transition_time.as_ref()).or(pod.metadata.creation_timestamp.as_ref());
+    if ready.is_some_and(|one| one.status == "True") {
+        return if age_s(since, now) >= min_ready_s { PodState::Ready } else { PodState::Warming };
+    }
+    if let Some(unscheduled) = condition("PodScheduled").filter(|one| one.status == "False") {
+        let why = unscheduled.message.as_deref().unwrap_or_default().trim_end_matches('.');
+        return PodState::Failing(format!(
+            "it can't be scheduled ({why}). Brokers need a node each, unless spec.pod.shareNodes is set"
+        ));
+    }
+    let container = status.container_statuses.iter().flatten().find(|one| one.name == "klamm");
+    if container.is_some_and(|one| one.started == Some(true)) {
+        return PodState::Alive;
+    }
+    if let Some(problem) = container.and_then(container_problem) {
+        return PodState::Failing(problem);
+    }
+    match age_s(since, now) > START_S_MAX {
+        true => PodState::Failing(format!("it has not started in {} minutes", START_S_MAX / 60)),
+        false => PodState::Starting,
+    }
+}
+
+/// The same text in all phases of a back-off, so that the status does not change with them.
+fn container_problem(container: &core::ContainerStatus) -> Option<String> {
+    let state = container.state.as_ref()?;
+    let waiting = state.waiting.as_ref();
+    match waiting.and_then(|waiting| waiting.reason.as_deref()) {
+        Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull") => {
+            return Some(format!("the image {} can't be pulled", container.image));
+        }
+        Some("CreateContainerConfigError" | "CreateContainerError") => return waiting?.message.clone(),
+        _ => {}
+    }
+    let last = container.last_state.as_ref().and_then(|state| state.terminated.as_ref());
+    let exit =
+        state.terminated.as_ref().or(last).filter(|_| container.restart_count > 1 || waiting.is_some())?;
+    let line = exit.message.as_deref().and_then(|text| text.trim().lines().next_back());
+    let why: String = line.or(exit.reason.as_deref()).unwrap_or("no message").chars().take(400).collect();
+    Some(format!("it exits with status {} ({why})", exit.exit_code))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    #[test]
+    fn pod_states() {
+        let ready = |second| json!({ "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": Time(at(second)) }] });
+        let container = |mut fields: Value| {
+            (fields["name"], fields["image"]) = (json!("klamm"), json!("klamm:9"));
+            json!({ "containerStatuses": [fields] })
+        };
+        let waiting = |reason: &str| json!({ "waiting": { "reason": reason } });
+        let exit = json!({ "terminated": { "exitCode": 2, "message": "starting\nunknown key\n" } });
+        let failing = |text: &str| PodState::Failing(text.to_owned());
+        for (status, expected) in [
+            (ready(90), PodState::Ready),
+            (ready(91), PodState::Warming),
+            (container(json!({ "state": waiting("ContainerCreating") })), PodState::Starting),
+            (container(json!({ "state": { "running": {} }, "started": true })), PodState::Alive),
+            (
+                container(json!({ "state": waiting("ErrImagePull") })),
+                failing("the image klamm:9 can't be pulled"),
+            ),
+            (
+                container(json!({ "state": waiting("CrashLoopBackOff"), "lastState": exit })),
+                failing("it exits with status 2 (unknown key)"),
+            ),
+        ] {
+            let pod = serde_json::from_value(json!({ "status": status })).unwrap();
+            assert_eq!(pod_state(&pod, 10, at(100)), expected);
+        }
+    }
+
+    #[test]
+    fn a_pending_resize_restarts_a_pod_once() {
+        let pending = json!({ "type": "FileSystemResizePending", "status": "True", "lastTransitionTime": Time(at(100)) });
+        let claim = serde_json::from_value(json!({ "status": { "conditions": [pending] } })).unwrap();
+        for (created, now, expected) in [(0, 110, false), (0, 400, true), (390, 900, false)] {
+            let pod =
+                serde_json::from_value(json!({ "metadata": { "creationTimestamp": Time(at(created)) } }))
+                    .unwrap();
+            assert_eq!(resize_needs_restart(&claim, &pod, at(now)), expected);
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! One pass over a cluster: keep up what disturbs no broker, observe, plan, and take one step.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
+
+use super::claims::{self, Membership};
+use super::names::Names;
+use super::objects::Objects;
+use super::observed::{Broker, BrokerObjects, Observed, Overview};
+use super::plan::{Decision, plan};
+use super::program::Program;
+use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
+use super::steps::Executor;
+use super::workload::Workload;
+use super::{Failure, config, secrets, services};
+use crate::connection::connect;
+use crate::context::Context;
+
+type Found = BTreeMap<BrokerId, BrokerObjects>;
+
+/// Fills in the facts of `status` as far as it gets. A step in the result has been taken.
+pub async fn run(
+    context: &Context,
+    cluster: &KlammCluster,
+    status: &mut ClusterStatus,
+) -> Result<Decision, Failure> {
+    let (names, spec, now) = (&Names::of(cluster), &cluster.spec, Timestamp::now());
+    let objects = &Objects { context, names };
+    let mut found = objects.brokers(spec.replicas, spec.storage.is_some()).await?;
+    let is_ready = |one: &&BrokerObjects| Broker::read(one, spec, &names.uid, None, now).is_ready();
+    status.ready_replicas = found.values().filter(is_ready).count() as i32;
+    status.bootstrap = Some(names.bootstrap());
+    // Before anything that can fail: brokers with full disks need this most.
+    let refusal = keep_claims(objects, spec, &found).await?;
+
+    let has_data = |one: &BrokerObjects| {
+        matches!(one.claim.as_ref().map(Membership::of), Some(Membership::Member | Membership::Leaving))
+    };
+    let is_running = found.values().any(|one| one.set.is_some());
+    let secrets =
+        &secrets::load(&objects.api(), names, spec, is_running, found.values().any(has_data)).await?;
+    let env_keys: Vec<_> = secrets.env_keys.iter().map(String::as_str).collect();
+    let variables = config::variables(spec, &env_keys).map_err(|why| Failure::Stalled("InvalidSpec", why))?;
+    let workload = Workload { names, spec, variables, env_secret_hash: secrets.env_hash.clone() };
+
+    let ids = found
+        .iter()
+        .filter(|(id, one)| **id <= spec.replicas || one.set.is_some() || one.pod.is_some() || has_data(one));
+    let ids: Vec<_> = ids.map(|(id, _)| *id).collect();
+    let services = keep_services(objects, spec, &ids).await?;
+    let address = |listener: &super::spec::Listener, broker| {
+        let name = names.listener_service(&listener.name, broker);
+        services.get(&name).and_then(|service| services::address(listener, broker, service)).ok_or(name)
+    };
+    status.listeners =
+        spec.listeners.iter().filter_map(|one| Some((one.name.clone(), address(one, None).ok()?))).collect();
+
+    let overview = match status.ready_replicas {
+        0 => Err("none is ready".to_owned()),
+        _ => overview(context, names).await,
+    };
+    if let Ok(overview) = &overview {
+        status.cluster_id = overview.cluster_id.clone().or(status.cluster_id.take());
+        for registered in &overview.brokers {
+            found.entry(registered.id).or_default();
+        }
+    }
+    let (mut brokers, mut desired) = (BTreeMap::new(), BTreeMap::new());
+    for (&id, one) in &found {
+        let advertised: Result<Vec<_>, _> =
+            spec.listeners.iter().map(|listener| address(listener, Some(id))).collect();
+        desired.extend(advertised.iter().map(|advertised| (id, workload.broker(id, advertised))));
+        let revision = desired.get(&id).map(|desired| desired.revision.as_str());
+        brokers.insert(
+            id,
+            Broker {
+                pending_service: advertised.err(),
+                ..Broker::read(one, spec, &names.uid, revision, now)
+            },
+        );
+    }
+    let updated =
+        brokers.values().filter(|one| one.pod.is_some() && one.is_current() && one.pending_service.is_none());
+    status.updated_replicas = updated.count() as i32;
+
+    let program = &Program { names, secrets, seeds: ids };
+    let is_settled =
+        overview.is_ok() && [status.ready_replicas, status.updated_replicas] == [spec.replicas; 2];
+    let levels = match is_settled {
+        true => program.levels().await.map_err(|error| error.to_string()),
+        false => Err("the brokers are changing".to_owned()),
+    };
+    status.format_level = levels.as_ref().map(|levels| levels.level).ok().or(status.format_level);
+
+    let decision =
+        plan(names, spec, &Observed { brokers, overview, levels, has_begun: status.cluster_id.is_some() });
+    match (&decision, refusal) {
+        (Decision::Take(step), _) => {
+            Executor { objects, program, spec, found: &found, desired: &desired }.take(step).await?
+        }
+        (Decision::Wait("VolumeGrowing", _) | Decision::Done, Some(refusal)) => return Err(refusal),
+        _ => {}
+    }
+    Ok(decision)
+}
+
+async fn overview(context: &Context, names: &Names) -> Result<Overview, String> {
+    let rest = connect(context, &names.namespace, &names.cluster).await.map_err(|error| error.to_string())?;
+    rest.get("/api/v1/overview").await.map_err(|error| error.to_string())
+}
+
+/// Grows claims and sets their owner. Returns a refusal to grow, which holds nothing else up.
+async fn keep_claims(
+    objects: &Objects<'_>,
+    spec: &ClusterSpec,
+    found: &Found,
+) -> kube::Result<Option<Failure>> {
+    let Some(storage) = &spec.storage else { return Ok(None) };
+    let mut refusal = None;
+    for claim in found.values().filter_map(|one| one.claim.as_ref()) {
+        if let Some(patch) = claims::ownership(objects.names, storage, claim) {
+            objects.merge(claim, patch).await?;
+        }
+        let Some(patch) =
+            claims::growth(storage, claim).filter(|_| Membership::of(claim) != Membership::Removed)
+        else {
+            continue;
+        };
+        match objects.merge(claim, patch).await {
+            Err(kube::Error::Api(status)) if status.is_forbidden() || status.is_invalid() => {
+                let message = format!(
+                    "the claim {} can't grow to {}. Set allowVolumeExpansion in its StorageClass, or replace the disks one at a time. Kubernetes says: {}",
+                    claim.name_any(),
+                    storage.size,
+                    status.message
+                );
+                refusal.get_or_insert(Failure::Stalled("VolumeNotExpandable", message));
+            }
+            result => result?,
+        }
+    }
+    Ok(refusal)
+}
+
+/// Applies the disruption budget and the Services, deletes those that are not needed, and returns the others by name.
+async fn keep_services(
+    objects: &Objects<'_>,
+    spec: &ClusterSpec,
+    brokers: &[BrokerId],
+) -> Result<BTreeMap<String, Service>, Failure> {
+    let mut applied = BTreeMap::new();
+    for service in services::desired(objects.names, spec, brokers) {
+        let service: Service = objects.apply(&service).await?;
+        applied.insert(service.name_any(), service);
+    }
+    for service in objects.list::<Service>().await? {
+        let is_own = service.owner_references().iter().any(|owner| owner.uid == objects.names.uid);
+        if is_own && !applied.contains_key(&service.name_any()) {
+            objects.delete(Some(&service)).await?;
+        }
+    }
+    objects.apply::<PodDisruptionBudget>(&services::disruption_budget(objects.names, brokers.len())).await?;
+    Ok(applied)
+}

@@ -1,0 +1,244 @@
+//! The planner's decisions, as tables.
+
+use serde_json::json;
+
+use super::*;
+use crate::cluster::observed::{Claim, Levels, Overview, Pod, Registered};
+
+/// Plans for a cluster that is written as `FACTS: BROKER, BROKER, …`, each a list of words.
+///
+/// The facts begin with `spec.replicas`. Unless words say otherwise, the cluster has its own disks and is healthy, broker 1
+/// is the controller, and a broker has a member's claim, the current template and a ready pod.
+fn decide(cluster: &str) -> Decision {
+    let (facts, brokers) = cluster.split_once(':').unwrap();
+    let fact = |word: &str| facts.split(' ').any(|one| one == word);
+    let number =
+        |prefix: &str| facts.split(' ').find_map(|one| one.strip_prefix(prefix)?.parse::<i32>().ok());
+    let storage = (!fact("shared")).then(|| json!({ "size": "1Gi", "deleteClaims": fact("delete-claims") }));
+    let spec = json!({ "image": "klamm", "replicas": number(""), "storage": storage, "formatLevel": number("want=") });
+    let mut registered = Vec::new();
+    let brokers = (1..).zip(brokers.split(',')).map(|(id, words)| {
+        let (broker, state) = broker(words, fact("shared"));
+        registered.extend(state.map(|state| Registered { id, state: state.to_owned() }));
+        (id, broker)
+    });
+    let brokers = brokers.collect();
+    let overview = Overview {
+        cluster_id: None,
+        controller: number("controller=").unwrap_or(1),
+        offline_partitions: fact("offline").into(),
+        under_replicated_partitions: fact("behind").into(),
+        brokers: registered,
+    };
+    let observed = Observed {
+        brokers,
+        overview: if fact("silent") { Err("refused".to_owned()) } else { Ok(overview) },
+        levels: Ok(Levels {
+            level: number("level=").unwrap_or(2),
+            target_level: number("target=").unwrap_or(2),
+        }),
+        has_begun: fact("begun"),
+    };
+    let names = Names { cluster: "demo".into(), namespace: "prod".into(), uid: String::new() };
+    plan(&names, &serde_json::from_value(spec).unwrap(), &observed)
+}
+
+/// A broker, and the state of its registration.
+fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
+    let claim = Claim { membership: Membership::Member, is_terminating: false, is_small: false };
+    let mut broker = Broker {
+        claim: (!is_shared).then_some(claim),
+        set: Some(Set::Current),
+        pod: Some(Pod { is_current: true, state: PodState::Ready }),
+        pending_service: None,
+    };
+    let mut registration = None;
+    for word in words.split_whitespace() {
+        let (claim, pod) = (broker.claim.as_mut(), broker.pod.as_mut());
+        match word {
+            "ok" => {}
+            "none" => (broker, registration) = (Broker::default(), Some(None)),
+            "old" => (pod.unwrap().is_current, broker.set) = (false, Some(Set::Outdated)),
+            "updating" => (pod.unwrap().is_current, broker.set) = (false, Some(Set::Updating)),
+            "old-pod" => pod.unwrap().is_current = false,
+            "old-set" => broker.set = Some(Set::Outdated),
+            "starting" => pod.unwrap().state = PodState::Starting,
+            "alive" => pod.unwrap().state = PodState::Alive,
+            "warming" => pod.unwrap().state = PodState::Warming,
+            "failing" => pod.unwrap().state = PodState::Failing("it exits".to_owned()),
+            "stopping" => pod.unwrap().state = PodState::Terminating,
+            "no-pod" => broker.pod = None,
+            "no-set" => broker.set = None,
+            "stopped" => (broker.set, broker.pod) = (None, None),
+            "no-address" => broker.pending_service = Some("demo-outside".to_owned()),
+            "no-claim" => broker.claim = None,
+            "fresh" => claim.unwrap().membership = Membership::Unknown,
+            "leaving" => claim.unwrap().membership = Membership::Leaving,
+            "removed" => claim.unwrap().membership = Membership::Removed,
+            "doomed" => claim.unwrap().is_terminating = true,
+            "small" => claim.unwrap().is_small = true,
+            "gone" => registration = Some(Some("gone")),
+            "unregistered" => registration = Some(None),
+            _ => panic!("unknown word {word}"),
+        }
+    }
+    let registration = registration.unwrap_or(Some(if broker.is_ready() { "ready" } else { "gone" }));
+    (broker, registration)
+}
+
+#[track_caller]
+fn check(table: &[(&str, &str)]) {
+    for (cluster, expected) in table {
+        let decided = match decide(cluster) {
+            Take(step) => format!("{step:?}"),
+            Wait(reason, _) => format!("wait {reason}"),
+            Stall(reason, _) => format!("stall {reason}"),
+            Done => "done".to_owned(),
+        };
+        assert_eq!(decided, *expected, "{cluster}");
+    }
+}
+
+#[test]
+fn creates_and_bootstraps() {
+    check(&[
+        ("2 silent: none, none", "CreateClaim(1)"),
+        ("2 silent: fresh stopped, fresh stopped", "CreateSet(1)"),
+        ("2 silent: fresh alive, fresh stopped no-address", "wait AddressPending"),
+        ("2 silent: fresh alive, fresh starting", "wait BrokerNotReady"),
+        ("2 silent: fresh starting, fresh failing", "stall BrokerFailing"),
+        ("2 silent: fresh alive, fresh alive", "Bootstrap"),
+        ("1 silent: fresh alive, fresh alive", "DeleteSet(2)"),
+        ("1 silent: fresh alive, fresh no-set stopping", "wait BrokerNotReady"),
+        ("2: fresh, fresh alive", "Mark(1, Member)"),
+        ("2 shared silent: starting, none", "CreateSet(2)"),
+        ("3: ok, ok, ok", "done"),
+    ]);
+}
+
+#[test]
+fn never_begins_a_second_cluster() {
+    check(&[
+        ("3 silent: alive, alive, alive", "wait BrokerNotReady"),
+        ("1 silent: none, stopped", "CreateSet(2)"),
+        ("2 silent: none, alive", "wait BrokerNotReady"),
+        ("2 silent begun: fresh alive, fresh alive", "Mark(1, Member)"),
+        ("2 silent begun: no-claim starting, no-claim starting", "stall DisksLost"),
+    ]);
+}
+
+#[test]
+fn rolls_one_broker_at_a_time() {
+    check(&[
+        ("3: old, old, old", "UpdateSet(3)"),
+        ("3 controller=3: old, old, old", "UpdateSet(2)"),
+        ("3: old, old, updating", "wait Rolling"),
+        ("3 controller=3: old, old, old-pod", "Evict(3)"),
+        ("3: old, old, old-pod stopping", "wait BrokerNotReady"),
+        ("3: old, old, no-pod", "wait BrokerNotReady"),
+        ("3: old, old, warming", "wait BrokerNotReady"),
+        ("3: old, old, gone", "wait BrokerNotReady"),
+        ("3 behind: old, old, ok", "wait ReplicasNotInSync"),
+        ("3 offline: old, old-pod, ok", "wait ReplicasNotInSync"),
+        ("3 silent: old, old, ok", "wait ClusterUnreachable"),
+        ("3: old, old, ok", "UpdateSet(2)"),
+        ("3: old, ok, ok", "UpdateSet(1)"),
+        ("3: ok, ok, old-set", "UpdateSet(3)"),
+        ("3: old, old, no-address", "wait AddressPending"),
+        ("3: old, old doomed, old", "stall ClaimTerminating"),
+    ]);
+}
+
+#[test]
+fn a_bad_spec_stops_at_the_first_broker() {
+    check(&[
+        ("3: old, old, failing", "stall BrokerFailing"),
+        ("3: old, old, starting", "wait BrokerNotReady"),
+        // Another broker goes down, and the third loses its quorum. They must come back as they were.
+        ("3 silent: old alive, old starting, failing", "stall BrokerFailing"),
+        ("3 silent: old alive, old no-pod, starting", "wait BrokerNotReady"),
+        ("4: old, old, old, failing unregistered", "stall BrokerFailing"),
+    ]);
+}
+
+#[test]
+fn restarts_broken_brokers_first() {
+    check(&[
+        ("3 behind: old failing, old, old", "UpdateSet(1)"),
+        ("3 behind: ok, ok, old-pod failing", "DeletePod(3)"),
+        ("3 behind: ok, ok, old-set no-pod", "UpdateSet(3)"),
+        ("3 behind: old, old stopping, old", "UpdateSet(2)"),
+        ("5: old, old, old, old failing, old-pod stopping", "stall BrokerFailing"),
+        ("5: old, old, old, old alive, alive", "wait BrokerNotReady"),
+        ("3 silent: old failing, old failing, old failing", "UpdateSet(3)"),
+        ("3 silent: old failing, old failing, alive", "UpdateSet(2)"),
+        ("3 silent: fresh old failing, fresh old failing, fresh alive", "UpdateSet(2)"),
+        ("3 silent: old alive, old failing, no-claim failing", "UpdateSet(2)"),
+    ]);
+}
+
+#[test]
+fn scales_out() {
+    check(&[
+        ("5: ok, ok, ok, none, none", "AddDisk(4)"),
+        ("5: ok, ok, ok, stopped unregistered, none", "CreateSet(4)"),
+        ("4 silent: ok, ok, ok, none", "wait BrokerNotReady"),
+        ("4: ok, ok, ok, removed stopped unregistered", "DeleteClaim(4)"),
+        ("4: ok, ok, ok, removed doomed stopped unregistered", "wait BrokerNotReady"),
+    ]);
+}
+
+#[test]
+fn drains_before_it_scales_in() {
+    check(&[
+        ("3: ok, ok, ok, ok, ok", "Mark(5, Leaving)"),
+        ("3: old, old, old, old", "Mark(4, Leaving)"),
+        ("3 behind: ok, ok, ok, ok", "wait ReplicasNotInSync"),
+        ("3: ok, alive, ok, failing", "wait BrokerNotReady"),
+        ("3 behind: ok, ok, ok, failing, ok", "Mark(4, Leaving)"),
+        ("3 behind: ok, ok, ok, ok, leaving", "Drain(5)"),
+        ("4: ok, ok, ok, leaving", "Drain(4)"),
+        ("3: ok, ok, ok, ok, removed failing", "DeleteSet(5)"),
+        ("3: ok, ok, ok, ok, removed no-set stopping", "wait ScalingIn"),
+        ("3: ok, ok, ok, removed stopped", "done"),
+        ("3 delete-claims: ok, ok, ok, removed stopped", "DeleteClaim(4)"),
+        ("3 behind: ok, ok, ok, no-claim failing", "Forget(4)"),
+        ("3: ok, ok, ok, no-claim failing unregistered", "Forget(4)"),
+        ("1 shared: ok, ok, ok", "DeleteSet(3)"),
+        ("1 shared: ok, ok, no-set stopping", "wait ScalingIn"),
+        ("1 shared: ok, stopped, stopped", "Upgrade { unregister: [2, 3] }"),
+        ("1 shared level=1: ok, stopped", "done"),
+    ]);
+}
+
+#[test]
+fn replaces_one_lost_disk() {
+    check(&[
+        ("3 behind: ok, no-claim failing, ok", "ReplaceDisk(2)"),
+        ("3 behind: ok, none gone, ok", "ReplaceDisk(2)"),
+        ("3 silent: alive, no-claim failing, alive", "wait BrokerNotReady"),
+        ("5: ok, no-claim failing, ok, alive, ok", "wait BrokerNotReady"),
+        ("5: ok, no-claim failing, ok, no-claim failing, ok", "stall DisksLost"),
+        ("2 silent: alive, no-claim failing", "stall DisksLost"),
+        // After `klamm cluster recover`, the cluster does not know the lost disks.
+        ("3: ok, no-claim failing unregistered, no-claim failing unregistered", "AddDisk(2)"),
+    ]);
+}
+
+#[test]
+fn raises_the_format_level_only_as_asked() {
+    check(&[
+        ("1 level=1: ok", "done"),
+        ("1 level=1 want=2: ok", "Upgrade { unregister: [] }"),
+        ("2 level=1 want=2: old, ok", "UpdateSet(1)"),
+        ("1 want=1: ok", "done"),
+        ("1 want=3: ok", "stall FormatLevelUnsupported"),
+        ("1 level=1 want=2 target=3: ok", "stall FormatLevelUnsupported"),
+        ("1 shared level=1 want=2: ok, stopped", "Upgrade { unregister: [2] }"),
+    ]);
+}
+
+#[test]
+fn a_growing_volume_holds_nothing_up() {
+    check(&[("2: small, ok", "wait VolumeGrowing"), ("2: small old, ok", "UpdateSet(1)")]);
+}

@@ -1,0 +1,124 @@
+//! Carries out the planner's steps. Each may be cut off at any point, and is then planned again.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::api::PostParams;
+use serde_json::json;
+
+use super::Failure;
+use super::claims::{self, Membership};
+use super::names::MEMBERSHIP;
+use super::objects::Objects;
+use super::observed::BrokerObjects;
+use super::plan::Step;
+use super::program::{Program, ProgramError};
+use super::spec::{BrokerId, ClusterSpec};
+use super::workload::Desired;
+
+pub struct Executor<'a> {
+    pub objects: &'a Objects<'a>,
+    pub program: &'a Program<'a>,
+    pub spec: &'a ClusterSpec,
+    pub found: &'a BTreeMap<BrokerId, BrokerObjects>,
+    /// The planner creates and updates only the StatefulSets that are here.
+    pub desired: &'a BTreeMap<BrokerId, Desired>,
+}
+
+impl Executor<'_> {
+    pub async fn take(&self, step: &Step) -> Result<(), Failure> {
+        let (objects, program, found) = (self.objects, self.program, self.found);
+        match *step {
+            Step::CreateClaim(id) => self.create_claim(id, Membership::Unknown).await?,
+            // In this order, the disk that is retired can't be the new one.
+            Step::AddDisk(id) | Step::ReplaceDisk(id) => {
+                program.retire_disk(id).await?;
+                self.create_claim(id, Membership::Member).await?;
+            }
+            Step::Mark(id, membership) => self.mark(id, membership).await?,
+            Step::DeleteClaim(id) => objects.delete(found[&id].claim.as_ref()).await?,
+            Step::CreateSet(id) | Step::UpdateSet(id) => {
+                objects.apply::<StatefulSet>(&self.desired[&id].stateful_set).await?;
+            }
+            Step::DeleteSet(id) => objects.delete(found[&id].set.as_ref()).await?,
+            Step::Evict(id) => objects.evict(found[&id].pod.as_ref().expect("it is ready")).await?,
+            Step::DeletePod(id) => objects.delete(found[&id].pod.as_ref()).await?,
+            Step::Bootstrap => {
+                program.init(self.spec.replicas).await?;
+                self.mark(1, Membership::Member).await?;
+            }
+            Step::Drain(id) => {
+                program.remove(id).await.map_err(|error| draining(id, error))?;
+                self.mark(id, Membership::Removed).await?;
+            }
+            Step::Forget(id) => {
+                program.retire_disk(id).await?;
+                program.remove(id).await.map_err(|error| draining(id, error))?;
+                objects.delete(found[&id].set.as_ref()).await?;
+            }
+            Step::Upgrade { ref unregister } => program.upgrade(unregister).await?,
+        }
+        Ok(())
+    }
+
+    async fn create_claim(&self, id: BrokerId, membership: Membership) -> kube::Result<()> {
+        let storage = self.spec.storage.as_ref().expect("only brokers with disks get claims");
+        let claim = claims::desired(self.objects.names, storage, id, membership);
+        let claim: PersistentVolumeClaim = serde_json::from_value(claim).expect("it is a claim");
+        self.objects.api().create(&PostParams::default(), &claim).await.map(drop)
+    }
+
+    async fn mark(&self, id: BrokerId, membership: Membership) -> kube::Result<()> {
+        let claim = self.found[&id].claim.as_ref().expect("only claims that exist are marked");
+        let labels = self.objects.names.selector(Some(id));
+        let patch = json!({ "metadata": { "labels": labels, "annotations": { MEMBERSHIP: membership.annotation() } } });
+        self.objects.merge(claim, patch).await
+    }
+}
+
+fn draining(id: BrokerId, error: ProgramError) -> Failure {
+    match error {
+        ProgramError::Unfinished(_) => Failure::Waiting(
+            "Draining",
+            format!(
+                "the replicas of broker {id} are being copied to the others, which must all run for that"
+            ),
+        ),
+        error => error.into(),
+    }
+}
+
+/// The reason and the note of the event for a step that was taken.
+pub fn describe(step: &Step) -> (&'static str, String) {
+    match step {
+        Step::CreateClaim(id) => ("ClaimCreated", format!("broker {id} has a claim")),
+        Step::AddDisk(id) => ("ScalingOut", format!("broker {id} has a claim, and joins when it runs")),
+        Step::ReplaceDisk(id) => (
+            "DiskReplaced",
+            format!("the claim of broker {id} was gone; it has a new one, and copies its replicas"),
+        ),
+        Step::Mark(id, Membership::Leaving) => {
+            ("Draining", format!("the replicas of broker {id} are copied to the others"))
+        }
+        Step::Mark(id, _) => ("ClaimMarked", format!("the claim of broker {id} belongs to the cluster")),
+        Step::DeleteClaim(id) => ("ClaimDeleted", format!("the claim of the removed broker {id} is deleted")),
+        Step::CreateSet(id) => ("BrokerCreated", format!("broker {id} has a StatefulSet")),
+        Step::UpdateSet(id) => ("Rolling", format!("broker {id} gets the current spec")),
+        Step::DeleteSet(id) => ("ScalingIn", format!("broker {id} is stopped")),
+        Step::Evict(id) => ("Restarting", format!("broker {id} restarts; all replicas are in sync")),
+        Step::DeletePod(id) => ("Restarting", format!("broker {id} restarts first, since it is not ready")),
+        Step::Bootstrap => ("Bootstrapped", "the brokers have formed the cluster".to_owned()),
+        Step::Drain(id) => {
+            ("Drained", format!("broker {id} has left the cluster; the others have its replicas"))
+        }
+        Step::Forget(id) => ("Drained", format!("broker {id} had no claim, and has left the cluster")),
+        Step::Upgrade { unregister } if unregister.is_empty() => {
+            ("FormatLevelRaised", "the format level is raised".to_owned())
+        }
+        Step::Upgrade { unregister } => (
+            "Unregistered",
+            format!("brokers {unregister:?} are unregistered, and the format level is the newest"),
+        ),
+    }
+}

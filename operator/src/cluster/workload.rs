@@ -1,0 +1,260 @@
+//! A broker's StatefulSet. Pure.
+//!
+//! Invariant: a pod's template does not depend on `replicas`, the disk's size or the format level, so changing those
+//! restarts nothing. No template lets a broker begin a cluster: only the operator does that.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::names::{HTTP_PORT, KAFKA_PORT, Names, PEER_PORT, REVISION};
+use super::spec::{BrokerId, ClusterSpec};
+use crate::connection::ADMIN_USER;
+
+const TLS_FOLDER: &str = "/etc/klamm/tls";
+/// The user of deploy/Dockerfile.
+const USER_ID: i32 = 10001;
+/// The first brokers are the seeds, whether they exist or not. Brokers learn the others from them.
+const SEEDS: BrokerId = 3;
+
+/// What the pods of all brokers are made from.
+pub struct Workload<'a> {
+    pub names: &'a Names,
+    pub spec: &'a ClusterSpec,
+    /// From `spec.config` and `spec.store`.
+    pub variables: BTreeMap<String, String>,
+    /// Changes with the contents of `spec.envSecret`.
+    pub env_secret_hash: Option<String>,
+}
+
+/// A broker's StatefulSet, and the hash of its pod's template.
+pub struct Desired {
+    pub stateful_set: Value,
+    pub revision: String,
+}
+
+/// 16 hex digits of SHA-256.
+pub fn hash(bytes: &[u8]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
+    digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Workload<'_> {
+    /// `advertised` has the broker's `HOST:PORT` for each of `spec.listeners`.
+    pub fn broker(&self, id: BrokerId, advertised: &[String]) -> Desired {
+        let mut template = self.template(id, advertised);
+        drop_nulls(&mut template);
+        template.sort_all_objects();
+        let revision = hash(template.to_string().as_bytes());
+        template["metadata"]["annotations"][REVISION] = json!(revision);
+        let mut metadata = self.names.metadata(&self.names.stateful_set(id), Some(id));
+        metadata["annotations"] = json!({ REVISION: revision });
+        let stateful_set = json!({
+            "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata,
+            "spec": {
+                "replicas": 1,
+                "serviceName": self.names.headless_service(),
+                "podManagementPolicy": "Parallel",
+                "updateStrategy": { "type": "OnDelete" },
+                "selector": { "matchLabels": self.names.selector(Some(id)) },
+                "template": template,
+            },
+        });
+        Desired { stateful_set, revision }
+    }
+
+    fn zone(&self, id: BrokerId) -> Option<&String> {
+        self.spec.zones.iter().cycle().nth(usize::try_from(id - 1).ok()?)
+    }
+
+    fn template(&self, id: BrokerId, advertised: &[String]) -> Value {
+        let (names, spec) = (self.names, self.spec);
+        let pod = spec.pod.clone().unwrap_or_default();
+        let mut labels = pod.labels.unwrap_or_default();
+        labels.extend(names.selector(Some(id)));
+        let mut annotations = pod.annotations.unwrap_or_default();
+        annotations.extend(self.env_secret_hash.clone().map(|hash| ("klamm.io/env-secret".to_owned(), hash)));
+        let mut node_selector = pod.node_selector.unwrap_or_default();
+        node_selector
+            .extend(self.zone(id).map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone.clone())));
+        let apart = json!({
+            "topologyKey": "kubernetes.io/hostname", "labelSelector": { "matchLabels": names.selector(None) },
+        });
+        let anti_affinity = match pod.share_nodes {
+            true => json!({
+                "preferredDuringSchedulingIgnoredDuringExecution": [{ "weight": 100, "podAffinityTerm": apart }],
+            }),
+            false => json!({ "requiredDuringSchedulingIgnoredDuringExecution": [apart] }),
+        };
+        let mut volumes = vec![match spec.storage {
+            Some(_) => json!({ "name": "data", "persistentVolumeClaim": { "claimName": names.claim(id) } }),
+            None => json!({ "name": "data", "emptyDir": {} }),
+        }];
+        volumes.extend(
+            spec.tls.iter().map(|tls| json!({ "name": "tls", "secret": { "secretName": tls.secret_name } })),
+        );
+        let pull_secrets: Option<Vec<_>> =
+            pod.image_pull_secrets.map(|all| all.iter().map(|name| json!({ "name": name })).collect());
+        json!({
+            "metadata": { "labels": labels, "annotations": annotations },
+            "spec": {
+                // A broker that stops hands its shards to the others first.
+                "terminationGracePeriodSeconds": 90,
+                // A Service named klamm or kafka would add variables that the broker reads as configuration.
+                "enableServiceLinks": false,
+                "automountServiceAccountToken": false,
+                "serviceAccountName": pod.service_account_name,
+                "priorityClassName": pod.priority_class_name,
+                "imagePullSecrets": pull_secrets,
+                "tolerations": pod.tolerations,
+                "nodeSelector": node_selector,
+                "affinity": { "podAntiAffinity": anti_affinity },
+                "securityContext": {
+                    "runAsNonRoot": true, "runAsUser": USER_ID,
+                    "fsGroup": USER_ID, "fsGroupChangePolicy": "OnRootMismatch",
+                    "seccompProfile": { "type": "RuntimeDefault" },
+                },
+                "containers": [self.container(id, advertised)],
+                "volumes": volumes,
+            },
+        })
+    }
+
+    fn container(&self, id: BrokerId, advertised: &[String]) -> Value {
+        let spec = self.spec;
+        let probe = |path: &str, period_s: u32, failures: u32| {
+            let scheme = if spec.tls.is_some() { "HTTPS" } else { "HTTP" };
+            json!({
+                "httpGet": { "path": path, "port": HTTP_PORT, "scheme": scheme },
+                "periodSeconds": period_s, "failureThreshold": failures, "timeoutSeconds": 5,
+            })
+        };
+        let mut ports = Vec::from(
+            [("kafka", KAFKA_PORT), ("peers", PEER_PORT), ("http", HTTP_PORT)]
+                .map(|(name, port)| json!({ "name": name, "containerPort": port })),
+        );
+        ports.extend(spec.listeners.iter().map(|listener| json!({ "containerPort": listener.port })));
+        let mut mounts = vec![json!({ "name": "data", "mountPath": "/var/lib/klamm" })];
+        mounts.extend(
+            spec.tls.iter().map(|_| json!({ "name": "tls", "mountPath": TLS_FOLDER, "readOnly": true })),
+        );
+        let default_resources = || json!({ "requests": { "cpu": "250m", "memory": "256Mi" } });
+        json!({
+            "name": "klamm",
+            "image": spec.image,
+            "envFrom": spec.env_secret.as_ref().map(|name| json!([{ "secretRef": { "name": name } }])),
+            "env": self.environment(id, advertised),
+            "ports": ports,
+            // /livez answers while a broker loads or waits for its peers, so a long start is not killed.
+            "startupProbe": probe("/livez", 2, 150),
+            "livenessProbe": probe("/livez", 20, 6),
+            "readinessProbe": probe("/readyz", 5, 3),
+            "terminationMessagePolicy": "FallbackToLogsOnError",
+            "resources": spec.resources.as_ref().map_or_else(default_resources, |resources| json!(resources)),
+            "securityContext": {
+                "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": { "drop": ["ALL"] },
+            },
+            "volumeMounts": mounts,
+        })
+    }
+
+    fn environment(&self, id: BrokerId, advertised: &[String]) -> Vec<Value> {
+        let (names, spec) = (self.names, self.spec);
+        let protocol = match (spec.authentication, spec.tls.is_some()) {
+            (true, true) => "SASL_SSL",
+            (true, false) => "SASL_PLAINTEXT",
+            (false, true) => "SSL",
+            (false, false) => "PLAINTEXT",
+        };
+        let mut listen = format!("INTERNAL://0.0.0.0:{KAFKA_PORT}");
+        let mut addresses = format!("INTERNAL://{}:{KAFKA_PORT}", names.host(id));
+        let mut protocols = format!("INTERNAL:{protocol}");
+        for (listener, address) in spec.listeners.iter().zip(advertised) {
+            let name = listener.name.to_uppercase();
+            listen += &format!(",{name}://0.0.0.0:{}", listener.port);
+            addresses += &format!(",{name}://{address}");
+            protocols += &format!(",{name}:{protocol}");
+        }
+        let mut references =
+            vec![json!({ "name": "NODE_IP", "valueFrom": { "fieldRef": { "fieldPath": "status.hostIP" } } })];
+        let mut from_secret = |name: &str, secret: String, key: &str| {
+            references.push(
+                json!({ "name": name, "valueFrom": { "secretKeyRef": { "name": secret, "key": key } } }),
+            );
+        };
+        let mut values = self.variables.clone();
+        let mut set = |name: &str, value: String| drop(values.insert(name.to_owned(), value));
+        set("KLAMM_NODE_ID", id.to_string());
+        set("KLAMM_DATA", "/var/lib/klamm/data".to_owned());
+        set("KLAMM_LISTEN", listen);
+        set("KLAMM_ADVERTISED_ADDRESS", addresses);
+        set("KLAMM_LISTENER_SECURITY_PROTOCOL_MAP", protocols);
+        set("KLAMM_HTTP", format!("0.0.0.0:{HTTP_PORT}"));
+        set("KLAMM_PEER_LISTEN", format!("0.0.0.0:{PEER_PORT}"));
+        set("KLAMM_PEER_HOST", names.host(id));
+        set("KLAMM_INSECURE", (!spec.authentication).to_string());
+        if let Some(zone) = self.zone(id) {
+            set("KLAMM_BROKER_RACK", zone.clone());
+        }
+        if spec.storage.is_some() {
+            set("KLAMM_CLUSTER_SEEDS", names.seeds(1..=SEEDS));
+            from_secret("KLAMM_CLUSTER_SECRET", names.cluster_secret(), "secret");
+        }
+        if spec.authentication {
+            from_secret("ADMIN_PASSWORD", names.admin_secret(), "password");
+            set("KLAMM_SASL_FIRST_USER", format!("{ADMIN_USER}:$(ADMIN_PASSWORD)"));
+        }
+        if spec.tls.is_some() {
+            set("KLAMM_SSL_CERTIFICATE_LOCATION", format!("{TLS_FOLDER}/tls.crt"));
+            set("KLAMM_SSL_KEY_LOCATION", format!("{TLS_FOLDER}/tls.key"));
+            set("KLAMM_SSL_CA_LOCATION", format!("{TLS_FOLDER}/ca.crt"));
+            set("KLAMM_HTTP_SSL", "true".to_owned());
+            set("KLAMM_PEER_SSL", "true".to_owned());
+        }
+        // $(NAME) sees only the variables before it.
+        references.extend(values.iter().map(|(name, value)| json!({ "name": name, "value": value })));
+        references
+    }
+}
+
+/// So that a setting which a later operator adds changes no revision while it is not used.
+fn drop_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(drop_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_nulls),
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn revision(changes: Value) -> String {
+        let mut spec = json!({ "image": "klamm:1", "storage": { "size": "1Gi" }, "zones": ["a", "b"] });
+        spec.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
+        let names = Names { cluster: "demo".into(), namespace: "prod".into(), uid: "1".into() };
+        let spec = serde_json::from_value(spec).unwrap();
+        let workload =
+            Workload { names: &names, spec: &spec, variables: BTreeMap::new(), env_secret_hash: None };
+        workload.broker(3, &[]).revision
+    }
+
+    #[test]
+    fn only_changes_of_the_pod_change_the_revision() {
+        let base = revision(json!({}));
+        let same = json!({ "replicas": 5, "formatLevel": 2, "minReadySeconds": 1, "pod": {}, "storage": { "size": "9Gi" } });
+        assert_eq!(revision(same), base);
+        assert_ne!(revision(json!({ "image": "klamm:2" })), base);
+        assert_ne!(revision(json!({ "pod": { "annotations": { "restart": "1" } } })), base);
+    }
+
+    /// If this fails, upgrading the operator restarts every broker. Say so in the changelog.
+    #[test]
+    fn the_revision_is_stable() {
+        assert_eq!(revision(json!({})), "72ac6cd5b399ebab");
+    }
+}

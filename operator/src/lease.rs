@@ -1,0 +1,98 @@
+//! Leader election by a Lease. Clocks of different machines are never compared: a candidate takes a lease that it has seen
+//! unchanged for its whole duration, and a leader stops after two thirds of that without a renewal.
+
+use std::time::Duration;
+
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use k8s_openapi::jiff::Timestamp;
+use kube::Api;
+use kube::api::{ObjectMeta, PostParams};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::context::MANAGER;
+
+pub struct Election {
+    api: Api<Lease>,
+    identity: String,
+    duration: Duration,
+    /// The version of another holder's lease, and since when it has been seen.
+    seen: Option<(Option<String>, Instant)>,
+}
+
+impl Election {
+    pub fn new(api: Api<Lease>, identity: String, duration: Duration) -> Self {
+        Self { api, identity, duration, seen: None }
+    }
+
+    /// Waits until this process leads. Returns the time from which its lease counts.
+    pub async fn acquire(&mut self) -> Instant {
+        let mut last_error = String::new();
+        loop {
+            let start = Instant::now();
+            match timeout(self.duration / 2, self.claim()).await {
+                Ok(Ok(true)) => return start,
+                Ok(Err(error)) if error.to_string() != last_error => {
+                    last_error = error.to_string();
+                    tracing::warn!("can't take the lease {MANAGER}: {error}");
+                }
+                _ => {}
+            }
+            sleep(self.duration / 7).await;
+        }
+    }
+
+    /// Renews the lease, and returns when this process must stop leading.
+    pub async fn hold(&mut self, mut renewed: Instant) {
+        loop {
+            let (deadline, pause) = (renewed + self.duration * 2 / 3, self.duration / 7);
+            let renewal = async {
+                sleep(pause).await;
+                (Instant::now(), self.claim().await)
+            };
+            match timeout_at(deadline, renewal).await {
+                Ok((start, Ok(true))) => renewed = start,
+                Ok((_, Err(error))) => tracing::warn!("can't renew the lease {MANAGER}: {error}"),
+                Ok((_, Ok(false))) | Err(_) => return,
+            }
+        }
+    }
+
+    /// Lets the next candidate lead at once.
+    pub async fn release(&self) -> kube::Result<()> {
+        if let Some(mut lease) = self.api.get_opt(MANAGER).await?
+            && let Some(spec) = &mut lease.spec
+            && spec.holder_identity.take_if(|holder| *holder == self.identity).is_some()
+        {
+            self.api.replace(MANAGER, &PostParams::default(), &lease).await?;
+        }
+        Ok(())
+    }
+
+    /// Takes or renews the lease, and returns whether this process has it. Of two that write, the API server refuses one.
+    async fn claim(&mut self) -> kube::Result<bool> {
+        let found = self.api.get_opt(MANAGER).await?;
+        let metadata = ObjectMeta { name: Some(MANAGER.to_owned()), ..ObjectMeta::default() };
+        let mut lease = found.unwrap_or(Lease { metadata, spec: None });
+        let (version, now) = (lease.metadata.resource_version.clone(), MicroTime(Timestamp::now()));
+        let spec = lease.spec.get_or_insert_default();
+        if spec.holder_identity.as_ref() != Some(&self.identity) {
+            self.seen.take_if(|(seen, _)| *seen != version);
+            let (_, since) = self.seen.get_or_insert((version.clone(), Instant::now()));
+            let duration =
+                Duration::from_secs(spec.lease_duration_seconds.unwrap_or(0).unsigned_abs().into());
+            if spec.holder_identity.is_some() && since.elapsed() < duration {
+                return Ok(false);
+            }
+            spec.holder_identity = Some(self.identity.clone());
+            spec.acquire_time = Some(now.clone());
+        }
+        spec.renew_time = Some(now);
+        spec.lease_duration_seconds = Some(self.duration.as_secs() as i32);
+        match version {
+            Some(_) => self.api.replace(MANAGER, &PostParams::default(), &lease).await?,
+            None => self.api.create(&PostParams::default(), &lease).await?,
+        };
+        Ok(true)
+    }
+}
