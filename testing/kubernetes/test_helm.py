@@ -4,6 +4,7 @@ import json
 
 import pytest
 import yaml
+from harness import condition
 from harness.processes import ROOT, SYSTEM_PATH, run
 
 CHART = "deploy/helm/klamm"
@@ -149,10 +150,12 @@ def test_serves_tls_and_logins_in_a_restricted_namespace(ns):
 
 def test_probes_pass_where_clients_need_certificates(ns):
     ns.secret("tls", ns.certificates(f"demo.{ns.name}.svc", f"*.demo-brokers.{ns.name}.svc"))
-    upgrade(ns, {"replicas": 1, "tls": {"secret": "tls", "caKey": "ca.crt"}, "config": {"ssl.client.auth": "required"}})
+    config = {"listener.name.ssl.ssl.client.auth": "required", "super.users": "User:CN=klamm"}
+    upgrade(ns, {"replicas": 1, "tls": {"secret": "tls", "caKey": "ca.crt"}, "config": config})
     rolled_out(ns, 1)
     command = ["cluster", "status", "-b", ns.address("demo", 9092), "--tls-ca", "ca.crt"]
-    assert ns.klamm(*command, check=False).returncode != 0
+    assert ns.klamm(*command, "--tls-cert", "tls.crt", "--tls-key", "tls.key").stdout
+    assert "certificate" in ns.klamm(*command, check=False).stderr.lower()
 
 
 @pytest.mark.parametrize("flag", ["--reuse-values", "--reset-values"])
@@ -182,7 +185,7 @@ def test_brokers_share_a_node_only_if_asked(ns):
     upgrade(ns, values)
 
     def refused():
-        return {event["involvedObject"]["name"] for event in ns.events() if "anti-affinity" in event.get("message", "")}
+        return [pod for pod in ns.pods() if "anti-affinity" in condition(pod, "PodScheduled").get("message", "")]
 
     ns.wait("two pods without a node", lambda: len(refused()) == 2)
     assert ns.ready_pods() == []

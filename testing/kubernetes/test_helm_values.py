@@ -191,6 +191,7 @@ def test_values_of_the_first_chart_still_work():
         ({"config": {"log.retention.ms": 9223372036854775807}}, "log.retention.ms is too large for a YAML number; put it in quotes"),
         ({"config": {"num.partitions": 1, "num": {"partitions": 2}}}, "KLAMM_NUM_PARTITIONS twice"),
         ({"config": {"klamm.log": "info"}, "env": [{"name": "KLAMM_LOG", "value": "debug"}]}, "env sets KLAMM_LOG"),
+        ({"tls": {"secret": "tls"}, "config": {"ssl.client.auth": "required"}}, "listener.name.ssl.ssl.client.auth"),
         ({"tls": {"caKey": "ca.crt"}}, "tls.caKey needs tls.secret"),
         ({"serviceAccount": {"create": False, "annotations": {"a": "b"}}}, "serviceAccount.annotations"),
     ],

@@ -146,7 +146,7 @@ class Namespace:
 
         self.wait("MinIO", is_up)
         login = {"AWS_ACCESS_KEY_ID": user, "AWS_SECRET_ACCESS_KEY": password, "AWS_REGION": "us-east-1"}
-        return "s3://bucket/klamm", {**login, "AWS_ENDPOINT": f"http://{address}", "AWS_ALLOW_HTTP": "true"}
+        return "s3://bucket/klamm", {**login, "AWS_ENDPOINT_URL": f"http://{address}", "AWS_ALLOW_HTTP": "true"}
 
     def load(self, bootstrap: str, config: Object | None = None, topic: str = "load", partitions: int = 6, replicas: int = -1) -> Load:
         self.loads.append(Load(bootstrap, self.folder, config or {}, topic, partitions, replicas))

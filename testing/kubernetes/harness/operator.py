@@ -83,7 +83,7 @@ class Operator:
         pod = {"metadata": {"name": name, "namespace": self._namespace}, "spec": self._template["spec"], "status": {"podIP": self.ip}}
         env = {
             **launch.variables(pod, container, lambda kind, name: self._plane.api.find(kind, name, self._namespace)),
-            **dict.fromkeys(["KLAMM_OPERATOR_NAMESPACE", "WATCH_NAMESPACE", "POD_NAMESPACE"], self._namespace),
+            **dict.fromkeys(["KLAMM_OPERATOR_NAMESPACE", "POD_NAMESPACE"], self._namespace),
             **dict.fromkeys(["POD_NAME", "HOSTNAME"], name),
             **self._dns.variables(self.ip, name),
             "PATH": SYSTEM_PATH,

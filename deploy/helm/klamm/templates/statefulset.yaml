@@ -2,6 +2,9 @@
 {{- $name := .Release.Name -}}
 {{- $settings := include "klamm.settings" . | fromJson -}}
 {{- $scheme := get $settings.plain "KLAMM_HTTP_SSL" | lower | eq "true" | ternary "HTTPS" "HTTP" -}}
+{{- if and (eq $scheme "HTTPS") (get $settings.plain "KLAMM_SSL_CLIENT_AUTH" | lower | eq "required") -}}
+  {{- fail "with http.ssl, ssl.client.auth=required refuses the probes, which have no certificate; set it for the Kafka listener only, as listener.name.ssl.ssl.client.auth" -}}
+{{- end -}}
 {{- $labels := include "klamm.texts" .Values.podLabels | fromJson -}}
 {{- if hasKey $labels "app" }}{{ fail "podLabels.app is the label by which the chart selects its pods; use another one" }}{{ end -}}
 {{- $annotations := include "klamm.texts" .Values.podAnnotations | fromJson -}}
