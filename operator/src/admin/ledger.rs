@@ -1,0 +1,67 @@
+//! The ConfigMap `CLUSTER.managed`, which does the work of finalizers: it names what to clean up after a resource is gone.
+//!
+//! Invariant: a user is listed before its first change, and until it is removed from the cluster. The ConfigMap has no owner,
+//! because a cluster's data outlives its KlammCluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Api;
+use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
+
+use crate::context::{Context, MANAGER};
+
+pub struct Ledger {
+    api: Api<ConfigMap>,
+    name: String,
+    pub users: BTreeSet<String>,
+    /// Topics with `deletionPolicy: Delete`. To be listed never deletes one: it lets the operator report a deletion that it missed.
+    pub topics: BTreeSet<String>,
+    stored: BTreeMap<String, String>,
+}
+
+impl Ledger {
+    pub async fn load(context: &Context, namespace: &str, cluster: &str) -> kube::Result<Self> {
+        let (api, name) = (context.api::<ConfigMap>(namespace), format!("{cluster}.managed"));
+        let stored = api.get_opt(&name).await?.and_then(|found| found.data).unwrap_or_default();
+        let names =
+            |key: &str| stored.get(key).into_iter().flat_map(|text| text.lines()).map(Into::into).collect();
+        Ok(Self { api, name, users: names("users"), topics: names("topics"), stored })
+    }
+
+    /// Writes it, if it has changed.
+    pub async fn save(&mut self) -> kube::Result<()> {
+        let data: BTreeMap<String, String> = [("users", &self.users), ("topics", &self.topics)]
+            .into_iter()
+            .filter(|(_, names)| !names.is_empty())
+            .map(|(key, names)| {
+                (key.to_owned(), names.iter().flat_map(|name| [name.as_str(), "\n"]).collect())
+            })
+            .collect();
+        if data == self.stored {
+            return Ok(());
+        }
+        let labels = Some([("app.kubernetes.io/managed-by".to_owned(), MANAGER.to_owned())].into());
+        let metadata = ObjectMeta { name: Some(self.name.clone()), labels, ..ObjectMeta::default() };
+        let object = ConfigMap { metadata, data: Some(data.clone()), ..ConfigMap::default() };
+        self.api.patch(&self.name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).await?;
+        self.stored = data;
+        Ok(())
+    }
+
+    /// Whether the namespace is being deleted. Such a one refuses new objects, which a dry run shows without any right on namespaces.
+    pub async fn is_namespace_terminating(&self) -> kube::Result<bool> {
+        let metadata = ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() };
+        let dry_run = PostParams { dry_run: true, ..PostParams::default() };
+        match self.api.create(&dry_run, &ConfigMap { metadata, ..ConfigMap::default() }).await {
+            Ok(_) => Ok(false),
+            Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
+            Err(kube::Error::Api(status))
+                if status.code == 404 || status.message.contains("being terminated") =>
+            {
+                Ok(true)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}

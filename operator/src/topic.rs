@@ -1,0 +1,139 @@
+//! KlammTopic: observes a topic, carries out the planner's steps and writes the status.
+
+mod plan;
+mod spec;
+
+use http::Method;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::json;
+
+pub use self::plan::{Farewell, farewell};
+use self::plan::{Observed, STORAGE_CLASS, Step, plan};
+use self::spec::TopicStatus;
+pub use self::spec::{DeletionPolicy, KlammTopic, definition};
+use crate::admin::{Claim, Problem, Reporter, encode};
+use crate::context::Context;
+use crate::rest::{Rest, RestError};
+
+/// Applies the resource, or reports why there is no `rest` for it. Returns what keeps it from being ready.
+pub async fn reconcile(
+    context: &Context,
+    resource: &KlammTopic,
+    rest: Result<&Rest, Problem>,
+) -> kube::Result<Option<Problem>> {
+    let reporter = Reporter { context, resource };
+    let mut status = resource.status.clone().unwrap_or_default();
+    let result = match rest {
+        Ok(rest) => apply(&reporter, rest, &mut status).await,
+        Err(problem) => Err(problem),
+    };
+    status.observed_generation = resource.metadata.generation;
+    reporter.conclude(&mut status.conditions, &result).await;
+    if resource.status.as_ref() != Some(&status) {
+        context.set_status(resource, &status).await?;
+    }
+    Ok(result.err())
+}
+
+async fn apply(
+    reporter: &Reporter<'_, KlammTopic>,
+    rest: &Rest,
+    status: &mut TopicStatus,
+) -> Result<String, Problem> {
+    let resource = reporter.resource;
+    let (name, spec) = (resource.claimed_name(), &resource.spec);
+    let mut observed = observe(rest, name).await?;
+    let first = plan(spec, &status.managed_config, observed.as_ref());
+    if !matches!(first.steps.first(), Some(Step::Create | Step::Configure(_))) {
+        status.managed_config = spec.config.keys().cloned().collect();
+    }
+    for step in &first.steps {
+        let (method, path, body) = match step {
+            Step::Create => {
+                let configs = spec.config_text();
+                let body = json!({ "name": name, "partitions": spec.partitions, "replicas": spec.replicas, "configs": configs });
+                (Method::POST, "/api/v1/topics".to_owned(), body)
+            }
+            Step::Configure(changes) => (Method::PATCH, path(name), json!({ "configs": changes })),
+            Step::Grow(count) => (Method::PATCH, path(name), json!({ "partitions": count })),
+        };
+        rest.send(method, &path, Some(&body)).await?;
+        status.managed_config = spec.config.keys().cloned().collect();
+        let (reason, mut note) = step.describe(name);
+        let is_recreated = *step == Step::Create && resource.is_established();
+        if is_recreated {
+            note += " again, without its earlier records";
+        }
+        reporter.changed(reason, &note, is_recreated || resource.is_ready()).await;
+    }
+    if !first.steps.is_empty() {
+        observed = observe(rest, name).await?;
+    }
+    let observed = observed.ok_or_else(|| Problem::unavailable("not all brokers know the topic yet"))?;
+    (status.partitions, status.replicas) = (Some(observed.partitions), Some(observed.replicas));
+    let last = plan(spec, &status.managed_config, Some(&observed));
+    if let Some(problem) = last.problem {
+        return Err(problem);
+    }
+    if let Some(step) = last.steps.first() {
+        return Err(Problem::unavailable(format!(
+            "a broker does not show this change yet: {}",
+            step.describe(name).1
+        )));
+    }
+    status.topic_name = Some(name.to_owned());
+    Ok([format!("the topic {name} matches the spec")]
+        .into_iter()
+        .chain(last.notes)
+        .collect::<Vec<_>>()
+        .join("; "))
+}
+
+fn path(name: &str) -> String {
+    format!("/api/v1/topics/{}", encode(name))
+}
+
+async fn observe(rest: &Rest, name: &str) -> Result<Option<Observed>, RestError> {
+    #[derive(Deserialize)]
+    struct Topic {
+        partitions: Vec<Partition>,
+    }
+    #[derive(Deserialize)]
+    struct Partition {
+        replicas: Vec<IgnoredAny>,
+    }
+    #[derive(Deserialize)]
+    struct Entry {
+        name: String,
+        value: Option<String>,
+        own: bool,
+    }
+    let topic: Topic = match rest.get(&path(name)).await {
+        Err(RestError::Refused { status: 404, .. }) => return Ok(None),
+        other => other?,
+    };
+    let entries: Vec<Entry> = rest.get(&format!("{}/configs", path(name))).await?;
+    let class =
+        entries.iter().find(|entry| entry.name == STORAGE_CLASS).and_then(|entry| entry.value.clone());
+    let own = entries.into_iter().filter(|entry| entry.own);
+    Ok(Some(Observed {
+        partitions: topic.partitions.len() as i32,
+        replicas: topic.partitions.iter().map(|one| one.replicas.len()).min().unwrap_or(0) as i32,
+        storage_class: class.unwrap_or_default(),
+        config: own.filter_map(|entry| Some((entry.name, entry.value?))).collect(),
+    }))
+}
+
+pub async fn exists(rest: &Rest, name: &str) -> Result<bool, RestError> {
+    Ok(observe(rest, name).await?.is_some())
+}
+
+/// The inner error is the reason for which the cluster refuses it for good.
+pub async fn delete(rest: &Rest, name: &str) -> Result<Result<(), String>, RestError> {
+    match rest.send(Method::DELETE, &path(name), None).await {
+        Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(Ok(())),
+        Err(RestError::Refused { status: 400, message }) => Ok(Err(message)),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,100 @@
+//! Table tests of the topic planner.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+/// Plans for a replicated topic of 3 partitions with this configuration, written `key=value key=value`.
+fn check(mut spec: Value, managed: &[&str], config: &str, expected: &str) {
+    spec["cluster"] = json!("c");
+    let pairs = config.split_whitespace().filter_map(|pair| pair.split_once('='));
+    let config: BTreeMap<String, String> = pairs.map(|(key, value)| (key.into(), value.into())).collect();
+    let storage_class = config.get(STORAGE_CLASS).cloned().unwrap_or("replicated".into());
+    let replicas = config.get(REPLICATION_FACTOR).map_or(3, |factor| factor.parse::<i32>().unwrap().min(3));
+    let observed = Observed { partitions: 3, replicas, storage_class, config };
+    let managed: Vec<_> = managed.iter().map(|key| key.to_string()).collect();
+    let plan = plan(&serde_json::from_value(spec.clone()).unwrap(), &managed, Some(&observed));
+    let steps = plan.steps.iter().map(|step| step.describe("t").1);
+    let all: Vec<_> =
+        steps.chain(plan.problem.map(|problem| problem.reason.into())).chain(plan.notes).collect();
+    assert_eq!(all.join("; "), expected, "{spec}");
+}
+
+#[test]
+fn creates_a_missing_topic() {
+    let spec = serde_json::from_value(json!({ "cluster": "c" })).unwrap();
+    assert_eq!(plan(&spec, &[], None).steps, [Step::Create]);
+}
+
+#[test]
+fn partitions_only_grow() {
+    check(json!({}), &[], "", "");
+    check(json!({ "partitions": 3 }), &[], "", "");
+    check(json!({ "partitions": 4 }), &[], "", "raised the partitions to 4");
+    check(json!({ "partitions": 2, "config": { "a": 1 } }), &[], "", "set a=1; TooManyPartitions");
+}
+
+#[test]
+fn resets_only_keys_that_it_set() {
+    check(json!({ "config": { "retention.ms": 5 } }), &[], "retention.ms=6", "set retention.ms=5");
+    check(json!({}), &["retention.ms"], "retention.ms=-1", "reset retention.ms");
+    check(json!({}), &["retention.ms"], "", "");
+    check(json!({}), &[], "retention.ms=-1", "set outside this resource and left alone: retention.ms");
+}
+
+#[test]
+fn canonical_values_are_no_drift() {
+    for (key, wanted, actual, expected) in [
+        ("retention.ms", " +05", "5", true),
+        ("retention.ms", "9223372036854775806", "9223372036854775807", false),
+        ("retention.ms", "5.0", "5", false),
+        ("preallocate", "True", "true", true),
+        ("compression.type", "GZIP", "gzip", false),
+        ("min.cleanable.dirty.ratio", "0.0001", "1.0E-4", true),
+        ("min.cleanable.dirty.ratio", "1", "1.0", true),
+        ("cleanup.policy", "delete , compact,delete", "delete,compact", true),
+        ("cleanup.policy", "compact", "delete,compact", false),
+        ("klamm.sql.schema", "a INT, b INT", "b INT, a INT", false),
+    ] {
+        assert_eq!(is_same(key, wanted, actual), expected, "{key}={wanted}");
+    }
+}
+
+#[test]
+fn moves_a_topic_only_when_asked() {
+    check(json!({ "config": { STORAGE_CLASS: "replicated", FORK: "other" } }), &[], "", "");
+    check(json!({ "config": { STORAGE_CLASS: "object" } }), &[], "", "set klamm.storage.class=object");
+    check(json!({}), &[STORAGE_CLASS], "klamm.storage.class=object klamm.replication.factor=1", "");
+}
+
+#[test]
+fn replicas_set_the_factor() {
+    check(json!({ "replicas": 2 }), &[], "", "");
+    check(json!({ "replicas": 1 }), &[], "", "set klamm.replication.factor=1");
+    check(json!({ "replicas": 1 }), &[], "klamm.replication.factor=1", "");
+    check(json!({ "replicas": 2 }), &[], "klamm.replication.factor=1", "set klamm.replication.factor=3");
+    let lacking = "it has 3 replica(s) and not 5: it is being copied, or brokers are lacking";
+    check(json!({ "replicas": 5 }), &[], "klamm.replication.factor=5", lacking);
+    let no_effect = "spec.replicas has no effect in the storage class object";
+    check(json!({ "replicas": 1 }), &[], "klamm.storage.class=object", no_effect);
+}
+
+#[test]
+fn deletes_only_on_the_word_of_the_manager() {
+    let cases: [(&[(&str, bool)], Farewell); 6] = [
+        (&[], Farewell::Unseen),
+        (&[("Retain", true)], Farewell::Retain),
+        (&[("Delete", true)], Farewell::Delete),
+        (&[("Delete", false)], Farewell::NeverReady),
+        (&[("Retain", true), ("Delete", false)], Farewell::Retain),
+        (&[("Delete", true), ("Retain", false)], Farewell::Retain),
+    ];
+    for (rows, expected) in cases {
+        let resource = |&(policy, was_ready): &(&str, bool)| {
+            let spec = json!({ "cluster": "c", "deletionPolicy": policy });
+            let status = json!({ "topicName": was_ready.then_some("t") });
+            serde_json::from_value(json!({ "metadata": {}, "spec": spec, "status": status })).unwrap()
+        };
+        assert_eq!(farewell(&rows.iter().map(resource).collect::<Vec<_>>()), expected, "{rows:?}");
+    }
+}

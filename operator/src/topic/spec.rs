@@ -1,0 +1,137 @@
+//! The KlammTopic resource, with the rules that the API server enforces. Doc comments become its descriptions.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceDefinition, ValidationRule,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use kube::{CustomResource, CustomResourceExt};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::admin::Claim;
+
+/// A topic of a KlammCluster.
+#[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[kube(group = "klamm.io", version = "v1alpha1", kind = "KlammTopic", namespaced, status = "TopicStatus")]
+#[kube(doc = "A topic of a KlammCluster.", category = "klamm")]
+#[kube(printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"))]
+#[kube(printcolumn(name = "Partitions", type_ = "integer", json_path = ".status.partitions"))]
+#[kube(printcolumn(name = "Replicas", type_ = "integer", json_path = ".status.replicas"))]
+#[kube(printcolumn(
+    name = "Ready",
+    type_ = "string",
+    json_path = ".status.conditions[?(@.type=='Ready')].status"
+))]
+#[kube(printcolumn(
+    name = "Reason",
+    type_ = "string",
+    json_path = ".status.conditions[?(@.type=='Ready')].reason"
+))]
+#[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    { "rule": "self.cluster == oldSelf.cluster", "message": "cluster can't change; create another KlammTopic" },
+    {
+        "rule": "has(self.topicName) ? has(oldSelf.topicName) && self.topicName == oldSelf.topicName : !has(oldSelf.topicName)",
+        "message": "a topic can't be renamed; create another KlammTopic",
+    },
+    {
+        "rule": "!has(self.topicName) || !(self.topicName.startsWith('__') || self.topicName in ['.', '..'])",
+        "message": "topicName can't be . or .., and names that begin with __ belong to the cluster",
+    },
+    {
+        "rule": "!has(self.config) || !('klamm.replication.factor' in self.config)",
+        "message": "set replicas in place of klamm.replication.factor",
+    },
+]))]
+pub struct TopicSpec {
+    /// The KlammCluster in this namespace.
+    #[schemars(length(max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    pub cluster: String,
+    /// The topic's name, if it is not that of this resource.
+    #[schemars(length(max = 249), regex(pattern = r"^[a-zA-Z0-9._-]+$"))]
+    pub topic_name: Option<String>,
+    /// It can only grow. Without it, a new topic gets the cluster's default and an existing one stays as it is.
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub partitions: Option<i32>,
+    /// The replication factor; 2 gives three replicas. A change copies the topic.
+    #[schemars(range(min = 1, max = 9))]
+    pub replicas: Option<i32>,
+    /// Kafka's topic configuration, such as retention.ms. Quote values that are not integers.
+    #[serde(default)]
+    #[schemars(with = "BTreeMap<String, IntOrString>")]
+    pub config: BTreeMap<String, Value>,
+    /// Whether the topic and its records stay when this resource is deleted.
+    #[serde(default)]
+    pub deletion_policy: DeletionPolicy,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+pub enum DeletionPolicy {
+    #[default]
+    Retain,
+    Delete,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct TopicStatus {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// The topic that this resource manages. Set once it has been ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub topic_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<i32>,
+    /// The fewest replicas that a partition has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replicas: Option<i32>,
+    /// The keys that the operator has set. Only these are reset when they leave spec.config.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub managed_config: Vec<String>,
+}
+
+impl TopicSpec {
+    /// `config` as the brokers take it.
+    pub fn config_text(&self) -> BTreeMap<String, String> {
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        self.config.iter().map(|(key, value)| (key.clone(), text(value))).collect()
+    }
+}
+
+impl Claim for KlammTopic {
+    fn cluster(&self) -> &str {
+        &self.spec.cluster
+    }
+
+    fn claimed_name(&self) -> &str {
+        self.spec.topic_name.as_deref().or(self.metadata.name.as_deref()).unwrap_or_default()
+    }
+
+    fn is_established(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.topic_name.is_some())
+    }
+
+    fn conditions(&self) -> &[Condition] {
+        self.status.as_ref().map_or(&[], |status| &status.conditions)
+    }
+}
+
+/// The definition, with a rule that needs the status: a count that the cluster has refused can be taken back.
+pub fn definition() -> CustomResourceDefinition {
+    let rule = "!has(self.spec.partitions) || !has(oldSelf.status) || !has(oldSelf.status.partitions) \
+        || self.spec.partitions >= oldSelf.status.partitions \
+        || has(oldSelf.spec.partitions) && self.spec.partitions >= oldSelf.spec.partitions";
+    let message = "a topic's partitions can't be removed; spec.partitions must be at least status.partitions";
+    let mut definition = KlammTopic::crd();
+    let schema = definition.spec.versions[0].schema.as_mut().and_then(|all| all.open_api_v3_schema.as_mut());
+    schema.expect("it is derived").x_kubernetes_validations =
+        Some(vec![ValidationRule { rule: rule.into(), message: Some(message.into()), ..Default::default() }]);
+    definition
+}

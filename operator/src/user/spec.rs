@@ -1,0 +1,266 @@
+//! The KlammUser resource, with the rules that the API server enforces. Doc comments become its descriptions.
+
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
+    CustomResourceDefinition, ValidationRule,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::{CustomResource, CustomResourceExt, ResourceExt};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::admin::Claim;
+use crate::connection::ADMIN_USER;
+
+const SECRET_NAME: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
+
+/// A user of a KlammCluster.
+#[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[kube(group = "klamm.io", version = "v1alpha1", kind = "KlammUser", namespaced, status = "UserStatus")]
+#[kube(doc = "A user of a KlammCluster, with its password, ACLs and quotas.", category = "klamm")]
+#[kube(printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"))]
+#[kube(printcolumn(name = "Secret", type_ = "string", json_path = ".status.secretName"))]
+#[kube(printcolumn(
+    name = "Ready",
+    type_ = "string",
+    json_path = ".status.conditions[?(@.type=='Ready')].status"
+))]
+#[kube(printcolumn(
+    name = "Reason",
+    type_ = "string",
+    json_path = ".status.conditions[?(@.type=='Ready')].reason"
+))]
+#[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    { "rule": "self.cluster == oldSelf.cluster", "message": "cluster can't change; create another KlammUser" },
+    {
+        "rule": "has(self.userName) ? has(oldSelf.userName) && self.userName == oldSelf.userName : !has(oldSelf.userName)",
+        "message": "a user can't be renamed; create another KlammUser",
+    },
+    {
+        "rule": "self.authentication != 'External' || !has(self.password)",
+        "message": "a user with authentication: External has no password",
+    },
+]))]
+pub struct UserSpec {
+    /// The KlammCluster in this namespace.
+    #[schemars(length(max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    pub cluster: String,
+    /// The user's name, if it is not that of this resource. Without the prefix User:.
+    #[schemars(length(max = 255), regex(pattern = r"^[^\x00-\x1f\x7f]+$"))]
+    pub user_name: Option<String>,
+    /// Password is for SCRAM and PLAIN. External is for a user with a certificate or a token, who only gets ACLs and quotas.
+    #[serde(default)]
+    pub authentication: Authentication,
+    /// Where the password is. By default it is generated into a Secret with this resource's name.
+    pub password: Option<Password>,
+    /// All rules for this user. Others that name it are removed.
+    #[serde(default)]
+    #[schemars(length(max = 500))]
+    pub acls: Vec<Acl>,
+    /// Limits on each broker. What is left out is not limited.
+    pub quotas: Option<Quotas>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+pub enum Authentication {
+    #[default]
+    Password,
+    External,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [{
+    "rule": "!has(self.secretKeyRef) || !(has(self.secretName) || has(self.rotation))",
+    "message": "secretName and rotation are for a generated password; with secretKeyRef, change your own Secret",
+}]))]
+pub struct Password {
+    /// Your own Secret, which the operator only reads.
+    pub secret_key_ref: Option<SecretKey>,
+    /// The Secret for a generated password.
+    #[schemars(length(max = 253), regex(pattern = SECRET_NAME))]
+    pub secret_name: Option<String>,
+    /// Any text, such as a date. Each new value generates a new password.
+    #[schemars(length(min = 1, max = 100))]
+    pub rotation: Option<String>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+pub struct SecretKey {
+    #[schemars(length(max = 253), regex(pattern = SECRET_NAME))]
+    pub name: String,
+    #[schemars(length(max = 253), regex(pattern = r"^[-._a-zA-Z0-9]+$"))]
+    pub key: String,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    {
+        "rule": "self.resource == 'Cluster' ? !has(self.name) && self.patternType == 'Literal' : has(self.name)",
+        "message": "a rule needs a name, except for the resource Cluster, which takes neither name nor patternType",
+    },
+    {
+        "rule": "!has(self.name) || !self.name.endsWith('*') || self.name == '*' && self.patternType == 'Literal'",
+        "message": "for a prefix, leave out the * and set patternType: Prefixed",
+    },
+    { "rule": "self.host == '*' || isIP(self.host)", "message": "host is one IP address, or *" },
+    {
+        "rule": "self.resource != 'Topic' || self.operations.all(o, o in ['All', 'Read', 'Write', 'Create', 'Delete', 'Alter', 'Describe', 'DescribeConfigs', 'AlterConfigs'])",
+        "message": "the operations on a Topic are All, Read, Write, Create, Delete, Alter, Describe, DescribeConfigs and AlterConfigs",
+    },
+    {
+        "rule": "self.resource != 'Group' || self.operations.all(o, o in ['All', 'Read', 'Delete', 'Describe', 'DescribeConfigs', 'AlterConfigs'])",
+        "message": "the operations on a Group are All, Read, Delete, Describe, DescribeConfigs and AlterConfigs",
+    },
+    {
+        "rule": "self.resource != 'TransactionalId' || self.operations.all(o, o in ['All', 'Write', 'Describe', 'TwoPhaseCommit'])",
+        "message": "the operations on a TransactionalId are All, Write, Describe and TwoPhaseCommit",
+    },
+]))]
+pub struct Acl {
+    pub resource: ResourceType,
+    /// The resource's name, or * for all.
+    #[schemars(length(min = 1, max = 255))]
+    pub name: Option<String>,
+    #[serde(default)]
+    pub pattern_type: PatternType,
+    #[schemars(length(min = 1, max = 14))]
+    pub operations: Vec<Operation>,
+    #[serde(default)]
+    pub permission: Permission,
+    /// The address from which the user connects.
+    #[serde(default = "any_host")]
+    #[schemars(length(max = 45))]
+    pub host: String,
+}
+
+fn any_host() -> String {
+    "*".to_owned()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+pub enum ResourceType {
+    Topic,
+    Group,
+    TransactionalId,
+    Cluster,
+    DelegationToken,
+    User,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+pub enum PatternType {
+    #[default]
+    Literal,
+    Prefixed,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema)]
+pub enum Operation {
+    All,
+    Read,
+    Write,
+    Create,
+    Delete,
+    Alter,
+    Describe,
+    ClusterAction,
+    DescribeConfigs,
+    AlterConfigs,
+    IdempotentWrite,
+    CreateTokens,
+    DescribeTokens,
+    TwoPhaseCommit,
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize, JsonSchema)]
+pub enum Permission {
+    #[default]
+    Allow,
+    Deny,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Quotas {
+    /// Bytes a second that are produced.
+    #[schemars(range(min = 1, max = 1_000_000_000_000_i64))]
+    pub producer_byte_rate: Option<i64>,
+    /// Bytes a second that are fetched.
+    #[schemars(range(min = 1, max = 1_000_000_000_000_i64))]
+    pub consumer_byte_rate: Option<i64>,
+    /// Work, in percent of a processor.
+    #[schemars(range(min = 0.001))]
+    pub request_percentage: Option<f64>,
+    /// Partitions a second that are created or deleted.
+    #[schemars(range(min = 0.001))]
+    pub controller_mutation_rate: Option<f64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UserStatus {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// The user that this resource manages. Set once it has been ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_name: Option<String>,
+    /// The Secret whose password the cluster has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_name: Option<String>,
+    /// The resourceVersion of that Secret, and the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_version: Option<String>,
+}
+
+impl KlammUser {
+    /// The Secret with its password, generated or not.
+    pub fn secret_name(&self) -> Option<String> {
+        let Password { secret_key_ref, secret_name, .. } = self.spec.password.clone().unwrap_or_default();
+        let name = secret_key_ref.map(|own| own.name).or(secret_name).unwrap_or_else(|| self.name_any());
+        (self.spec.authentication == Authentication::Password).then_some(name)
+    }
+}
+
+impl Claim for KlammUser {
+    fn cluster(&self) -> &str {
+        &self.spec.cluster
+    }
+
+    fn claimed_name(&self) -> &str {
+        self.spec.user_name.as_deref().or(self.metadata.name.as_deref()).unwrap_or_default()
+    }
+
+    fn is_established(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.user_name.is_some())
+    }
+
+    fn conditions(&self) -> &[Condition] {
+        self.status.as_ref().map_or(&[], |status| &status.conditions)
+    }
+}
+
+/// The definition, with the rules that need the resource's own name.
+pub fn definition() -> CustomResourceDefinition {
+    let name = "(has(self.spec.userName) ? self.spec.userName : self.metadata.name)";
+    let rules = [
+        (
+            format!("{name} != '{ADMIN_USER}'"),
+            format!("{ADMIN_USER} is the operator's own user; choose another name"),
+        ),
+        (
+            format!("!({name} in ['*', '.', '..']) && !{name}.startsWith('User:')"),
+            "userName is one user's name, without the prefix User:".to_owned(),
+        ),
+    ];
+    let rules =
+        rules.map(|(rule, message)| ValidationRule { rule, message: Some(message), ..Default::default() });
+    let mut definition = KlammUser::crd();
+    let schema = definition.spec.versions[0].schema.as_mut().and_then(|all| all.open_api_v3_schema.as_mut());
+    schema.expect("it is derived").x_kubernetes_validations = Some(rules.into());
+    definition
+}
