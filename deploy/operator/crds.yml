@@ -135,6 +135,12 @@ spec:
                 maximum: 86400.0
                 minimum: 0.0
                 type: integer
+              paused:
+                default: false
+                description: >-
+                  Keeps the operator from changing the brokers and their objects, for repairs by
+                  hand.
+                type: boolean
               pod:
                 description: Settings of the brokers' pods.
                 nullable: true
@@ -405,9 +411,9 @@ spec:
             - message: storage can't be added or removed
               rule: has(self.storage) == has(oldSelf.storage)
             - message: "store can't change: the data would stay behind"
-              rule: self.?store == oldSelf.?store
+              rule: "has(self.store) ? has(oldSelf.store) && self.store == oldSelf.store : !has(oldSelf.store)"
             - message: storage.className can't change
-              rule: self.?storage.?className == oldSelf.?storage.?className
+              rule: "!has(self.storage) || !has(oldSelf.storage) || (has(self.storage.className) ? has(oldSelf.storage.className) && self.storage.className == oldSelf.storage.className : !has(oldSelf.storage.className))"
             - message: storage.size can't shrink
               rule: "!has(self.storage) || !has(oldSelf.storage) || !quantity(self.storage.size).isLessThan(quantity(oldSelf.storage.size))"
             - message: "authentication can't change: clients would be locked out"
@@ -415,11 +421,11 @@ spec:
             - message: "tls can't be added or removed: brokers would not reach each other"
               rule: has(self.tls) == has(oldSelf.tls)
             - message: "zones can't change: disks stay in their zone"
-              rule: "!has(self.storage) || self.?zones.orValue([]) == oldSelf.?zones.orValue([])"
+              rule: "!has(self.storage) || (has(self.zones) ? has(oldSelf.zones) && self.zones == oldSelf.zones : !has(oldSelf.zones))"
             - message: >-
                 anyone who reaches a listener could read and change everything; set
                 authentication, or the listener's insecure
-              rule: self.authentication || self.?listeners.orValue([]).all(l, l.insecure)
+              rule: self.authentication || !has(self.listeners) || self.listeners.all(l, l.insecure)
             - message: each listener needs a name and a port of its own
               rule: "!has(self.listeners) || self.listeners.all(l, self.listeners.exists_one(o, o.name == l.name || o.port == l.port))"
             - message: the ports 8080, 9092 and 9093, and the names internal and brokers, are taken

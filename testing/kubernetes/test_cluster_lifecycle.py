@@ -57,7 +57,9 @@ def test_conditions_say_what_to_do(ns):
     fixed = {"size": "1Gi", "className": "fixed"}
     cluster = Cluster(ns, replicas=2, image="klamm:crash", storage=fixed, config={"registry.url": "http://app:hunter2@registry"})
     cluster.stalled("InvalidSpec", "registry.url: put the secret into")
-    cluster.change(config=None)
+    cluster.change(config=None, paused=True)
+    cluster.stalled("Paused")
+    cluster.change(paused=None)
     cluster.stalled("NameTaken", "the Service demo belongs to something else")
     assert ns.get("Service", "demo")["spec"]["ports"][0]["port"] == 80
     ns.delete("Service", "demo")

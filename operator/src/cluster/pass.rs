@@ -34,6 +34,9 @@ pub async fn run(
     let is_ready = |one: &&BrokerObjects| Broker::read(one, spec, &names.uid, None, now).is_ready();
     status.ready_replicas = found.values().filter(is_ready).count() as i32;
     status.bootstrap = Some(names.bootstrap());
+    if spec.paused {
+        return Err(Failure::Stalled("Paused", "spec.paused is set; remove it to go on".to_owned()));
+    }
     // Before anything that can fail: brokers with full disks need this most.
     let refusal = keep_claims(objects, spec, &found).await?;
 

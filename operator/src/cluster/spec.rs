@@ -71,6 +71,9 @@ pub struct ClusterSpec {
     pub resources: Option<ResourceRequirements>,
     /// Settings of the brokers' pods.
     pub pod: Option<PodSettings>,
+    /// Keeps the operator from changing the brokers and their objects, for repairs by hand.
+    #[serde(default)]
+    pub paused: bool,
 }
 
 fn number<const N: i32>() -> i32 {
@@ -176,6 +179,8 @@ pub struct ClusterStatus {
 }
 
 /// CEL rules about the spec, and what the API server says if one is broken.
+///
+/// They use `has`, since the API server finds no bound for the cost of optional values.
 const RULES: &[(&str, &str)] = &[
     (
         "has(self.storage) || has(self.store)",
@@ -194,8 +199,14 @@ const RULES: &[(&str, &str)] = &[
         "store has a password; put it into envSecret, and write $(NAME) in its place",
     ),
     ("has(self.storage) == has(oldSelf.storage)", "storage can't be added or removed"),
-    ("self.?store == oldSelf.?store", "store can't change: the data would stay behind"),
-    ("self.?storage.?className == oldSelf.?storage.?className", "storage.className can't change"),
+    (
+        "has(self.store) ? has(oldSelf.store) && self.store == oldSelf.store : !has(oldSelf.store)",
+        "store can't change: the data would stay behind",
+    ),
+    (
+        "!has(self.storage) || !has(oldSelf.storage) || (has(self.storage.className) ? has(oldSelf.storage.className) && self.storage.className == oldSelf.storage.className : !has(oldSelf.storage.className))",
+        "storage.className can't change",
+    ),
     (
         "!has(self.storage) || !has(oldSelf.storage) || !quantity(self.storage.size).isLessThan(quantity(oldSelf.storage.size))",
         "storage.size can't shrink",
@@ -209,11 +220,11 @@ const RULES: &[(&str, &str)] = &[
         "tls can't be added or removed: brokers would not reach each other",
     ),
     (
-        "!has(self.storage) || self.?zones.orValue([]) == oldSelf.?zones.orValue([])",
+        "!has(self.storage) || (has(self.zones) ? has(oldSelf.zones) && self.zones == oldSelf.zones : !has(oldSelf.zones))",
         "zones can't change: disks stay in their zone",
     ),
     (
-        "self.authentication || self.?listeners.orValue([]).all(l, l.insecure)",
+        "self.authentication || !has(self.listeners) || self.listeners.all(l, l.insecure)",
         "anyone who reaches a listener could read and change everything; set authentication, or the listener's insecure",
     ),
     (
