@@ -17,6 +17,9 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
+use tracing::Level;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 use crate::context::Context;
 use crate::lease::Election;
@@ -60,7 +63,9 @@ async fn main() -> ExitCode {
         print!("{}", crds::manifest());
         return ExitCode::SUCCESS;
     }
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    // The libraries' spans would repeat each object's name.
+    let filter = Targets::new().with_default(Level::WARN).with_target("klamm_operator", Level::INFO);
+    tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).finish().with(filter).init();
     match run(arguments).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

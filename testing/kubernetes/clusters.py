@@ -70,9 +70,14 @@ class Cluster:
     def claims(self) -> dict[str, Object]:
         return {claim["metadata"]["name"]: claim for claim in self.ns.list("PersistentVolumeClaim")}
 
+    def memberships(self) -> list[str | None]:
+        return [claim["metadata"].get("annotations", {}).get("klamm.io/membership") for _, claim in sorted(self.claims().items())]
+
     def ask(self, *arguments: str) -> Any:
         """The JSON output of a command, in a cluster without logins."""
-        return json.loads(self.ns.klamm(*arguments, "-b", "demo:9092", "-o", "json").stdout)
+        # The Service may still lead to a broker that has stopped.
+        command = [*arguments, "-b", "demo:9092", "-o", "json"]
+        return json.loads(self.ns.wait(" ".join(arguments), lambda: self.ns.klamm(*command, check=False).stdout))
 
     def registered(self) -> list[int]:
         """The ids of the brokers that the cluster knows, running or not."""

@@ -71,10 +71,12 @@ def test_listeners_advertise_what_kubernetes_assigns(ns):
 
 
 def test_scales_and_rolls_over_a_shared_store(ns):
+    """Also Strimzi's 10296: a broker that was scaled away stayed registered, and blocked the next upgrade."""
     operator = start_operator(ns)
     store, variables = ns.s3()
     ns.secret("store", {**variables, "PARTITIONS": "2"})
-    cluster = Cluster(ns, replicas=2, store=store, envSecret="store", config={"num.partitions": "$(PARTITIONS)"})
+    config = {"num.partitions": "$(PARTITIONS)", "klamm.format.level.initial": 1}
+    cluster = Cluster(ns, replicas=2, store=store, envSecret="store", config=config)
     cluster.ready()
     load = ns.load(ns.address("demo", 9092))
     load.progress()
@@ -84,10 +86,15 @@ def test_scales_and_rolls_over_a_shared_store(ns):
     assert cluster.registered() == [1, 2, 3]
     load.progress()
     cluster.change(replicas=2)
-    ns.wait("the stop of broker 3", lambda: cluster.notes("ScalingIn"))
+    ns.wait("the stop of broker 3", lambda: not ns.find("StatefulSet", "demo-3"))
     crash(operator)
     cluster.ready()
-    assert cluster.registered() == [1, 2]
+    assert cluster.status()["formatLevel"] == 1
+    newest = cluster.ask("cluster", "upgrade", "--dry-run")["target_level"]
+    cluster.change(formatLevel=newest)
+    ns.wait("the raise", lambda: cluster.status()["formatLevel"] == newest)
+    ns.wait("two registered brokers", lambda: cluster.registered() == [1, 2])
+    cluster.ready()
 
     old, since = cluster.pods(), len(ns.kubelet.journal)
     ns.secret("store", {**variables, "PARTITIONS": "4"})
@@ -95,6 +102,8 @@ def test_scales_and_rolls_over_a_shared_store(ns):
     cluster.ready()
     assert ns.kubelet.most_down(since) == 1
     assert "with 4 partitions" in ns.klamm("topic", "create", "later", "-b", "demo:9092").stdout
+    cluster.change(replicas=1)
+    ns.wait("one registered broker", lambda: cluster.registered() == [1])
     assert not cluster.claims()
     load.check()
     assert_hidden(ns, variables["AWS_SECRET_ACCESS_KEY"])

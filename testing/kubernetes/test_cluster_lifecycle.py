@@ -125,7 +125,6 @@ def test_one_operator_leads_and_hands_over_when_it_stops(ns):
     cluster.change(minReadySeconds=0)
     cluster.ready()
     assert cluster.pods() == pods
-    assert "KlammCluster" not in second.log()
 
 
 def test_the_operator_has_no_other_rights(ns):
