@@ -16,6 +16,11 @@ def upgrade(ns, values, *flags, chart=CHART, check=True):
     return ns.helm("upgrade", "--install", "demo", chart, "--values", "-", *flags, stdin=json.dumps(values), check=check)
 
 
+def uninstall(ns):
+    ns.helm("uninstall", "demo")
+    ns.wait("the pods to go", lambda: not ns.pods())
+
+
 def rolled_out(ns, replicas, name="demo"):
     def is_done():
         found = ns.get("StatefulSet", name)
@@ -189,8 +194,8 @@ def test_brokers_share_a_node_only_if_asked(ns):
 
     ns.wait("two pods without a node", lambda: len(refused()) == 2)
     assert ns.ready_pods() == []
+    uninstall(ns)
     upgrade(ns, {**values, "antiAffinity": "preferred"})
-    ns.kubectl("delete", "pod", "--selector", "app=demo")
     rolled_out(ns, 3)
 
 
@@ -208,8 +213,7 @@ def test_records_outlive_larger_disks_and_an_uninstall(ns):
     rolled_out(ns, 3)
     assert uids(ns) == first
 
-    ns.helm("uninstall", "demo")
-    ns.wait("the pods to go", lambda: not ns.pods())
+    uninstall(ns)
     upgrade(ns, larger)
     rolled_out(ns, 3)
     load.check()

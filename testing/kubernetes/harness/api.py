@@ -85,7 +85,8 @@ class Api:
         if not self.serves(kind):
             raise ApiError(404, f"the API server has no kind {kind}")
         prefix, plural, is_namespaced = self._kinds[kind]
-        return "/".join(filter(None, [prefix, is_namespaced and namespace and f"namespaces/{namespace}", plural, name, subresource]))
+        scope = f"namespaces/{namespace}" if is_namespaced and namespace else ""
+        return "/".join(filter(None, [prefix, scope, plural, name, subresource]))
 
     def create(self, new: Object, namespace: str = "") -> Object:
         return dict(self.request("POST", self.path(new["kind"], "", namespace) + "?fieldValidation=Strict", new))

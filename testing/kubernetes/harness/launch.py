@@ -89,7 +89,7 @@ def variables(pod: Object, container: Object, lookup: Lookup) -> dict[str, str]:
 
 def service_links(services: list[Object]) -> dict[str, str]:
     """The variables that a pod gets for the services of its namespace."""
-    env = {}
+    env: dict[str, str] = {}
     for service in services:
         ip, ports = service["spec"].get("clusterIP", "None"), service["spec"].get("ports", [])
         if ip == "None":

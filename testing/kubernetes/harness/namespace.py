@@ -137,7 +137,7 @@ class Namespace:
         (self.folder / "minio/bucket").mkdir(parents=True)
         env = {"MINIO_ROOT_USER": user, "MINIO_ROOT_PASSWORD": password, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
         command = [os.environ["STANDIN_MINIO"], "server", "--quiet", "--address", address, "minio"]
-        self._cleanup.callback(kill, spawn(command, self.folder / "minio.log", env | {"PATH": SYSTEM_PATH, "HOME": str(self.folder)}, self.folder))
+        self._cleanup.callback(kill, spawn(command, self.folder / "minio.log", self._env() | env, self.folder))
 
         def is_up() -> bool:
             with contextlib.suppress(OSError):

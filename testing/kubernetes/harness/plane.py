@@ -80,7 +80,7 @@ def running() -> Iterator[Plane]:
             f"""--data-dir=etcd --listen-client-urls={etcd} --advertise-client-urls={etcd} --listen-peer-urls={etcd_peer}
             --initial-advertise-peer-urls={etcd_peer} --initial-cluster=default={etcd_peer} --unsafe-no-fsync --logger=zap""",
         )
-        # etcd 3.4.16 has no progress requests, without which reads from the watch cache time out.
+        # Streaming lists (WatchList) fail with etcd 3.4.16.
         start(
             "kube-apiserver",
             f"""--etcd-servers={etcd} --bind-address={ip} --advertise-address={ip} --secure-port={port} --endpoint-reconciler-type=none
@@ -93,7 +93,8 @@ def running() -> Iterator[Plane]:
         wait("the API server", is_up, 300)
         common = "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false --kube-api-qps=200 --kube-api-burst=400"
         start("kube-controller-manager", f"{common} --controllers={','.join(CONTROLLERS)} --service-account-private-key-file=accounts.key")
-        start("kube-scheduler", common)
+        # By default, a pod whose chance the scheduler has missed waits five minutes for the next try.
+        start("kube-scheduler", f"{common} --pod-max-in-unschedulable-pods-duration=5s")
         for number in range(2 * len(ZONES)):
             plane.api.create(_node(f"node-{number}", ZONES[number % len(ZONES)], subnet.address()))
         plane.api.create(_storage_class("standard", is_default=True))

@@ -56,7 +56,7 @@ class Pod:
     def __init__(self, host: Host, pod: Object, ip: str) -> None:
         self.name, self.uid, self.ip = pod["metadata"]["name"], pod["metadata"]["uid"], ip
         self._host, self._pod = host, pod
-        self._folder = host.folder / "pods" / self.uid
+        self._folder = host.folder / "pods" / str(self.uid)
         self._init = [Container(spec, ip, host.log(self.name), self._note) for spec in pod["spec"].get("initContainers", [])]
         self.containers = [Container(spec, ip, host.log(self.name), self._note) for spec in pod["spec"]["containers"]]
         self._base = {"podIP": ip, "hostIP": host.api.get("Node", pod["spec"]["nodeName"])["status"]["addresses"][0]["address"]}
