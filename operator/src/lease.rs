@@ -12,6 +12,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::context::MANAGER;
 
+/// Between two tries to take or renew the lease.
+const PAUSE: Duration = Duration::from_secs(2);
+
 pub struct Election {
     api: Api<Lease>,
     identity: String,
@@ -38,14 +41,14 @@ impl Election {
                 }
                 _ => {}
             }
-            sleep(self.duration / 7).await;
+            sleep(PAUSE).await;
         }
     }
 
     /// Renews the lease, and returns when this process must stop leading.
     pub async fn hold(&mut self, mut renewed: Instant) {
         loop {
-            let (deadline, pause) = (renewed + self.duration * 2 / 3, self.duration / 7);
+            let (deadline, pause) = (renewed + self.duration * 2 / 3, PAUSE.min(self.duration / 7));
             let renewal = async {
                 sleep(pause).await;
                 (Instant::now(), self.claim().await)

@@ -16,8 +16,8 @@ def manifest(name: str = "demo", **spec: Any) -> Object:
 
 
 def start_operator(ns: Namespace) -> Operator:
-    """One whose successor need not wait long for the lease."""
-    return ns.operator("--lease-seconds", "6")
+    """One that restarts in its pod, and so has its lease again at once. A busy machine would lose a short lease."""
+    return ns.operator("--lease-seconds", "120", env={"POD_NAME": "operator"})
 
 
 def crash(operator: Operator) -> None:

@@ -106,13 +106,13 @@ def test_a_namespace_is_deleted_without_the_operator(ns):
     ns.wait("the namespace to go", lambda: not ns.api.find("Namespace", ns.name))
 
 
-def test_one_operator_leads_and_hands_over_when_it_stops(ns):
+def test_one_operator_leads_and_another_takes_over(ns):
     def holder():
         return (ns.find("Lease", "klamm-operator") or {}).get("spec", {}).get("holderIdentity")
 
     first = ns.operator("--lease-seconds", "3600", env={"POD_NAME": "first"})
     ns.wait("the first to lead", lambda: holder() == "first")
-    second = ns.operator("--lease-seconds", "6", env={"POD_NAME": "second"})
+    second = ns.operator("--lease-seconds", "30", env={"POD_NAME": "second"})
     cluster = Cluster(ns, replicas=1, **DISKS)
     cluster.ready()
     assert "waits for the lease" in second.log()
@@ -122,8 +122,12 @@ def test_one_operator_leads_and_hands_over_when_it_stops(ns):
     pods = cluster.pods()
     assert first.stop() == 0
     ns.wait("the second to lead, long before the lease would end", lambda: holder() == "second")
+
+    second.kill()
+    ns.operator("--lease-seconds", "60", env={"POD_NAME": "third"})
     cluster.change(minReadySeconds=0)
     cluster.ready()
+    assert holder() == "third"
     assert cluster.pods() == pods
 
 
