@@ -47,7 +47,8 @@ pub fn check(path: &str, text: &str) -> Vec<String> {
     if lines > LINES_MAX {
         wrong.push(format!("{path}: {lines} lines; split it ({LINES_MAX} at most)"));
     }
-    if path.starts_with("crates/") && !is_test(path) && !path.starts_with("crates/env/") {
+    let is_build_script = path.ends_with("/build.rs") && !path.contains("/src/");
+    if path.starts_with("crates/") && !is_test(path) && !is_build_script && !path.starts_with("crates/env/") {
         let doors = doors(before_tests(text));
         wrong.extend(doors.iter().map(|door| format!("{path}: {door}; go through klamm-env")));
     }

@@ -38,7 +38,7 @@ pub use limits::raise_open_files;
 pub use log_limit::LogLimit;
 pub use net::{Connection, Listener, Net};
 pub use os_disk::OsDisk;
-pub use os_net::OsNet;
+pub use os_net::{OsNet, ReservedPort};
 pub use process::{Process, process};
 pub use throttle::Throttle;
 pub use times::{Counted, STEPS_S, Times};

@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr, time::Duration};
 
 use async_trait::async_trait;
 use rustix::net::sockopt::set_socket_linger;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use crate::{Connection, Listener, Net};
 
@@ -22,6 +22,25 @@ impl Net for OsNet {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Box::new(stream))
+    }
+}
+
+/// A port that refuses connections, and that the system gives to nobody who asks for a free one. [`OsNet`] can listen on it.
+#[derive(Debug)]
+pub struct ReservedPort {
+    _socket: TcpSocket,
+}
+
+impl ReservedPort {
+    /// Binds `address` without listening.
+    ///
+    /// # Errors
+    /// Something listens there.
+    pub fn bind(address: SocketAddr) -> io::Result<Self> {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        Ok(Self { _socket: socket })
     }
 }
 

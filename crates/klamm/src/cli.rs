@@ -46,6 +46,7 @@ mod traces;
 mod txn;
 mod units;
 mod user;
+mod version;
 
 use std::{ffi::OsString, fmt, process::ExitCode};
 
@@ -60,7 +61,7 @@ pub(crate) use serve::ServeArgs;
 
 /// A Kafka-compatible broker in one binary, and its tools. Without a command: serve.
 #[derive(Debug, Parser)]
-#[command(name = "klamm", version, after_help = EXAMPLES, disable_help_subcommand = true)]
+#[command(name = "klamm", version = version::line(), after_help = EXAMPLES, disable_help_subcommand = true)]
 struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
@@ -75,7 +76,7 @@ struct Cli {
 pub(crate) enum Command {
     /// Run a broker
     Serve(ServeArgs),
-    /// Run a broker in memory, for development; nothing is persisted
+    /// Run a broker in memory, for development and tests; nothing is persisted
     Dev(dev::DevArgs),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]

@@ -254,8 +254,10 @@ impl Member {
     /// Waits until this broker can't go on, and says why.
     pub async fn failed(&self) -> String {
         let mut failure = self.state.failure.subscribe();
-        match failure.wait_for(Option::is_some).await.as_deref() {
-            Ok(Some(why)) => why.clone(),
+        // A copy, since a future that holds the reference can't be spawned.
+        let why = failure.wait_for(Option::is_some).await.map(|why| why.clone());
+        match why {
+            Ok(Some(why)) => why,
             _ => std::future::pending().await,
         }
     }

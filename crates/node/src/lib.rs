@@ -3,12 +3,15 @@
 //! Code map: [`Klamm`] starts and stops a broker; a process may have several. `config` reads the settings. `stores`
 //! is the only module that names concrete backends. `service` connects the network to the broker. `watch` checks the
 //! disk's space, and `storage_metrics` reports it. `jwks` fetches the keys that verify tokens. `dynamic_config` applies
-//! what is configured while the broker runs. [`recovery`] repairs the folders of a broker that does not run.
+//! what is configured while the broker runs. [`recovery`] repairs the folders of a broker that does not run. [`dev`] runs
+//! brokers for tests, and `faults` fails their requests.
 
 mod certificates;
 pub mod config;
+pub mod dev;
 mod dynamic_config;
 pub mod embedded;
+mod faults;
 mod jwks;
 mod logins;
 mod node;

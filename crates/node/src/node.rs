@@ -38,8 +38,10 @@ const GRACE: Duration = Duration::from_secs(10);
 
 /// Waits until a store has failed, and says why.
 async fn failed(mut failure: watch::Receiver<Option<String>>) -> String {
-    match failure.wait_for(Option::is_some).await {
-        Ok(why) => why.clone().unwrap_or_default(),
+    // A copy, since a future that holds the reference can't be spawned.
+    let why = failure.wait_for(Option::is_some).await.map(|why| why.clone());
+    match why {
+        Ok(why) => why.unwrap_or_default(),
         Err(_) => std::future::pending().await,
     }
 }
@@ -186,10 +188,39 @@ impl Klamm {
         }
     }
 
-    async fn stop_all(self) {
-        let began = self.env.clock.monotonic();
+    pub(crate) fn id(&self) -> i32 {
+        self.broker.id()
+    }
+
+    pub(crate) async fn compact_now(&self) {
+        self.compaction.run_now().await;
+    }
+
+    pub(crate) async fn retain_now(&self) {
+        self.broker.retain().await;
+    }
+
+    /// Gives this broker's shards to the others.
+    pub(crate) async fn hand_over(&self) {
         self.member.leave().await;
-        self.server.shutdown(GRACE).await;
+    }
+
+    /// Ends without waiting for requests under way or for other brokers. Unlike a drop, it returns when the tasks have ended.
+    pub(crate) async fn abort(self) {
+        self.close(Duration::ZERO).await;
+    }
+
+    async fn stop_all(self) {
+        let (clock, began) = (Arc::clone(&self.env.clock), self.env.clock.monotonic());
+        self.hand_over().await;
+        self.close(GRACE).await;
+        let took = clock.monotonic().saturating_sub(began);
+        tracing::info!(took_ms = took.as_millis() as u64, "broker stopped");
+    }
+
+    /// Requests under way have `grace` to be answered.
+    async fn close(self, grace: Duration) {
+        self.server.shutdown(grace).await;
         log_left_out(&self.server, &self.broker, Duration::MAX);
         drop((
             self.mirroring,
@@ -209,7 +240,5 @@ impl Klamm {
         drop(self.sql);
         self.member.stop().await;
         self.stores.close().await;
-        let took = self.env.clock.monotonic().saturating_sub(began);
-        tracing::info!(took_ms = took.as_millis() as u64, "broker stopped");
     }
 }

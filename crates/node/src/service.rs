@@ -6,13 +6,17 @@ use bytes::Bytes;
 use klamm_broker::{Broker, Listener};
 use klamm_net::{Answer, Call, Ends, Service, Session};
 
+use crate::faults::Injector;
+
 /// The broker as the clients of a listener see it.
 pub(crate) struct KafkaService {
     pub(crate) broker: Arc<Broker>,
     pub(crate) listener: Arc<Listener>,
+    /// Only under `klamm dev`.
+    pub(crate) injector: Option<Injector>,
 }
 
-pub(crate) struct KafkaSession(klamm_broker::Session);
+pub(crate) struct KafkaSession(klamm_broker::Session, Option<Injector>);
 
 impl Service for KafkaService {
     type Session = KafkaSession;
@@ -23,7 +27,10 @@ impl Service for KafkaService {
 
     fn open(&self, ends: Ends) -> KafkaSession {
         let (broker, listener) = (Arc::clone(&self.broker), Arc::clone(&self.listener));
-        KafkaSession(klamm_broker::Session::open(broker, listener, ends.local, ends.peer))
+        KafkaSession(
+            klamm_broker::Session::open(broker, listener, ends.local, ends.peer),
+            self.injector.clone(),
+        )
     }
 }
 
@@ -33,15 +40,10 @@ impl Session for KafkaSession {
     }
 
     fn call(&mut self, frame: Bytes) -> Call {
-        let (overlaps, answer) = self.0.call(frame);
-        let answer = async move {
-            match answer.await {
-                klamm_broker::Answer::Frame(frame) => Answer::Frame(frame),
-                klamm_broker::Answer::Nothing => Answer::Nothing,
-                klamm_broker::Answer::Close(reason) => Answer::close(reason),
-            }
-        };
-        Call { overlaps, answer: Box::pin(answer) }
+        match &self.1 {
+            Some(injector) => injector.call(frame, |frame| handle(&mut self.0, frame)),
+            None => handle(&mut self.0, frame),
+        }
     }
 
     fn extra_bytes(&self) -> usize {
@@ -55,4 +57,16 @@ impl Session for KafkaSession {
     fn frame_bytes_max(&self) -> usize {
         self.0.frame_bytes_max()
     }
+}
+
+fn handle(session: &mut klamm_broker::Session, frame: Bytes) -> Call {
+    let (overlaps, answer) = session.call(frame);
+    let answer = async move {
+        match answer.await {
+            klamm_broker::Answer::Frame(frame) => Answer::Frame(frame),
+            klamm_broker::Answer::Nothing => Answer::Nothing,
+            klamm_broker::Answer::Close(reason) => Answer::close(reason),
+        }
+    };
+    Call { overlaps, answer: Box::pin(answer) }
 }

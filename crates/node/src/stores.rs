@@ -99,6 +99,11 @@ pub(crate) fn simulated() -> Arc<dyn Backend> {
     klamm_store_object::simulated()
 }
 
+/// A store in memory that several brokers of this process share.
+pub(crate) fn in_memory() -> Arc<dyn Backend> {
+    klamm_store_object::in_memory()
+}
+
 /// Opens a remote store for somebody who waits for it.
 pub(crate) async fn open(url: &str) -> Result<Arc<dyn Backend>, StoreError> {
     let Place::Remote(_, url) = Place::parse(url)? else {

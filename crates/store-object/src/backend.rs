@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use klamm_env::OsClock;
 use klamm_model::ShardId;
 use klamm_store::{Backend, Blobs, ConnectError, Driver, Pace, Usage};
-use object_store::{ObjectStore, local::LocalFileSystem, path::Path};
+use object_store::{ObjectStore, local::LocalFileSystem, memory::InMemory, path::Path};
 use tokio::task::JoinSet;
 
 use crate::{
@@ -66,6 +66,14 @@ pub fn simulated() -> Arc<dyn Backend> {
     Arc::new(ObjectBackend::new(client, address, Some(usage), true))
 }
 
+/// A store in this process's memory that responds at once, for several brokers in one process.
+pub fn in_memory() -> Arc<dyn Backend> {
+    let store = Arc::new(InMemory::new());
+    let client = Client::new(Arc::clone(&store) as _).with_parts(store).with_clock(Arc::new(OsClock::new()));
+    let address = Address::parse("s3://memory").expect("it is a URL");
+    Arc::new(ObjectBackend { pace: Pace::DATABASE, ..ObjectBackend::new(client, address, None, true) })
+}
+
 /// Deletes all objects under the prefix that a URL names.
 pub async fn remove(url: &str, options: &Options) -> Result<(), ConnectError> {
     let ObjectBackend { client, address, .. } = &ObjectBackend::open(url, options)?;
@@ -86,6 +94,7 @@ pub(crate) struct ObjectBackend {
     pub(crate) credentials: bool,
     /// Whether the full check has passed.
     pub(crate) is_verified: AtomicBool,
+    pace: Pace,
     /// Removes a folder's abandoned staging files, from the first check until this is dropped.
     sweeper: OnceLock<JoinSet<()>>,
 }
@@ -98,6 +107,7 @@ impl ObjectBackend {
             usage,
             credentials,
             is_verified: AtomicBool::new(false),
+            pace: Pace::OBJECT,
             sweeper: OnceLock::new(),
         }
     }
@@ -141,7 +151,7 @@ impl Backend for ObjectBackend {
     }
 
     fn pace(&self) -> Pace {
-        Pace::OBJECT
+        self.pace
     }
 
     fn driver(&self, shard: ShardId) -> Arc<dyn Driver> {

@@ -54,7 +54,7 @@ mod refresh;
 mod simulated;
 mod staging;
 
-pub use backend::{Objects, objects, open, remove, simulated};
+pub use backend::{Objects, in_memory, objects, open, remove, simulated};
 pub use blobs::ObjectBlobs;
 pub use client::DEADLINE;
 pub use driver::ObjectDriver;

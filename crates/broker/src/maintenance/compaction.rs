@@ -16,7 +16,7 @@ use klamm_model::{Offset, PartitionId, ShardId};
 use klamm_partition::{Command, Compaction as Rules, LastOffsets, Phase};
 use klamm_records::{Limits, batches, validate};
 use klamm_shard::{Ack, CompactionPlan, ReadError, Room, ShardState};
-use tokio::task::JoinHandle;
+use tokio::{sync::Mutex, task::JoinHandle};
 
 use self::schedule::{Due, Schedule};
 use crate::{Broker, PartitionShard};
@@ -34,14 +34,40 @@ type Schedules = BTreeMap<ShardId, BTreeMap<PartitionId, Schedule>>;
 /// The tasks. Dropping this ends them.
 pub struct Compaction {
     broker: Arc<Broker>,
+    /// Locked for a whole round: two must not rewrite the same segments.
+    schedules: Arc<Mutex<Schedules>>,
+    keys_max: usize,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Compaction {
     /// Starts the task. It rests for `interval` after each round, and uses `memory_bytes` for keys.
     pub fn start(broker: Arc<Broker>, interval: Duration, memory_bytes: usize) -> Self {
-        let task = tokio::spawn(Arc::clone(&broker).compact_always(interval, memory_bytes / KEY_BYTES));
-        Self { broker, tasks: vec![task] }
+        let (schedules, keys_max) = (Arc::default(), memory_bytes / KEY_BYTES);
+        let rounds = Arc::clone(&broker).compact_always(interval, Arc::clone(&schedules), keys_max);
+        Self { broker, schedules, keys_max, tasks: vec![tokio::spawn(rounds)] }
+    }
+
+    /// Runs a round over all compacted partitions, due or not, with their newest records. `min.compaction.lag.ms` still holds.
+    pub async fn run_now(&self) {
+        let mut schedules = self.schedules.lock().await;
+        *schedules = self.broker.refresh_schedules(std::mem::take(&mut schedules));
+        for (id, partitions) in schedules.iter_mut() {
+            let Some(shard) = self.broker.parts.shard(*id) else { continue };
+            if !shard.shard.checkpoint().await {
+                tracing::warn!("the journal can't be sealed, so its newest records are not compacted");
+            }
+            let forked = shard.view.forked();
+            let mut due = Vec::new();
+            for (id, schedule) in partitions {
+                if forked.contains(id) {
+                    schedule.report_fork();
+                } else {
+                    due.push((Due::Lag(i64::MIN), schedule));
+                }
+            }
+            self.broker.compact_shard(&shard, due, self.keys_max).await;
+        }
     }
 
     /// Also removes the bytes of deleted records from the stores at this interval; never if it is zero.
@@ -61,12 +87,17 @@ impl Drop for Compaction {
 
 impl Broker {
     /// At most `keys_max` keys are in memory.
-    async fn compact_always(self: Arc<Self>, interval: Duration, keys_max: usize) {
-        let mut schedules = Schedules::new();
+    async fn compact_always(
+        self: Arc<Self>,
+        interval: Duration,
+        schedules: Arc<Mutex<Schedules>>,
+        keys_max: usize,
+    ) {
         loop {
             tokio::time::sleep(interval).await;
-            schedules = self.refresh_schedules(schedules);
-            for (id, partitions) in &mut schedules {
+            let mut schedules = schedules.lock().await;
+            *schedules = self.refresh_schedules(std::mem::take(&mut schedules));
+            for (id, partitions) in schedules.iter_mut() {
                 let Some(shard) = self.parts.shard(*id) else { continue };
                 let due = self.due_for_compaction(&shard, partitions).await;
                 self.compact_shard(&shard, due, keys_max).await;

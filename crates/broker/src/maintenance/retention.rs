@@ -44,8 +44,8 @@ fn keep(log: &LogConfig, now_ms: i64) -> Option<Keep> {
 }
 
 impl Broker {
-    /// One walk over all partitions.
-    pub(crate) async fn retain(&self) {
+    /// Applies retention now, in one walk over all partitions.
+    pub async fn retain(&self) {
         let shards = self.parts.shards();
         // Neighbouring partitions are in different shards.
         let mut by_shard = BTreeMap::<ShardId, Moves<'_>>::new();

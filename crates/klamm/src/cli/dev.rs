@@ -1,28 +1,58 @@
-//! `klamm dev`: a broker in memory. Nothing is kept.
+//! `klamm dev`: brokers in memory, for people and for tests. Nothing is kept.
 
-use std::{io::Write as _, net::SocketAddr};
+use std::{io::Write as _, time::Duration};
 
 use clap::Args;
-use klamm::Env;
+use klamm::{
+    Config, Env,
+    client::NewTopic,
+    config::Fit,
+    dev::{DevCluster, DevEvent, DevOptions, DevState},
+};
+use rustix::process::{Pid, getppid, test_kill_process};
 
-use super::{ServeArgs, Stop, assignment, serve};
+use super::{
+    ServeArgs, Stop, assignment, log, serve,
+    signals::{HANG_UP, Signals},
+};
 
-/// What a broker in memory is told.
+const FREE_PORT: &str = "127.0.0.1:0";
+/// How often the process of `--parent` is looked for.
+const PARENT_POLL: Duration = Duration::from_millis(100);
+
+/// What brokers in memory are told.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 Examples:
   klamm dev                              on 127.0.0.1:9092
   klamm dev --listen 127.0.0.1:0         on a free port
   klamm dev -c num.partitions=3
+  klamm dev --brokers 3 --topic orders:6
 
-Topics are created automatically, and live in memory. Ctrl-C stops the broker and discards all data.")]
+Topics are created automatically, and live in memory. Ctrl-C stops the broker and discards all data.
+Test fixtures use --json and --parent: docs/testing.md.")]
 pub(crate) struct DevArgs {
-    /// Where Kafka clients connect; port 0 chooses a free one
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
-    listen: String,
+    /// Where Kafka clients connect; port 0 chooses a free one [default: 127.0.0.1:9092]
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: Option<String>,
     /// The HTTP address for health, metrics and administration [default: 127.0.0.1:8080]
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
+    /// The HTTP address of the controls for tests: faults, leaders, restarts, reset [default: disabled]
+    #[arg(long, value_name = "HOST:PORT")]
+    control: Option<String>,
+    /// For programs: use free ports by default, serve the controls, and print one line of JSON when ready
+    #[arg(long)]
+    json: bool,
+    /// How many brokers run in this process; they listen on consecutive ports
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
+    brokers: u8,
+    /// Create a topic before the broker is ready; may be repeated
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS[:KEY=VALUE;…]]", value_parser = topic)]
+    topics: Vec<NewTopic>,
+    /// Exit when this process ends
+    #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]
+    parent: Option<i32>,
     /// Set a configuration key; may be repeated
     #[arg(short = 'c', long = "set", value_name = "KEY=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
@@ -32,29 +62,152 @@ pub(crate) struct DevArgs {
 const DEFAULTS: &[(&str, &str)] =
     &[("store", "memory:"), ("auto.create.topics.enable", "true"), ("klamm.log", "warn")];
 
+fn topic(text: &str) -> Result<NewTopic, String> {
+    let mut parts = text.splitn(3, ':');
+    let name = parts.next().unwrap_or_default().to_owned();
+    let count = |text: &str| text.parse().ok().filter(|count| *count > 0);
+    let partitions = parts.next().filter(|text| !text.is_empty()).map(|text| {
+        count(text).ok_or_else(|| format!("expected a number of partitions after the name, such as {name}:3"))
+    });
+    let configs = parts.next().into_iter().flat_map(|text| text.split(';')).filter(|text| !text.is_empty());
+    let configs = configs.map(assignment).collect::<Result<_, _>>()?;
+    Ok(NewTopic { partitions: partitions.transpose()?, name, replicas: None, configs })
+}
+
+impl DevArgs {
+    fn serve_args(&self) -> ServeArgs {
+        let defaults = DEFAULTS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let listen = ("listen", if self.json { FREE_PORT } else { "127.0.0.1:9092" });
+        let addresses = [listen].into_iter().chain(self.json.then_some(("http", FREE_PORT)));
+        let addresses = addresses.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        ServeArgs {
+            listen: self.listen.clone(),
+            http: self.http.clone(),
+            set: defaults.chain(addresses).chain(self.set.iter().cloned()).collect(),
+            ..ServeArgs::default()
+        }
+    }
+
+    fn options(&self) -> DevOptions {
+        let mut options = DevOptions::default();
+        options.brokers = self.brokers.into();
+        options.topics.clone_from(&self.topics);
+        options.control = self.control.clone().or(self.json.then(|| FREE_PORT.to_owned()));
+        options
+    }
+}
+
+/// Groups do not wait for more members, unless somebody asks for that.
+fn without_delays(mut config: Config) -> Config {
+    if !config.sources.of("group.initial.rebalance.delay.ms").is_set() {
+        config.group_initial_rebalance_delay_ms = 0;
+    }
+    if !config.sources.of("group.consumer.assignment.interval.ms").is_set() {
+        config.group_consumer_assignment_interval_ms = config.group_consumer_min_assignment_interval_ms;
+    }
+    serve::with_cores(config)
+}
+
 /// Runs it.
 pub(super) async fn run(args: &DevArgs) -> Result<(), Stop> {
-    let env = Env::os();
-    let defaults = DEFAULTS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-    let serve = ServeArgs {
-        listen: Some(args.listen.clone()),
-        http: args.http.clone(),
-        set: defaults.chain(args.set.iter().cloned()).collect(),
-        ..ServeArgs::default()
+    let (env, serve) = (Env::os(), args.serve_args());
+    let parent = args.parent.and_then(Pid::from_raw).map(Parent::new).transpose()?;
+    let (config, fit) = serve.configure(&*env.disk).await?;
+    let live = Box::pin(live(args, &serve, env, config.clone(), fit, parent));
+    serve::with_log(&config, live).await
+}
+
+async fn live(
+    args: &DevArgs,
+    serve: &ServeArgs,
+    env: Env,
+    config: Config,
+    fit: Fit,
+    parent: Option<Parent>,
+) -> Result<(), Stop> {
+    serve::warn_of_settings(serve, &env, &config, &fit).await;
+    let (config, options) = (without_delays(config), args.options());
+    let mut cluster = tokio::select! {
+        cluster = DevCluster::start(&config, &options, env.clone()) => cluster.map_err(Stop::failed)?,
+        () = Parent::ended(parent) => return Ok(()),
     };
-    let configured = serve.configure(&*env.disk).await?;
-    Box::pin(serve::broker(env, &serve, configured, |klamm, _| {
-        // `serve` logs this, but here the log has only warnings. Programs read standard output.
-        if let Some(url) = klamm.console_url() {
-            let _ = writeln!(std::io::stderr(), "The web console is at {url}");
+    let (mut signals, state) = (Signals::new()?, cluster.state().await);
+    let ready = match args.json {
+        true => serde_json::to_string(&state).map_err(Stop::failed)?,
+        false => welcome(&state),
+    };
+    // `serve` logs this, but here the log has only warnings. Programs read standard output.
+    if let Some(url) = state.console.filter(|_| !args.json) {
+        let _ = writeln!(std::io::stderr(), "The web console is at {url}");
+    }
+    serve::announce(&ready);
+    loop {
+        let event = tokio::select! { biased;
+            event = cluster.next_event() => event,
+            signal = signals.next() => if signal == HANG_UP { DevEvent::ReloadAsked } else { break },
+            () = Parent::ended(parent) => break,
+        };
+        match event {
+            DevEvent::Failed(why) => return Err(Stop::failed(why)),
+            DevEvent::LogFilter(filter) => log::set_filter(&filter),
+            DevEvent::ReloadAsked => {
+                let reloaded = match serve.configure(&*env.disk).await {
+                    Ok((config, _)) => cluster.reload(&without_delays(config)).await.map_err(Stop::failed),
+                    Err(error) => Err(error.into()),
+                };
+                if let Err(error) = reloaded {
+                    tracing::error!(%error, "the configuration stays as it was");
+                }
+            }
+            other => tracing::warn!(?other, "an event of the brokers is not handled"),
         }
-        welcome(klamm.address())
-    }))
-    .await
+    }
+    cluster.stop().await;
+    Ok(())
+}
+
+/// The process of `--parent`.
+#[derive(Debug, Clone, Copy)]
+struct Parent {
+    pid: Pid,
+    /// Whether it started this process. Then its end shows even while nobody has reaped it.
+    is_direct: bool,
+}
+
+impl Parent {
+    fn new(pid: Pid) -> Result<Self, Stop> {
+        let parent = Self { pid, is_direct: getppid() == Some(pid) };
+        match parent.is_alive() {
+            true => Ok(parent),
+            false => Err(Stop::failed(format!("--parent: there is no process {}", pid.as_raw_nonzero()))),
+        }
+    }
+
+    fn is_alive(self) -> bool {
+        match self.is_direct {
+            true => getppid() == Some(self.pid),
+            false => test_kill_process(self.pid) != Err(rustix::io::Errno::SRCH),
+        }
+    }
+
+    /// Never returns without a parent.
+    async fn ended(parent: Option<Self>) {
+        let Some(parent) = parent else { return std::future::pending().await };
+        while parent.is_alive() {
+            tokio::time::sleep(PARENT_POLL).await;
+        }
+    }
 }
 
 /// A line to copy for each client.
-fn welcome(address: SocketAddr) -> String {
+fn welcome(state: &DevState) -> String {
+    let address = state.brokers[0].address;
+    let others = match state.brokers.len() {
+        1 => String::new(),
+        count => format!("The {count} brokers are {}.\n", state.bootstrap),
+    };
+    let control =
+        state.control.as_ref().map(|url| format!("The controls are at {url}.\n")).unwrap_or_default();
     format!(
         "\
 Klamm is ready on {address} (in memory; nothing is kept)
@@ -66,6 +219,22 @@ Klamm is ready on {address} (in memory; nothing is kept)
   node     new (require(\"kafkajs\").Kafka)({{ brokers: [\"{address}\"] }}).producer()
   go       kgo.NewClient(kgo.SeedBrokers(\"{address}\"))
 
-Ctrl-C ends it."
+{others}{control}Ctrl-C ends it."
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topics_are_parsed() {
+        let parsed = topic("orders:3:cleanup.policy=compact,delete;retention.ms=5").unwrap();
+        assert_eq!((parsed.name.as_str(), parsed.partitions), ("orders", Some(3)));
+        assert_eq!(parsed.configs[0], ("cleanup.policy".to_owned(), "compact,delete".to_owned()));
+        assert_eq!(topic("orders::a=b").unwrap().partitions, None);
+        for bad in ["orders:0", "orders:a=b", "orders:1:compact"] {
+            assert!(topic(bad).is_err(), "{bad}");
+        }
+    }
 }

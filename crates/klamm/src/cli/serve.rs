@@ -1,6 +1,6 @@
 //! `klamm serve`: runs a broker, says when it is ready, stops on SIGTERM and SIGINT.
 
-use std::{ffi::OsString, fmt::Write as _, io::Write as _, path::PathBuf, time::Duration};
+use std::{ffi::OsString, fmt::Write as _, io::Write as _, path::PathBuf};
 
 use clap::Args;
 use klamm::{
@@ -163,25 +163,19 @@ impl ServeArgs {
 /// Runs `klamm serve`.
 pub(crate) async fn run(args: &ServeArgs) -> Result<(), Stop> {
     let env = Env::os();
-    let configured = args.configure(&*env.disk).await?;
-    Box::pin(broker(env, args, configured, |klamm, took| {
-        let (address, stores, took_ms) = (klamm.listens_on(), klamm.stores(), took.as_millis());
-        let topics = klamm.topic_count();
-        format!("Klamm is ready on {address} (data: {stores}, {topics} topics, started in {took_ms} ms)")
-    }))
-    .await
+    let (config, fit) = args.configure(&*env.disk).await?;
+    let live = Box::pin(live(env, args, config.clone(), fit));
+    with_log(&config, live).await
 }
 
-/// Runs a broker as [`ServeArgs::configure`] said until a signal; `ready` is what it says when it is ready.
-pub(super) async fn broker(
-    env: Env,
-    args: &ServeArgs,
-    configured: (Config, Fit),
-    ready: impl FnOnce(&Klamm, Duration) -> String,
+/// Runs brokers with the log that `config` asks for.
+pub(super) async fn with_log(
+    config: &Config,
+    live: impl Future<Output = Result<(), Stop>>,
 ) -> Result<(), Stop> {
-    log::start(&configured.0).map_err(Stop::failed)?;
-    let is_json = log::is_json(&configured.0);
-    let done = live(env, args, configured, ready).await;
+    log::start(config).map_err(Stop::failed)?;
+    let is_json = log::is_json(config);
+    let done = live.await;
     #[cfg(feature = "traces")]
     super::traces::end();
     match done {
@@ -195,7 +189,7 @@ pub(super) async fn broker(
 }
 
 /// Fills `klamm.cores` in. The runtime has a thread for each core that the process may use, unless `TOKIO_WORKER_THREADS` is set.
-fn with_cores(mut config: Config) -> Config {
+pub(super) fn with_cores(mut config: Config) -> Config {
     let threads = tokio::runtime::Handle::current().metrics().num_workers();
     config.klamm_cores = config.klamm_cores.or(Some(threads.min(4096) as i64));
     config
@@ -218,19 +212,27 @@ async fn seed(config: &Config, env: &Env) -> Result<(), Stop> {
     Ok(())
 }
 
-async fn live(
-    env: Env,
-    args: &ServeArgs,
-    (config, fit): (Config, Fit),
-    ready: impl FnOnce(&Klamm, Duration) -> String,
-) -> Result<(), Stop> {
-    let began = env.clock.monotonic();
-    if let Fit::Short(told) = &fit {
+/// Logs the settings that do not do what they say.
+pub(super) async fn warn_of_settings(args: &ServeArgs, env: &Env, config: &Config, fit: &Fit) {
+    if let Fit::Short(told) = fit {
         tracing::warn!("{told}");
     }
-    for (key, why) in args.unused(&*env.disk, &config).await {
+    for (key, why) in args.unused(&*env.disk, config).await {
         tracing::warn!(%key, %why, "a setting for Kafka has no effect");
     }
+}
+
+/// Prints the ready line. Nobody may be listening to standard output; the broker runs all the same.
+pub(super) fn announce(ready: &str) {
+    let mut out = std::io::stdout().lock();
+    let _ = writeln!(out, "{ready}");
+    let _ = out.flush();
+}
+
+/// Runs a broker until a signal.
+async fn live(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<(), Stop> {
+    let began = env.clock.monotonic();
+    warn_of_settings(args, &env, &config, &fit).await;
     if config.cluster_seed_only {
         return seed(&config, &env).await;
     }
@@ -241,12 +243,11 @@ async fn live(
     let (mut signals, mut filter) = (Signals::new()?, klamm.log_filter());
     // Clients may have set it before.
     log::set_filter(&filter.borrow_and_see());
-    let ready = ready(&klamm, env.clock.monotonic() - began);
-    // Nobody may be listening to standard output; the broker runs all the same.
-    let mut out = std::io::stdout().lock();
-    let _ = writeln!(out, "{ready}");
-    let _ = out.flush();
-    drop(out);
+    let (address, stores, topics) = (klamm.listens_on(), klamm.stores(), klamm.topic_count());
+    let took_ms = (env.clock.monotonic() - began).as_millis();
+    announce(&format!(
+        "Klamm is ready on {address} (data: {stores}, {topics} topics, started in {took_ms} ms)"
+    ));
     let signal = tokio::select! { biased;
         why = klamm.failed() => return Err(Stop::failed(why)),
         signal = async {

@@ -147,5 +147,8 @@ fn help_teaches() {
         assert!(help.contains(key.name) && help.contains(&words(key.doc())), "{}", key.name);
     }
     assert!(stop("klamm --help").contains("Examples:"));
-    assert!(stop("klamm --version").contains(env!("CARGO_PKG_VERSION")));
+    let version = stop("klamm --version");
+    for part in [env!("CARGO_PKG_VERSION"), "(commit: ", "; features: grpc", "; format levels: 1 to "] {
+        assert!(version.contains(part), "{version}");
+    }
 }

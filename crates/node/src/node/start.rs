@@ -18,12 +18,21 @@ use crate::{
     certificates::Certificates,
     config::{Config, Door},
     dynamic_config::Tuning,
+    faults::{Faults, Injector},
     logins::{self, Verifiers},
     service::KafkaService,
     storage_metrics::{self, OfBroker},
     stores::{Connect, Patience, Plan, ReadOnlyStores, StoreError, Stores, connect},
     watch::{Seen, Watch},
 };
+
+/// Where clients reach a broker that starts.
+struct Endpoints {
+    listeners: Vec<(Door, Box<dyn Listener>)>,
+    http: Option<Http>,
+    registry: Option<Http>,
+    faults: Option<Arc<Faults>>,
+}
 
 impl Klamm {
     /// Starts a broker; when this returns, clients are served.
@@ -37,6 +46,16 @@ impl Klamm {
         config: Config,
         env: Env,
         connect: &Connect<'_>,
+    ) -> Result<Self, StartError> {
+        Self::start_with_faults(config, env, connect, None).await
+    }
+
+    /// As [`Self::start_on_stores`]. Requests from the network meet `faults`.
+    pub(crate) async fn start_with_faults(
+        config: Config,
+        env: Env,
+        connect: &Connect<'_>,
+        faults: Option<Arc<Faults>>,
     ) -> Result<Self, StartError> {
         let began = env.clock.monotonic();
         if config.cluster_seed_only {
@@ -66,10 +85,11 @@ impl Klamm {
         let between = certificates.between_brokers();
         let stores = Stores::open(&between, plan, &config, Patience::Wait, connect).await?;
         let failure = stores.failure();
+        let endpoints = Endpoints { listeners, http, registry, faults };
         // A shard whose store is dead for good tries for ever: the start must not wait for it.
         let started = tokio::select! { biased;
             why = failed(failure) => Err(StartError::Failed(why)),
-            started = Box::pin(Self::start_on(&config, env, between, listeners, stores, certificates, [http, registry])) => started,
+            started = Box::pin(Self::start_on(&config, env, between, stores, certificates, endpoints)) => started,
         }?;
         if let Some(error) = http_taken {
             let address = &config.http;
@@ -100,10 +120,9 @@ impl Klamm {
         config: &Config,
         env: Env,
         between: Env,
-        listeners: Vec<(Door, Box<dyn Listener>)>,
         stores: Stores,
         certificates: Certificates,
-        [http, registry]: [Option<Http>; 2],
+        Endpoints { listeners, http, registry, faults }: Endpoints,
     ) -> Result<Self, StartError> {
         let external_registry = config.external_registry(&env).await?;
         let (console_mode, path_prefix) = (config.console_mode()?, config.path_prefix()?);
@@ -155,7 +174,8 @@ impl Klamm {
                 None => listener,
             };
             let known = broker.listener(&door.name);
-            (listener, Arc::new(KafkaService { broker: Arc::clone(&broker), listener: known }))
+            let injector = faults.clone().map(|faults| Injector { faults, broker: id });
+            (listener, Arc::new(KafkaService { broker: Arc::clone(&broker), listener: known, injector }))
         });
         let server = Server::start(served.collect(), start.limits(), Arc::clone(&env.clock));
         let server = server.map_err(|error| StartError::Listen { address: config.listen.clone(), error })?;

@@ -1,0 +1,40 @@
+//! Finds the commit that `klamm --version` names: in the variable `KLAMM_COMMIT`, in a packaged crate's notes, or by git.
+
+#![allow(clippy::disallowed_methods, reason = "a build script has no `Env`")]
+
+use std::{env, fs, path::Path, process::Command};
+
+fn main() {
+    println!("cargo::rerun-if-env-changed=KLAMM_COMMIT");
+    let given = env::var("KLAMM_COMMIT").ok().map(|commit| commit.trim().to_owned());
+    let commit = given.filter(|commit| !commit.is_empty()).or_else(packaged).or_else(checked_out);
+    let commit = commit.unwrap_or_else(|| "unknown".to_owned());
+    let is_hash = commit.bytes().all(|byte| byte.is_ascii_hexdigit());
+    println!(
+        "cargo::rustc-env=KLAMM_BUILD_COMMIT={}",
+        commit.get(..8).filter(|_| is_hash).unwrap_or(&commit)
+    );
+}
+
+fn packaged() -> Option<String> {
+    let notes = fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    Some(notes.split_once("\"sha1\"")?.1.split('"').nth(1)?.to_owned())
+}
+
+fn checked_out() -> Option<String> {
+    // A copy of the source may lie in another project's repository.
+    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    for name in ["HEAD", "logs/HEAD"] {
+        let path = git(&["rev-parse", "--git-path", name])?;
+        if Path::new(&path).exists() {
+            println!("cargo::rerun-if-changed={path}");
+        }
+    }
+    git(&["rev-parse", "HEAD"])
+}
+
+fn git(arguments: &[&str]) -> Option<String> {
+    let output =
+        Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
+}

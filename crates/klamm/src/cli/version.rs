@@ -1,0 +1,27 @@
+//! What `klamm --version` says after the program's name.
+
+use std::sync::LazyLock;
+
+use klamm_model::FormatLevel;
+
+const FEATURES: [(&str, bool); 7] = [
+    ("grpc", cfg!(feature = "grpc")),
+    ("onnx", cfg!(feature = "onnx")),
+    ("planted", cfg!(feature = "planted")),
+    ("slatedb", cfg!(feature = "slatedb")),
+    ("sql", cfg!(feature = "sql")),
+    ("tikv", cfg!(feature = "tikv")),
+    ("traces", cfg!(feature = "traces")),
+];
+
+/// One line, whose first word is the version.
+pub(super) fn line() -> &'static str {
+    static LINE: LazyLock<String> = LazyLock::new(|| {
+        let features: Vec<_> = FEATURES.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name).collect();
+        let features = if features.is_empty() { "none".to_owned() } else { features.join(", ") };
+        let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("KLAMM_BUILD_COMMIT"));
+        let (first, newest) = (FormatLevel::FIRST.0, FormatLevel::NEWEST.0);
+        format!("{version} (commit: {commit}; features: {features}; format levels: {first} to {newest})")
+    });
+    &LINE
+}

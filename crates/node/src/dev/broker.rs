@@ -1,0 +1,130 @@
+//! One broker of `klamm dev`, through its stops and starts.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use klamm_env::Env;
+use klamm_store::Backend;
+use tokio::{sync::mpsc, task::JoinHandle};
+
+use super::{DevError, DevEvent, ports::Ports};
+use crate::{Config, Klamm, faults::Faults, stores};
+
+/// What the brokers of a process have in common.
+pub(super) struct Shared {
+    pub(super) env: Env,
+    pub(super) faults: Arc<Faults>,
+    /// The store of several brokers; None for a single one.
+    pub(super) store: Option<Arc<dyn Backend>>,
+    pub(super) events: mpsc::UnboundedSender<DevEvent>,
+}
+
+pub(super) struct DevBroker {
+    pub(super) config: Config,
+    pub(super) ports: Arc<Ports>,
+    /// Known from the first start on, as are the addresses.
+    pub(super) id: i32,
+    /// Those of its Kafka listeners.
+    pub(super) addresses: Vec<SocketAddr>,
+    /// Whether clients reach it.
+    pub(super) is_running: bool,
+    process: Option<Process>,
+}
+
+struct Process {
+    klamm: Arc<Klamm>,
+    /// Has the only other reference to `klamm`.
+    watcher: Watcher,
+}
+
+struct Watcher(JoinHandle<()>);
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl DevBroker {
+    pub(super) fn new(config: Config, env: &Env) -> Self {
+        let ports = Arc::new(Ports::new(Arc::clone(&env.net)));
+        Self { config, ports, id: 0, addresses: Vec::new(), is_running: false, process: None }
+    }
+
+    pub(super) fn klamm(&self) -> Option<&Klamm> {
+        self.process.as_ref().map(|process| &*process.klamm)
+    }
+
+    pub(super) async fn start(&mut self, shared: &Shared) -> Result<(), DevError> {
+        if self.process.is_some() {
+            let opened = self.ports.open().await;
+            opened.map_err(|error| DevError::Failed(format!("can't listen again: {error}")))?;
+        } else {
+            self.ports.release();
+            let env = Env { net: Arc::clone(&self.ports) as _, ..shared.env.clone() };
+            let store = shared.store.clone();
+            let connect = move |url: &str| store.clone().map_or_else(|| stores::connect(url), Ok);
+            let faults = Some(Arc::clone(&shared.faults));
+            let klamm =
+                Box::pin(Klamm::start_with_faults(self.config.clone(), env, &connect, faults)).await?;
+            let klamm = Arc::new(klamm);
+            (self.id, self.addresses) = (klamm.id(), klamm.addresses().to_vec());
+            let watcher = Watcher(tokio::spawn(watch(Arc::clone(&klamm), shared.events.clone())));
+            self.process = Some(Process { klamm, watcher });
+        }
+        self.is_running = true;
+        Ok(())
+    }
+
+    /// Hands its partitions over and ends. A single broker has the only copy of its data, so it just closes its ports.
+    pub(super) async fn stop(&mut self, shared: &Shared) {
+        if shared.store.is_some()
+            && let Some(klamm) = self.take().await
+        {
+            klamm.hand_over().await;
+            klamm.abort().await;
+        }
+        self.ports.close().await;
+        self.is_running = false;
+    }
+
+    /// Ends at once. New connections wait for the next start.
+    pub(super) async fn abort(&mut self) {
+        if let Some(klamm) = self.take().await {
+            klamm.abort().await;
+        }
+        self.ports.drop_connections(|_| true);
+        self.is_running = false;
+    }
+
+    /// Ends in good order.
+    pub(super) async fn shut_down(&mut self) {
+        if let Some(klamm) = self.take().await {
+            klamm.stop().await;
+        }
+    }
+
+    async fn take(&mut self) -> Option<Klamm> {
+        let Process { klamm, mut watcher } = self.process.take()?;
+        watcher.0.abort();
+        // An error says that it was aborted.
+        let _ = (&mut watcher.0).await;
+        Arc::into_inner(klamm)
+    }
+}
+
+/// Reports what the program around a broker has to act on.
+async fn watch(klamm: Arc<Klamm>, events: mpsc::UnboundedSender<DevEvent>) {
+    let mut filter = klamm.log_filter();
+    let mut event = DevEvent::LogFilter(filter.borrow_and_see().clone());
+    loop {
+        let is_last = matches!(event, DevEvent::Failed(_));
+        if events.send(event).is_err() || is_last {
+            return;
+        }
+        event = tokio::select! { biased;
+            why = klamm.failed() => DevEvent::Failed(why),
+            () = klamm.reload_asked() => DevEvent::ReloadAsked,
+            Ok(()) = filter.changed() => DevEvent::LogFilter(filter.borrow_and_see().clone()),
+        };
+    }
+}

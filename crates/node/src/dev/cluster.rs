@@ -1,0 +1,240 @@
+//! The brokers of `klamm dev`, and what the controls do to them. Each control returns once clients see its effect.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use klamm_client::{Client, Metadata, NewTopic, TopicPartition};
+use klamm_env::Env;
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
+
+use super::{
+    BrokerState, DevError, DevEvent, DevOptions, DevState,
+    broker::{DevBroker, Shared},
+    layout,
+};
+use crate::{Config, Klamm, faults::Faults, stores};
+
+/// The longest wait for the brokers to agree on a change.
+const SETTLE_MAX: Duration = Duration::from_secs(60);
+const SETTLE_POLL: Duration = Duration::from_millis(5);
+
+pub(super) struct Cluster {
+    shared: Shared,
+    brokers: Vec<DevBroker>,
+    /// Created at the start and at each reset.
+    topics: Vec<NewTopic>,
+    is_in_memory: bool,
+    /// The addresses besides those of the brokers.
+    pub(super) urls: DevState,
+}
+
+impl Cluster {
+    pub(super) async fn start(
+        config: &Config,
+        options: &DevOptions,
+        env: Env,
+        faults: Arc<Faults>,
+        events: mpsc::UnboundedSender<DevEvent>,
+    ) -> Result<Self, DevError> {
+        let configs = layout::brokers(config, options.brokers)?;
+        let mut cluster = Self {
+            brokers: configs.into_iter().map(|config| DevBroker::new(config, &env)).collect(),
+            shared: Shared { env, faults, store: None, events },
+            topics: options.topics.clone(),
+            is_in_memory: layout::is_in_memory(config),
+            urls: DevState::default(),
+        };
+        if let Err(error) = cluster.start_all().await {
+            cluster.abort_all().await;
+            return Err(error);
+        }
+        if let Some(first) = cluster.brokers[0].klamm() {
+            let url = |address| format!("{}://{address}", if config.http_ssl { "https" } else { "http" });
+            cluster.urls = DevState {
+                http: first.http_address().map(url),
+                registry: first.registry_address().or(first.http_address()).map(url),
+                console: first.console_url().map(str::to_owned),
+                ..DevState::default()
+            };
+        }
+        Ok(cluster)
+    }
+
+    pub(super) fn state(&self) -> DevState {
+        let state = |broker: &DevBroker| BrokerState {
+            id: broker.id,
+            address: broker.addresses[0],
+            running: broker.is_running,
+        };
+        let brokers: Vec<_> = self.brokers.iter().map(state).collect();
+        let addresses: Vec<_> = brokers.iter().map(|broker| broker.address.to_string()).collect();
+        DevState { bootstrap: addresses.join(","), brokers, pid: std::process::id(), ..self.urls.clone() }
+    }
+
+    async fn start_all(&mut self) -> Result<(), DevError> {
+        self.shared.store = (self.brokers.len() > 1).then(stores::in_memory);
+        for broker in &mut self.brokers {
+            broker.start(&self.shared).await?;
+        }
+        self.settle().await?;
+        for topic in &self.topics {
+            self.create_topic(topic).await?;
+        }
+        Ok(())
+    }
+
+    async fn abort_all(&mut self) {
+        join_all(self.brokers.iter_mut().map(DevBroker::abort)).await;
+    }
+
+    pub(super) async fn shut_down(&mut self) {
+        match self.is_in_memory {
+            true => self.abort_all().await,
+            false => self.brokers[0].shut_down().await,
+        }
+    }
+
+    pub(super) async fn reset(&mut self) -> Result<(), DevError> {
+        if !self.is_in_memory {
+            return Err(DevError::Conflict(
+                "only a broker in memory is reset; this one has another store".into(),
+            ));
+        }
+        self.shared.faults.clear();
+        self.abort_all().await;
+        self.start_all().await
+    }
+
+    pub(super) async fn reload(&mut self, config: &Config) -> Result<(), DevError> {
+        let configs = layout::brokers(config, self.brokers.len())?;
+        for (broker, config) in self.brokers.iter().zip(&configs) {
+            if let Some(klamm) = broker.klamm() {
+                klamm.reload(config).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// The position of the broker with this id.
+    pub(super) fn find(&self, id: i32) -> Result<usize, DevError> {
+        self.brokers.iter().position(|broker| broker.id == id).ok_or_else(|| {
+            let ids: Vec<_> = self.brokers.iter().map(|broker| broker.id.to_string()).collect();
+            DevError::NotFound(format!("there is no broker {id}; the ids are {}", ids.join(", ")))
+        })
+    }
+
+    pub(super) async fn stop_broker(&mut self, id: i32) -> Result<(), DevError> {
+        let at = self.find(id)?;
+        self.brokers[at].stop(&self.shared).await;
+        self.settle().await
+    }
+
+    pub(super) async fn start_broker(&mut self, id: i32) -> Result<(), DevError> {
+        let at = self.find(id)?;
+        if let Err(error) = self.brokers[at].start(&self.shared).await {
+            self.brokers[at].stop(&self.shared).await;
+            return Err(error);
+        }
+        self.settle().await
+    }
+
+    /// Drops the connections of Kafka clients, and counts them.
+    pub(super) fn drop_connections(&self, only: Option<i32>) -> Result<usize, DevError> {
+        only.map(|id| self.find(id)).transpose()?;
+        let chosen = self.brokers.iter().filter(|broker| only.is_none_or(|id| id == broker.id));
+        Ok(chosen.map(|broker| broker.ports.drop_connections(|port| broker.addresses.contains(&port))).sum())
+    }
+
+    pub(super) async fn create_topic(&self, topic: &NewTopic) -> Result<(), DevError> {
+        self.client()?.create_topic(topic).await?;
+        let is_led =
+            |metadata: &Metadata| metadata.topics.get(&topic.name).is_some_and(|topic| topic.is_led());
+        self.wait_until(&format!("topic {} to get leaders", topic.name), Some(&topic.name), is_led).await
+    }
+
+    pub(super) async fn move_leader(&self, of: TopicPartition, to: i32) -> Result<(), DevError> {
+        if !self.brokers[self.find(to)?].is_running {
+            return Err(DevError::Conflict(format!("broker {to} is stopped; start it first")));
+        }
+        let client = self.client()?;
+        let partition = |metadata: &Metadata| {
+            let topic = metadata.topics.get(&of.topic)?;
+            topic.partitions.iter().find(|partition| partition.index == of.partition).cloned()
+        };
+        let what = format!("partition {} of topic {}", of.partition, of.topic);
+        let metadata = client.refresh(Some(std::slice::from_ref(&of.topic)), false).await?;
+        let now = partition(&metadata).ok_or_else(|| DevError::NotFound(format!("there is no {what}")))?;
+        if self.brokers.len() == 1 {
+            return Ok(());
+        }
+        // Also if it leads already: a reassignment keeps the controller from moving the leader.
+        let replicas = [to].into_iter().chain(now.replicas.into_iter().filter(|id| *id != to)).collect();
+        client.reassign(&BTreeMap::from([(of.clone(), replicas)])).await?;
+        let leads = |metadata: &Metadata| partition(metadata).is_some_and(|partition| partition.leader == to);
+        self.wait_until(&format!("broker {to} to lead {what}"), Some(&of.topic), leads).await
+    }
+
+    pub(super) async fn compact(&self) -> Result<(), DevError> {
+        self.client()?;
+        join_all(self.running().map(Klamm::compact_now)).await;
+        Ok(())
+    }
+
+    pub(super) async fn retain(&self) -> Result<(), DevError> {
+        self.client()?;
+        join_all(self.running().map(Klamm::retain_now)).await;
+        Ok(())
+    }
+
+    fn running(&self) -> impl Iterator<Item = &Klamm> {
+        self.brokers.iter().filter(|broker| broker.is_running).filter_map(DevBroker::klamm)
+    }
+
+    /// A client without sockets, which meets no faults.
+    fn client(&self) -> Result<Client, DevError> {
+        let stopped = || DevError::Conflict("all brokers are stopped; start one first".to_owned());
+        self.running().next().map(Klamm::client).ok_or_else(stopped)
+    }
+
+    /// Waits until Metadata lists exactly the running brokers, and one of them leads each partition.
+    async fn settle(&self) -> Result<(), DevError> {
+        if self.shared.store.is_none() {
+            return Ok(());
+        }
+        let running: Vec<_> = self.running().map(Klamm::id).collect();
+        let is_settled = |metadata: &Metadata| {
+            let mut partitions = metadata.topics.values().flat_map(|topic| &topic.partitions);
+            metadata.brokers.keys().eq(&running)
+                && partitions.all(|partition| running.contains(&partition.leader))
+        };
+        self.wait_until("the running brokers to lead all partitions", None, is_settled).await
+    }
+
+    /// Waits until the metadata of each running broker fulfils a condition.
+    async fn wait_until(
+        &self,
+        what: &str,
+        topic: Option<&String>,
+        holds: impl Fn(&Metadata) -> bool,
+    ) -> Result<(), DevError> {
+        let brokers: Vec<_> = self.running().collect();
+        let all = async {
+            for klamm in brokers {
+                // A new client asks its own broker.
+                while !klamm
+                    .client()
+                    .refresh(topic.map(std::slice::from_ref), false)
+                    .await
+                    .is_ok_and(|now| holds(&now))
+                {
+                    sleep(SETTLE_POLL).await;
+                }
+            }
+        };
+        let late = |_| DevError::Failed(format!("waited {} s for {what}", SETTLE_MAX.as_secs()));
+        timeout(SETTLE_MAX, all).await.map_err(late)
+    }
+}

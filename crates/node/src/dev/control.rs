@@ -1,0 +1,209 @@
+//! The controls of `klamm dev` by HTTP, on a port of their own that stays open while brokers stop. docs/testing.md has the routes.
+//!
+//! There is no login. Requests of web pages are refused.
+
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::{
+    Request, Response, StatusCode,
+    body::Incoming,
+    header::{self, HeaderValue},
+    server::conn::http1,
+    service::service_fn,
+};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use klamm_client::{NewTopic, TopicPartition};
+use klamm_env::{Connection, Listener};
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use tokio::{sync::Mutex, time::timeout};
+
+use super::{DevError, cluster::Cluster};
+use crate::faults::{FaultSpec, Faults};
+
+const CONNECTIONS_MAX: usize = 256;
+const BODY_BYTES_MAX: usize = 64 << 10;
+const BODY_MAX: Duration = Duration::from_secs(30);
+
+const ROUTES: &str = "GET /state; GET, POST and DELETE /faults; POST /connections/drop, /leader, /brokers/ID/stop, \
+                      /brokers/ID/start, /compaction, /retention, /topics and /reset";
+
+/// What the routes act on. One control at a time has the cluster.
+#[derive(Clone)]
+pub(super) struct Controls {
+    pub(super) cluster: Arc<Mutex<Cluster>>,
+    pub(super) faults: Arc<Faults>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Empty {}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DropBody {
+    broker: Option<i32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LeaderBody {
+    topic: String,
+    partition: i32,
+    broker: i32,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TopicBody {
+    name: String,
+    partitions: Option<i32>,
+    config: Option<BTreeMap<String, Value>>,
+}
+
+impl TopicBody {
+    fn into_topic(self) -> Result<NewTopic, DevError> {
+        let config = |(key, value)| match value {
+            Value::String(text) => Ok((key, text)),
+            Value::Number(_) | Value::Bool(_) => Ok((key, value.to_string())),
+            _ => {
+                Err(DevError::Invalid(format!("the value of {key} must be a string, a number or a boolean")))
+            }
+        };
+        let configs = self.config.unwrap_or_default().into_iter().map(config).collect::<Result<_, _>>()?;
+        Ok(NewTopic { name: self.name, partitions: self.partitions, replicas: None, configs })
+    }
+}
+
+/// Never ends; dropping the future closes all connections.
+pub(super) async fn serve(listener: Box<dyn Listener>, controls: Controls) {
+    let failed = |error| tracing::warn!(%error, "cannot accept connections to the controls; trying again");
+    let serve = |connection, _| serve_connection(connection, controls.clone());
+    klamm_net::serve_each(listener, CONNECTIONS_MAX, serve, failed).await;
+}
+
+async fn serve_connection(connection: Box<dyn Connection>, controls: Controls) {
+    let service = service_fn(move |request| respond(controls.clone(), request));
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new());
+    if let Err(error) = server.serve_connection(TokioIo::new(connection), service).await {
+        tracing::debug!(%error, "a connection to the controls broke off");
+    }
+}
+
+async fn respond(
+    controls: Controls,
+    request: Request<Incoming>,
+) -> Result<Response<Full<Bytes>>, Infallible> {
+    let (status, body) = match handle(controls, request).await {
+        Ok(body) => (StatusCode::OK, body),
+        Err((status, why)) => (status, json!({ "error": why })),
+    };
+    let mut response = Response::new(Full::from(format!("{body}\n")));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    Ok(response)
+}
+
+async fn handle(controls: Controls, request: Request<Incoming>) -> Result<Value, (StatusCode, String)> {
+    let (head, body) = request.into_parts();
+    if head.headers.contains_key(header::ORIGIN) {
+        return Err((StatusCode::FORBIDDEN, "the controls do not serve web pages".to_owned()));
+    }
+    let content_type = head.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let is_json = content_type.is_some_and(|text| text.to_ascii_lowercase().starts_with("application/json"));
+    if head.method == "POST" && !is_json {
+        return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, "send Content-Type: application/json".to_owned()));
+    }
+    if head.uri.query().is_some() {
+        return Err((StatusCode::BAD_REQUEST, "the controls take a JSON body, and no query".to_owned()));
+    }
+    let Ok(Ok(body)) = timeout(BODY_MAX, Limited::new(body, BODY_BYTES_MAX).collect()).await else {
+        return Err((
+            StatusCode::BAD_REQUEST,
+            format!("the body is incomplete, or has over {BODY_BYTES_MAX} bytes"),
+        ));
+    };
+    // In a task, so that a caller who hangs up leaves nothing half done.
+    let done =
+        tokio::spawn(
+            async move { controls.route(head.method.as_str(), head.uri.path(), &body.to_bytes()).await },
+        );
+    let done = done.await.unwrap_or_else(|panic| Err(DevError::Failed(panic.to_string())));
+    done.map_err(|error| (status_of(&error), error.to_string()))
+}
+
+fn status_of(error: &DevError) -> StatusCode {
+    match error {
+        DevError::Invalid(_) => StatusCode::BAD_REQUEST,
+        DevError::NotFound(_) => StatusCode::NOT_FOUND,
+        DevError::Conflict(_) => StatusCode::CONFLICT,
+        DevError::Client(error) => match error.code() {
+            Some(klamm_protocol::ErrorCode::TOPIC_ALREADY_EXISTS) => StatusCode::CONFLICT,
+            Some(code) if !code.is_retriable() => StatusCode::BAD_REQUEST,
+            _ => StatusCode::INTERNAL_SERVER_ERROR,
+        },
+        DevError::Start(_) | DevError::Failed(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+/// An empty body is an empty object.
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, DevError> {
+    let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
+    let bad = |why: String| DevError::Invalid(format!("bad request body: {why}"));
+    if !body.trim_ascii_start().starts_with(b"{") {
+        return Err(bad("expected a JSON object".to_owned()));
+    }
+    serde_json::from_slice(body).map_err(|error| bad(error.to_string()))
+}
+
+impl Controls {
+    async fn route(&self, method: &str, path: &str, body: &[u8]) -> Result<Value, DevError> {
+        let segments: Vec<_> = path.split('/').skip(1).collect();
+        let empty = || parse::<Empty>(body);
+        let mut cluster = self.cluster.lock().await;
+        match (method, segments.as_slice()) {
+            ("GET", ["state"]) => return Ok(json!(cluster.state())),
+            ("GET", ["faults"]) => return Ok(json!({ "faults": self.faults.list() })),
+            ("POST", ["faults"]) => {
+                let spec: FaultSpec = parse(body)?;
+                spec.broker.map(|id| cluster.find(id)).transpose()?;
+                let id = self.faults.add(&spec).map_err(|error| DevError::Invalid(error.to_string()))?;
+                return Ok(json!({ "id": id }));
+            }
+            ("DELETE", ["faults"]) => empty().map(|_| self.faults.clear())?,
+            ("POST", ["connections", "drop"]) => {
+                return Ok(json!({ "dropped": cluster.drop_connections(parse::<DropBody>(body)?.broker)? }));
+            }
+            ("POST", ["leader"]) => {
+                let LeaderBody { topic, partition, broker } = parse(body)?;
+                cluster.move_leader(TopicPartition { topic, partition }, broker).await?;
+            }
+            ("POST", ["brokers", id, action @ ("stop" | "start")]) => {
+                empty()?;
+                let id = id.parse().map_err(|_| DevError::NotFound(format!("there is no broker {id}")))?;
+                match *action {
+                    "stop" => cluster.stop_broker(id).await?,
+                    _ => cluster.start_broker(id).await?,
+                }
+            }
+            ("POST", ["topics"]) => cluster.create_topic(&parse::<TopicBody>(body)?.into_topic()?).await?,
+            ("POST", [action @ ("compaction" | "retention" | "reset")]) => {
+                empty()?;
+                match *action {
+                    "compaction" => cluster.compact().await?,
+                    "retention" => cluster.retain().await?,
+                    _ => cluster.reset().await?,
+                }
+            }
+            _ => {
+                return Err(DevError::NotFound(format!(
+                    "there is no {method} {path}; the routes are {ROUTES}"
+                )));
+            }
+        }
+        Ok(json!({}))
+    }
+}

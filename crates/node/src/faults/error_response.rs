@@ -1,0 +1,325 @@
+//! The response that fails a request with a given error. The error stands where clients look for it: at each partition, topic or group
+//! of the request, or else at the top.
+
+use bytes::Bytes;
+use klamm_net::Answer;
+use klamm_protocol::{self as protocol, ApiKey, Decode, Decoder, ErrorCode, Message, RequestHeader};
+
+/// The APIs that [`of`] knows.
+pub(super) const APIS: [ApiKey; 23] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::ListOffsets,
+    ApiKey::Metadata,
+    ApiKey::OffsetCommit,
+    ApiKey::OffsetFetch,
+    ApiKey::FindCoordinator,
+    ApiKey::JoinGroup,
+    ApiKey::Heartbeat,
+    ApiKey::LeaveGroup,
+    ApiKey::SyncGroup,
+    ApiKey::ListGroups,
+    ApiKey::CreateTopics,
+    ApiKey::DeleteTopics,
+    ApiKey::InitProducerId,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::AddOffsetsToTxn,
+    ApiKey::EndTxn,
+    ApiKey::TxnOffsetCommit,
+    ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::ShareGroupHeartbeat,
+    ApiKey::ShareFetch,
+    ApiKey::ShareAcknowledge,
+];
+
+pub(super) fn api_names() -> String {
+    APIS.map(ApiKey::name).join(", ")
+}
+
+/// What becomes of a request that a fault applies to.
+#[derive(Debug)]
+pub(super) enum Injection {
+    /// The broker handles it.
+    Handle,
+    Disconnect,
+    /// This is its response.
+    Respond(Vec<Bytes>),
+    /// An incremental fetch names no partitions. This response makes the client send a full one, which the fault then strikes.
+    EndFetchSession(Vec<Bytes>),
+    /// The broker handles this Metadata request, since clients need the list of brokers; [`fail_topics`] changes the response.
+    FailTopics {
+        version: i16,
+        code: ErrorCode,
+    },
+}
+
+/// A message with these fields, and defaults in the others.
+macro_rules! with {
+    ($($path:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
+        #[allow(clippy::needless_update, reason = "some callers name every field")]
+        let message = protocol::$($path)::+ { $($field $(: $value)?,)* ..Default::default() };
+        message
+    }};
+}
+
+fn each<T, U>(items: Vec<T>, map: impl FnMut(T) -> U) -> Vec<U> {
+    items.into_iter().map(map).collect()
+}
+
+fn encode(header: &RequestHeader<'_>, response: &impl Message) -> Option<Vec<Bytes>> {
+    let encoded = protocol::encode_response_frame(header.api_version, header.correlation_id, response);
+    encoded.ok().map(|(frame, _)| frame)
+}
+
+/// None for a request that is malformed or has nothing to fail: the broker handles it.
+pub(super) fn of(
+    api: ApiKey,
+    header: &RequestHeader<'_>,
+    mut body: Decoder<'_>,
+    error_code: ErrorCode,
+) -> Option<Injection> {
+    let version = header.api_version;
+    macro_rules! request {
+        () => {
+            Decode::decode(&mut body, version).ok()?
+        };
+    }
+    let frame = match api {
+        ApiKey::Produce => {
+            let request: protocol::ProduceRequest<'_> = request!();
+            // Without a response, Kafka reports an error by closing the connection.
+            if request.acks == 0 {
+                return Some(Injection::Disconnect);
+            }
+            encode(header, &produce(request, error_code))
+        }
+        ApiKey::Fetch => {
+            let request: protocol::FetchRequest<'_> = request!();
+            let of_session = [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
+            if of_session.contains(&error_code) {
+                encode(header, &with!(FetchResponse { error_code }))
+            } else if request.session_epoch > 0 {
+                let response = with!(FetchResponse { error_code: ErrorCode::FETCH_SESSION_ID_NOT_FOUND });
+                return encode(header, &response).map(Injection::EndFetchSession);
+            } else if request.topics.is_empty() {
+                None
+            } else {
+                encode(header, &fetch(request, error_code))
+            }
+        }
+        ApiKey::Metadata => {
+            let request: protocol::MetadataRequest<'_> = request!();
+            let has_topics = version == 0 || request.topics.is_none_or(|topics| !topics.is_empty());
+            return has_topics.then_some(Injection::FailTopics { version, code: error_code });
+        }
+        ApiKey::ListOffsets => encode(header, &list_offsets(request!(), error_code)),
+        ApiKey::OffsetCommit => encode(header, &offset_commit(request!(), error_code)),
+        ApiKey::OffsetFetch => encode(header, &offset_fetch(request!(), version, error_code)),
+        ApiKey::FindCoordinator => encode(header, &find_coordinator(request!(), version, error_code)),
+        ApiKey::CreateTopics => encode(header, &create_topics(request!(), error_code)),
+        ApiKey::DeleteTopics => encode(header, &delete_topics(request!(), error_code)),
+        ApiKey::AddPartitionsToTxn => encode(header, &add_partitions(request!(), version, error_code)),
+        ApiKey::TxnOffsetCommit => encode(header, &txn_offset_commit(request!(), error_code)),
+        ApiKey::JoinGroup => {
+            let request: protocol::JoinGroupRequest<'_> = request!();
+            encode(header, &with!(JoinGroupResponse { error_code, member_id: request.member_id }))
+        }
+        ApiKey::Heartbeat => encode(header, &with!(HeartbeatResponse { error_code })),
+        ApiKey::LeaveGroup => encode(header, &with!(LeaveGroupResponse { error_code })),
+        ApiKey::SyncGroup => encode(header, &with!(SyncGroupResponse { error_code })),
+        ApiKey::ListGroups => encode(header, &with!(ListGroupsResponse { error_code })),
+        ApiKey::InitProducerId => {
+            encode(header, &with!(InitProducerIdResponse { error_code, producer_id: -1, producer_epoch: -1 }))
+        }
+        ApiKey::AddOffsetsToTxn => encode(header, &with!(AddOffsetsToTxnResponse { error_code })),
+        ApiKey::EndTxn => encode(header, &with!(EndTxnResponse { error_code })),
+        ApiKey::ConsumerGroupHeartbeat => {
+            encode(header, &with!(ConsumerGroupHeartbeatResponse { error_code }))
+        }
+        ApiKey::ShareGroupHeartbeat => encode(header, &with!(ShareGroupHeartbeatResponse { error_code })),
+        ApiKey::ShareFetch => encode(header, &with!(ShareFetchResponse { error_code })),
+        ApiKey::ShareAcknowledge => encode(header, &with!(ShareAcknowledgeResponse { error_code })),
+        _ => None,
+    };
+    frame.map(Injection::Respond)
+}
+
+/// Gives each topic of a Metadata response the error.
+pub(super) fn fail_topics(answer: Answer, version: i16, code: ErrorCode) -> Answer {
+    let Answer::Frame(frame) = &answer else { return answer };
+    let frame = frame.concat();
+    let failed = || {
+        let mut decoder = Decoder::trusting(frame.get(4..)?);
+        let header = protocol::decode_response_header(&mut decoder, ApiKey::Metadata, version).ok()?;
+        let mut response = protocol::MetadataResponse::decode(&mut decoder, version).ok()?;
+        for topic in &mut response.topics {
+            topic.error_code = code;
+            topic.partitions.clear();
+        }
+        protocol::encode_response_frame(version, header.correlation_id, &response).ok()
+    };
+    failed().map_or(answer, |(frame, _)| Answer::Frame(frame))
+}
+
+fn produce(request: protocol::ProduceRequest<'_>, error_code: ErrorCode) -> protocol::ProduceResponse<'_> {
+    let responses = each(request.topic_data, |topic| {
+        let partition_responses = each(topic.partition_data, |partition| {
+            with!(produce::PartitionProduceResponse { index: partition.index, error_code, base_offset: -1 })
+        });
+        with!(produce::TopicProduceResponse {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partition_responses
+        })
+    });
+    with!(ProduceResponse { responses })
+}
+
+fn fetch(request: protocol::FetchRequest<'_>, error_code: ErrorCode) -> protocol::FetchResponse<'_> {
+    let responses = each(request.topics, |topic| {
+        let partitions = each(topic.partitions, |partition| {
+            with!(fetch::PartitionData {
+                partition_index: partition.partition,
+                error_code,
+                high_watermark: -1,
+                records: Some(Default::default()),
+            })
+        });
+        with!(fetch::FetchableTopicResponse { topic: topic.topic, topic_id: topic.topic_id, partitions })
+    });
+    with!(FetchResponse { responses })
+}
+
+fn list_offsets(
+    request: protocol::ListOffsetsRequest<'_>,
+    error_code: ErrorCode,
+) -> protocol::ListOffsetsResponse<'_> {
+    let topics = each(request.topics, |topic| {
+        let partitions = each(topic.partitions, |partition| {
+            let partition_index = partition.partition_index;
+            with!(list_offsets::ListOffsetsPartitionResponse { partition_index, error_code })
+        });
+        with!(list_offsets::ListOffsetsTopicResponse { name: topic.name, partitions })
+    });
+    with!(ListOffsetsResponse { topics })
+}
+
+fn offset_commit(
+    request: protocol::OffsetCommitRequest<'_>,
+    error_code: ErrorCode,
+) -> protocol::OffsetCommitResponse<'_> {
+    let topics = each(request.topics, |topic| {
+        let partitions = each(topic.partitions, |partition| {
+            let partition_index = partition.partition_index;
+            with!(offset_commit::OffsetCommitResponsePartition { partition_index, error_code })
+        });
+        with!(offset_commit::OffsetCommitResponseTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions
+        })
+    });
+    with!(OffsetCommitResponse { topics })
+}
+
+fn txn_offset_commit(
+    request: protocol::TxnOffsetCommitRequest<'_>,
+    error_code: ErrorCode,
+) -> protocol::TxnOffsetCommitResponse<'_> {
+    let topics = each(request.topics, |topic| {
+        let partitions = each(topic.partitions, |partition| {
+            let partition_index = partition.partition_index;
+            with!(txn_offset_commit::TxnOffsetCommitResponsePartition { partition_index, error_code })
+        });
+        let (name, topic_id) = (topic.name, topic.topic_id);
+        with!(txn_offset_commit::TxnOffsetCommitResponseTopic { name, topic_id, partitions })
+    });
+    with!(TxnOffsetCommitResponse { topics })
+}
+
+fn offset_fetch(
+    request: protocol::OffsetFetchRequest<'_>,
+    version: i16,
+    error_code: ErrorCode,
+) -> protocol::OffsetFetchResponse<'_> {
+    match version {
+        ..=1 => {
+            let topics = each(request.topics.unwrap_or_default(), |topic| {
+                let partitions = each(topic.partition_indexes, |partition_index| {
+                    let committed_offset = -1;
+                    with!(offset_fetch::OffsetFetchResponsePartition {
+                        partition_index,
+                        committed_offset,
+                        error_code
+                    })
+                });
+                with!(offset_fetch::OffsetFetchResponseTopic { name: topic.name, partitions })
+            });
+            with!(OffsetFetchResponse { topics })
+        }
+        2..=7 => with!(OffsetFetchResponse { error_code }),
+        _ => {
+            let groups = each(request.groups, |group| {
+                with!(offset_fetch::OffsetFetchResponseGroup { group_id: group.group_id, error_code })
+            });
+            with!(OffsetFetchResponse { groups })
+        }
+    }
+}
+
+fn find_coordinator(
+    request: protocol::FindCoordinatorRequest<'_>,
+    version: i16,
+    error_code: ErrorCode,
+) -> protocol::FindCoordinatorResponse<'_> {
+    if version < 4 {
+        return with!(FindCoordinatorResponse { error_code, node_id: -1, port: -1 });
+    }
+    let coordinators = each(request.coordinator_keys, |key| {
+        with!(find_coordinator::Coordinator { key, error_code, node_id: -1, port: -1 })
+    });
+    with!(FindCoordinatorResponse { coordinators })
+}
+
+fn create_topics(
+    request: protocol::CreateTopicsRequest<'_>,
+    error_code: ErrorCode,
+) -> protocol::CreateTopicsResponse<'_> {
+    let topics = each(request.topics, |topic| {
+        with!(create_topics::CreatableTopicResult { name: topic.name, error_code })
+    });
+    with!(CreateTopicsResponse { topics })
+}
+
+fn delete_topics(
+    request: protocol::DeleteTopicsRequest<'_>,
+    error_code: ErrorCode,
+) -> protocol::DeleteTopicsResponse<'_> {
+    let mut responses = each(request.topics, |topic| {
+        with!(delete_topics::DeletableTopicResult { name: topic.name, topic_id: topic.topic_id, error_code })
+    });
+    let by_name = |name| with!(delete_topics::DeletableTopicResult { name: Some(name), error_code });
+    responses.extend(request.topic_names.into_iter().map(by_name));
+    with!(DeleteTopicsResponse { responses })
+}
+
+fn add_partitions(
+    request: protocol::AddPartitionsToTxnRequest<'_>,
+    version: i16,
+    error_code: ErrorCode,
+) -> protocol::AddPartitionsToTxnResponse<'_> {
+    if version >= 4 {
+        return with!(AddPartitionsToTxnResponse { error_code });
+    }
+    let results_by_topic_v3_and_below = each(request.v3_and_below_topics, |topic| {
+        let results_by_partition = each(topic.partitions, |partition_index| {
+            let partition_error_code = error_code;
+            with!(add_partitions_to_txn::AddPartitionsToTxnPartitionResult {
+                partition_index,
+                partition_error_code
+            })
+        });
+        with!(add_partitions_to_txn::AddPartitionsToTxnTopicResult { name: topic.name, results_by_partition })
+    });
+    with!(AddPartitionsToTxnResponse { results_by_topic_v3_and_below })
+}
