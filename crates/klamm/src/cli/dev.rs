@@ -27,10 +27,9 @@ Examples:
   klamm dev                              on 127.0.0.1:9092
   klamm dev --listen 127.0.0.1:0         on a free port
   klamm dev -c num.partitions=3
-  klamm dev --brokers 3 --topic orders:6
 
 Topics are created automatically, and live in memory. Ctrl-C stops the broker and discards all data.
-Test fixtures use --json and --parent: docs/testing.md.")]
+docs/testing.md describes the flags for tests, the controls and the fixtures.")]
 pub(crate) struct DevArgs {
     /// Where Kafka clients connect; port 0 chooses a free one [default: 127.0.0.1:9092]
     #[arg(long, value_name = "HOST:PORT")]
