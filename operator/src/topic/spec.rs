@@ -18,20 +18,16 @@ use crate::admin::Claim;
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[kube(group = "klamm.io", version = "v1alpha1", kind = "KlammTopic", namespaced, status = "TopicStatus")]
 #[kube(doc = "A topic of a KlammCluster.", category = "klamm")]
-#[kube(printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"))]
-#[kube(printcolumn(name = "Partitions", type_ = "integer", json_path = ".status.partitions"))]
-#[kube(printcolumn(name = "Replicas", type_ = "integer", json_path = ".status.replicas"))]
-#[kube(printcolumn(
-    name = "Ready",
-    type_ = "string",
-    json_path = ".status.conditions[?(@.type=='Ready')].status"
-))]
-#[kube(printcolumn(
-    name = "Reason",
-    type_ = "string",
-    json_path = ".status.conditions[?(@.type=='Ready')].reason"
-))]
-#[kube(printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"))]
+#[kube(printcolumn = r#"{"name":"Cluster","type":"string","jsonPath":".spec.cluster"}"#)]
+#[kube(printcolumn = r#"{"name":"Partitions","type":"integer","jsonPath":".status.partitions"}"#)]
+#[kube(printcolumn = r#"{"name":"Replicas","type":"integer","jsonPath":".status.replicas"}"#)]
+#[kube(
+    printcolumn = r#"{"name":"Ready","type":"string","jsonPath":".status.conditions[?(@.type=='Ready')].status"}"#
+)]
+#[kube(
+    printcolumn = r#"{"name":"Reason","type":"string","jsonPath":".status.conditions[?(@.type=='Ready')].reason"}"#
+)]
+#[kube(printcolumn = r#"{"name":"Age","type":"date","jsonPath":".metadata.creationTimestamp"}"#)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [
     { "rule": "self.cluster == oldSelf.cluster", "message": "cluster can't change; create another KlammTopic" },
