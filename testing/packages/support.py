@@ -8,6 +8,8 @@ from typing import NoReturn
 import pytest
 
 ROOT = Path(__file__).resolve().parent.parent.parent
+BUILD = ROOT / "packaging/build"
+VERSION = "klamm 7.8.9 (commit: 01234567; features: grpc; format levels: 1 to 2)"
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith(("KLAMM_", "PYTEST_")) and name != "PYTHONPATH"}
 
 
@@ -27,6 +29,13 @@ def script(path: Path, text: str) -> Path:
     path.write_text(f"#!/bin/sh\n{text}\n")
     path.chmod(0o755)
     return path
+
+
+def stand_in(directory: Path, version: str = VERSION, *flags: str) -> Path:
+    """A small program in the place of klamm. It only prints `version`."""
+    (directory / "main.c").write_text(f'#include <stdio.h>\nint main(void) {{ puts("{version}"); return 0; }}')
+    call("cc", "-o", "klamm", "main.c", *flags, cwd=directory)
+    return directory / "klamm"
 
 
 def not_run(reason: str) -> NoReturn:

@@ -8,16 +8,7 @@ import pytest
 import tour
 from binary import oldest_glibc
 from common import Failure
-from support import ROOT, attempt, call, script
-
-BUILD = ROOT / "packaging/build"
-VERSION = "klamm 7.8.9 (commit: 01234567; features: grpc; format levels: 1 to 2)"
-
-
-def stand_in(directory, version=VERSION, *flags):
-    (directory / "main.c").write_text(f'#include <stdio.h>\nint main(void) {{ puts("{version}"); return 0; }}')
-    call("cc", "-o", "klamm", "main.c", *flags, cwd=directory)
-    return directory / "klamm"
+from support import BUILD, VERSION, attempt, call, script, stand_in
 
 
 def refusal(directory, *arguments, **variables):
@@ -41,12 +32,10 @@ def test_builds_the_dist_profile_with_sql_on_request(tmp_path):
     assert "\ndatafusion " in call("tar", "-xOf", tarball, "--wildcards", "*/THIRD-PARTY-NOTICES")
 
 
-def test_one_binary_gives_the_same_packages(tmp_path):
-    binary = stand_in(tmp_path)
-    call(BUILD, "--binary", binary, "--out", tmp_path / "first", SOURCE_DATE_EPOCH="1")
+def test_one_binary_gives_the_same_packages(small_packages, tmp_path):
     other_umask = ["sh", "-c", 'umask 077; exec "$@"', "sh"]
-    call(*other_umask, BUILD, "--binary", binary, "--out", tmp_path / "second", SOURCE_DATE_EPOCH="1", TZ="EST5")
-    first, second = ((tmp_path / name / "SHA256SUMS").read_text().splitlines() for name in ("first", "second"))
+    call(*other_umask, BUILD, "--binary", small_packages.binary, "--out", tmp_path, SOURCE_DATE_EPOCH="1", TZ="EST5")
+    first, second = ((out / "SHA256SUMS").read_text().splitlines() for out in (small_packages.out, tmp_path))
     assert len(first) == 4 and first == second
 
 

@@ -68,13 +68,13 @@ def test_units_command_starts_with_the_packaged_configuration(root):
     assert broker.returncode == 0
 
 
-def test_upgrade_removal_and_purge_keep_what_they_should(packages, tmp_path):
+def test_upgrade_removal_and_purge_keep_what_they_should(small_packages, tmp_path):
     root = DebianRoot(tmp_path)
     (tmp_path / "run/systemd/system").mkdir(parents=True)
     configuration, records = tmp_path / "etc/klamm/klamm.toml", tmp_path / "var/lib/klamm/records"
     enabled = tmp_path / "etc/systemd/system/multi-user.target.wants/klamm.service"
 
-    assert "systemctl enable --now klamm" in root.dpkg("--install", packages.deb)
+    assert "systemctl enable --now klamm" in root.dpkg("--install", small_packages.deb)
     assert root.systemd_calls() == ["systemctl daemon-reload"]
 
     configuration.write_text("num.partitions = 6\n")
@@ -84,7 +84,7 @@ def test_upgrade_removal_and_purge_keep_what_they_should(packages, tmp_path):
     root.write("var/lib/klamm/records", "tea")
     users = (tmp_path / "etc/passwd").read_text()
 
-    assert "systemctl restart klamm" in root.dpkg("--install", packages.deb)
+    assert "systemctl restart klamm" in root.dpkg("--install", small_packages.deb)
     assert root.systemd_calls() == ["systemctl daemon-reload"]
     assert configuration.read_text() == "num.partitions = 6\n" and enabled.is_symlink()
 

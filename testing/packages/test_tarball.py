@@ -1,14 +1,21 @@
 """The tarball, unpacked into a prefix as docs/install.md says."""
 
+import re
+
 import pytest
 import tour
-from support import call
+from support import ROOT, call
+
+
+def unpack(tarball, prefix):
+    (flags,) = re.findall(r"^sudo tar -xf \S+ (.*) -C /usr/local$", (ROOT / "docs/install.md").read_text(), re.MULTILINE)
+    call("tar", "-xf", tarball, *flags.split(), "-C", prefix)
 
 
 @pytest.fixture(scope="module")
 def prefix(packages, tmp_path_factory):
     prefix = tmp_path_factory.mktemp("a prefix")
-    call("tar", "-xf", packages.tar, "--strip-components=1", "--no-overwrite-dir", "-C", prefix)
+    unpack(packages.tar, prefix)
     return prefix
 
 
@@ -32,6 +39,16 @@ def test_carries_the_licences_of_what_is_linked(prefix):
     assert "\nproptest " not in notices, "only tests use it"
 
 
-def test_checksums_cover_every_package(packages):
+def test_keeps_the_links_and_modes_of_the_prefix(small_packages, tmp_path):
+    (tmp_path / "dotfiles").mkdir()
+    (tmp_path / "bin").symlink_to("dotfiles")
+    (tmp_path / "share").mkdir(mode=0o700)
+    unpack(small_packages.tar, tmp_path)
+    assert (tmp_path / "bin").is_symlink() and (tmp_path / "dotfiles/klamm").is_file()
+    assert (tmp_path / "share").stat().st_mode & 0o777 == 0o700
+
+
+def test_checksums_cover_every_package(small_packages):
+    packages = small_packages
     checked = call("sha256sum", "--check", "SHA256SUMS", cwd=packages.out, LC_ALL="C").splitlines()
     assert sorted(checked) == sorted(f"{path.name}: OK" for path in (packages.tar, packages.deb, packages.wheel, packages.npm))

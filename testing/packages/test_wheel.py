@@ -41,8 +41,8 @@ def test_fixture_starts_the_packaged_binary(environment, tmp_path):
     assert "1 passed" in call(environment / "bin/python", "-m", "pytest", "-q", cwd=tmp_path, PYTHONPATH=sysconfig.get_path("purelib"))
 
 
-def test_record_has_every_file_and_its_hash(packages):
-    with zipfile.ZipFile(packages.wheel) as wheel:
+def test_record_has_every_file_and_its_hash(small_packages):
+    with zipfile.ZipFile(small_packages.wheel) as wheel:
         *files, record = wheel.namelist()
         rows = [line.split(",") for line in wheel.read(record).decode().splitlines()]
         assert [row[0] for row in rows] == [*files, record]
