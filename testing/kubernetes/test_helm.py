@@ -50,25 +50,25 @@ def has_brokers(ns, count):
 
 
 def test_scales_from_3_to_5_to_3(ns):
-    upgrade(ns, {})
+    upgrade(ns, {"antiAffinity": "required"})
     rolled_out(ns, 3)
     load = ns.load(ns.address("demo", 9092))
     load.progress()
     first = uids(ns)
 
-    upgrade(ns, {"replicas": 5})
+    upgrade(ns, {"replicas": 5}, "--reuse-values")
     rolled_out(ns, 5)
     has_brokers(ns, 5)
     assert len({pod["spec"]["nodeName"] for pod in ns.pods()}) == 5
     load.progress()
 
     # Both pods would stop at once, and with them the majority of some shards.
-    assert "demo-3, demo-4 must leave the cluster first" in upgrade(ns, {"replicas": 3}, check=False).stderr
+    assert "demo-3, demo-4 must leave the cluster first" in upgrade(ns, {"replicas": 3}, "--reuse-values", check=False).stderr
     ids = brokers(ns)
     for pod in ("demo-4", "demo-3"):
         ns.kubelet.exec("demo-0", "klamm", "cluster", "remove", str(ids[pod]))
         load.progress()
-    ns.wait("the chart to see that both have left", lambda: upgrade(ns, {"replicas": 3}, check=False).returncode == 0)
+    ns.wait("the chart to see both leave", lambda: upgrade(ns, {"replicas": 3}, "--reuse-values", check=False).returncode == 0)
     rolled_out(ns, 3)
     has_brokers(ns, 3)
     assert uids(ns) == first, "scaling restarts no broker"
@@ -185,9 +185,9 @@ def test_upgrades_a_release_of_the_first_chart(ns, flag):
     load.check()
 
 
-def test_brokers_share_a_node_only_if_asked(ns):
+def test_brokers_share_a_node_unless_forbidden(ns):
     values = {"nodeSelector": {"kubernetes.io/hostname": "node-0"}}
-    upgrade(ns, values)
+    upgrade(ns, {**values, "antiAffinity": "required"})
 
     def refused():
         return [pod for pod in ns.pods() if "anti-affinity" in condition(pod, "PodScheduled").get("message", "")]
@@ -195,7 +195,7 @@ def test_brokers_share_a_node_only_if_asked(ns):
     ns.wait("two pods without a node", lambda: len(refused()) == 2)
     assert ns.ready_pods() == []
     uninstall(ns)
-    upgrade(ns, {**values, "antiAffinity": "preferred"})
+    upgrade(ns, values)
     rolled_out(ns, 3)
 
 

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 
 import pytest
 import yaml
@@ -90,6 +91,16 @@ def test_references_to_variables_are_still_expanded():
     assert next(iter(variables)) == "POD_NAME"
 
 
+def test_texts_mean_what_they_did_in_the_pod():
+    assert secret_value(render({"store": "redis://:pa$$$$(word)@cache"}), "KLAMM_STORE") == "redis://:pa$$(word)@cache"
+    store = "redis://:$(redis-password)@$(REDIS_SERVICE_HOST)"
+    assert env(render({"store": "redis://:$(redis-password)@cache"}))["KLAMM_STORE"] == "redis://:$(redis-password)@cache"
+    objects = render({"store": store, "config": {"advertised.address": "$(KLAMM_PEER_HOST):9092"}})
+    assert pod(objects)["spec"].get("enableServiceLinks", True)
+    names = list(env(objects))
+    assert names.index("KLAMM_PEER_HOST") < names.index("KLAMM_ADVERTISED_ADDRESS")
+
+
 def test_configuration_values_keep_their_meaning():
     config = {
         "log.cleaner.min.cleanable.ratio": 0.5,
@@ -101,7 +112,7 @@ def test_configuration_values_keep_their_meaning():
         "klamm.log": "debug",
         "sasl.enabled.mechanisms": ["PLAIN", "SCRAM-SHA-256"],
     }
-    variables = env(render({"config": config}, "--set", "config.num.partitions=6"))
+    variables = env(render({"config": config}, "--set", "config.num.partitions=6,config.log.roll.ms=9007199254740993"))
     assert {(name, value) for name, value in variables.items() if isinstance(value, str)} >= {
         ("KLAMM_LOG_CLEANER_MIN_CLEANABLE_RATIO", "0.5"),
         ("KLAMM_MESSAGE_MAX_BYTES", "10485760"),
@@ -112,12 +123,13 @@ def test_configuration_values_keep_their_meaning():
         ("KLAMM_LOG", "debug"),
         ("KLAMM_SASL_ENABLED_MECHANISMS", "PLAIN,SCRAM-SHA-256"),
         ("KLAMM_NUM_PARTITIONS", "6"),
+        ("KLAMM_LOG_ROLL_MS", "9007199254740993"),
     }
 
 
 @pytest.mark.parametrize(
     ("values", "rule"),
-    [({}, "required"), ({"store": "s3://bucket"}, "preferred"), ({"antiAffinity": "preferred"}, "preferred")],
+    [({}, "preferred"), ({"store": "s3://bucket"}, "preferred"), ({"antiAffinity": "required"}, "required")],
 )
 def test_brokers_avoid_each_others_nodes(values, rule):
     assert list(pod(render(values))["spec"]["affinity"]["podAntiAffinity"]) == [f"{rule}DuringSchedulingIgnoredDuringExecution"]
@@ -126,17 +138,20 @@ def test_brokers_avoid_each_others_nodes(values, rule):
 def test_own_affinity_adds_to_the_charts():
     required = "requiredDuringSchedulingIgnoredDuringExecution"
     other = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "db"}}}
-    terms = pod(render({"affinity": {"podAntiAffinity": {required: [other]}}}))["spec"]["affinity"]["podAntiAffinity"][required]
+    values = {"antiAffinity": "required", "affinity": {"podAntiAffinity": {required: [other]}}}
+    terms = pod(render(values))["spec"]["affinity"]["podAntiAffinity"][required]
     assert [term["labelSelector"]["matchLabels"]["app"] for term in terms] == ["db", "demo"]
     assert "affinity" not in pod(render({"antiAffinity": "none"}))["spec"]
 
 
-def test_pods_have_a_service_account():
+def test_pods_have_a_service_account_if_asked():
+    assert "serviceAccountName" not in pod(render({}))["spec"], "the default account may have a cloud role or pull secrets"
+    assert ("ServiceAccount", "demo") in render({"serviceAccount": {"create": True}})
     role = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/klamm"}
     objects = render({"serviceAccount": {"annotations": role}})
     assert pod(objects)["spec"]["serviceAccountName"] == "demo"
     assert objects["ServiceAccount", "demo"]["metadata"]["annotations"] == role
-    objects = render({"serviceAccount": {"create": False, "name": "mine"}})
+    objects = render({"serviceAccount": {"name": "mine"}})
     assert pod(objects)["spec"]["serviceAccountName"] == "mine"
     assert not objects.keys() & {("ServiceAccount", "demo"), ("ServiceAccount", "mine")}
 
@@ -180,26 +195,63 @@ def test_values_of_the_first_chart_still_work():
     assert "limits" not in broker(objects)["resources"]
 
 
+def warnings(text):
+    return re.findall(r'WARNING: "(.*?)" is ignored', text)
+
+
+def test_values_that_the_first_chart_ignored_only_warn():
+    values = {
+        "replica": 5,
+        "image": {"digest": "hunter2"},
+        "tls": True,
+        "env": {"PASSWORD": "hunter2"},
+        "imagePullSecrets": ["registry"],
+        "serviceAccount": {"create": "yes", "automountToken": True},
+        "antiAffinity": "hard",
+        "podLabels": {"app": "other"},
+        "two\nlines": 1,
+    }
+    paths = "antiAffinity env image.digest imagePullSecrets podLabels.app replica serviceAccount.automountToken serviceAccount.create tls"
+    rendered = template(values).stdout
+    assert warnings(rendered) == [*paths.split(), r"two\nlines"]
+    assert "hunter2" not in rendered
+    assert list(yaml.safe_load_all(rendered)) == list(render({}).values())
+
+
+def test_empty_values_and_those_of_a_parent_chart_do_not_warn():
+    values = {"store": "s3://bucket", "disk": {"size": ""}, "image": {"pullPolicy": ""}, "secret": False, "config": [], "env": {}}
+    assert warnings(template({**values, "global": {"a": 1}, "enabled": True}).stdout) == []
+
+
+def test_a_null_does_not_stop_the_brokers():
+    assert render({"store": "s3://bucket", "replicas": None})["StatefulSet", "demo"]["spec"]["replicas"] != 0
+
+
+def test_settings_without_effect_warn():
+    config = {"klamm.log": "info", "log": "debug", "log.retention.ms": 9223372036854775807, "cluster.secret": "hunter2"}
+    values = {"config": config, "env": [{"name": "KLAMM_LOG", "value": "warn"}], "tls": {"caKey": "ca.crt"}, "clusterSecret": {"name": "a"}}
+    paths = ["clusterSecret", "config.klamm.log", "env.KLAMM_LOG", "the precision of config.log.retention.ms", "tls.caKey"]
+    assert warnings(template(values).stdout) == paths
+    variables = env(render(values))
+    assert (variables["KLAMM_LOG"], variables["KLAMM_LOG_RETENTION_MS"]) == ("debug", "9223372036854775807")
+
+
 @pytest.mark.parametrize(
     ("values", "message"),
     [
-        ({"replica": 5}, "'replica' not allowed"),
         ({"replicas": -1}, "/replicas"),
         ({"disk": {"size": "20GB"}}, "/disk/size"),
-        ({"antiAffinity": "hard"}, "/antiAffinity"),
-        ({"podLabels": {"app": "other"}}, "podLabels.app"),
-        ({"config": {"log.retention.ms": 9223372036854775807}}, "log.retention.ms is too large for a YAML number; put it in quotes"),
-        ({"config": {"num.partitions": 1, "num": {"partitions": 2}}}, "KLAMM_NUM_PARTITIONS twice"),
-        ({"config": {"klamm.log": "info"}, "env": [{"name": "KLAMM_LOG", "value": "debug"}]}, "env sets KLAMM_LOG"),
         ({"tls": {"secret": "tls"}, "config": {"ssl.client.auth": "required"}}, "listener.name.ssl.ssl.client.auth"),
-        ({"tls": {"caKey": "ca.crt"}}, "tls.caKey needs tls.secret"),
-        ({"serviceAccount": {"create": False, "annotations": {"a": "b"}}}, "serviceAccount.annotations"),
     ],
 )
 def test_refuses_bad_values(values, message):
     done = template(values, check=False)
     assert done.returncode != 0
     assert message in done.stderr
+
+
+def test_the_chart_knows_its_own_values():
+    assert warnings(template({}).stdout) == []
 
 
 def test_the_manual_has_every_value():

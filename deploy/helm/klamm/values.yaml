@@ -22,11 +22,11 @@ config: {}
 # A Secret with tls.crt and tls.key. It turns TLS on for Kafka clients and HTTP. caKey names its key with trusted certificates, such as ca.crt.
 tls: { secret: "", caKey: "" }
 
-# The name is by default that of the release.
-serviceAccount: { create: true, name: "", annotations: {}, automountToken: false }
+# Without a name, the namespace's default account. With create: true, or with annotations, the chart creates one, named as the release.
+serviceAccount: { name: "", annotations: {}, automountToken: false }
 
-# Whether brokers must be on different nodes: required, preferred or none. Empty: required on disks, preferred over a store.
-antiAffinity: ""
+# Whether brokers must be on different nodes: required, preferred or none. On disks, choose required if there is a node for each.
+antiAffinity: preferred
 
 resources: { requests: { cpu: 250m, memory: 256Mi }, limits: { memory: 1Gi } }
 

@@ -1,15 +1,31 @@
-{{- /*
-Choices that depend on what is installed. `lookup` finds nothing under `helm template`.
-With --reuse-values, a release of chart 0.1.0 has no defaults for later values, so each of those may be missing.
-*/ -}}
+{{- /* The objects' parts. Each takes the map of klamm.context. `lookup` finds nothing under `helm template`. */ -}}
 
 {{- define "klamm.labels" -}}
 {{ toJson (dict "app" .Release.Name "app.kubernetes.io/name" "klamm" "app.kubernetes.io/instance" .Release.Name) }}
 {{- end -}}
 
-{{- /* The pod spec of the installed StatefulSet, or {}. */ -}}
-{{- define "klamm.installedPod" -}}
-  {{- lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name | dig "spec" "template" "spec" dict | toJson -}}
+{{- define "klamm.podLabels" -}}
+  {{- $labels := include "klamm.texts" .Values.podLabels | fromJson -}}
+  {{- if ne (dig "app" .Release.Name $labels) .Release.Name -}}
+    {{- $_ := set .ignored "podLabels.app" "the chart selects its pods by that label; use another one" -}}
+  {{- end -}}
+  {{- merge (omit $labels "app") (include "klamm.labels" . | fromJson) | toJson -}}
+{{- end -}}
+
+{{- /*
+Chart 0.1.0 has a variable twice if `config` overrides one of its own. A patch that drops one of the two drops both, and the brokers
+would lose the setting. A container with another name is replaced whole; it then keeps that name.
+*/ -}}
+{{- define "klamm.containerName" -}}
+  {{- $name := "klamm" -}}
+  {{- range lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name | dig "spec" "template" "spec" "containers" list -}}
+    {{- $variables := dict -}}
+    {{- range .env }}{{ $_ := set $variables .name true }}{{ end -}}
+    {{- if or (eq .name "klamm-broker") (and (eq .name "klamm") (lt (len $variables) (len (.env | default list)))) -}}
+      {{- $name = "klamm-broker" -}}
+    {{- end -}}
+  {{- end -}}
+  {{- $name -}}
 {{- end -}}
 
 {{- /*
@@ -18,13 +34,13 @@ Brokers with different secrets can't talk to each other, so a release that has t
 */ -}}
 {{- define "klamm.clusterSecret" -}}
   {{- $found := dict -}}
-  {{- $settings := include "klamm.settings" . | fromJson -}}
+  {{- $settings := .settings -}}
   {{- $old := lookup "v1" "Secret" .Release.Namespace (print .Release.Name "-cluster") -}}
   {{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $old) .Release.Name -}}
     {{- $_ := set $found "kept" $old.data -}}
   {{- end -}}
   {{- if or .Values.store (hasKey $settings.secret "KLAMM_CLUSTER_SECRET") (hasKey $settings.plain "KLAMM_CLUSTER_SECRET") -}}
-    {{- if (.Values.clusterSecret).name }}{{ fail "clusterSecret has no effect with store, or with cluster.secret in config; remove one" }}{{ end -}}
+    {{- if (.Values.clusterSecret).name }}{{ $_ := set .ignored "clusterSecret" "store is set, or cluster.secret in config" }}{{ end -}}
   {{- else if (.Values.clusterSecret).name -}}
     {{- $_ := set $found "reference" (dict "name" .Values.clusterSecret.name "key" (.Values.clusterSecret.key | default "secret")) -}}
   {{- else if dig "data" "secret" "" $old -}}
@@ -37,32 +53,25 @@ Brokers with different secrets can't talk to each other, so a release that has t
 {{- end -}}
 
 {{- /*
-The pods' service account: "name" and "isCreated". A release that runs under the namespace's default account stays there unless
-values ask for another one, since that account may have a cloud role or pull secrets.
+The pods' service account: "name" and "isCreated". Unless values ask for another one it is the namespace's default account, which may
+have a cloud role or pull secrets.
 */ -}}
 {{- define "klamm.serviceAccount" -}}
   {{- $values := .Values.serviceAccount | default dict -}}
-  {{- $installed := include "klamm.installedPod" . | fromJson -}}
-  {{- if not (dig "create" true $values) -}}
-    {{- if $values.annotations }}{{ fail "serviceAccount.annotations needs serviceAccount.create=true" }}{{ end -}}
-    {{- toJson (dict "name" $values.name) -}}
-  {{- else if and $installed (not (or $installed.serviceAccountName $values.name $values.annotations)) -}}
-    {}
-  {{- else -}}
+  {{- if dig "create" $values.annotations $values -}}
     {{- toJson (dict "name" ($values.name | default .Release.Name) "isCreated" true) -}}
+  {{- else -}}
+    {{- range $key := list "annotations" "automountToken" -}}
+      {{- if get $values $key }}{{ $_ := set $.ignored (print "serviceAccount." $key) "it needs serviceAccount.create=true" }}{{ end -}}
+    {{- end -}}
+    {{- toJson (dict "name" $values.name) -}}
   {{- end -}}
 {{- end -}}
 
-{{- /* required, preferred or none. Brokers that were installed without the requirement may be bound to one node by their disks. */ -}}
-{{- define "klamm.antiAffinity" -}}
-  {{- $installed := include "klamm.installedPod" . | fromJson -}}
-  {{- $wasFree := and $installed (not (dig "affinity" "podAntiAffinity" "requiredDuringSchedulingIgnoredDuringExecution" list $installed)) -}}
-  {{- .Values.antiAffinity | default (or .Values.store $wasFree | empty | ternary "required" "preferred") -}}
-{{- end -}}
-
+{{- /* Not required by default: there may be fewer nodes than brokers, or several brokers may be bound to one node by their disks. */ -}}
 {{- define "klamm.affinity" -}}
   {{- $affinity := deepCopy (.Values.affinity | default dict) -}}
-  {{- $rule := include "klamm.antiAffinity" . -}}
+  {{- $rule := .Values.antiAffinity | default "preferred" -}}
   {{- if ne $rule "none" -}}
     {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app" .Release.Name)) -}}
     {{- $term = eq $rule "required" | ternary $term (dict "weight" 100 "podAffinityTerm" $term) -}}

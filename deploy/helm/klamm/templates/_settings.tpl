@@ -6,7 +6,7 @@
     {{- . -}}
   {{- else if kindIs "slice" . -}}
     {{- range $index, $item := . }}{{ if $index }},{{ end }}{{ include "klamm.text" $item }}{{ end -}}
-  {{- else -}}
+  {{- else if not (kindIs "invalid" .) -}}
     {{- toJson . -}}
   {{- end -}}
 {{- end -}}
@@ -18,19 +18,24 @@
   {{- toJson $texts -}}
 {{- end -}}
 
-{{- /* Adds the keys of .config to the map .into. `--set config.num.partitions=6` gives nested maps. */ -}}
+{{- /* Adds the keys of .config to the map .into, and notes them in .keys. `--set config.num.partitions=6` gives nested maps. */ -}}
 {{- define "klamm.flatten" -}}
   {{- range $part, $value := .config -}}
     {{- $key := print $.prefix $part -}}
     {{- $variable := print "KLAMM_" ($key | trimPrefix "klamm." | upper | replace "." "_") -}}
     {{- if kindIs "map" $value -}}
-      {{- include "klamm.flatten" (dict "config" $value "prefix" (print $key ".") "into" $.into) -}}
-    {{- else if hasKey $.into $variable -}}
-      {{- fail (printf "config sets %s twice; keep one of the keys" $variable) -}}
-    {{- else if and (kindIs "float64" $value) (ge (maxf $value (mulf $value -1)) 9007199254740992.0) -}}
-      {{- fail (printf "config: %s is too large for a YAML number; put it in quotes" $key) -}}
+      {{- include "klamm.flatten" (dict "config" $value "prefix" (print $key ".") "into" $.into "keys" $.keys "ignored" $.ignored) -}}
     {{- else if not (kindIs "invalid" $value) -}}
+      {{- with get $.keys $variable }}{{ $_ := set $.ignored (print "config." .) (printf "another key of config sets %q too" $variable) }}{{ end -}}
+      {{- $_ := set $.keys $variable $key -}}
       {{- $_ := set $.into $variable (include "klamm.text" $value) -}}
+      {{- if kindIs "float64" $value -}}
+        {{- if ge (maxf $value (mulf $value -1)) 9007199254740992.0 -}}
+          {{- $_ := set $.ignored (print "the precision of config." $key) "Helm rounds numbers from 2^53 on; put it in quotes" -}}
+          {{- /* The largest 64-bit number is rounded up, and would not fit any more. */ -}}
+          {{- $_ := set $.into $variable (ge $value 9223372036854775807.0 | ternary "9223372036854775807" (printf "%.0f" $value)) -}}
+        {{- end -}}
+      {{- end -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}
@@ -45,7 +50,7 @@
     "KLAMM_PEER_HOST" $host
     "KLAMM_PEER_LISTEN" "0.0.0.0:9093"
     "KLAMM_HTTP_ALLOWED_HOSTS" (printf "%s.%s,%s-brokers.%s,%s.%s" $name $namespace $name $namespace $host $namespace) -}}
-  {{- with .Values.store }}{{ $_ := set $all "KLAMM_STORE" . }}{{ end -}}
+  {{- with .Values.store }}{{ $_ := set $all "KLAMM_STORE" (toString .) }}{{ end -}}
   {{- if (.Values.tls).secret -}}
     {{- $_ := set $all "KLAMM_SSL_CERTIFICATE_LOCATION" "/etc/klamm/tls/tls.crt" -}}
     {{- $_ := set $all "KLAMM_SSL_KEY_LOCATION" "/etc/klamm/tls/tls.key" -}}
@@ -53,19 +58,22 @@
     {{- $_ := set $all "KLAMM_HTTP_SSL" "true" -}}
     {{- with .Values.tls.caKey }}{{ $_ := set $all "KLAMM_SSL_CA_LOCATION" (print "/etc/klamm/tls/" .) }}{{ end -}}
   {{- else if (.Values.tls).caKey -}}
-    {{- fail "tls.caKey needs tls.secret, the Secret that has this key" -}}
+    {{- $_ := set .ignored "tls.caKey" "it needs tls.secret, the Secret that has this key" -}}
   {{- end -}}
   {{- $given := dict -}}
-  {{- include "klamm.flatten" (dict "config" .Values.config "prefix" "" "into" $given) -}}
+  {{- include "klamm.flatten" (dict "config" .Values.config "prefix" "" "into" $given "keys" dict "ignored" .ignored) -}}
   {{- range $variable, $text := $given }}{{ $_ := set $all $variable $text }}{{ end -}}
 
   {{- $settings := dict "plain" dict "secret" dict -}}
   {{- $hidden := "^KLAMM_(STORE(_META|_LOG|_INDEX)?|REGISTRY_URL)$|_(PASSWORD|SECRET|SASL_.*_USERS?|KEYSTORE_KEY|CERTIFICATE_CHAIN|CERTIFICATES)$" -}}
   {{- range $variable, $text := $all -}}
     {{- $isSecret := or (regexMatch $hidden $variable) (regexMatch "://[^/]*@" $text) -}}
-    {{- /* Kubernetes expands $(NAME) only in the pod's own text. */ -}}
-    {{- $isReference := regexMatch `\$\([A-Za-z_]\w*\)` $text -}}
-    {{- $_ := set (and $isSecret (not $isReference) | ternary $settings.secret $settings.plain) $variable $text -}}
+    {{- /* Kubernetes expands $(NAME), and $$ to $, only in the pod's own text. */ -}}
+    {{- if and $isSecret (not (regexMatch `\$\([-.\w]+\)` (replace "$$" " " $text))) -}}
+      {{- $_ := set $settings.secret $variable (replace "$$" "$" $text) -}}
+    {{- else -}}
+      {{- $_ := set $settings.plain $variable $text -}}
+    {{- end -}}
   {{- end -}}
   {{- toJson $settings -}}
 {{- end -}}
@@ -73,7 +81,7 @@
 {{- /* The container's `env`. What a text may refer to comes before it. */ -}}
 {{- define "klamm.env" -}}
   {{- $name := .Release.Name -}}
-  {{- $settings := include "klamm.settings" . | fromJson -}}
+  {{- $settings := .settings -}}
   {{- $sources := dict -}}
   {{- if not .Values.store -}}
     {{- range $variable := list "KLAMM_CLUSTER_SEEDS" "KLAMM_CLUSTER_BOOTSTRAP_EXPECT" -}}
@@ -82,19 +90,26 @@
   {{- end -}}
   {{- with (include "klamm.clusterSecret" . | fromJson).reference }}{{ $_ := set $sources "KLAMM_CLUSTER_SECRET" (dict "secretKeyRef" .) }}{{ end -}}
   {{- range $variable, $_ := $settings.secret -}}
-    {{- $_ := set $sources $variable (dict "secretKeyRef" (dict "name" (print $name "-settings") "key" $variable)) -}}
+    {{- $_ := set $sources $variable (dict "secretKeyRef" (dict "name" (print $name "-chart-settings") "key" $variable)) -}}
   {{- end -}}
 
   {{- $env := list (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) -}}
   {{- range .Values.env -}}
     {{- if or (eq .name "POD_NAME" "KLAMM_HTTP_SSL") (hasKey $sources .name) (hasKey $settings.plain .name) -}}
-      {{- fail (printf "env sets %s, which belongs to the chart or to config; set its key in config only" .name) -}}
+      {{- $_ := set $.ignored (print "env." .name) "that variable belongs to the chart or to config; set its key in config" -}}
+    {{- else if hasKey . "value" -}}
+      {{- $env = append $env (set (omit . "value") "value" (include "klamm.text" .value)) -}}
+    {{- else -}}
+      {{- $env = append $env . -}}
     {{- end -}}
-    {{- $env = append $env . -}}
   {{- end -}}
   {{- range $variable, $source := $sources -}}
     {{- if not (hasKey $settings.plain $variable) }}{{ $env = append $env (dict "name" $variable "valueFrom" $source) }}{{ end -}}
   {{- end -}}
-  {{- range $variable, $text := $settings.plain }}{{ $env = append $env (dict "name" $variable "value" $text) }}{{ end -}}
+  {{- range $refersToSetting := list false true -}}
+    {{- range $variable, $text := $settings.plain -}}
+      {{- if eq (contains "$(KLAMM_" $text) $refersToSetting }}{{ $env = append $env (dict "name" $variable "value" $text) }}{{ end -}}
+    {{- end -}}
+  {{- end -}}
   {{- toYaml $env -}}
 {{- end -}}

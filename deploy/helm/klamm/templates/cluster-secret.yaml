@@ -1,5 +1,6 @@
+{{- $context := dict }}{{ include "klamm.context" (dict "root" . "into" $context) -}}
 {{- $name := .Release.Name -}}
-{{- $secret := include "klamm.clusterSecret" . | fromJson -}}
+{{- $secret := include "klamm.clusterSecret" $context | fromJson -}}
 {{- if $secret.isGenerated }}
 # The brokers' shared secret is the token of an account that has no rights. The control plane fills it in once, so the chart renders
 # nothing random.

@@ -1,12 +1,13 @@
-{{- $account := include "klamm.serviceAccount" . | fromJson -}}
+{{- $context := dict }}{{ include "klamm.context" (dict "root" . "into" $context) -}}
+{{- $account := include "klamm.serviceAccount" $context | fromJson -}}
 {{- if $account.isCreated }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ quote $account.name }}
   labels: {{ include "klamm.labels" . }}
-  {{- with (.Values.serviceAccount).annotations }}
+  {{- with $context.Values.serviceAccount.annotations }}
   annotations: {{ include "klamm.texts" . }}
   {{- end }}
-automountServiceAccountToken: {{ (.Values.serviceAccount).automountToken | default false }}
+automountServiceAccountToken: {{ $context.Values.serviceAccount.automountToken | default false }}
 {{- end }}

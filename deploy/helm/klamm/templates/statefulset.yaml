@@ -1,12 +1,12 @@
+{{- $context := dict }}{{ include "klamm.context" (dict "root" . "into" $context) -}}
+{{- with $context -}}
 {{- include "klamm.checkScaleIn" . -}}
 {{- $name := .Release.Name -}}
-{{- $settings := include "klamm.settings" . | fromJson -}}
+{{- $settings := .settings -}}
 {{- $scheme := get $settings.plain "KLAMM_HTTP_SSL" | lower | eq "true" | ternary "HTTPS" "HTTP" -}}
 {{- if and (eq $scheme "HTTPS") (get $settings.plain "KLAMM_SSL_CLIENT_AUTH" | lower | eq "required") -}}
   {{- fail "with http.ssl, ssl.client.auth=required refuses the probes, which have no certificate; set it for the Kafka listener only, as listener.name.ssl.ssl.client.auth" -}}
 {{- end -}}
-{{- $labels := include "klamm.texts" .Values.podLabels | fromJson -}}
-{{- if hasKey $labels "app" }}{{ fail "podLabels.app is the label by which the chart selects its pods; use another one" }}{{ end -}}
 {{- $annotations := include "klamm.texts" .Values.podAnnotations | fromJson -}}
 {{- with $settings.secret -}}
   {{- /* Restarts the brokers when a secret setting changes. derivePassword is salted scrypt: a plain hash would let readers guess passwords. */ -}}
@@ -18,26 +18,27 @@
 {{- with (.Values.tls).secret -}}
   {{- $volumes = append $volumes (dict "name" "tls" "secret" (dict "secretName" .)) -}}
   {{- $mounts = append $mounts (dict "name" "tls" "mountPath" "/etc/klamm/tls" "readOnly" true) -}}
-{{- end -}}
+{{- end }}
+{{- range include "klamm.warnings" . | fromJsonArray }}
+# {{ . }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: {{ quote $name }}, labels: {{ include "klamm.labels" . }} }
 spec:
   serviceName: {{ $name }}-brokers
-  replicas: {{ int .Values.replicas }}
+  replicas: {{ include "klamm.text" .Values.replicas }}
   podManagementPolicy: Parallel
   selector: { matchLabels: { app: {{ quote $name }} } }
   template:
     metadata:
-      labels: {{ merge $labels (include "klamm.labels" . | fromJson) | toJson }}
+      labels: {{ include "klamm.podLabels" . }}
       {{- with $annotations }}
       annotations: {{ toJson . }}
       {{- end }}
     spec:
       # A broker that stops gives its partitions to the others first.
       terminationGracePeriodSeconds: 90
-      # The variables of a service whose name begins with klamm would look like settings.
-      enableServiceLinks: false
       {{- with (include "klamm.serviceAccount" . | fromJson).name }}
       serviceAccountName: {{ quote . }}
       {{- end }}
@@ -51,13 +52,16 @@ spec:
       topologySpreadConstraints:
         - { topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, labelSelector: { matchLabels: { app: {{ quote $name }} } } }
       {{- end }}
-      {{- range $field := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
-      {{- with get $.Values $field }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{ include "klamm.texts" . }}
+      {{- end }}
+      {{- range $field := list "imagePullSecrets" "tolerations" "priorityClassName" }}
+      {{- with get $context.Values $field }}
       {{ $field }}: {{ toJson . }}
       {{- end }}
       {{- end }}
       containers:
-        - name: klamm
+        - name: {{ include "klamm.containerName" . }}
           image: "{{ .Values.image.repository }}:{{ include "klamm.text" .Values.image.tag }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           {{- with .Values.secret }}
@@ -85,7 +89,9 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.disk.class }}
-        storageClassName: {{ quote . }}
+        {{- /* '""' asks for a volume without a class. */}}
+        storageClassName: {{ toString . | trimAll `"'` | quote }}
         {{- end }}
         resources: { requests: { storage: {{ include "klamm.text" .Values.disk.size | quote }} } }
   {{- end }}
+{{- end }}
