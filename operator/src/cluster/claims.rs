@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
-use super::names::{MEMBERSHIP, Names};
+use super::names::{CLUSTER_LABEL, MEMBERSHIP, Names};
 use super::spec::{BrokerId, Storage};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -51,6 +51,11 @@ pub fn desired(names: &Names, storage: &Storage, id: BrokerId, membership: Membe
     })
 }
 
+/// Whether a claim is the cluster's. Its name is no proof: a StatefulSet of the cluster's name, such as a Helm release's, has the same.
+pub fn is_own(names: &Names, claim: &PersistentVolumeClaim) -> bool {
+    claim.labels().get(CLUSTER_LABEL) == Some(&names.cluster)
+}
+
 /// The merge patch that makes the cluster a claim's owner or ends that, if one is due.
 pub fn ownership(names: &Names, storage: &Storage, claim: &PersistentVolumeClaim) -> Option<Value> {
     let (own, others): (Vec<_>, Vec<_>) =
@@ -60,11 +65,11 @@ pub fn ownership(names: &Names, storage: &Storage, claim: &PersistentVolumeClaim
     (own.is_empty() == storage.delete_claims).then(|| json!({ "metadata": { "ownerReferences": owners } }))
 }
 
-/// The merge patch that grows a claim, if one is due. Kubernetes grows only bound claims.
+/// The merge patch that grows a claim, if one is due. Kubernetes grows only bound claims, and a volume may be larger than its request.
 pub fn growth(storage: &Storage, claim: &PersistentVolumeClaim) -> Option<Value> {
     let requested = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")?;
     let is_bound = claim.status.as_ref()?.phase.as_deref() == Some("Bound");
-    (is_bound && bytes(&requested.0)? < bytes(&storage.size)?)
+    (is_bound && is_small(storage, claim) && bytes(&requested.0)? < bytes(&storage.size)?)
         .then(|| json!({ "spec": { "resources": { "requests": { "storage": storage.size } } } }))
 }
 
@@ -86,6 +91,38 @@ fn bytes(quantity: &str) -> Option<u64> {
         }
     };
     Some((number.parse::<f64>().ok()? * factor).round() as u64)
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_volume_that_is_too_small_grows() {
+    let storage = serde_json::from_value(json!({ "size": "50Gi" })).unwrap();
+    for (requested, capacity, expected) in
+        [("20Gi", "20Gi", true), ("50Gi", "20Gi", false), ("20Gi", "1Ti", false)]
+    {
+        let claim = json!({
+            "spec": { "resources": { "requests": { "storage": requested } } },
+            "status": { "phase": "Bound", "capacity": { "storage": capacity } },
+        });
+        let patch = growth(&storage, &serde_json::from_value(claim).unwrap());
+        assert_eq!(patch.is_some(), expected, "{requested} {capacity}");
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_claim_is_known_by_its_label() {
+    let names = Names { cluster: "demo".into(), namespace: "prod".into(), uid: "1".into() };
+    for (labels, expected) in [
+        (json!(names.selector(Some(1))), true),
+        (json!({ CLUSTER_LABEL: "demo" }), true),
+        (json!({ CLUSTER_LABEL: "other" }), false),
+        (json!({ "app": "demo" }), false),
+        (json!({}), false),
+    ] {
+        let claim = json!({ "metadata": { "name": names.claim(1), "labels": labels } });
+        assert_eq!(is_own(&names, &serde_json::from_value(claim).unwrap()), expected, "{labels}");
+    }
 }
 
 #[cfg(test)]

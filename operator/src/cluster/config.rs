@@ -4,8 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-
 use super::spec::ClusterSpec;
 
 /// Keys that the operator sets, or on whose defaults it relies, and what to use instead. `*` stands for any end.
@@ -22,6 +20,9 @@ const RESERVED: &[(&str, &str)] = &[
     ("node.id cluster.* peer.* http config", "the operator sets it"),
 ];
 
+/// Variables of the pod that would hide a key of `spec.envSecret`, so that `$(NAME)` had the wrong value.
+const OWN_VARIABLES: &[&str] = &["ADMIN_PASSWORD", "NODE_IP"];
+
 /// Keys whose whole value is a secret, also after `listener.name.NAME.`.
 const SECRET: &[&str] = &["password", "keystore.key", "sasl.initial.users", "sasl.plain.users"];
 
@@ -31,6 +32,9 @@ fn variable(key: &str) -> String {
 }
 
 fn reserved(name: &str) -> Option<&'static str> {
+    if OWN_VARIABLES.contains(&name) {
+        return Some("the operator sets it; choose another name");
+    }
     let is_match = |pattern: &str| match pattern.strip_suffix('*') {
         Some(prefix) => name.starts_with(&variable(prefix)),
         None => name == variable(pattern),
@@ -64,10 +68,7 @@ pub fn variables(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTreeMap<St
     }
     let mut variables = BTreeMap::new();
     for (key, value) in &spec.config {
-        let value = match value {
-            IntOrString::Int(number) => number.to_string(),
-            IntOrString::String(text) => text.clone(),
-        };
+        let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         check_key(spec, key, &value)
             .and_then(|()| check_value(&value, secret_keys))
             .map_err(|problem| format!("spec.config has {key}: {problem}"))?;
@@ -142,6 +143,12 @@ mod tests {
     }
 
     #[test]
+    fn integers_may_have_64_bits() {
+        let variables = convert(json!({ "log.retention.bytes": 10_u64 << 30 }), &[]).unwrap();
+        assert_eq!(variables["KLAMM_LOG_RETENTION_BYTES"], "10737418240");
+    }
+
+    #[test]
     fn refusals_name_the_key_and_never_the_secret() {
         for (key, value, expected) in [
             ("listen", "0.0.0.0:1", "spec.listeners"),
@@ -167,6 +174,7 @@ mod tests {
     #[test]
     fn the_secret_can_not_set_reserved_keys() {
         assert!(convert(json!({}), &["KLAMM_CLUSTER_BOOTSTRAP_EXPECT"]).is_err());
+        assert!(convert(json!({}), &["ADMIN_PASSWORD"]).is_err());
         assert!(convert(json!({}), &["KLAMM_REGISTRY_URL", "AWS_ACCESS_KEY_ID"]).is_ok());
     }
 }

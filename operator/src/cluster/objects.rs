@@ -51,7 +51,7 @@ impl Objects<'_> {
             for (id, claim) in by_broker(claims, |id| self.names.claim(id)) {
                 brokers.entry(id).or_default().claim = Some(claim);
             }
-            // A claim that somebody restored has its name, and maybe no labels. It must not count as lost.
+            // A claim without the labels may be a restored one, or somebody else's. It must not count as lost.
             for (id, broker) in brokers.iter_mut().filter(|(_, broker)| broker.claim.is_none()) {
                 broker.claim = self.api().get_opt(&self.names.claim(*id)).await?;
             }

@@ -15,6 +15,8 @@ use super::spec::{BrokerId, ClusterSpec};
 
 /// A pod that is not ready for this long needs a person.
 const START_S_MAX: i64 = 600;
+/// A restart, a new volume or a new node usually takes less than this.
+const UNREADY_S_MAX: i64 = 180;
 /// Most drivers grow a mounted file system within this time. The others need a new pod.
 const RESIZE_S_MAX: i64 = 180;
 
@@ -57,10 +59,14 @@ pub struct Pod {
     /// False if it needs a restart.
     pub is_current: bool,
     pub state: PodState,
+    /// Not ready for longer than a restart takes.
+    pub is_overdue: bool,
 }
 
 #[derive(Debug, PartialEq)]
 pub enum PodState {
+    /// It has no node yet, and why. That is normal while a volume is provisioned or a node is added.
+    Unscheduled(String),
     Starting,
     /// The broker answers `/livez`, so its image and configuration work. It loads, or waits for others.
     Alive,
@@ -103,6 +109,11 @@ impl Broker {
 
     pub fn is_alive(&self) -> bool {
         self.is_ready() || self.state() == Some(&PodState::Alive)
+    }
+
+    /// Whether it is unlikely to get ready if it is left alone.
+    pub fn is_stuck(&self) -> bool {
+        self.pod.as_ref().is_none_or(|pod| pod.is_overdue || matches!(pod.state, PodState::Failing(_)))
     }
 
     /// Whether it runs the current spec, or will when its pod starts.
@@ -151,6 +162,7 @@ impl Broker {
             is_current: has_revision(pod.annotations())
                 && !objects.claim.as_ref().is_some_and(|claim| resize_needs_restart(claim, pod, now)),
             state: pod_state(pod, spec.min_ready_seconds.into(), now),
+            is_overdue: is_overdue(pod, now),
         });
         Self { claim, set, pod, pending_service: None }
     }
@@ -176,23 +188,41 @@ fn resize_needs_restart(claim: &PersistentVolumeClaim, pod: &core::Pod, now: Tim
         .any(|age| age > RESIZE_S_MAX && age < age_s(pod.metadata.creation_timestamp.as_ref(), now))
 }
 
+fn condition<'a>(pod: &'a core::Pod, kind: &str) -> Option<&'a core::PodCondition> {
+    pod.status.as_ref()?.conditions.iter().flatten().find(|one| one.type_ == kind)
+}
+
+/// Whether a pod is ready, and for how many seconds that has been so.
+fn readiness(pod: &core::Pod, now: Timestamp) -> (bool, i64) {
+    let ready = condition(pod, "Ready");
+    let since =
+        ready.and_then(|one| one.last_transition_time.as_ref()).or(pod.metadata.creation_timestamp.as_ref());
+    (ready.is_some_and(|one| one.status == "True"), age_s(since, now))
+}
+
+fn is_overdue(pod: &core::Pod, now: Timestamp) -> bool {
+    let (is_ready, unchanged_s) = readiness(pod, now);
+    !is_ready && unchanged_s > UNREADY_S_MAX
+}
+
 fn pod_state(pod: &core::Pod, min_ready_s: i64, now: Timestamp) -> PodState {
     if pod.metadata.deletion_timestamp.is_some() {
         return PodState::Terminating;
     }
     let Some(status) = &pod.status else { return PodState::Starting };
-    let condition = |kind: &str| status.conditions.iter().flatten().find(|one| one.type_ == kind);
-    let ready = condition("Ready");
-    let since =
-        ready.and_then(|one| one.last_transition_time.as_ref()).or(pod.metadata.creation_timestamp.as_ref());
-    if ready.is_some_and(|one| one.status == "True") {
-        return if age_s(since, now) >= min_ready_s { PodState::Ready } else { PodState::Warming };
+    let (is_ready, unchanged_s) = readiness(pod, now);
+    if is_ready {
+        return if unchanged_s >= min_ready_s { PodState::Ready } else { PodState::Warming };
     }
-    if let Some(unscheduled) = condition("PodScheduled").filter(|one| one.status == "False") {
+    if let Some(unscheduled) = condition(pod, "PodScheduled").filter(|one| one.status == "False") {
         let why = unscheduled.message.as_deref().unwrap_or_default().trim_end_matches('.');
-        return PodState::Failing(format!(
-            "it can't be scheduled ({why}). Brokers need a node each, unless spec.pod.shareNodes is set"
-        ));
+        let why = format!(
+            "can't be scheduled ({why}). Brokers need a node each, unless spec.pod.shareNodes is set"
+        );
+        return match is_overdue(pod, now) {
+            true => PodState::Failing(format!("it {why}")),
+            false => PodState::Unscheduled(why),
+        };
     }
     let container = status.container_statuses.iter().flatten().find(|one| one.name == "klamm");
     if container.is_some_and(|one| one.started == Some(true)) {
@@ -201,7 +231,7 @@ fn pod_state(pod: &core::Pod, min_ready_s: i64, now: Timestamp) -> PodState {
     if let Some(problem) = container.and_then(container_problem) {
         return PodState::Failing(problem);
     }
-    match age_s(since, now) > START_S_MAX {
+    match unchanged_s > START_S_MAX {
         true => PodState::Failing(format!("it has not started in {} minutes", START_S_MAX / 60)),
         false => PodState::Starting,
     }
@@ -263,6 +293,19 @@ mod tests {
             let pod = serde_json::from_value(json!({ "status": status })).unwrap();
             assert_eq!(pod_state(&pod, 10, at(100)), expected);
         }
+    }
+
+    #[test]
+    fn a_pod_may_wait_for_its_volume_or_its_node() {
+        let unscheduled = json!({ "type": "PodScheduled", "status": "False", "message": "unbound claims." });
+        let pod = json!({ "metadata": { "creationTimestamp": Time(at(0)) }, "status": { "conditions": [unscheduled] } });
+        let pod = serde_json::from_value(pod).unwrap();
+        assert!(
+            matches!(pod_state(&pod, 10, at(30)), PodState::Unscheduled(why) if why.contains("unbound claims"))
+        );
+        assert!(
+            matches!(pod_state(&pod, 10, at(200)), PodState::Failing(why) if why.contains("unbound claims"))
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
 use super::claims::{self, Membership};
-use super::names::Names;
+use super::names::{CLUSTER_LABEL, Names};
 use super::objects::Objects;
 use super::observed::{Broker, BrokerObjects, Observed, Overview};
 use super::plan::{Decision, plan};
@@ -39,6 +39,7 @@ pub async fn run(
     }
     // Before anything that can fail: brokers with full disks need this most.
     let refusal = keep_claims(objects, spec, &found).await?;
+    refuse_foreign_claims(names, &found)?;
 
     let has_data = |one: &BrokerObjects| {
         matches!(one.claim.as_ref().map(Membership::of), Some(Membership::Member | Membership::Leaving))
@@ -116,7 +117,17 @@ async fn overview(context: &Context, names: &Names) -> Result<Overview, String> 
     rest.get("/api/v1/overview").await.map_err(|error| error.to_string())
 }
 
-/// Grows claims and sets their owner. Returns a refusal to grow, which holds nothing else up.
+fn refuse_foreign_claims(names: &Names, found: &Found) -> Result<(), Failure> {
+    let mut all = found.values().filter_map(|one| one.claim.as_ref());
+    let Some(claim) = all.find(|claim| !claims::is_own(names, claim)) else { return Ok(()) };
+    let (name, cluster) = (claim.name_any(), &names.cluster);
+    let message = format!(
+        "the claim {name} is not labelled as this cluster's, and is left alone; give the cluster another name. If you restored it for this cluster, run: kubectl label pvc {name} {CLUSTER_LABEL}={cluster}"
+    );
+    Err(Failure::Stalled("NameTaken", message))
+}
+
+/// Grows the cluster's claims and sets their owner. Returns a refusal to grow, which holds nothing else up.
 async fn keep_claims(
     objects: &Objects<'_>,
     spec: &ClusterSpec,
@@ -124,7 +135,8 @@ async fn keep_claims(
 ) -> kube::Result<Option<Failure>> {
     let Some(storage) = &spec.storage else { return Ok(None) };
     let mut refusal = None;
-    for claim in found.values().filter_map(|one| one.claim.as_ref()) {
+    let all = found.values().filter_map(|one| one.claim.as_ref());
+    for claim in all.filter(|claim| claims::is_own(objects.names, claim)) {
         if let Some(patch) = claims::ownership(objects.names, storage, claim) {
             objects.merge(claim, patch).await?;
         }

@@ -33,7 +33,7 @@ pub enum Step {
     Bootstrap,
     /// Has a broker's replicas copied to others, and then marks its claim as removed.
     Drain(BrokerId),
-    /// Takes a broker without a disk out of the cluster.
+    /// Takes a broker out of the cluster without its disk.
     Forget(BrokerId),
     /// Unregisters the brokers of a shared store that are gone, and raises the format level as far as possible.
     Upgrade {
@@ -62,6 +62,7 @@ pub fn plan(names: &Names, spec: &ClusterSpec, observed: &Observed) -> Decision 
         Planner::bootstrap,
         Planner::provide_disks,
         Planner::scale_in,
+        Planner::forget_late_joiner,
         Planner::await_health,
         Planner::roll,
         Planner::upgrade,
@@ -162,10 +163,13 @@ impl Planner<'_> {
             let can_run = broker.pending_service.is_none() && (broker.claim.is_some() || !self.has_disks());
             running.contains(&id) && !broken.contains(&id) && !broker.is_ready() && can_run
         });
-        // Without a majority no broker gets ready, so one that is alive must do as evidence that the spec works.
-        let has_majority = self.ids(|_, broker| broker.is_ready()).len() * 2 > running.len();
+        // Without a majority of the disks no broker gets ready, so one that is alive must do as evidence that the spec works.
+        // That is weak, so brokers that may get their majority back with the old spec are waited for.
+        let lacks_majority =
+            self.has_disks() && self.ids(|_, broker| broker.is_ready()).len() * 2 <= running.len();
+        let may_recover = self.has_begun() && broken.iter().any(|id| !self.broker(*id).is_stuck());
         let works = self.observed.brokers.values().any(|broker| broker.is_current() && broker.is_alive());
-        (canaries.is_empty() || (!has_majority && works)).then(|| self.restart(id))
+        (canaries.is_empty() || (lacks_majority && works && !may_recover)).then(|| self.restart(id))
     }
 
     fn restart(&self, id: BrokerId) -> Decision {
@@ -203,6 +207,9 @@ impl Planner<'_> {
             broker.claim.is_none() && is_known
         });
         let kept = self.ids(|_, broker| is_member(broker));
+        // With the StatefulSets gone too, only the status says that there were disks.
+        let are_all_lost = self.observed.brokers.values().all(|broker| broker.claim.is_none());
+        let lost = if are_all_lost { self.ids(|id, _| self.is_wanted(id)) } else { lost };
         if lost.len() > 1 || (lost.len() == 1 && kept.len() < 2) {
             let claims: Vec<_> = lost.iter().map(|id| self.names.claim(*id)).collect();
             return Some(Stall(
@@ -247,6 +254,16 @@ impl Planner<'_> {
             // Over a shared store, a broker drains when it gets SIGTERM.
             None => Step::DeleteSet(id),
         })))
+    }
+
+    /// A broker that was still starting when it was removed may have joined afterwards. Its replicas would never be in sync.
+    fn forget_late_joiner(&self) -> Option<Decision> {
+        let is_behind = self.observed.overview.as_ref().ok()?.under_replicated_partitions > 0;
+        let id = self.first(|id, broker| {
+            let is_removed = broker.membership() == Some(Membership::Removed) && broker.pod.is_none();
+            is_removed && !self.is_wanted(id) && self.registration(id) == Some("gone")
+        })?;
+        is_behind.then_some(Take(Step::Forget(id)))
     }
 
     /// What forbids stopping a ready broker.
@@ -309,6 +326,10 @@ impl Planner<'_> {
                     format!("runs, and is not ready; if that lasts, see: kubectl logs {pod}")
                 }
                 Some(PodState::Warming) => "has been ready for less than spec.minReadySeconds".to_owned(),
+                Some(PodState::Unscheduled(why)) => why.clone(),
+                Some(PodState::Terminating) if broker.is_stuck() => format!(
+                    "is shutting down. If its node is dead, delete the Node, or run: kubectl delete pod {pod} --force"
+                ),
                 Some(PodState::Terminating) => "is shutting down".to_owned(),
                 None if broker.set.is_some() => {
                     format!(

@@ -35,7 +35,7 @@ pub struct Program<'a> {
 impl Program<'_> {
     /// Begins a cluster once so many brokers answer, unless one of them belongs to a cluster.
     pub async fn init(&self, brokers: i32) -> Result<(), ProgramError> {
-        tolerate("has begun already", self.on_peers("init", &["--expect", &brokers.to_string()]).await)
+        tolerate(HAS_BEGUN, self.on_peers("init", &["--expect", &brokers.to_string()]).await)
     }
 
     /// Returns when other brokers have all replicas of this one.
@@ -112,6 +112,8 @@ impl Program<'_> {
     }
 }
 
+/// Parts of the program's refusals.
+const HAS_BEGUN: &str = "has begun already";
 const NO_BROKER: &str = "the cluster has no broker";
 
 fn command(name: &str, arguments: &[&str]) -> Command {
@@ -139,4 +141,13 @@ fn tolerate(done: &str, result: Result<(), ProgramError>) -> Result<(), ProgramE
         Err(ProgramError::Failed(_, message)) if message.contains(done) => Ok(()),
         result => result,
     }
+}
+
+/// The program is in another workspace, so no constant can be shared with it.
+#[cfg(test)]
+#[test]
+fn the_program_has_the_tolerated_refusals() {
+    assert!(include_str!("../../../crates/store-raft/src/operator.rs").contains(HAS_BEGUN));
+    let changes = include_str!("../../../crates/klamm/src/cli/cluster/change.rs");
+    assert_eq!(changes.matches(NO_BROKER).count(), 2, "one for remove, and one for replace-disk");
 }

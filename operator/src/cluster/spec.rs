@@ -13,6 +13,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{CustomResource, CustomResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// A broker's `node.id`. They count from 1.
 pub type BrokerId = i32;
@@ -59,7 +60,9 @@ pub struct ClusterSpec {
     pub zones: Vec<String>,
     /// Configuration keys of the brokers. Write a secret as $(NAME), a key of envSecret.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub config: BTreeMap<String, IntOrString>,
+    // The API server admits integers of 64 bits, and one object that can't be parsed fails the watch of all clusters.
+    #[schemars(with = "BTreeMap<String, IntOrString>")]
+    pub config: BTreeMap<String, Value>,
     /// Raises the format level to this, once all brokers run the image. It can't be undone.
     #[schemars(range(min = 1, max = 32767))]
     pub format_level: Option<i32>,

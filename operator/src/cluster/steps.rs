@@ -112,7 +112,7 @@ pub fn describe(step: &Step) -> (&'static str, String) {
         Step::Drain(id) => {
             ("Drained", format!("broker {id} has left the cluster; the others have its replicas"))
         }
-        Step::Forget(id) => ("Drained", format!("broker {id} had no claim, and has left the cluster")),
+        Step::Forget(id) => ("Drained", format!("broker {id} has left the cluster without its disk")),
         Step::Upgrade { unregister } if unregister.is_empty() => {
             ("FormatLevelRaised", "the format level is raised".to_owned())
         }

@@ -49,7 +49,7 @@ fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
     let mut broker = Broker {
         claim: (!is_shared).then_some(claim),
         set: Some(Set::Current),
-        pod: Some(Pod { is_current: true, state: PodState::Ready }),
+        pod: Some(Pod { is_current: true, state: PodState::Ready, is_overdue: false }),
         pending_service: None,
     };
     let mut registration = None;
@@ -67,6 +67,8 @@ fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
             "warming" => pod.unwrap().state = PodState::Warming,
             "failing" => pod.unwrap().state = PodState::Failing("it exits".to_owned()),
             "stopping" => pod.unwrap().state = PodState::Terminating,
+            "unscheduled" => pod.unwrap().state = PodState::Unscheduled("has no node".to_owned()),
+            "overdue" => pod.unwrap().is_overdue = true,
             "no-pod" => broker.pod = None,
             "no-set" => broker.set = None,
             "stopped" => (broker.set, broker.pod) = (None, None),
@@ -106,6 +108,7 @@ fn creates_and_bootstraps() {
         ("2 silent: fresh stopped, fresh stopped", "CreateSet(1)"),
         ("2 silent: fresh alive, fresh stopped no-address", "wait AddressPending"),
         ("2 silent: fresh alive, fresh starting", "wait BrokerNotReady"),
+        ("2 silent: fresh alive, fresh unscheduled", "wait BrokerNotReady"),
         ("2 silent: fresh starting, fresh failing", "stall BrokerFailing"),
         ("2 silent: fresh alive, fresh alive", "Bootstrap"),
         ("1 silent: fresh alive, fresh alive", "DeleteSet(2)"),
@@ -124,6 +127,7 @@ fn never_begins_a_second_cluster() {
         ("2 silent: none, alive", "wait BrokerNotReady"),
         ("2 silent begun: fresh alive, fresh alive", "Mark(1, Member)"),
         ("2 silent begun: no-claim starting, no-claim starting", "stall DisksLost"),
+        ("3 silent begun: none, none, none", "stall DisksLost"),
     ]);
 }
 
@@ -157,6 +161,11 @@ fn a_bad_spec_stops_at_the_first_broker() {
         // Another broker goes down, and the third loses its quorum. They must come back as they were.
         ("3 silent: old alive, old starting, failing", "stall BrokerFailing"),
         ("3 silent: old alive, old no-pod, starting", "wait BrokerNotReady"),
+        // The same with a spec that starts, and never gets ready.
+        ("3 silent: old alive, old starting, alive overdue", "wait BrokerNotReady"),
+        ("3 silent: old alive, old no-pod, alive overdue", "wait BrokerNotReady"),
+        ("3 silent: old alive overdue, old alive, alive overdue", "wait BrokerNotReady"),
+        ("3 shared: old, old failing, alive overdue", "stall BrokerFailing"),
         ("4: old, old, old, failing unregistered", "stall BrokerFailing"),
     ]);
 }
@@ -172,6 +181,10 @@ fn restarts_broken_brokers_first() {
         ("5: old, old, old, old alive, alive", "wait BrokerNotReady"),
         ("3 silent: old failing, old failing, old failing", "UpdateSet(3)"),
         ("3 silent: old failing, old failing, alive", "UpdateSet(2)"),
+        ("3 silent: old alive overdue, old alive overdue, alive", "UpdateSet(2)"),
+        ("3 silent: old-set no-pod, old-set no-pod, alive", "UpdateSet(2)"),
+        ("3 shared: old failing, old failing, ok", "UpdateSet(2)"),
+        ("3 silent: fresh old starting, fresh old starting, fresh alive", "UpdateSet(2)"),
         ("3 silent: fresh old failing, fresh old failing, fresh alive", "UpdateSet(2)"),
         ("3 silent: old alive, old failing, no-claim failing", "UpdateSet(2)"),
     ]);
@@ -201,6 +214,8 @@ fn drains_before_it_scales_in() {
         ("3: ok, ok, ok, ok, removed failing", "DeleteSet(5)"),
         ("3: ok, ok, ok, ok, removed no-set stopping", "wait ScalingIn"),
         ("3: ok, ok, ok, removed stopped", "done"),
+        ("3 behind: ok, ok, ok, removed stopped gone", "Forget(4)"),
+        ("3 behind: ok, ok, ok, removed stopped unregistered", "wait ReplicasNotInSync"),
         ("3 delete-claims: ok, ok, ok, removed stopped", "DeleteClaim(4)"),
         ("3 behind: ok, ok, ok, no-claim failing", "Forget(4)"),
         ("3: ok, ok, ok, no-claim failing unregistered", "Forget(4)"),
