@@ -107,7 +107,8 @@ fn what_happens_is_told() {
     let mut broker = Broker::start(&settings);
     broker.line(&[" INFO ", "shard taken over shard=0 holds=metadata epoch=1 entries_replayed=1 took_ms="]);
     let version = concat!("broker started version=", env!("CARGO_PKG_VERSION"), " address=");
-    broker.line(&[" INFO ", version, &broker.address, " topics=0 partitions=0 groups=0 took_ms="]);
+    // It names the default HTTP address too, unless another process has that.
+    broker.line(&[" INFO ", version, &broker.address, " topics=0 partitions=0 groups=0 ", " took_ms="]);
 
     let by = " principal=User:ANONYMOUS client=klamm address=127.0.0.1:";
     broker.run("topic create orders -p 3 -c retention.ms=5000", "");
