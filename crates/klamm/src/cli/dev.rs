@@ -126,11 +126,12 @@ async fn live(
 ) -> Result<(), Stop> {
     serve::warn_of_settings(serve, &env, &config, &fit).await;
     let (config, options) = (without_delays(config), args.options());
-    let mut cluster = tokio::select! {
-        cluster = DevCluster::start(&config, &options, env.clone()) => cluster.map_err(Stop::failed)?,
+    let (cluster, mut signals) = tokio::select! {
+        started = Signals::after(Box::pin(DevCluster::start(&config, &options, env.clone()))) => started?,
         () = Parent::ended(parent) => return Ok(()),
     };
-    let (mut signals, state) = (Signals::new()?, cluster.state().await);
+    let mut cluster = cluster.map_err(Stop::failed)?;
+    let state = cluster.state().await;
     let ready = match args.json {
         true => serde_json::to_string(&state).map_err(Stop::failed)?,
         false => welcome(&state),

@@ -236,11 +236,13 @@ async fn live(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<()
     if config.cluster_seed_only {
         return seed(&config, &env).await;
     }
-    let klamm = Klamm::start(with_cores(config), env.clone()).await.map_err(Stop::failed)?;
+    let (klamm, mut signals) =
+        Signals::after(Box::pin(Klamm::start(with_cores(config), env.clone()))).await?;
+    let klamm = klamm.map_err(Stop::failed)?;
     if let Fit::GaveWay(told) = &fit {
         tracing::info!("{told}"); // of no use to whoever's broker does not start
     }
-    let (mut signals, mut filter) = (Signals::new()?, klamm.log_filter());
+    let mut filter = klamm.log_filter();
     // Clients may have set it before.
     log::set_filter(&filter.borrow_and_see());
     let (address, stores, topics) = (klamm.listens_on(), klamm.stores(), klamm.topic_count());

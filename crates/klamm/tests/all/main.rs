@@ -21,6 +21,7 @@ mod registry;
 mod schema_validation;
 mod shards;
 mod share_storage;
+mod signals;
 mod stores;
 mod upgrading;
 mod wire;

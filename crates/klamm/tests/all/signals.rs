@@ -1,0 +1,50 @@
+//! Signals to a broker that is still starting.
+
+use std::{
+    fs::{self, File},
+    net::{TcpListener, TcpStream},
+    thread,
+    time::{Duration, Instant},
+};
+
+use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
+
+use crate::KLAMM;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Signals a broker as soon as its port is open. Gives its exit code, if the signal did not kill it, and its log.
+fn signal_early(subcommand: &str, store: &str, signal: Signal) -> (Option<i32>, String) {
+    let (folder, address) = (TempDir::new(), format!("127.0.0.1:{}", free_port()));
+    let mut klamm = command(KLAMM);
+    klamm.args([subcommand, "--listen", &address, "--http", "127.0.0.1:0", "-c", &format!("store={store}")]);
+    klamm.current_dir(folder.file("")).stderr(File::create(folder.file("log")).unwrap());
+    let (mut process, until) = (Process::spawn(&mut klamm).unwrap(), Instant::now() + LIMIT);
+    let log = || fs::read_to_string(folder.file("log")).unwrap();
+    while TcpStream::connect(&address).is_err() {
+        assert!(Instant::now() < until, "{}", log());
+        thread::sleep(Duration::from_millis(1));
+    }
+    process.signal(signal).unwrap();
+    (process.wait(LIMIT).expect("it ends").code(), log())
+}
+
+#[test]
+fn sigterm_does_not_kill_a_broker_whose_port_is_open() {
+    for subcommand in ["serve", "dev"] {
+        let (code, log) = signal_early(subcommand, "memory:", Signal::TERM);
+        // On a busy machine the start may outlast its grace.
+        assert!(code == Some(0) || log.contains("before it had started"), "{subcommand}: {code:?} {log}");
+    }
+}
+
+#[test]
+fn a_signal_ends_a_start_that_waits_for_its_store() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let store = format!("postgres://klamm@{}/klamm", silent.local_addr().unwrap());
+    for signal in [Signal::TERM, Signal::INT] {
+        let (code, log) = signal_early("serve", &store, signal);
+        assert_eq!(code, Some(1), "{log}");
+        assert!(log.contains("a signal ended the broker before it had started"), "{log}");
+    }
+}
