@@ -31,7 +31,7 @@ mod share_metrics;
 use std::{
     io,
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{Arc, LazyLock, OnceLock},
     time::Duration,
 };
 
@@ -72,12 +72,15 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 /// A connection whose next request takes longer to arrive is closed.
 const HEADER_MAX: Duration = Duration::from_secs(30);
 
+/// Built for the first connection: with their description, they take as long as the rest of a start.
+type Routes = LazyLock<Router, Box<dyn FnOnce() -> Router + Send>>;
+
 /// The server. Dropping this ends it.
 pub struct Http {
     task: JoinHandle<()>,
     address: SocketAddr,
     /// The routes of the broker, once it has started.
-    started: Arc<OnceLock<Router>>,
+    started: Arc<OnceLock<Routes>>,
 }
 
 /// What is served.
@@ -118,21 +121,14 @@ impl Http {
 
     /// Serves all routes from now on: the broker has started. Only the first call counts.
     pub fn serve(&self, watched: Watched) {
-        let front = from_fn_with_state(Arc::clone(&watched.console), console::front);
-        let router = Router::new()
-            .route("/metrics", get(figures))
-            .merge(api::router())
-            .route_layer(from_fn_with_state(watched.clone(), caller::admit))
-            .fallback_service(registry::beside_others.with_state(Arc::new(watched.clone())))
-            .with_state(watched);
-        // A layer of the router itself would run after the route is chosen, too late to take the prefix off.
-        let _ = self.started.set(Router::new().fallback_service(router).layer(front));
+        let _ = self.started.set(Routes::new(Box::new(move || routes(watched))));
     }
 
     /// As [`Self::serve`], but only the schema registry and the health probes.
     pub fn serve_registry(&self, watched: Watched) {
         let registry = registry::respond.with_state(Arc::new(watched.clone()));
-        let _ = self.started.set(health::router().fallback_service(registry).with_state(watched));
+        let router: Router = health::router().fallback_service(registry).with_state(watched);
+        let _ = self.started.set(Routes::new(Box::new(move || router)));
     }
 
     /// Where it listens.
@@ -147,14 +143,27 @@ impl Drop for Http {
     }
 }
 
+fn routes(watched: Watched) -> Router {
+    let front = from_fn_with_state(Arc::clone(&watched.console), console::front);
+    let router = Router::new()
+        .route("/metrics", get(figures))
+        .merge(api::router())
+        .route_layer(from_fn_with_state(watched.clone(), caller::admit))
+        .fallback_service(registry::beside_others.with_state(Arc::new(watched.clone())))
+        .with_state(watched);
+    // A layer of the router itself would run after the route is chosen, too late to take the prefix off.
+    Router::new().fallback_service(router).layer(front)
+}
+
 async fn figures(caller: Caller) -> Response {
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(caller)).into_response()
 }
 
 /// Takes connections for as long as it runs.
-async fn serve(listener: Box<dyn Listener>, started: Arc<OnceLock<Router>>) {
+async fn serve(listener: Box<dyn Listener>, started: Arc<OnceLock<Routes>>) {
     let starting = health::while_starting();
-    let answer = |connection, peer| answer(connection, peer, started.get().unwrap_or(&starting).clone());
+    let router = || started.get().map_or(&starting, |routes| &**routes).clone();
+    let answer = |connection, peer| answer(connection, peer, router());
     let failed = |error| tracing::warn!(%error, "cannot accept HTTP connections; trying again");
     serve_each(listener, CONNECTIONS_MAX, answer, failed).await;
 }

@@ -1,9 +1,8 @@
 //! What holds while the broker runs: the configuration from its start, or that was read again since, and over it what clients set.
 
 use std::{
-    borrow::Cow,
     collections::BTreeMap,
-    sync::{Arc, Weak},
+    sync::{Arc, LazyLock, Weak},
     time::Duration,
 };
 
@@ -217,12 +216,13 @@ fn copy_rate(configs: &Configs, below: CopyRate) -> CopyRate {
 
 /// A key as clients are told of it.
 fn setting(key: &Key, started: &Config, by_clients: &ByClients) -> Setting {
-    let told = |config: Cow<'_, Config>| {
+    static DEFAULTS: LazyLock<Config> = LazyLock::new(Config::default);
+    let told = |config: &Config| {
         let value = config.get(key.name).unwrap_or_default();
         let nothing = value.is_empty() && matches!(key.kind, Kind::Optional(_) | Kind::OptionalAddress);
         (!nothing).then_some(value)
     };
-    let (value, default) = (told(Cow::Borrowed(started)), told(Cow::Owned(Config::default())));
+    let (value, default) = (told(started), told(&DEFAULTS));
     // A program that embeds the broker sets fields, which have no source.
     let is_set = started.sources.of(key.name).is_set() || value != default;
     let at_start = is_set.then_some((SetBy::Start, value));

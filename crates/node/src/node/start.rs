@@ -47,7 +47,7 @@ impl Klamm {
         env: Env,
         connect: &Connect<'_>,
     ) -> Result<Self, StartError> {
-        Self::start_with_faults(config, env, connect, None).await
+        Box::pin(Self::start_with_faults(config, env, connect, None)).await
     }
 
     /// As [`Self::start_on_stores`]. Requests from the network meet `faults`.
