@@ -26,7 +26,8 @@ impl AllowedHosts {
         Self { patterns: patterns.filter(|name| !name.is_empty()).collect(), has_service_names }
     }
 
-    pub(crate) fn allows(&self, host: &str) -> bool {
+    /// Whether this value of `Host` is served.
+    pub fn allows(&self, host: &str) -> bool {
         let name = host_name(host);
         let matches = |pattern: &str| match pattern.trim_start_matches('*') {
             "" => true,

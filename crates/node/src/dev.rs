@@ -134,7 +134,9 @@ impl DevCluster {
         cluster.urls.control = listener.as_ref().map(|(address, _)| format!("http://{address}"));
         let (cluster, mut control) = (Arc::new(Mutex::new(cluster)), JoinSet::new());
         if let Some((_, listener)) = listener {
-            control.spawn(control::serve(listener, Controls { cluster: Arc::clone(&cluster), faults }));
+            let hosts = config.allowed_hosts(options.control.as_deref().unwrap_or_default());
+            control
+                .spawn(control::serve(listener, Controls { cluster: Arc::clone(&cluster), faults, hosts }));
         }
         Ok(Self { cluster, events, control })
     }

@@ -192,6 +192,12 @@ impl Klamm {
         self.broker.id()
     }
 
+    /// The ids of the live brokers, in order. Metadata also names those that have just ended.
+    pub(crate) fn live_brokers(&self) -> Vec<i32> {
+        let topology = self.broker.topology(&Principal::program(), Ipv4Addr::LOCALHOST.into());
+        topology.members.iter().filter(|member| member.is_live).map(|member| member.id).collect()
+    }
+
     pub(crate) async fn compact_now(&self) {
         self.compaction.run_now().await;
     }

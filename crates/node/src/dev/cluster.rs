@@ -199,7 +199,7 @@ impl Cluster {
         self.running().next().map(Klamm::client).ok_or_else(stopped)
     }
 
-    /// Waits until Metadata lists exactly the running brokers, and one of them leads each partition.
+    /// Waits until exactly the running brokers are live, and one of them leads each partition.
     async fn settle(&self) -> Result<(), DevError> {
         if self.shared.store.is_none() {
             return Ok(());
@@ -207,7 +207,8 @@ impl Cluster {
         let running: Vec<_> = self.running().map(Klamm::id).collect();
         let is_settled = |metadata: &Metadata| {
             let mut partitions = metadata.topics.values().flat_map(|topic| &topic.partitions);
-            metadata.brokers.keys().eq(&running)
+            self.running().all(|klamm| klamm.live_brokers() == running)
+                && running.iter().all(|id| metadata.brokers.contains_key(id))
                 && partitions.all(|partition| running.contains(&partition.leader))
         };
         self.wait_until("the running brokers to lead all partitions", None, is_settled).await

@@ -35,6 +35,7 @@ const ROUTES: &str = "GET /state; GET, POST and DELETE /faults; POST /connection
 pub(super) struct Controls {
     pub(super) cluster: Arc<Mutex<Cluster>>,
     pub(super) faults: Arc<Faults>,
+    pub(super) hosts: klamm_http::AllowedHosts,
 }
 
 #[derive(Deserialize)]
@@ -65,6 +66,9 @@ struct TopicBody {
 
 impl TopicBody {
     fn into_topic(self) -> Result<NewTopic, DevError> {
+        if self.partitions.is_some_and(|count| count < 1) {
+            return Err(DevError::Invalid("partitions must be 1 or more".to_owned()));
+        }
         let config = |(key, value)| match value {
             Value::String(text) => Ok((key, text)),
             Value::Number(_) | Value::Bool(_) => Ok((key, value.to_string())),
@@ -111,6 +115,13 @@ async fn handle(controls: Controls, request: Request<Incoming>) -> Result<Value,
     let (head, body) = request.into_parts();
     if head.headers.contains_key(header::ORIGIN) {
         return Err((StatusCode::FORBIDDEN, "the controls do not serve web pages".to_owned()));
+    }
+    let host = head.headers.get(header::HOST).map(|host| host.to_str().unwrap_or_default());
+    if host.is_some_and(|host| !controls.hosts.allows(host)) {
+        return Err((
+            StatusCode::FORBIDDEN,
+            "this Host is not served; add it to http.allowed.hosts".to_owned(),
+        ));
     }
     let content_type = head.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let is_json = content_type.is_some_and(|text| text.to_ascii_lowercase().starts_with("application/json"));
@@ -163,17 +174,21 @@ impl Controls {
     async fn route(&self, method: &str, path: &str, body: &[u8]) -> Result<Value, DevError> {
         let segments: Vec<_> = path.split('/').skip(1).collect();
         let empty = || parse::<Empty>(body);
+        // These need no broker, and so wait for no other control.
+        match (method, segments.as_slice()) {
+            ("GET", ["faults"]) => return Ok(json!({ "faults": self.faults.list() })),
+            ("DELETE", ["faults"]) => return empty().map(|_| self.faults.clear()).map(|()| json!({})),
+            _ => {}
+        }
         let mut cluster = self.cluster.lock().await;
         match (method, segments.as_slice()) {
             ("GET", ["state"]) => return Ok(json!(cluster.state())),
-            ("GET", ["faults"]) => return Ok(json!({ "faults": self.faults.list() })),
             ("POST", ["faults"]) => {
                 let spec: FaultSpec = parse(body)?;
                 spec.broker.map(|id| cluster.find(id)).transpose()?;
                 let id = self.faults.add(&spec).map_err(|error| DevError::Invalid(error.to_string()))?;
                 return Ok(json!({ "id": id }));
             }
-            ("DELETE", ["faults"]) => empty().map(|_| self.faults.clear())?,
             ("POST", ["connections", "drop"]) => {
                 return Ok(json!({ "dropped": cluster.drop_connections(parse::<DropBody>(body)?.broker)? }));
             }
