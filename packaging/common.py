@@ -26,7 +26,7 @@ def output(*command: str | Path, cwd: Path = ROOT) -> str:
 
 
 def product_selection(workspace: Path) -> list[str]:
-    """Cargo's flags that select the product's crates. Tests and tools have `publish = false`."""
+    """Cargo's flags that select the product's crates, and two that their tests use. Other tests and tools have `publish = false`."""
     packages = json.loads(output("cargo", "metadata", "--format-version=1", "--no-deps", cwd=workspace))["packages"]
     return ["--workspace", *(f"--exclude={package['name']}" for package in packages if package["publish"] == [])]
 
