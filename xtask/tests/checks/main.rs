@@ -5,3 +5,4 @@ mod cycles;
 mod generated_is_current;
 mod layers;
 mod tidy;
+mod timestamps;
