@@ -48,7 +48,9 @@ impl Signals {
         let given_up = async {
             tokio::select! { biased;
                 _ = watched.int.recv() => {}
-                _ = watched.term.recv() => _ = timeout(START_GRACE, watched.int.recv()).await,
+                _ = watched.term.recv() => {
+                    let _ = timeout(START_GRACE, watched.int.recv()).await;
+                }
             }
         };
         tokio::select! { biased;
