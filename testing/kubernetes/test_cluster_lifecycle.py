@@ -78,7 +78,7 @@ def test_conditions_say_what_to_do(ns):
 
 def test_data_outlives_the_cluster_unless_asked(ns):
     start_operator(ns)
-    spec = {"replicas": 1, "authentication": True}
+    spec = {"replicas": 1, "authentication": True, "config": {"log.retention.bytes": 10 << 30}}
     cluster = Cluster(ns, **spec, **DISKS)
     cluster.ready()
     cluster_id = cluster.status()["clusterId"]
@@ -95,6 +95,17 @@ def test_data_outlives_the_cluster_unless_asked(ns):
 
     ns.delete("KlammCluster", "demo")
     ns.wait("the claim to go", lambda: not cluster.claims())
+
+
+def test_leaves_the_claims_of_others_alone(ns):
+    """A Helm release of the same name has such a claim."""
+    start_operator(ns)
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    ns.create({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data-demo-1"}, "spec": spec})
+    cluster = Cluster(ns, replicas=1, storage={"size": "2Gi", "deleteClaims": True})
+    cluster.stalled("NameTaken", "data-demo-1")
+    claim = cluster.claims()["data-demo-1"]
+    assert "ownerReferences" not in claim["metadata"] and claim["spec"]["resources"] == spec["resources"]
 
 
 def test_a_namespace_is_deleted_without_the_operator(ns):
