@@ -39,10 +39,8 @@ impl Secured {
         Self { state: State::Accepting(Box::new(accept), refusals), local, peer }
     }
 
-    pub(crate) fn open(stream: TlsStream<Inner>) -> io::Result<Self> {
-        let inner = stream.get_ref().0;
-        let (local, peer) = (inner.local_address()?, inner.peer_address()?);
-        Ok(Self { state: State::Open(Box::new(stream)), local, peer })
+    pub(crate) fn open(stream: TlsStream<Inner>, local: SocketAddr, peer: SocketAddr) -> Self {
+        Self { state: State::Open(Box::new(stream)), local, peer }
     }
 
     /// The stream, once the handshake is done.

@@ -55,7 +55,9 @@ impl Connector {
     /// If the other end is not believed, or speaks no TLS.
     pub async fn secure(&self, stream: Box<dyn Connection>, host: &str) -> io::Result<Box<dyn Connection>> {
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        // A server that refuses the client resets the socket, which then has no peer: that error would hide the refusal.
+        let (local, peer) = (stream.local_address()?, stream.peer_address()?);
         let stream = self.0.connect(host, stream).await.map_err(explain)?;
-        Ok(Box::new(Secured::open(stream.into())?))
+        Ok(Box::new(Secured::open(stream.into(), local, peer)))
     }
 }

@@ -1,7 +1,14 @@
 //! Which certificates are accepted and refused. OpenSSL makes them; every client is tried with TLS 1.2 and 1.3.
 #![allow(clippy::disallowed_methods, reason = "tests read the files that OpenSSL writes")]
 
-use std::{fs, io, process::Command, sync::Arc};
+use std::{
+    fs, io,
+    net::SocketAddr,
+    pin::Pin,
+    process::Command,
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 use klamm_env::{Connection, Env};
 use klamm_testing::TempDir;
@@ -9,7 +16,7 @@ use rustls::{
     ALL_VERSIONS, ClientConfig,
     sign::{CertifiedKey, SingleCertAndKey},
 };
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio_rustls::TlsConnector;
 
 use crate::{Acceptor, CipherSuites, Clients, Connector, Identity, Trust, pem, provider, server_verifier};
@@ -247,4 +254,55 @@ async fn only_the_selected_versions_and_suites_are_agreed() {
         assert_eq!(greeted.is_ok(), connects, "{of_broker:?} with {of_client:?}: {greeted:?}");
     }
     assert!(CipherSuites::select("TLSv1.3", ECDHE).is_none());
+}
+
+/// A socket that has no peer once it has written, as after a reset.
+struct LosesPeer {
+    socket: Box<dyn Connection>,
+    has_written: bool,
+}
+
+impl Connection for LosesPeer {
+    fn local_address(&self) -> io::Result<SocketAddr> {
+        self.socket.local_address()
+    }
+
+    fn peer_address(&self) -> io::Result<SocketAddr> {
+        if self.has_written { Err(io::ErrorKind::NotConnected.into()) } else { self.socket.peer_address() }
+    }
+}
+
+impl AsyncRead for LosesPeer {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_read(cx, into)
+    }
+}
+
+impl AsyncWrite for LosesPeer {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.has_written = true;
+        Pin::new(&mut self.socket).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+#[tokio::test]
+async fn a_reset_right_after_the_handshake_is_no_failure_of_the_handshake() {
+    let pki = Pki::new();
+    let connector = Connector::new(Trust::Only(&pki.read("root", "pem")), None).unwrap();
+    let (served, socket) = pki.connect("broker", Clients::Anyone).await;
+    let socket = Box::new(LosesPeer { socket, has_written: false });
+    let (_, stream) = tokio::join!(greet(served), connector.secure(socket, "localhost"));
+    assert!(stream.unwrap().peer_address().unwrap().ip().is_loopback());
 }
