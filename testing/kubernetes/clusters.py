@@ -1,10 +1,11 @@
 """What the tests of KlammCluster share: a handle of one cluster, and waits for its conditions."""
 
 import json
+import time
 from collections.abc import Callable
 from typing import Any
 
-from harness import Namespace, Operator, condition
+from harness import ApiError, Namespace, Operator, condition
 
 Object = dict[str, Any]
 DISKS = {"storage": {"size": "1Gi"}}
@@ -23,6 +24,22 @@ def start_operator(ns: Namespace) -> Operator:
 def crash(operator: Operator) -> None:
     operator.kill()
     operator.start()
+
+
+def delete_namespace(ns: Namespace) -> None:
+    """While pods end, Kubernetes looks again only after half their grace period, or once the namespace changes."""
+
+    def is_gone() -> bool:
+        try:
+            ns.patch("Namespace", ns.name, {"metadata": {"annotations": {"looked": str(int(time.time()) // 5)}}})
+        except ApiError as error:
+            if error.status != 404:
+                raise
+            return True
+        return False
+
+    ns.api.delete("Namespace", ns.name)
+    ns.wait("the namespace to go", is_gone, 400)
 
 
 class Cluster:

@@ -18,6 +18,10 @@ def pytest_sessionstart(session):
         start_plane()
 
 
+def pytest_configure(config):
+    config.addinivalue_line("markers", "long: not in the short form, which ./test runs")
+
+
 def pytest_unconfigure():
     CLEANUP.close()
 

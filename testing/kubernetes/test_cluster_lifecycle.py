@@ -2,7 +2,7 @@
 
 import pytest
 import yaml
-from clusters import DISKS, Cluster, manifest, start_operator
+from clusters import DISKS, Cluster, delete_namespace, manifest, start_operator
 from harness import ApiError
 from harness.processes import ROOT
 
@@ -113,8 +113,7 @@ def test_a_namespace_is_deleted_without_the_operator(ns):
     operator = start_operator(ns)
     Cluster(ns, replicas=1, **DISKS).ready()
     operator.kill()
-    ns.api.delete("Namespace", ns.name)
-    ns.wait("the namespace to go", lambda: not ns.api.find("Namespace", ns.name))
+    delete_namespace(ns)
 
 
 def test_one_operator_leads_and_another_takes_over(ns):

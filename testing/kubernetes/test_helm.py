@@ -102,6 +102,7 @@ def test_upgrades_and_stops_at_a_bad_image(ns):
     load.check()
 
 
+@pytest.mark.long
 def test_scales_and_upgrades_over_an_object_store(ns):
     store, login = ns.s3()
     ns.secret("s3", login)
@@ -118,6 +119,7 @@ def test_scales_and_upgrades_over_an_object_store(ns):
     load.check()
 
 
+@pytest.mark.long
 def test_applying_rendered_manifests_again_keeps_the_cluster_secret(ns):
     """As Argo CD does it: Helm can't look anything up."""
 
@@ -163,7 +165,7 @@ def test_probes_pass_where_clients_need_certificates(ns):
     assert "certificate" in ns.klamm(*command, check=False).stderr.lower()
 
 
-@pytest.mark.parametrize("flag", ["--reuse-values", "--reset-values"])
+@pytest.mark.parametrize("flag", ["--reuse-values", pytest.param("--reset-values", marks=pytest.mark.long)])
 def test_upgrades_a_release_of_the_first_chart(ns, flag):
     archive = ns.folder / "first.tgz"
     run(["git", "archive", "--prefix=klamm/", "-o", archive, f"{FIRST_CHART_COMMIT}:{CHART}"], {"PATH": SYSTEM_PATH}, ROOT)
@@ -185,6 +187,7 @@ def test_upgrades_a_release_of_the_first_chart(ns, flag):
     load.check()
 
 
+@pytest.mark.long
 def test_brokers_share_a_node_unless_forbidden(ns):
     values = {"nodeSelector": {"kubernetes.io/hostname": "node-0"}}
     upgrade(ns, {**values, "antiAffinity": "required"})
@@ -199,6 +202,7 @@ def test_brokers_share_a_node_unless_forbidden(ns):
     rolled_out(ns, 3)
 
 
+@pytest.mark.long
 def test_records_outlive_larger_disks_and_an_uninstall(ns):
     upgrade(ns, {})
     rolled_out(ns, 3)
@@ -219,6 +223,7 @@ def test_records_outlive_larger_disks_and_an_uninstall(ns):
     load.check()
 
 
+@pytest.mark.long
 def test_the_plain_manifests_run(ns):
     store, login = ns.s3()
     for each in yaml.safe_load_all(ns.kubectl("kustomize", "deploy/kubernetes").stdout):

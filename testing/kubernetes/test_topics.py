@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 import yaml
-from clusters import DISKS, Cluster
+from clusters import DISKS, Cluster, delete_namespace
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource, NewTopic
 from harness import ApiError, condition
 from harness.processes import ROOT
@@ -157,8 +157,7 @@ def test_topics_and_users_do_not_block_their_namespace(ns):
     for each in (topic(ns, "kept"), topic(ns, "doomed", deletionPolicy="Delete"), Resource(ns, "KlammUser", "alice")):
         each.ready()
     operator.kill()
-    ns.api.delete("Namespace", ns.name)
-    ns.wait("the namespace to go", lambda: ns.api.find("Namespace", ns.name) is None, 400)
+    delete_namespace(ns)
 
 
 def test_a_terminating_namespace_keeps_its_topics(ns):

@@ -37,7 +37,7 @@ def spawn(command: Sequence[str | Path], log: Path, env: Mapping[str, str], cwd:
     def start() -> Process:
         with log.open("ab") as output:
             line = ["/usr/bin/setpriv", "--pdeathsig", "KILL", "--", *map(str, command)]
-            return subprocess.Popen(line, env=env, cwd=cwd, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
+            return subprocess.Popen(line, env=env, cwd=cwd, stdin=subprocess.DEVNULL, stdout=output, stderr=output, process_group=0)
 
     return _parent.submit(start).result()
 
