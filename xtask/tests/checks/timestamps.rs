@@ -1,4 +1,5 @@
 //! `testing/timestamps`: a new clone builds what differs from the last run, and nothing else.
+#![allow(clippy::disallowed_methods, reason = "the tests write clones to the real disk")]
 
 use std::{
     fs::{self, File},
