@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -72,6 +75,8 @@ pub(crate) struct Controller {
     heartbeats: Notify,
     fenced: Mutex<Fenced>,
     balancer: Mutex<Balancer>,
+    /// The last state in which no shard had to move.
+    balanced: Mutex<Weak<Cluster>>,
     skew_lines: LogLimit,
     /// Another broker has called, registered or not.
     has_followers: AtomicBool,
@@ -81,7 +86,7 @@ pub(crate) struct Controller {
 
 impl Controller {
     pub(crate) fn new(cluster: Shard<Cluster>) -> Self {
-        let (heard, waited, held, heartbeats, fenced, balancer) = Default::default();
+        let (heard, waited, held, heartbeats, fenced, balancer, balanced) = Default::default();
         Self {
             cluster,
             heard,
@@ -90,6 +95,7 @@ impl Controller {
             heartbeats,
             fenced,
             balancer,
+            balanced,
             skew_lines: LogLimit::each_minute(),
             has_followers: AtomicBool::new(false),
             may_be_replaced: AtomicBool::new(false),
@@ -99,6 +105,11 @@ impl Controller {
     /// Whether another broker has been heard.
     pub(crate) fn has_followers(&self) -> bool {
         self.has_followers.load(Ordering::Relaxed)
+    }
+
+    /// Whether this state has been checked, and no shard has to move in it.
+    pub(crate) fn is_balanced(&self, image: &Arc<Cluster>) -> bool {
+        self.balanced.lock().ptr_eq(&Arc::downgrade(image))
     }
 
     /// Until another broker has shard 0, or should have it: gives that one.
@@ -297,6 +308,7 @@ impl Controller {
         let image = common.parts.image.load();
         let changes = self.plan(common, &image);
         if changes.is_empty() {
+            *self.balanced.lock() = Arc::downgrade(&image);
             return Ok(());
         }
         self.prepare(common, &image, &changes).await;

@@ -262,6 +262,17 @@ impl Member {
         }
     }
 
+    /// The owner of each shard, as this broker knows them.
+    pub fn owners(&self) -> Vec<(ShardId, Option<BrokerId>)> {
+        self.state.common.parts.image.load().shards().map(|(id, shard)| (id, shard.owner)).collect()
+    }
+
+    /// Whether this broker is the controller, and has no shard left to move.
+    pub fn has_balanced(&self) -> bool {
+        let image = self.state.common.parts.image.load();
+        self.state.controller().is_some_and(|controller| controller.is_balanced(&image))
+    }
+
     /// Gives this broker's shards to others while clients are still served. Without other brokers this does nothing.
     pub async fn leave(&self) {
         let (state, common) = (&*self.state, &self.state.common);

@@ -198,6 +198,10 @@ impl Klamm {
         topology.members.iter().filter(|member| member.is_live).map(|member| member.id).collect()
     }
 
+    pub(crate) fn member(&self) -> &Member {
+        &self.member
+    }
+
     pub(crate) async fn compact_now(&self) {
         self.compaction.run_now().await;
     }

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use klamm_client::{Client, Metadata, NewTopic, TopicPartition};
 use klamm_env::Env;
+use klamm_member::Member;
 use tokio::{
     sync::mpsc,
     time::{sleep, timeout},
@@ -174,7 +175,8 @@ impl Cluster {
         let replicas = [to].into_iter().chain(now.replicas.into_iter().filter(|id| *id != to)).collect();
         client.reassign(&BTreeMap::from([(of.clone(), replicas)])).await?;
         let leads = |metadata: &Metadata| partition(metadata).is_some_and(|partition| partition.leader == to);
-        self.wait_until(&format!("broker {to} to lead {what}"), Some(&of.topic), leads).await
+        self.wait_until(&format!("broker {to} to lead {what}"), Some(&of.topic), leads).await?;
+        self.settle().await
     }
 
     pub(super) async fn compact(&self) -> Result<(), DevError> {
@@ -199,7 +201,14 @@ impl Cluster {
         self.running().next().map(Klamm::client).ok_or_else(stopped)
     }
 
-    /// Waits until exactly the running brokers are live, and one of them leads each partition.
+    /// Whether the controller has spread the shards, and all brokers know their owners.
+    fn is_balanced(&self) -> bool {
+        let members = || self.running().map(Klamm::member);
+        let owners = members().find(|member| member.has_balanced()).map(Member::owners);
+        owners.is_some_and(|owners| members().all(|member| member.owners() == owners))
+    }
+
+    /// Waits until exactly the running brokers are live, one of them leads each partition, and no leader is about to move.
     async fn settle(&self) -> Result<(), DevError> {
         if self.shared.store.is_none() {
             return Ok(());
@@ -208,6 +217,7 @@ impl Cluster {
         let is_settled = |metadata: &Metadata| {
             let mut partitions = metadata.topics.values().flat_map(|topic| &topic.partitions);
             self.running().all(|klamm| klamm.live_brokers() == running)
+                && self.is_balanced()
                 && running.iter().all(|id| metadata.brokers.contains_key(id))
                 && partitions.all(|partition| running.contains(&partition.leader))
         };
