@@ -1,14 +1,14 @@
 //! The code in `src/generated` is that of `proto/`. It is committed, so that a build needs no compiler for that.
 #![allow(clippy::disallowed_methods, reason = "a test reads and writes the source")]
 
-use std::{fs, path::Path};
+use std::fs;
 
 use klamm_testing::TempDir;
 use prost::Message as _;
 
 #[test]
 fn generated_code_is_up_to_date() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = klamm_testing::in_repository("crates/grpc");
     let compiled = protox::compile(["klamm/v1/broker.proto"], [root.join("proto")]).expect("it is valid");
     let folder = TempDir::new();
     // For programs that ask the broker what it serves. They have no use for places in the source.

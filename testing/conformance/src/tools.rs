@@ -1,6 +1,5 @@
 //! The programs that speak to a broker, by the names of `testing/conformance/client`.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -84,7 +83,7 @@ impl Tool {
             Tool::WordCount => "word-count",
             Tool::Connect => "connect",
         };
-        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("client"));
+        let mut command = Command::new(klamm_testing::in_repository("testing/conformance/client"));
         command.arg(name);
         command
     }

@@ -1,11 +1,6 @@
 //! What all trials share: the binary, Python with librdkafka, and dice.
 
-use std::{
-    env,
-    path::{Path, PathBuf},
-    process::Command,
-    time::Duration,
-};
+use std::{env, path::PathBuf, process::Command, time::Duration};
 
 use rand_chacha::{
     ChaCha8Rng,
@@ -54,7 +49,7 @@ impl Bench {
 
 /// Installs a client, unless it is there. Returns the folder that has the clients.
 pub(crate) fn install(client: &str) -> Result<PathBuf, Stop> {
-    let setup = Path::new(env!("CARGO_MANIFEST_DIR")).join("../conformance/setup");
+    let setup = klamm_testing::in_repository("testing/conformance/setup");
     let output = Command::new(&setup).arg(client).output();
     let output = output.map_err(Stop::missing("testing/conformance/setup"))?;
     if !output.status.success() {

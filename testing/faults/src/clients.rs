@@ -1,6 +1,6 @@
 //! Programs of three client libraries: librdkafka, Java's and franz-go.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, process::Command};
 
 use crate::{
     bench::{Bench, install},
@@ -19,7 +19,7 @@ const JAVA: [&str; 5] = [
 /// A script beside this program's source.
 pub(crate) fn python(bench: &Bench, script: &str) -> Command {
     let mut command = Command::new(&bench.python);
-    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+    command.arg("-B").arg(klamm_testing::in_repository("testing/faults").join(script));
     command
 }
 

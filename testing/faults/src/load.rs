@@ -69,7 +69,7 @@ pub(crate) struct Load {
 impl Load {
     /// Starts it with that Python; what it complains about goes to the file `log`.
     pub(crate) fn start(python: &Path, address: &str, pace: Pace, log: &Path) -> Result<Self, Stop> {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("load.py");
+        let script = klamm_testing::in_repository("testing/faults/load.py");
         let numbers =
             [pace.partitions, pace.producers, pace.rate, pace.healed_s].map(|number| number.to_string());
         let mut command = Command::new(python);

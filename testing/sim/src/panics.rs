@@ -50,17 +50,20 @@ fn told(info: &PanicHookInfo<'_>) -> String {
 /// The innermost of our functions in a backtrace, beyond what a panic itself calls. Line tables may name a function without its
 /// module; then its file says whose it is.
 fn caller(trace: &str) -> Option<String> {
-    let simulator = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let workspace = simulator.ancestors().nth(2)?;
     let panicked = trace.rfind("core::panicking::").unwrap_or(0);
     let lines: Vec<_> = trace[panicked..].lines().map(str::trim).chain([""]).collect();
     lines.windows(2).find_map(|frame| {
         let (_, function) = frame[0].split_once(": ")?;
-        match frame[1].strip_prefix("at ").and_then(|file| path::absolute(file).ok()) {
-            Some(file) if file.starts_with(simulator) && !function.starts_with("klamm_sim::") => {
+        let file = frame[1].strip_prefix("at ").and_then(|file| path::absolute(file).ok());
+        // By its folders, since another clone may have built this program.
+        match file.as_deref().and_then(Path::to_str) {
+            Some(file) if file.contains("/testing/sim/") && !function.starts_with("klamm_sim::") => {
                 Some(format!("klamm_sim::{function}"))
             }
-            Some(file) => file.starts_with(workspace).then(|| function.to_owned()),
+            Some(file) if file.contains("/library/") => None,
+            Some(file) => {
+                (file.contains("/crates/") || file.contains("/testing/")).then(|| function.to_owned())
+            }
             None => function.contains("klamm_").then(|| function.to_owned()),
         }
     })

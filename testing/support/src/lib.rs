@@ -9,6 +9,7 @@ mod issuer;
 mod not_run;
 mod process;
 mod proxy;
+mod repository;
 pub mod servers;
 mod temp;
 
@@ -16,5 +17,6 @@ pub use issuer::Issuer;
 pub use not_run::not_run;
 pub use process::{Process, address_in, command};
 pub use proxy::Proxy;
+pub use repository::in_repository;
 pub use rustix::process::Signal;
 pub use temp::TempDir;

@@ -419,10 +419,9 @@ fn contexts_say_where_commands_go() {
 fn a_broker_starts_as_images_of_kafka_do() {
     let (folder, ports) = (TempDir::new(), [(); 2].map(|()| free_port()));
     let path = format!("{}:{}", Path::new(KLAMM).parent().unwrap().display(), std::env::var("PATH").unwrap());
-    let (script, told) =
-        (format!("{}/../../deploy/kafka-run", env!("CARGO_MANIFEST_DIR")), folder.file("told"));
+    let (script, told) = (klamm_testing::in_repository("deploy/kafka-run"), folder.file("told"));
     let mut start = command("sh");
-    start.args(["-c", &format!("exec {script} > {}", told.display())]);
+    start.args(["-c", &format!("exec {} > {}", script.display(), told.display())]);
     let of_image =
         include_str!("../../../../deploy/Dockerfile").lines().find_map(|line| line.strip_prefix("ENV "));
     start.envs(of_image.expect("the image has variables").split(' ').filter_map(|pair| pair.split_once('=')));

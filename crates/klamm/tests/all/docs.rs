@@ -1,6 +1,6 @@
 //! The manual is true.
 
-use std::{env, fs, path::Path};
+use std::{env, fs};
 
 use klamm::config::{KEYS, Key, Kind, LISTENER_KEYS};
 
@@ -97,7 +97,7 @@ fn the_configuration_reference() {
     let per_listener = LISTENER_KEYS.map(|key| format!("- `{key}`\n")).concat();
     let source = "This page is generated from `crates/node/src/config/keys.rs`";
     let page = format!("{INTRODUCTION}{rows}{PER_LISTENER}{per_listener}\n{source} by\n`{UPDATE}`.\n");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = klamm_testing::in_repository("docs/configuration.md");
     if env::var_os("KLAMM_UPDATE_DOCS").is_some_and(|value| value == "1") {
         fs::write(&path, &page).expect("the page can be written");
     }

@@ -4,7 +4,6 @@ use std::{
     fs::{self, File},
     io::{Read as _, Write as _},
     net::TcpStream,
-    path::Path,
     process::{Command, Stdio},
     thread,
     time::{Duration, Instant},
@@ -211,7 +210,7 @@ fn json_has_an_object_a_line() {
 
 #[test]
 fn the_page_on_the_log_has_lines_that_there_are() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = klamm_testing::in_repository("");
     let page = fs::read_to_string(root.join("docs/log.md")).unwrap();
     let (mut folders, mut sources) = (vec![root.join("crates")], String::new());
     while let Some(folder) = folders.pop() {

@@ -1,7 +1,7 @@
 //! Pages show what really happens: their console blocks are run, in order, against a `klamm dev` of each page.
 //! Numbers and ids may differ, and where a line of the page is `…` anything may follow.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use klamm_testing::{Process, Signal, TempDir, command, servers::free_port};
 
@@ -49,7 +49,7 @@ pub(crate) fn plain(line: &str) -> String {
 }
 
 pub(crate) fn is_true(name: &str) {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
+    let page = klamm_testing::in_repository("docs").join(name);
     let page = std::fs::read_to_string(page).expect("the page is there");
     let examples = examples(&page);
     assert!(examples.len() > 8, "the page has {} commands", examples.len());

@@ -10,7 +10,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::*;
 use crate::config::Inputs;
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/fixtures");
+/// From the package's folder, in which tests run.
+const FIXTURES: &str = "../tls/fixtures";
 const STORE: &str = "ssl.keystore.location=@/keytool.p12\nssl.keystore.password=store-secret";
 
 fn fixture(name: &str) -> Vec<u8> {

@@ -1,7 +1,6 @@
 //! Administration by HTTP keeps to its OpenAPI description: schemathesis makes requests of that, good ones and bad ones.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 use std::thread;
 use std::time::Duration;
@@ -13,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(400);
 
 #[test]
 fn answers_are_as_described() {
-    let setup = Path::new(env!("CARGO_MANIFEST_DIR")).join("setup");
+    let setup = klamm_testing::in_repository("testing/conformance/setup");
     let _ = Command::new(setup).arg("schemathesis").status();
     let schemathesis = match installed("schemathesis", "bin/schemathesis") {
         Ok(program) => program,

@@ -1,6 +1,5 @@
 //! Programs with clients that were generated from the proto file share topics and groups with Kafka's clients.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 fn the_python_example_runs() {
     let address = format!("127.0.0.1:{}", free_port());
     let broker = Server::start(&["--grpc", &address]);
-    let mut example = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("client"));
+    let mut example = Command::new(klamm_testing::in_repository("testing/conformance/client"));
     example.args(["grpc", &address]);
     let told = String::from_utf8(run(example, vec![], LIMIT).expect_success("the example")).unwrap();
     let last = told.lines().last();
@@ -32,7 +31,7 @@ fn the_other_examples_run() {
     let address = format!("127.0.0.1:{}", free_port());
     let _broker = Server::start(&["--grpc", &address]);
     let told = |language: &str| {
-        let mut example = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("client"));
+        let mut example = Command::new(klamm_testing::in_repository("testing/conformance/client"));
         example.args([language, &address]);
         String::from_utf8(run(example, vec![], LIMIT).expect_success(language)).unwrap()
     };
@@ -45,7 +44,7 @@ fn the_other_examples_run() {
 fn mistakes_are_told() {
     let address = format!("127.0.0.1:{}", free_port());
     let broker = Server::start_measured(&["--grpc", &address]);
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let here = klamm_testing::in_repository("testing/conformance");
     let mut script = Command::new(here.join("client"));
     script.args(["grpc", &address]).arg(here.join("clients/python/grpc_mistakes.py"));
     run(script, vec![], LIMIT).expect_success("the script");
@@ -73,7 +72,7 @@ fn users_subscribe_through_tls() {
         let words: Vec<_> = line.split(' ').chain(["-b", broker.addr(), "--as", "admin:secret"]).collect();
         run_klamm(&words, &[]).expect_success(line);
     }
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let here = klamm_testing::in_repository("testing/conformance");
     let mut script = Command::new(here.join("client"));
     script
         .args(["grpc", &address])

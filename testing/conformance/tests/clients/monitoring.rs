@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::Path;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -42,7 +41,7 @@ fn metrics(text: &str) -> BTreeSet<String> {
 
 #[test]
 fn dashboards_and_alerts_are_answered() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = klamm_testing::in_repository("");
     let installed = Command::new(root.join("testing/conformance/setup")).arg("prometheus").status();
     if !installed.is_ok_and(|status| status.success()) {
         return not_run("Prometheus can't be installed here");

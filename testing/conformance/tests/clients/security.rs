@@ -176,7 +176,7 @@ fn kafkas_tools_log_in() {
             broker.file("ca.pem")
         );
         fs::write(broker.file("settings"), settings).unwrap();
-        let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/oracle/kafka"));
+        let mut command = Command::new(klamm_testing::in_repository("testing/conformance/oracle/kafka"));
         command.args([
             "tool",
             &format!("org.apache.kafka.tools.{class}"),

@@ -75,7 +75,7 @@ impl Kafka {
 }
 
 fn script(folder: &TempDir) -> Command {
-    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/oracle/kafka"));
+    let mut command = Command::new(klamm_testing::in_repository("testing/conformance/oracle/kafka"));
     command.env("KLAMM_ORACLE_DIR", folder.file("kafka"));
     command
 }

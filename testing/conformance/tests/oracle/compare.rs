@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::fs;
-use std::path::Path;
 
 use serde_json::Value;
 
@@ -86,7 +85,7 @@ impl Entry {
 /// # Errors
 /// A line that is not of an entry's form.
 pub(crate) fn entries() -> Result<Vec<Entry>, String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/differences.md");
+    let path = klamm_testing::in_repository("docs/differences.md");
     parse(&fs::read_to_string(path).map_err(|e| format!("docs/differences.md: {e}"))?)
 }
 

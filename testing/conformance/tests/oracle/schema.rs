@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
 use std::sync::LazyLock;
 
 use xtask::parse::parse;
@@ -20,7 +19,7 @@ pub(crate) struct Api {
 }
 
 static APIS: LazyLock<BTreeMap<String, Api>> = LazyLock::new(|| {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/protocol/schema");
+    let folder = klamm_testing::in_repository("crates/protocol/schema");
     let mut apis = BTreeMap::new();
     for entry in fs::read_dir(folder).expect("the schema folder") {
         let path = entry.expect("an entry").path();

@@ -231,7 +231,7 @@ fn times(line: &str) -> String {
 
 /// The table under the heading about the tools.
 fn known() -> Vec<Known> {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/differences.md");
+    let page = klamm_testing::in_repository("docs/differences.md");
     let text = fs::read_to_string(page).expect("docs/differences.md");
     let (_, part) = text.split_once("\n## Kafka's command line tools\n").expect("the part about the tools");
     let part = part.split("\n## ").next().unwrap_or_default();

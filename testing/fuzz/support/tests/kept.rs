@@ -10,7 +10,7 @@ const KEPT_BYTES_MAX: u64 = 64 << 10;
 
 /// What the journal's first inputs are good for: they open and have all that was written, also from the files.
 fn first_folders_open() {
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kept/journal");
+    let kept = Path::new("../kept/journal");
     for (name, image, found) in images() {
         let input = [&[0][..], &image].concat();
         assert_eq!(journal(&input).as_ref(), Some(&found), "{name}");
@@ -47,7 +47,7 @@ fn kept_inputs_do_no_harm() {
                 run(target.name, &vec![byte; size]);
             }
         }
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kept").join(target.name);
+        let folder = Path::new("../kept").join(target.name);
         let mut files = 0;
         for item in fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
             let path = item.expect("the folder is read").path();

@@ -9,7 +9,7 @@ use super::{KLAMM, LIMIT, klamm, run};
 /// The script, with defaults like the image's, but on loopback.
 fn entry(folder: &TempDir) -> Command {
     let path = format!("{}:{}", Path::new(KLAMM).parent().unwrap().display(), std::env::var("PATH").unwrap());
-    let mut entry = command(concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/entry"));
+    let mut entry = command(klamm_testing::in_repository("deploy/entry"));
     entry.env("PATH", path).env("KLAMM_DATA", folder.file("default"));
     entry.envs([
         ("KLAMM_LISTEN", "127.0.0.1:0"),

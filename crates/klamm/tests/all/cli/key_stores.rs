@@ -7,7 +7,7 @@ use klamm_testing::{Process, TempDir};
 use super::{Broker, LIMIT, klamm, run};
 
 fn fixture(name: &str) -> String {
-    format!("{}/../tls/fixtures/{name}", env!("CARGO_MANIFEST_DIR"))
+    klamm_testing::in_repository("crates/tls/fixtures").join(name).display().to_string()
 }
 
 /// An absolute name stands for itself, and not for a file in `/etc/kafka/secrets`.

@@ -23,7 +23,7 @@ fn the_page_on_recovery() {
     );
     drop(brokers);
 
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/recovery.md")).unwrap();
+    let page = fs::read_to_string(klamm_testing::in_repository("docs/recovery.md")).unwrap();
     let examples = examples(&page);
     assert!(examples.len() >= 5, "the page has {} commands", examples.len());
     for Example { line, output } in examples {

@@ -42,7 +42,7 @@ fn refusals_name_the_place() {
 
 #[test]
 fn nothing_is_fetched() {
-    let file = format!("file://{}/Cargo.toml", env!("CARGO_MANIFEST_DIR"));
+    let file = format!("file://{}", std::path::absolute("Cargo.toml").unwrap().display());
     for name in ["customer.json", "urn:shop:customer", &file] {
         assert_refused(json!({"items": {"$ref": name}}), &format!("{name} is neither a part of the schema"));
     }
