@@ -9,13 +9,13 @@ use std::{
 };
 
 use http::uri::PathAndQuery;
-use klamm::{
+use klamm_bench::cpu::Cpu;
+use klamm_grpc::v1;
+use klamm_node::{
     Env,
     client::{Client, Compression, Isolation, Options, Record, TopicPartition},
     embedded::{BrokerConfig, MessageBroker},
 };
-use klamm_bench::cpu::Cpu;
-use klamm_grpc::v1;
 use tonic::{client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 

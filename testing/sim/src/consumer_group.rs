@@ -11,8 +11,8 @@ use std::{
 };
 
 use futures_util::{future::join_all, join};
-use klamm::Config;
 use klamm_checker::{ConsumerEvent, Event, Part, Subscriptions};
+use klamm_node::Config;
 use klamm_protocol::{
     ErrorCode, OffsetCommitRequest, Uuid,
     offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},

@@ -94,7 +94,7 @@ fn simulate(seed: u64, hours: u64, rots: bool, time: &Time, log: &Log) -> Result
     let mut host = Host::new(seed, 0, time.clone(), log.clone(), disk.clone(), Control::default());
     host.config.klamm_journal_file_bytes = FILE_BYTES;
     host.config.log_retention_check_interval_ms = INTERVAL_MS;
-    host.config.klamm_erase_interval_ms = klamm::Config::default().klamm_erase_interval_ms;
+    host.config.klamm_erase_interval_ms = klamm_node::Config::default().klamm_erase_interval_ms;
     sim.host("broker", move || host.live());
     let told = Rc::new(Told::default());
     let net = SimNet::new(Dice::new(seed, "worker's net"), log.clone());

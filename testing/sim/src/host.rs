@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use klamm::{Config, Env, Klamm};
 use klamm_model::{FormatLevel, is_newer};
+use klamm_node::{Config, Env, Klamm};
 use klamm_store::ConnectError;
 use parking_lot::Mutex;
 use tokio::sync::Notify;

@@ -13,8 +13,8 @@ mod setup;
 use std::cell::{Cell, RefCell};
 
 use futures_util::{future::join_all, join};
-use klamm::Config;
 use klamm_checker::{Event, Part, ShareEvent, Value};
+use klamm_node::Config;
 use klamm_protocol::{
     DescribeShareGroupOffsetsRequest, ErrorCode, Uuid,
     describe_share_group_offsets::{

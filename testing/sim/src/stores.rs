@@ -10,9 +10,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use klamm::Config;
 use klamm_env::Clock;
 use klamm_model::ShardId;
+use klamm_node::Config;
 use klamm_store::{Backend, Blobs, ConnectError, Driver, Pace};
 use klamm_store_object::{ObjectBlobs, ObjectDriver};
 use object_store::{ObjectStore, ObjectStoreExt as _, PutPayload, path::Path};

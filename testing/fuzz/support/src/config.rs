@@ -1,6 +1,6 @@
 //! Configuration: a TOML text, then parts between zero bytes: `eNAME=VALUE` is of the environment, `KEY=VALUE` a flag.
 
-use klamm::config::{Config, Flag, Inputs};
+use klamm_node::config::{Config, Flag, Inputs};
 
 pub(crate) fn run(input: &[u8]) -> bool {
     let text = String::from_utf8_lossy(input);

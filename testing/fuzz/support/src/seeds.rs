@@ -1,6 +1,6 @@
 //! The first inputs: well-formed ones, from which a fuzzer sets out. `cargo run -p klamm-fuzz --bin seeds` writes them.
 
-use klamm::config::KEYS;
+use klamm_node::config::KEYS;
 use klamm_protocol::{
     ApiKey, Encode, Encoder, encode_request_frame,
     sample::{Gen, Sample as _},

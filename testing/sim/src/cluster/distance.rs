@@ -2,8 +2,8 @@
 
 use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
-use klamm::Env;
 use klamm_client::{Client, Codec, Compression, NewTopic, Options, Record};
+use klamm_node::Env;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 

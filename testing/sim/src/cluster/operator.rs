@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use klamm::Env;
+use klamm_node::Env;
 use klamm_store_raft::{Operator, Seated};
 use parking_lot::Mutex;
 use tokio::time::sleep;

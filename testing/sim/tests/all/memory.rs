@@ -2,8 +2,8 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use klamm::{Config, Env, Klamm, StartError};
 use klamm_env::{OsClock, OsEntropy, OsNet};
+use klamm_node::{Config, Env, Klamm, StartError};
 use klamm_protocol::{
     CreateTopicsRequest, Decode as _, Decoder, ErrorCode, ProduceRequest, Records, Request,
     create_topics::{CreatableTopic, CreatableTopicConfig},

@@ -2,8 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm::{Config, Env, Klamm};
 use klamm_env::{OsClock, OsEntropy, OsNet};
+use klamm_node::{Config, Env, Klamm};
 use klamm_sim::{Dice, Log, Time, disk::SimDisk};
 
 #[tokio::test(start_paused = true)]
