@@ -1,4 +1,4 @@
-//! Lists: as a table for people, as JSON for programs. Pure but for [`print`].
+//! Lists: as a table for people, as JSON for programs. Pure but for [`print()`].
 
 use std::io::Write as _;
 
