@@ -1,5 +1,6 @@
 """The overview and the brokers' pages, on one broker and on a cluster that loses one."""
 
+import os
 import pathlib
 import re
 import signal
@@ -175,6 +176,7 @@ def test_a_cluster_is_shown_whole_and_says_which_broker_hangs_or_is_gone(start, 
     expect(stat(console, "Brokers ready")).to_contain_text("3 of 3")
 
     brokers[lost].process.send_signal(signal.SIGSTOP)
+    os.waitpid(brokers[lost].process.pid, os.WUNTRACED)  # Its other threads run on until one has taken the signal.
     hanging = overview(brokers[controller])
     assert hanging["brokers"][lost - 1]["state"] in ("unresponsive", "gone")
     assert hanging["health"]["status"] != "healthy"

@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 /// Between two looks at a process.
 const STEP: Duration = Duration::from_millis(5);
@@ -76,6 +76,14 @@ impl Process {
         Ok(kill_process(Pid::from_child(&self.child), signal)?)
     }
 
+    /// Sends SIGSTOP, and waits until all its threads have stopped. Until then it may still respond.
+    pub fn freeze(&self) -> io::Result<()> {
+        self.signal(Signal::STOP)?;
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(Pid::from_child(&self.child)), options)?;
+        Ok(())
+    }
+
     /// How it ended, if it has.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be waited for")
@@ -122,6 +130,18 @@ mod tests {
         assert!(process.ended().is_none());
         process.signal(Signal::TERM).unwrap();
         assert!(!process.wait(LIMIT).unwrap().success());
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_frozen_process_has_stopped() {
+        let process = shell("exec sleep 60");
+        for _ in 0..100 {
+            process.freeze().unwrap();
+            let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
+            assert!(status.contains("\nState:\tT"), "{status}");
+            process.signal(Signal::CONT).unwrap();
+        }
     }
 
     #[test]

@@ -158,7 +158,7 @@ impl Server {
     /// Stops all its processes where they are: no call is answered until it is killed.
     pub fn freeze(&self) {
         let Some(process) = &self.process else { return };
-        process.signal(Signal::STOP).expect("it runs");
+        process.freeze().expect("it runs");
         signal_all(&children(process.id()), Signal::STOP);
     }
 

@@ -103,7 +103,7 @@ fn ids_and_versions_hold_through_failures() {
 
     // A controller that was replaced while it stood still does not respond from its old state.
     let (id, frozen) = take_controller(&mut brokers);
-    frozen.process.signal(Signal::STOP).unwrap();
+    frozen.process.freeze().unwrap();
     let meanwhile = register(&brokers[0], "own-value", "meanwhile");
     acknowledged.add(meanwhile, "meanwhile");
     frozen.process.signal(Signal::CONT).unwrap();
