@@ -116,7 +116,8 @@ class Cluster:
         result(self.admin.delete_records([TopicPartition(topic, partition, before)]))
 
     def producer(self, **more: object) -> Any:
-        return Producer(self.settings(**{"linger_ms": 10_000, **more}))
+        """It creates no topics: one that outlives its use would bring a deleted topic back, whenever it next asks for metadata."""
+        return Producer(self.settings(**{"linger_ms": 10_000, "allow_auto_create_topics": False, **more}))
 
     def produce(self, topic: str, values: Iterable[bytes | dict[str, Any]], partition: int = 0, **more: object) -> list[int]:
         offsets = send(self.producer(**more), topic, values, partition)
