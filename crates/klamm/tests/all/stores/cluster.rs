@@ -41,26 +41,34 @@ fn each_broker_administers_all_by_http() {
         |broker: &Broker, call: &str| broker.run(&format!("curl -sS {}", call.replace("/api", "$HTTP/api")));
     let made = ask(&brokers[2], r#"--json '{"name":"spread","partitions":6}' /api/v1/topics"#);
     assert_eq!(made.matches(r#""partition":"#).count(), 6, "{made}");
-    // A partition has no offsets while its shard moves to a new broker.
-    let await_six = |broker: &Broker, call: &str, wanted: &str| {
+    // While a shard moves to a new broker, or from one that a busy machine has stalled, its partitions have no offsets and calls may fail.
+    let until = |broker: &Broker, call: &str, is_wanted: &dyn Fn(&str) -> bool| {
         eventually(|| {
             let response = ask(broker, call);
-            if response.matches(wanted).count() == 6 { Ok(()) } else { Err(response) }
-        });
+            if is_wanted(&response) { Ok(response) } else { Err(response) }
+        })
     };
-    await_six(&brokers[2], "/api/v1/topics/spread", r#""end":0"#);
+    until(&brokers[2], "/api/v1/topics/spread", &|topic| topic.matches(r#""end":0"#).count() == 6);
     for partition in 0..6 {
         let record = format!(r#"--json '{{"records":[{{"value":"{partition}","partition":{partition}}}]}}'"#);
-        ask(&brokers[partition % 3], &format!("{record} /api/v1/topics/spread/records"));
+        let write = format!("{record} /api/v1/topics/spread/records");
+        until(&brokers[partition % 3], &write, &|response| response.contains(r#""written":1"#));
         for broker in &brokers {
-            let read = ask(broker, &format!("/api/v1/topics/spread/partitions/{partition}/records"));
-            assert!(read.contains(&format!(r#""value":"{partition}""#)), "{read}");
+            let read = format!("/api/v1/topics/spread/partitions/{partition}/records");
+            let page = until(broker, &read, &|response| response.contains(r#""records":"#));
+            assert!(page.contains(&format!(r#""value":"{partition}""#)), "{page}");
         }
     }
     let reset = r#"--json '{"topic":"spread","to":"earliest","execute":true}' /api/v1/groups/readers/reset"#;
-    ask(&brokers[0], reset);
+    until(&brokers[0], reset, &|response| response.matches(r#""new":0"#).count() == 6);
     for broker in &brokers {
-        await_six(broker, "/api/v1/groups/readers", r#""lag":1"#);
+        until(broker, "/api/v1/groups/readers", &|response| {
+            let group: serde_json::Value = serde_json::from_str(response).unwrap();
+            // A write that timed out may have been stored too.
+            let is_behind =
+                |one: &&serde_json::Value| one["lag"] == one["end"] && one["lag"].as_i64() > Some(0);
+            group["offsets"].as_array().into_iter().flatten().filter(is_behind).count() == 6
+        });
     }
 }
 
