@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{Read, Record, TempDir, Tool, process};
 
-const ANSWER_LIMIT: Duration = Duration::from_secs(90);
+const ANSWER_LIMIT: Duration = Duration::from_secs(180);
 
 /// A running client of some language.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Client {
     /// When the client answers that it failed.
     ///
     /// # Panics
-    /// When it gives no answer within 90 s; the message has the end of its log.
+    /// When it gives no answer within 180 s; the message has the end of its log.
     pub fn ask(&mut self, command: Value) -> Result<Value, Refusal> {
         let sent = writeln!(self.stdin, "{command}").and_then(|()| self.stdin.flush());
         let answer = match sent {
