@@ -12,7 +12,7 @@
 //! | `dead 0#1 CAUSE KEY, …` | expects these dead letters: offset, delivery count, cause, key (`-` for null) |
 //! | `a joins [LIMIT]`, `a leaves` | the member `a`, with a strict record limit |
 //! | `a gets 0-2#1 TYPE, …` | polls and acknowledges until it has had these offsets with these delivery counts, and no other |
-//! | `a holds 0-2#1` | polls until it has records, which must be these |
+//! | `a holds 0-2#1` | polls until it has records, which must be these, or those after `, in Java also` |
 //! | `a sends 0-2 TYPE, …` | acknowledges records that it holds; with `fails`, the broker must refuse |
 //! | `a renews 0-2 MS` | renews the locks again and again for so long |
 //!
@@ -71,8 +71,8 @@ pub(super) const DEAD_LETTERS: &[&str] = &[
     "a leaves",
 ];
 
-/// The first locks outlast the first member's poll on a busy machine: Java's client fetches ahead, and would get the records again itself.
-/// The second member's locks must not expire at all.
+/// The first locks outlast the first member's poll on a busy machine. The second member's locks must not expire at all.
+/// Java's client may go on fetching after a poll. Then `a` takes the second delivery unseen, and `b` gets the third when that expires.
 pub(super) const LOCK_TIMEOUT: &[&str] = &[
     "create",
     "set share.record.lock.duration.ms=6000",
@@ -81,7 +81,7 @@ pub(super) const LOCK_TIMEOUT: &[&str] = &[
     "a holds 0-2#1",
     "set share.record.lock.duration.ms=60000",
     "b joins",
-    "b holds 0-2#2",
+    "b holds 0-2#2, in Java also 0-2#3",
     "a fails 0-2 accept",
     "b sends 0-2 accept",
     "lag 0",

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use klamm_conformance::{Raw, Record, records, unique};
+use klamm_conformance::{Raw, Record, Tool, records, unique};
 use klamm_protocol::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
@@ -164,7 +164,13 @@ impl Case {
                 run.client.tell(json!({"do": "share_leave", "member": member}));
             }
             "gets" => work_through(run, member, rest),
-            "holds" => assert_eq!(next_records(run, member), deliveries(rest), "{member} {action}"),
+            "holds" => {
+                let (usual, in_java) = rest.split_once(", in Java also ").unwrap_or((rest, rest));
+                let got = next_records(run, member);
+                if run.client.tool() != Tool::Java || got != deliveries(in_java) {
+                    assert_eq!(got, deliveries(usual), "{member} {action}");
+                }
+            }
             "sends" => {
                 run.client.tell(acknowledging(member, acknowledgements(rest)));
             }
