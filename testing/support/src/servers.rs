@@ -17,7 +17,7 @@ use std::{
     collections::VecDeque,
     fmt,
     fs::{self, File},
-    net::{TcpListener, UdpSocket},
+    net::{TcpListener, TcpStream, UdpSocket},
     path::{Path, PathBuf},
     process::{self, Command},
     sync::{
@@ -134,7 +134,9 @@ impl Server {
         let mut process =
             Process::spawn(serve.args(&self.arguments).stderr(said)).map_err(|e| e.to_string())?;
         let ready = poll(START_MAX, || {
-            if run(&mut self.program.ask(self.port, self.is_secure)).is_ok() {
+            // A process for each probe would take as much CPU time as the server's start.
+            let listens = TcpStream::connect(("127.0.0.1", self.port)).is_ok();
+            if listens && run(&mut self.program.ask(self.port, self.is_secure)).is_ok() {
                 return Some(true);
             }
             process.ended().map(|_| false)
