@@ -7,13 +7,14 @@ import psycopg
 CACHE = pathlib.Path(os.environ.get("KLAMM_CACHE", pathlib.Path.home() / ".cache/klamm"))
 KLAMM = os.environ.get("KLAMM_BIN", f"{os.environ.get('CARGO_TARGET_DIR', CACHE / 'target')}/debug/full/klamm")
 CLEAN = {name: value for name, value in os.environ.items() if not name.startswith(("KLAMM_", "AWS_", "PG"))}
+WAIT_SECONDS = 90
 
 
 class Refused(Exception):
     """The status of an answer, and its error."""
 
 
-def eventually(look, expected=True, seconds=90):
+def eventually(look, expected=True, seconds=WAIT_SECONDS):
     until = time.monotonic() + seconds
     while (found := look()) != expected and time.monotonic() < until:
         time.sleep(0.1)

@@ -3,7 +3,7 @@
 import gzip, json, pathlib, shutil, subprocess
 
 import pyarrow, pytest
-from harness import CACHE, eventually
+from harness import CACHE, WAIT_SECONDS, eventually
 from playwright.sync_api import Error, sync_playwright
 
 ROOT = pathlib.Path(__file__).parents[3]
@@ -16,13 +16,20 @@ def broker(start):
 
 @pytest.fixture
 def page(broker, folder):
+    """A tab at the broker's origin. It has no engine yet: loading one costs seconds of CPU time."""
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch_persistent_context(folder / "profile", executable_path=shutil.which("chromium"), viewport={"width": 960, "height": 600})
+        browser.set_default_timeout(WAIT_SECONDS * 1000)
         page = browser.new_page()
         page.on("console", lambda message: print(message.text))
-        page.goto(f"http://{broker.http}/sql")
+        page.goto(f"http://{broker.http}/sql/index.js")
         yield page
+        print("the page's status:", page.locator("#status").all_inner_texts())
         browser.close()
+
+
+def open_demo(broker, page):
+    page.goto(f"http://{broker.http}/sql")
 
 
 def reopen(page):
@@ -84,6 +91,7 @@ def test_each_record_arrives_once(broker, page):
 
 def test_the_demo_page(broker, page):
     broker.produce("orders", [{"item": item, "price": price} for item, price in [("pen", 2), ("lamp", 30.5), ("pen", 3), ("ink", 4)]])
+    open_demo(broker, page)
     cells = page.locator("td")
     cells.wait_for()
     page.reload()
@@ -106,7 +114,8 @@ def test_the_package_is_packed(folder):
     assert sorted(pathlib.Path(file["path"]).name for file in packed["files"]) == names
 
 
-def test_files_become_tables(page):
+def test_files_become_tables(broker, page):
+    open_demo(broker, page)
     reopen(page)
 
     def load(name, data, **options):
