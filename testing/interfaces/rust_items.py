@@ -77,7 +77,7 @@ def is_enabled(attribute: str) -> bool:
 
 
 def read_prefix(tokens: Tokens, at: int) -> tuple[list[str], bool, int]:
-    """The attributes, whether the visibility is `pub`, and the index after them."""
+    """The attributes, whether the item is public, and the index after them. As in semver, `#[doc(hidden)]` is not public."""
     attributes = []
     while tokens[at : at + 1] == ["#"]:
         start = find(tokens, ("[",), at)
@@ -87,8 +87,8 @@ def read_prefix(tokens: Tokens, at: int) -> tuple[list[str], bool, int]:
         at = end
     if tokens[at : at + 3] in (["pub", "(", "crate"], ["pub", "(", "super"], ["pub", "(", "in"]):
         return attributes, False, group_end(tokens, at + 1)
-    public = tokens[at : at + 1] == ["pub"]
-    return attributes, public, at + public
+    is_pub = tokens[at : at + 1] == ["pub"]
+    return attributes, is_pub and "doc(hidden)" not in attributes, at + is_pub
 
 
 def read_items(tokens: Tokens, module: Module) -> list[Item]:

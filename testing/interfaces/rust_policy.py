@@ -15,10 +15,17 @@ NOT_SEND_OR_SYNC: set[str] = set()
 # Async functions, by how their paths begin.
 NOT_SEND = (
     "klamm::Klamm::",
+    "klamm::Seed::",
     "klamm::between_brokers",
+    "klamm::certificate_expiries",
+    "klamm::dev::DevCluster::reload",
+    "klamm::dev::DevCluster::start",
+    "klamm::dev::DevCluster::stop",
     "klamm::embedded::MessageBroker::start",
     "klamm::embedded::MessageBroker::stop",
+    "klamm::recovery::",
     "klamm::storage::",
+    "klamm_store::suite::failover_outcomes",
 )
 
 # The pins of 4549bc0 that d0f5763 broke. Nothing is added.

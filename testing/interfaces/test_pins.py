@@ -52,6 +52,11 @@ def test_private_items_have_no_pins(tmp_path: Path) -> None:
     assert pins_of(tmp_path, source) == []
 
 
+def test_hidden_items_have_no_pins(tmp_path: Path) -> None:
+    source = "#[doc(hidden)] pub fn a(_: klamm_model::Slot) {} mod b { pub struct B; } #[doc(hidden)] pub use b::B;"
+    assert pins_of(tmp_path, source, "pub struct Slot(pub u64);") == []
+
+
 def test_only_reached_types_of_other_crates_are_pinned(tmp_path: Path) -> None:
     found = "\n".join(pins_of(tmp_path, "pub fn f(_: klamm_model::Slot) {}", "pub struct Slot(pub u64); pub struct Other;"))
     assert "klamm_model::Slot(field0)" in found

@@ -5,3 +5,4 @@
 mod generated;
 mod release_4549bc0;
 mod release_d0f5763;
+mod release_e625685;

@@ -8,3 +8,8 @@ mod release_d0f5763_klamm;
 mod release_d0f5763_protocol;
 mod release_d0f5763_reached;
 mod release_d0f5763_store;
+mod release_e625685_client;
+mod release_e625685_klamm;
+mod release_e625685_protocol;
+mod release_e625685_reached;
+mod release_e625685_store;
