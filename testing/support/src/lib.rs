@@ -10,6 +10,7 @@ mod not_run;
 mod process;
 mod proxy;
 mod repository;
+mod search_path;
 pub mod servers;
 mod temp;
 
@@ -19,4 +20,5 @@ pub use process::{Process, address_in, command};
 pub use proxy::Proxy;
 pub use repository::in_repository;
 pub use rustix::process::Signal;
+pub use search_path::find_program;
 pub use temp::TempDir;

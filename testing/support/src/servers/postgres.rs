@@ -10,7 +10,7 @@ use std::{
 use rustix::process::getuid;
 
 use super::{PASSWORD, Program, START_MAX, Server, folder, run};
-use crate::{TempDir, command, process::poll};
+use crate::{TempDir, command, find_program, process::poll};
 
 /// Where Debian keeps a folder for each version.
 const VERSIONS: &str = "/usr/lib/postgresql";
@@ -94,7 +94,7 @@ impl Postgres {
     }
 
     /// One of its programs, or any by its absolute path. The process that is started becomes the program.
-    pub(super) fn command(&self, name: &str) -> Command {
+    pub(super) fn command(&self, name: impl AsRef<Path>) -> Command {
         let program = self.programs.join(name);
         let Some((user, group)) = self.runs_as else { return command(program) };
         let mut setpriv = command("setpriv");
@@ -136,14 +136,14 @@ impl Program for Postgres {
     }
 }
 
-/// The folder of the newest version's programs.
+/// The folder of the programs: that of Debian's newest server, or else the one on `PATH` that has a server.
 fn programs() -> Result<PathBuf, String> {
     let versions = fs::read_dir(VERSIONS).into_iter().flatten().flatten();
     let number = |path: &Path| path.file_name()?.to_str()?.parse::<u32>().ok();
-    let newest = versions.map(|version| version.path()).max_by_key(|path| number(path));
-    let programs = newest.map(|version| version.join("bin"));
-    programs
-        .filter(|programs| programs.join("postgres").exists())
+    let servers = versions.map(|version| version.path()).filter(|path| path.join("bin/postgres").exists());
+    let newest = servers.max_by_key(|path| number(path)).map(|version| version.join("bin"));
+    newest
+        .or_else(|| Some(find_program("postgres")?.parent()?.to_owned()))
         .ok_or_else(|| "PostgreSQL is not installed (testing/conformance/setup postgres)".to_owned())
 }
 

@@ -1,9 +1,9 @@
 //! Redis, or Valkey where only that is installed.
 
-use std::{env, fs, path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use super::{PASSWORD, Program};
-use crate::{TempDir, command};
+use crate::{TempDir, command, find_program};
 
 /// What keeps each acknowledged write.
 const DURABLE: [&str; 3] = ["--appendonly=yes", "--appendfsync=always", "--save="];
@@ -17,8 +17,7 @@ pub(super) struct Redis {
 impl Redis {
     /// Creates the folder of a server's data.
     pub(super) fn create(folder: &TempDir) -> Result<Self, String> {
-        let path = env::var_os("PATH").unwrap_or_default();
-        let installed = |name: &str| env::split_paths(&path).any(|folder| folder.join(name).exists());
+        let installed = |name: &str| find_program(name).is_some();
         let pairs = [("redis-server", "redis-cli"), ("valkey-server", "valkey-cli")];
         let found = pairs.into_iter().find(|(server, client)| installed(server) && installed(client));
         let (server, client) = found.ok_or("Redis is not installed (testing/conformance/setup redis)")?;
