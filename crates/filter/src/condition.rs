@@ -6,6 +6,7 @@ use crate::{field::Field, predicate::Predicate};
 
 /// What is true of a record, or not.
 #[derive(Debug, Clone)]
+#[cfg_attr(test, derive(PartialEq))]
 pub(crate) enum Condition {
     /// Every one of these.
     All(Vec<Condition>),

@@ -4,18 +4,20 @@
 //! headers of a name, it is enough that one of them fits. A batch of which nothing is wanted is mostly recognised without a look at its records:
 //! in an uncompressed payload, the bytes that a wanted record must have are searched for.
 //!
-//! Code map: `parse` reads conditions, `condition` decides, `predicate` compares a `field` with text, `like` with a pattern.
+//! Code map: `token` splits the text, `parse` builds a `condition`, which decides; `predicate` compares a `field` with text, `like` with a pattern.
 
 mod condition;
 mod field;
 mod like;
 mod parse;
 mod predicate;
+mod token;
 
 use std::{fmt, str::FromStr};
 
 use bytes::Bytes;
 use klamm_records::{BatchError, BatchHeader, Record, RecordFault, RecordIter, without_in};
+use winnow::stream::Offset;
 
 use crate::condition::Condition;
 
@@ -33,6 +35,14 @@ pub struct Filter {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}; a condition is like header.region = 'eu' and key like 'order-%'")]
 pub struct FilterError(pub(crate) String);
+
+impl FilterError {
+    /// An error at the start of `slice`, which must be a subslice of `text`. Characters count from 1.
+    pub(crate) fn at(text: &str, slice: &str, cause: &str) -> Self {
+        let position = text[..slice.offset_from(&text)].chars().count() + 1;
+        Self(format!("{cause} (at character {position})"))
+    }
+}
 
 /// What a batch has for a reader.
 #[derive(Debug, PartialEq, Eq)]

@@ -7,9 +7,11 @@ pub(crate) const PARTS_MAX: usize = 256;
 
 /// A pattern.
 #[derive(Debug, Clone)]
+#[cfg_attr(test, derive(PartialEq))]
 pub(crate) struct Like(Vec<Part>);
 
 #[derive(Debug, Clone, Copy)]
+#[cfg_attr(test, derive(PartialEq))]
 enum Part {
     Any,
     One,

@@ -1,11 +1,18 @@
-//! Reads conditions. The grammar is that of sqlparser; what has no meaning here is refused.
-
-use sqlparser::{
-    ast::{BinaryOperator, Expr, UnaryOperator, Value},
-    dialect::GenericDialect,
-    parser::{Parser, ParserError},
-    tokenizer::{Token, Tokenizer},
-};
+//! Parses a condition by recursive descent over its tokens.
+//!
+//! ```text
+//! disjunction = conjunction { OR conjunction }
+//! conjunction = operand { AND operand }
+//! operand     = NOT operand | "(" disjunction ")" | field comparison
+//! comparison  = ( "=" | "==" | "<>" | "!=" ) literal
+//!             | [ NOT ] IN "(" literal { "," literal } ")"
+//!             | [ NOT ] LIKE literal
+//!             | IS [ NOT ] NULL | NOT NULL
+//! field       = KEY | VALUE | HEADER "." name
+//! literal     = string | number
+//! ```
+//!
+//! Invariant: the grammar is released. It may be extended, but no accepted text may change its meaning.
 
 use crate::{
     FilterError, TEXT_BYTES_MAX,
@@ -13,105 +20,182 @@ use crate::{
     field::Field,
     like::PARTS_MAX,
     predicate::{Exact, Predicate},
+    token::{Kind, Token, tokenize},
 };
 
-/// Words and signs: `a = b = c` is as deep as it is long, and is read and dropped part by part.
-const TOKENS_MAX: usize = 200;
-/// Parentheses in parentheses.
+/// The deepest nesting of parentheses and NOT. It bounds the stack of parsing and of evaluation.
 const DEPTH_MAX: usize = 20;
 
 pub(crate) fn condition(text: &str) -> Result<Condition, FilterError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(FilterError(format!("the condition has more than {TEXT_BYTES_MAX} bytes")));
     }
-    let tokens = Tokenizer::new(&GenericDialect {}, text).tokenize();
-    let tokens = tokens.map_err(|error| FilterError(error.to_string()))?;
-    if tokens.iter().filter(|token| !matches!(token, Token::Whitespace(_))).count() > TOKENS_MAX {
-        return Err(FilterError(format!("the condition has more than {TOKENS_MAX} tokens")));
-    }
-    let parsed = || {
-        let parser = Parser::new(&GenericDialect {}).with_recursion_limit(DEPTH_MAX);
-        let mut parser = parser.with_tokens(tokens);
-        let expression = parser.parse_expr()?;
-        parser.expect_token(&Token::EOF).map(|_| expression)
-    };
-    let expression = parsed().map_err(|error| match error {
-        ParserError::TokenizerError(why) | ParserError::ParserError(why) => FilterError(why),
-        ParserError::RecursionLimitExceeded => FilterError("there are too many parentheses".to_owned()),
-    })?;
-    read(&expression)
-}
-
-fn read(expression: &Expr) -> Result<Condition, FilterError> {
-    let not = |negated: bool, condition| match negated {
-        true => Condition::Not(Box::new(condition)),
-        false => condition,
-    };
-    Ok(match expression {
-        Expr::Nested(inside) => read(inside)?,
-        Expr::UnaryOp { op: UnaryOperator::Not, expr } => not(true, read(expr)?),
-        Expr::BinaryOp { op: op @ BinaryOperator::And, .. } => Condition::All(chain(expression, op)?),
-        Expr::BinaryOp { op: op @ BinaryOperator::Or, .. } => Condition::Any(chain(expression, op)?),
-        Expr::BinaryOp { left, op: op @ (BinaryOperator::Eq | BinaryOperator::NotEq), right } => {
-            not(*op == BinaryOperator::NotEq, one_of(left, [&**right])?)
-        }
-        Expr::InList { expr, list, negated } => not(*negated, one_of(expr, list)?),
-        Expr::Like { negated, any: false, expr, pattern, escape_char: None } => {
-            let too_long = || FilterError(format!("a pattern has more than {PARTS_MAX} characters"));
-            let predicate = Predicate::like(text(pattern)?).ok_or_else(too_long)?;
-            not(*negated, Condition::Is(field(expr)?, predicate.into()))
-        }
-        Expr::IsNull(of) => Condition::Is(field(of)?, Predicate::Null.into()),
-        Expr::IsNotNull(of) => not(true, Condition::Is(field(of)?, Predicate::Null.into())),
-        other => {
-            return Err(FilterError(format!(
-                "{other} is unexpected here: the operators are =, <>, in, like, is null, and, or, not"
-            )));
-        }
-    })
-}
-
-/// The parts of `a and b and c`, which may be very many.
-fn chain(mut expression: &Expr, operator: &BinaryOperator) -> Result<Vec<Condition>, FilterError> {
-    let mut parts = Vec::new();
-    while let Expr::BinaryOp { left, op, right } = expression
-        && op == operator
-    {
-        parts.push(read(right)?);
-        expression = left;
-    }
-    parts.push(read(expression)?);
-    parts.reverse();
-    Ok(parts)
-}
-
-fn one_of<'a>(of: &Expr, texts: impl IntoIterator<Item = &'a Expr>) -> Result<Condition, FilterError> {
-    let field = field(of)?;
-    let exact = |one| Ok(Exact::new(&field, text(one)?));
-    let texts = texts.into_iter().map(exact).collect::<Result<_, FilterError>>()?;
-    Ok(Condition::Is(field, Predicate::OneOf(texts).into()))
-}
-
-fn field(expression: &Expr) -> Result<Field, FilterError> {
-    let is = |name: &str, wanted: &str| name.eq_ignore_ascii_case(wanted);
-    match expression {
-        Expr::Identifier(name) if is(&name.value, "key") => Ok(Field::Key),
-        Expr::Identifier(name) if is(&name.value, "value") => Ok(Field::Value),
-        Expr::CompoundIdentifier(names) if names.len() == 2 && is(&names[0].value, "header") => {
-            Ok(Field::Header(names[1].value.clone()))
-        }
-        other => Err(FilterError(format!(
-            "{other} is not a record field: use key, value, header.NAME or header.\"NAME\""
-        ))),
+    let mut parser = Parser { text, tokens: &tokenize(text)? };
+    let condition = parser.disjunction(0)?;
+    match parser.peek().kind {
+        Kind::End => Ok(condition),
+        _ => Err(parser.expected("AND, OR or the end of the condition")),
     }
 }
 
-fn text(expression: &Expr) -> Result<&str, FilterError> {
-    match expression {
-        Expr::Value(value) => match &value.value {
-            Value::SingleQuotedString(text) | Value::Number(text, _) => Ok(text),
-            other => Err(FilterError(format!("{other} is not a string in single quotes"))),
-        },
-        other => Err(FilterError(format!("{other} is not a string in single quotes"))),
+struct Parser<'a> {
+    text: &'a str,
+    /// The unread tokens. Never empty, because [`Kind::End`] is not consumed.
+    tokens: &'a [Token<'a>],
+}
+
+impl<'a> Parser<'a> {
+    fn disjunction(&mut self, depth: usize) -> Result<Condition, FilterError> {
+        let operands = self.separated("or", |parser| parser.conjunction(depth))?;
+        Ok(combine(operands, Condition::Any))
+    }
+
+    fn conjunction(&mut self, depth: usize) -> Result<Condition, FilterError> {
+        let operands = self.separated("and", |parser| parser.operand(depth))?;
+        Ok(combine(operands, Condition::All))
+    }
+
+    fn operand(&mut self, depth: usize) -> Result<Condition, FilterError> {
+        let token = self.peek();
+        if depth == DEPTH_MAX && (token.is("not") || token.is("(")) {
+            let cause = format!("parentheses and NOT are nested more than {DEPTH_MAX} deep");
+            return Err(self.error(token, &cause));
+        }
+        if self.accept("not") {
+            Ok(Condition::Not(Box::new(self.operand(depth + 1)?)))
+        } else if self.accept("(") {
+            let inner = self.disjunction(depth + 1)?;
+            self.expect(")", "AND, OR or a closing parenthesis")?;
+            Ok(inner)
+        } else {
+            let field = self.field()?;
+            let (negated, predicate) = self.comparison(&field)?;
+            let condition = Condition::Is(field, Box::new(predicate));
+            Ok(if negated { Condition::Not(Box::new(condition)) } else { condition })
+        }
+    }
+
+    /// Returns whether the predicate is negated, and the predicate.
+    fn comparison(&mut self, field: &Field) -> Result<(bool, Predicate), FilterError> {
+        let exact = |parser: &mut Self| Ok(Exact::new(field, &parser.literal()?));
+        if self.accept("=") || self.accept("==") {
+            return Ok((false, Predicate::OneOf(vec![exact(self)?])));
+        }
+        if self.accept("<>") || self.accept("!=") {
+            return Ok((true, Predicate::OneOf(vec![exact(self)?])));
+        }
+        if self.accept("is") {
+            let negated = self.accept("not");
+            self.expect("null", if negated { "NULL" } else { "NULL or NOT NULL" })?;
+            return Ok((negated, Predicate::Null));
+        }
+        let negated = self.accept("not");
+        let predicate = if self.accept("in") {
+            self.expect("(", "a list in parentheses")?;
+            let list = self.separated(",", exact)?;
+            self.expect(")", "a comma or a closing parenthesis")?;
+            Predicate::OneOf(list)
+        } else if self.accept("like") {
+            let token = self.peek();
+            Predicate::like(&self.literal()?)
+                .ok_or_else(|| self.error(token, &format!("a pattern has more than {PARTS_MAX} bytes")))?
+        } else if negated {
+            self.expect("null", "IN, LIKE or NULL")?;
+            Predicate::Null
+        } else {
+            return Err(self.expected("=, <>, IN, LIKE or IS NULL"));
+        };
+        Ok((negated, predicate))
+    }
+
+    fn field(&mut self) -> Result<Field, FilterError> {
+        let token = self.take(&[Kind::Word, Kind::QuotedIdentifier], "a record field")?;
+        match token.value().to_ascii_lowercase().as_str() {
+            "key" => Ok(Field::Key),
+            "value" => Ok(Field::Value),
+            "header" if self.accept(".") => {
+                let kinds = [Kind::Word, Kind::QuotedIdentifier, Kind::String, Kind::Placeholder];
+                Ok(Field::Header(self.take(&kinds, "the name of a header")?.value()))
+            }
+            _ => {
+                let fields = "key, value, header.NAME or header.\"NAME\"";
+                Err(self.error(token, &format!("{} is not a record field: use {fields}", token.source)))
+            }
+        }
+    }
+
+    /// Returns the text of a string, or a number as it is written.
+    fn literal(&mut self) -> Result<String, FilterError> {
+        let token = self.peek();
+        if matches!(token.kind, Kind::Word | Kind::QuotedIdentifier) {
+            return Err(self.error(token, &format!("{} is not a string in single quotes", token.source)));
+        }
+        Ok(self.take(&[Kind::String, Kind::Number], "a string in single quotes")?.value())
+    }
+
+    /// Parses one item or more, with `separator` between them.
+    fn separated<T>(
+        &mut self,
+        separator: &str,
+        item: impl Fn(&mut Self) -> Result<T, FilterError>,
+    ) -> Result<Vec<T>, FilterError> {
+        let mut items = vec![item(self)?];
+        while self.accept(separator) {
+            items.push(item(self)?);
+        }
+        Ok(items)
+    }
+
+    fn peek(&self) -> Token<'a> {
+        self.tokens[0]
+    }
+
+    /// Consumes the next token if it is this keyword or symbol.
+    fn accept(&mut self, spelling: &str) -> bool {
+        let found = self.peek().is(spelling);
+        if found {
+            self.tokens = &self.tokens[1..];
+        }
+        found
+    }
+
+    /// Consumes the next token, which must be this keyword or symbol.
+    fn expect(&mut self, spelling: &str, description: &str) -> Result<(), FilterError> {
+        if self.accept(spelling) { Ok(()) } else { Err(self.expected(description)) }
+    }
+
+    /// Consumes the next token, which must be of one of these kinds.
+    fn take(&mut self, kinds: &[Kind], description: &str) -> Result<Token<'a>, FilterError> {
+        let token = self.peek();
+        if !kinds.contains(&token.kind) {
+            return Err(self.expected(description));
+        }
+        self.tokens = &self.tokens[1..];
+        Ok(token)
+    }
+
+    fn expected(&self, description: &str) -> FilterError {
+        let token = self.peek();
+        let cause = match token.kind {
+            Kind::End => format!("expected {description}, but the condition ends"),
+            _ => format!("expected {description}, but found {}", token.source),
+        };
+        self.error(token, &cause)
+    }
+
+    fn error(&self, token: Token<'_>, cause: &str) -> FilterError {
+        FilterError::at(self.text, token.source, cause)
     }
 }
+
+/// Joins several operands with `operator`; a single one stands for itself.
+fn combine(mut operands: Vec<Condition>, operator: fn(Vec<Condition>) -> Condition) -> Condition {
+    if operands.len() == 1 { operands.remove(0) } else { operator(operands) }
+}
+
+#[cfg(test)]
+mod differential;
+#[cfg(test)]
+mod reference;
+#[cfg(test)]
+mod tests;

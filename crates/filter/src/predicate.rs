@@ -72,3 +72,18 @@ impl Predicate {
         }
     }
 }
+
+/// Tests compare parsed conditions. A `Finder` has no equality, and follows from the other fields.
+#[cfg(test)]
+impl PartialEq for Predicate {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Null, Self::Null) => true,
+            (Self::OneOf(left), Self::OneOf(right)) => {
+                left.iter().map(|exact| &exact.text).eq(right.iter().map(|exact| &exact.text))
+            }
+            (Self::Like(left, _), Self::Like(right, _)) => left == right,
+            _ => false,
+        }
+    }
+}

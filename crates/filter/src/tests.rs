@@ -85,17 +85,17 @@ fn what_is_no_condition_is_explained() {
         let told = text.parse::<Filter>().unwrap_err().to_string();
         assert!(told.starts_with(why), "{text}: {told}");
     };
-    check("", "Expected: an expression");
-    check("key = 'a' b", "Expected: EOF, found: b");
-    check("key = 'a", "Unterminated string literal");
+    check("", "expected a record field, but the condition ends");
+    check("key = 'a' b", "expected AND, OR or the end of the condition, but found b");
+    check("key = 'a", "the string has no closing quote");
     check("region = 'eu'", "region is not a record field");
     check("key = value", "value is not a string");
-    check("key > 'a'", "key > 'a' is unexpected here");
-    check("upper(key) = 'A'", "upper(key) is not a record field");
-    check(&("a".to_owned() + &"=a".repeat(99)), "a = a");
+    check("key > 'a'", "expected =, <>, IN, LIKE or IS NULL, but found >");
+    check("upper(key) = 'A'", "upper is not a record field");
+    check(&("a".to_owned() + &"=a".repeat(99)), "a is not a record field");
     check(&("a".to_owned() + &"=a".repeat(2000)), "the condition has more than 200 tokens");
-    check(&("not ".repeat(150) + "key is null"), "");
-    check(&"(".repeat(100), "there are too many parentheses");
+    check(&("not ".repeat(150) + "key is null"), "parentheses and NOT are nested more than 20 deep");
+    check(&"(".repeat(100), "parentheses and NOT are nested more than 20 deep");
     check(&"key='' or ".repeat(1000), "the condition has more than 4096 bytes");
     // As deep as it can be.
     let longest = "key=''or ".repeat(49) + "key=''";
