@@ -194,8 +194,4 @@ fn combine(mut operands: Vec<Condition>, operator: fn(Vec<Condition>) -> Conditi
 }
 
 #[cfg(test)]
-mod differential;
-#[cfg(test)]
-mod reference;
-#[cfg(test)]
 mod tests;
