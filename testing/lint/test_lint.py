@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
@@ -111,3 +112,11 @@ def test_a_tool_that_cannot_be_installed_fails(tmp_path: Path) -> None:
     assert result.status == 1
     assert "no registry" in result.findings["eslint"]
     assert "no registry" in result.findings["tsc"]  # the first try left nothing that counts as installed
+
+
+@pytest.mark.parametrize(("exempt", "status"), [([], 77), (["gone.py"], 1)])
+def test_a_missing_toolchain_is_named_and_hides_no_finding(tmp_path: Path, exempt: list[str], status: int) -> None:
+    (tmp_path / "python3").symlink_to(os.path.realpath(sys.executable))
+    (tmp_path / "git").symlink_to(shutil.which("git"))
+    result = lint(tmp_path / "clone", {"go/good.go": GOOD["go/good.go"]} | GO_MOD, exempt=exempt, PATH=str(tmp_path))
+    assert (result.status, result.last_line) == (status, "go vet needs go (package golang-go)")
