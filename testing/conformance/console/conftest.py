@@ -11,6 +11,10 @@ from harness import Broker, Console  # noqa: E402
 SECURED = ["listen=SASL_PLAINTEXT://{address}", "sasl.first.user=admin:admin-secret"]
 
 
+def pytest_configure(config):
+    config.addinivalue_line("markers", "optional: needs a binary with optional features")
+
+
 def end(broker):
     broker.kill()
     assert "panic" not in broker.log(), broker.log()[-3000:]

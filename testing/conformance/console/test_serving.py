@@ -216,6 +216,38 @@ def test_read_only_refuses_changes_of_the_console_alone(guarded):
     schema, reset = {"schema": '"string"'}, {"topic": "kept", "to": "earliest"}
     guarded.call("POST", "/api/v1/topics", {"name": "kept"})
     guarded.call("POST", "/subjects/kept/versions", schema)
+    changes = [
+        ("POST", "/api/v1/topics", {"name": "refused"}),
+        ("DELETE", "/api/v1/topics/kept", None),
+        ("DELETE", "/kafka/prod/api/v1/topics/kept", None),
+        ("POST", "/api/v1/topics/kept/records", {}),
+        ("PATCH", "/api/v1/configs", {}),
+        ("POST", "/api/v1/groups/idle/reset", reset | {"execute": True}),
+        ("POST", "/api/v1/mirrors/default/promotion", {}),
+        ("DELETE", "/api/v1/mirrors/default", None),
+        ("POST", "/subjects/kept/versions", schema),
+        ("POST", "/contexts/./subjects/kept/versions/", schema),
+        ("PUT", "/config/kept", {"compatibility": "NONE"}),
+        ("DELETE", "/subjects/kept", None),
+    ]
+    reads = [
+        ("/api/v1/groups/idle/reset", reset),
+        ("/api/v1/acls/check", {"principal": "User:admin", "operation": "read", "resource": "topic:kept"}),
+        ("/subjects/kept", schema),
+        ("/compatibility/subjects/kept/versions/latest", schema),
+    ]
+    cookie = cookie_of(log_in(guarded, "admin"))
+    passed = [change for change in changes if b"read-only" not in send(guarded, *change[:2], cookie, change[2]).body]
+    refused = [(read, response.body) for read in reads if (response := send(guarded, "POST", read[0], cookie, read[1])).status != 200]
+    assert (passed, refused) == ([], [])
+    basic = {"Authorization": "Basic " + base64.b64encode(guarded.login.encode()).decode()}
+    assert send(guarded, "DELETE", "/api/v1/topics/kept", basic | SCRIPT).status == 403
+    assert send(guarded, "DELETE", "/api/v1/topics/kept", basic).status == 204
+    assert send(guarded, "DELETE", SESSION, cookie).status == 204
+
+
+@pytest.mark.optional
+def test_read_only_refuses_sql_that_writes(guarded):
     guarded.call("POST", "/api/v1/sql", {"sql": "CREATE TABLE numbers (n INT PRIMARY KEY)"})
     writes = [
         "INSERT INTO numbers VALUES (1)",
@@ -231,38 +263,13 @@ def test_read_only_refuses_changes_of_the_console_alone(guarded):
         "PAUSE one",
     ]
     queries = ["SELECT * FROM numbers", "SHOW TABLES", "DESCRIBE numbers", "EXPLAIN DELETE FROM numbers", "EXPLAIN ANALYZE SELECT 1"]
-    changes = [
-        ("POST", "/api/v1/topics", {"name": "refused"}),
-        ("DELETE", "/api/v1/topics/kept", None),
-        ("DELETE", "/kafka/prod/api/v1/topics/kept", None),
-        ("POST", "/api/v1/topics/kept/records", {}),
-        ("PATCH", "/api/v1/configs", {}),
-        ("POST", "/api/v1/groups/idle/reset", reset | {"execute": True}),
-        ("POST", "/api/v1/mirrors/default/promotion", {}),
-        ("DELETE", "/api/v1/mirrors/default", None),
-        ("POST", "/subjects/kept/versions", schema),
-        ("POST", "/contexts/./subjects/kept/versions/", schema),
-        ("PUT", "/config/kept", {"compatibility": "NONE"}),
-        ("DELETE", "/subjects/kept", None),
-        *(("POST", "/api/v1/sql", {"sql": sql}) for sql in writes),
-    ]
-    reads = [
-        ("/api/v1/groups/idle/reset", reset),
-        ("/api/v1/acls/check", {"principal": "User:admin", "operation": "read", "resource": "topic:kept"}),
-        ("/subjects/kept", schema),
-        ("/compatibility/subjects/kept/versions/latest", schema),
-        ("/api/v1/sql", {"sql": "SELECT $1 + 1", "parameters": [1]}),
-        *(("/api/v1/sql", {"sql": sql}) for sql in queries),
-    ]
+    reads = [{"sql": "SELECT $1 + 1", "parameters": [1]}, *({"sql": sql} for sql in queries)]
     cookie = cookie_of(log_in(guarded, "admin"))
-    passed = [change for change in changes if b"read-only" not in send(guarded, *change[:2], cookie, change[2]).body]
-    refused = [(read, response.body) for read in reads if (response := send(guarded, "POST", read[0], cookie, read[1])).status != 200]
+    passed = [sql for sql in writes if b"read-only" not in send(guarded, "POST", "/api/v1/sql", cookie, {"sql": sql}).body]
+    refused = [(read, response.body) for read in reads if (response := send(guarded, "POST", "/api/v1/sql", cookie, read)).status != 200]
     assert (passed, refused) == ([], [])
     basic = {"Authorization": "Basic " + base64.b64encode(guarded.login.encode()).decode()}
-    assert send(guarded, "DELETE", "/api/v1/topics/kept", basic | SCRIPT).status == 403
     assert send(guarded, "POST", "/api/v1/sql", basic, {"sql": "SELECT n FROM numbers", "format": "csv"}).body.split() in ([], [b"n"])
-    assert send(guarded, "DELETE", "/api/v1/topics/kept", basic).status == 204
-    assert send(guarded, "DELETE", SESSION, cookie).status == 204
 
 
 def test_off_leaves_only_the_api(start):

@@ -3,6 +3,7 @@
 import csv
 import json
 
+import pytest
 from harness import MARKUP, eventually, segment
 from playwright.sync_api import expect
 
@@ -16,6 +17,7 @@ def run(console, statement):
     console.field("Statement").press("Control+Enter")
 
 
+@pytest.mark.optional
 def test_values_are_exact_in_the_table_and_safe_in_the_export(broker, visit):
     text, name = MARKUP.replace("'", "''"), MARKUP.replace('"', '""')
     statement = f"""SELECT 9223372036854775807 AS "2", '-12345678901234567890.10'::DECIMAL(30, 2) AS "1", NULL AS "__proto__", '' AS e,
@@ -33,6 +35,7 @@ def test_values_are_exact_in_the_table_and_safe_in_the_export(broker, visit):
     assert lines[1].startswith(",".join([*numbers, "", '""']))
 
 
+@pytest.mark.optional
 def test_an_incomplete_result_says_so(broker, visit):
     console = visit(broker, "sql")
     run(console, "SELECT * FROM generate_series(1, 1000000000000)")
@@ -54,6 +57,7 @@ def test_an_incomplete_result_says_so(broker, visit):
     console.sees("Cancelled")
 
 
+@pytest.mark.optional
 def test_a_url_runs_nothing_and_deleting_needs_the_name(broker, visit):
     sql(broker, 'CREATE TABLE "sql_Kept" AS SELECT 1 AS id')
     insert = 'INSERT INTO "sql_Kept" VALUES (2)'
@@ -80,6 +84,7 @@ def test_a_url_runs_nothing_and_deleting_needs_the_name(broker, visit):
     assert "sql_Kept" not in [row["name"] for row in sql(broker, "SHOW TABLES")]
 
 
+@pytest.mark.optional
 def test_a_topic_is_queried_charted_and_followed_by_a_view(broker, visit):
     broker.klamm("topic", "create", "sql.Sales")
     sales = [json.dumps({"item": item, "price": price}) for item, price in [("lamp", 30), ("desk", 120), ("chair", 45), ("lamp", 25)]]
@@ -112,6 +117,7 @@ def test_a_topic_is_queried_charted_and_followed_by_a_view(broker, visit):
     sql(broker, "DROP MATERIALIZED VIEW sql_shares")
 
 
+@pytest.mark.optional
 def test_a_user_without_rights_sees_why(secured, visit):
     console = visit(secured, "sql", "guest")
     console.sees("None yet, or none that you may describe.")
