@@ -5,6 +5,7 @@ mod commit_gate;
 mod endings;
 mod marker_sender;
 mod producing;
+mod refusal_log;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -19,6 +20,7 @@ use crate::{Broker, cluster::peer_rpc::JOIN, groups::coordinators::ask_transacti
 pub(crate) use commit_gate::{CommitGate, LEASE};
 pub(crate) use marker_sender::run;
 pub(crate) use producing::join;
+pub(crate) use refusal_log::log_refused_end;
 
 /// How long a request waits for the end of the last transaction. After that, the client is told to ask again.
 const WAIT_MAX: Duration = Duration::from_secs(2);

@@ -12,6 +12,7 @@
 //! its participants.
 
 mod command;
+mod end_refusal;
 mod machine;
 mod record;
 mod snapshot;
@@ -20,6 +21,7 @@ mod state;
 mod tests;
 
 pub use command::{Command, Reply, Request, TransactionError};
+pub use end_refusal::EndRefusal;
 pub use record::{TAGS_FROM, TransactionRecord};
 pub use snapshot::KEYS_FROM;
 pub use state::{Participants, Producer, Stage, Transaction, TransactionalId, Transactions};

@@ -114,15 +114,13 @@ impl Transaction {
         raises_epoch: bool,
         fresh: Option<ProducerId>,
     ) -> Decided {
-        let has_ended = self.stage.complete() == Stage::prepare(commit).complete();
-        let is_over = !matches!(self.stage, Stage::Empty | Stage::Ongoing);
-        // The answer to the same request did not arrive, and the producer did nothing since.
-        if raises_epoch && is_over && self.before == Some(producer) {
+        if let Err(refusal) = self.check_end(producer, commit, raises_epoch) {
+            return refuse(refusal.error());
+        }
+        if self.is_end_retry(producer, raises_epoch) {
             return match fresh {
-                _ if !has_ended => refuse(TransactionError::InvalidTxnState),
                 _ if self.producer.can_write() => Decision::proven(Reply::Producer(self.producer)),
-                // The transaction took too long, and its abort used the last epoch up.
-                _ if self.stage.is_ending() => refuse(TransactionError::ConcurrentTransactions),
+                // The transaction timed out, and its abort exhausted the epochs.
                 None => Decision::reply(Reply::NeedsProducerId),
                 Some(fresh) => {
                     let (next, timeout_ms) = (Producer { id: fresh, epoch: 0 }, self.timeout_ms);
@@ -132,18 +130,9 @@ impl Transaction {
                 }
             };
         }
-        if let Err(error) = self.knows(producer) {
-            return refuse(error);
-        }
-        match self.stage {
-            Stage::Ongoing => {}
-            _ if has_ended && !raises_epoch => return Decision::proven(Reply::Producer(self.producer)),
-            _ if self.stage.is_ending() && raises_epoch => {
-                return refuse(TransactionError::ConcurrentTransactions);
-            }
-            // It gives up a transaction of which nobody heard, and goes on with the next epoch.
-            _ if raises_epoch && !commit => {}
-            _ => return refuse(TransactionError::InvalidTxnState),
+        // A retry by a client that keeps its epoch changes nothing.
+        if !raises_epoch && self.stage != Stage::Ongoing {
+            return Decision::proven(Reply::Producer(self.producer));
         }
         let next = match raises_epoch {
             false => Some(producer),

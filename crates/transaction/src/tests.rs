@@ -4,8 +4,8 @@ use klamm_machine::{At, Machine as _, Now, PayloadReader, PayloadWriter, Record 
 use klamm_model::{Epoch, PartitionId, Slot, TopicId};
 
 use crate::{
-    Command, Participants, Producer, Reply, Request, Stage, TransactionError as Error, TransactionRecord,
-    Transactions,
+    Command, EndRefusal, Participants, Producer, Reply, Request, Stage, TransactionError as Error,
+    TransactionRecord, Transactions,
 };
 
 const TIMEOUT_MS: i32 = 60_000;
@@ -65,6 +65,15 @@ impl Story {
             Reply::NeedsProducerId => self.ask(request(Some(2000 + self.now_ms))),
             reply => reply,
         }
+    }
+
+    /// Asserts that the request is refused with this error, and returns the reason.
+    #[track_caller]
+    fn refusal(&mut self, producer: Producer, commit: bool, raises_epoch: bool, error: Error) -> EndRefusal {
+        assert_eq!(self.end(producer, commit, raises_epoch), Reply::Refused(error));
+        let refusal = self.machine.check_end("t", producer, commit, raises_epoch).unwrap_err();
+        assert_eq!(refusal.error(), error);
+        refusal
     }
 
     fn complete(&mut self) {
@@ -229,4 +238,66 @@ fn ids_that_nobody_uses_are_forgotten() {
     assert!(story.machine.get("t").is_some(), "it was used since");
     story.ask(Request::Expire { unchanged_since_ms: 1 });
     assert_eq!(story.machine, Transactions::default());
+}
+
+#[test]
+fn end_by_another_producer_is_refused_with_its_reason() {
+    use EndRefusal::{EpochMismatch, ProducerIdMismatch, UnknownTransactionalId};
+    for raises_epoch in [false, true] {
+        let mut story = Story::default();
+        let (me, unmapped) = (producer(1000, 0), Error::InvalidProducerIdMapping);
+        assert_eq!(story.refusal(me, true, raises_epoch, unmapped), UnknownTransactionalId);
+        story.begin(None);
+        story.join(me, 0);
+        assert_eq!(story.refusal(producer(7, 0), true, raises_epoch, unmapped), ProducerIdMismatch);
+        assert_eq!(
+            story.refusal(producer(1000, 1), true, raises_epoch, Error::ProducerFenced),
+            EpochMismatch
+        );
+        assert_eq!(story.machine.check_end("t", me, true, raises_epoch), Ok(()));
+    }
+}
+
+#[test]
+fn end_with_the_opposite_result_is_refused_with_its_reason() {
+    for raises_epoch in [false, true] {
+        for (commit, reason) in [(true, EndRefusal::AlreadyCommitted), (false, EndRefusal::AlreadyAborted)] {
+            let mut story = Story::default();
+            let me = producer(1000, 0);
+            story.begin(None);
+            story.join(me, 0);
+            story.end(me, commit, raises_epoch);
+            assert_eq!(story.refusal(me, !commit, raises_epoch, Error::InvalidTxnState), reason);
+            story.complete();
+            assert_eq!(story.refusal(me, !commit, raises_epoch, Error::InvalidTxnState), reason);
+        }
+    }
+}
+
+/// The Java producer can send EndTxn ahead of the transaction's batches. Accepting that commit would lose them silently.
+#[test]
+fn commit_that_overtakes_its_batches_is_refused() {
+    use EndRefusal::{MarkersPending, NoOpenTransaction};
+    let mut story = Story::default();
+    let (me, next) = (producer(1000, 0), producer(1000, 1));
+    story.begin(None);
+    assert_eq!(story.refusal(me, true, true, Error::InvalidTxnState), NoOpenTransaction);
+    story.join(me, 0);
+    assert_eq!(story.end(me, true, true), Reply::Producer(next));
+    assert_eq!(story.refusal(next, true, true, Error::ConcurrentTransactions), MarkersPending);
+    story.complete();
+    assert_eq!(story.refusal(next, true, true, Error::InvalidTxnState), NoOpenTransaction);
+}
+
+#[test]
+fn commit_after_the_timeout_is_refused_with_its_reason() {
+    let mut story = Story::default();
+    let me = producer(1000, 0);
+    story.begin(None);
+    story.join(me, 0);
+    story.now_ms = i64::from(TIMEOUT_MS);
+    story.ask(Request::TimeOut { number: 1 });
+    story.complete();
+    assert_eq!(story.refusal(me, true, true, Error::InvalidTxnState), EndRefusal::AlreadyAborted);
+    assert_eq!(story.refusal(me, true, false, Error::ProducerFenced), EndRefusal::EpochMismatch);
 }

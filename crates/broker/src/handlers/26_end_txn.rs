@@ -7,7 +7,7 @@ use klamm_transaction::{Producer, Reply, Request};
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::context::{Incoming, Stop},
-    transactions::known_to,
+    transactions::{known_to, log_refused_end},
 };
 
 /// The first version that knows PRODUCER_FENCED (KIP-588).
@@ -24,12 +24,15 @@ pub(crate) async fn handle(incoming: &Incoming, request: EndTxnRequest<'_>) -> R
         Ok(Producer { id: producer_id, epoch: producer_epoch }) => {
             Ok(EndTxnResponse { producer_id, producer_epoch, ..Default::default() })
         }
-        Err(code) => Ok(EndTxnResponse {
-            error_code: known_to(code, knows_fenced, knows_abortable),
-            producer_id: -1,
-            producer_epoch: -1,
-            ..Default::default()
-        }),
+        Err(code) => {
+            log_refused_end(incoming, &request, incoming.version >= RAISES_EPOCH_SINCE, code);
+            Ok(EndTxnResponse {
+                error_code: known_to(code, knows_fenced, knows_abortable),
+                producer_id: -1,
+                producer_epoch: -1,
+                ..Default::default()
+            })
+        }
     }
 }
 
