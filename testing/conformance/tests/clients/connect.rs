@@ -8,7 +8,9 @@ use std::process::Child;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use klamm_conformance::{Broker, Client, TempDir, Tool};
+use klamm_conformance::{Broker, Client, Raw, TempDir, Tool};
+use klamm_protocol::update_features::FeatureUpdateKey;
+use klamm_protocol::{ErrorCode, UpdateFeaturesRequest};
 use klamm_testing::servers::free_port;
 use serde_json::json;
 
@@ -16,6 +18,7 @@ const LIVES: usize = 3;
 /// What is read in each life of the worker.
 const RECORDS: usize = 300;
 const START_LIMIT: Duration = Duration::from_secs(60);
+const SAFE_DOWNGRADE: i8 = 2;
 
 struct Worker(Child);
 
@@ -64,9 +67,27 @@ fn put_connector(port: u16) -> Option<String> {
     Some(answer).filter(|answer| answer.starts_with("HTTP/1.1 20"))
 }
 
+/// Works around a race in the Java producer, which can send EndTxn ahead of the transaction's batches
+/// (`docs/delivery.md`). Under transaction version 2, Klamm and Kafka both refuse that commit, and the task fails.
+/// Under version 1, the task's last record needs an AddPartitionsToTxn request, which keeps EndTxn behind the batches.
+fn use_transaction_version_1(broker: &str) {
+    let update = FeatureUpdateKey {
+        feature: "transaction.version".into(),
+        max_version_level: 1,
+        upgrade_type: SAFE_DOWNGRADE,
+        ..Default::default()
+    };
+    let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+    assert_eq!(Raw::connect(broker).ask(1, &request).error_code, ErrorCode::NONE);
+}
+
 #[test]
 fn a_source_goes_on() {
     let broker = Broker::start_with(&["-c", "group.initial.rebalance.delay.ms=0"]);
+    // An external broker is shared with other tests, so its features stay as they are.
+    if matches!(broker, Broker::Klamm(_)) {
+        use_transaction_version_1(broker.addr());
+    }
     let mut client = Client::start(Tool::Confluent, broker.addr());
     client.tell(json!({"do": "create", "topic": "made"}));
     let dir = TempDir::new();
