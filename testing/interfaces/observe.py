@@ -4,6 +4,10 @@ import json
 import re
 from pathlib import Path
 
+import crds
+import dev_controls
+import fixture_packages
+import helm
 import help_text
 import openapi
 import proto
@@ -16,17 +20,43 @@ from snapshot import Snapshot
 SNAPSHOTS = Path(__file__).resolve().parent / "snapshots"
 # Each kind of snapshot, and the function here that takes it.
 ORIGINS = (
-    dict.fromkeys(["environment", "json-columns", "proto", "web"], "of_sources")
+    dict.fromkeys(["crds", "environment", "helm", "json-columns", "proto", "web"], "of_sources")
+    | dict.fromkeys([f"fixture-{language}" for language in fixture_packages.READERS], "of_sources")
     | dict.fromkeys(["flags", "key-variables", "keys"], "of_help")
     | dict.fromkeys(["json", "metrics", "openapi"], "of_scenario")
+    | {"dev": "of_dev"}
 )
 
-VARIABLE = re.compile(r'"((?:KLAMM|KAFKA|AWS|AZURE|GOOGLE|IDENTITY|STORAGE|OTEL|XDG|SSL|HTTPS?|NO)_[A-Z0-9_]*[A-Z0-9]|PG[A-Z]+|HOME)"')
+# `env!` reads a variable of the build, which is no interface.
+VARIABLE = re.compile(
+    r'(?<!env!\()"((?:KLAMM|KAFKA|AWS|AZURE|GOOGLE|IDENTITY|STORAGE|OTEL|XDG|SSL|HTTPS?|NO)_[A-Z0-9_]*[A-Z0-9]|PG[A-Z]+|HOME)"'
+)
 
 
 def of_sources(root: Path) -> dict[str, Snapshot]:
-    protos = "".join(file.read_text() for file in sorted(root.glob("crates/grpc/proto/**/*.proto")))
-    return {"environment": environment(root), "json-columns": cost_columns(root), "proto": proto.definitions(protos), "web": web(root)}
+    """What the version does not have is an empty snapshot."""
+    snapshots = {
+        "crds": crds.definitions(read(root, "deploy/operator/crds.yml")),
+        "environment": environment(root),
+        "helm": chart(root / "deploy/helm/klamm"),
+        "json-columns": cost_columns(root),
+        "proto": proto.definitions(read(root, "crates/grpc/proto/**/*.proto")),
+        "web": web(root),
+    }
+    for language, reader in fixture_packages.READERS.items():
+        folder = root / "fixtures" / language
+        snapshots[f"fixture-{language}"] = reader(folder) if folder.exists() else Snapshot()
+    return snapshots
+
+
+def read(folder: Path, pattern: str) -> str:
+    return "".join(file.read_text() for file in sorted(folder.glob(pattern)))
+
+
+def chart(folder: Path) -> Snapshot:
+    if not folder.exists():
+        return Snapshot()
+    return helm.values(read(folder, "values.yaml"), read(folder, "templates/*"), read(folder, "values.schema.json"))
 
 
 def environment(root: Path) -> Snapshot:
@@ -71,6 +101,10 @@ def of_scenario(klamm: Klamm) -> dict[str, Snapshot]:
     printed = scenario.run(klamm)
     routes = openapi.routes(json.loads(printed.openapi)) if printed.openapi else Snapshot()
     return {"json": printed.json, "metrics": shapes.metrics(printed.metrics), "openapi": routes}
+
+
+def of_dev(klamm: Klamm) -> dict[str, Snapshot]:
+    return {"dev": dev_controls.observe(klamm)}
 
 
 def gaps(snapshots: dict[str, Snapshot]) -> list[str]:

@@ -1,5 +1,7 @@
 """A klamm of any release as a command and as a broker, and the object store that it uses."""
 
+import http.client
+import json
 import os
 import random
 import re
@@ -8,9 +10,10 @@ import subprocess
 import time
 import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, field
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
 from snapshot import Snapshot
 
@@ -34,25 +37,46 @@ class Klamm:
         s3 = {"AWS_ACCESS_KEY_ID": S3_KEY, "AWS_SECRET_ACCESS_KEY": S3_KEY, "AWS_REGION": "us-east-1"}
         return {"HOME": str(self.folder), "PATH": os.defpath} | s3 | ({"KLAMM_BOOTSTRAP": self.address} if self.address else {})
 
-    def run(self, *arguments: str, records: bytes = b"") -> str:
+    def run(self, *arguments: str, records: bytes = b"", status: int = 0) -> str:
         command = [str(self.binary), *arguments]
         done = subprocess.run(command, input=records, capture_output=True, cwd=self.folder, env=self.environment(), timeout=DEADLINE_S)
-        if done.returncode:
+        if done.returncode != status:
             raise RuntimeError(f"klamm {' '.join(arguments)} ended with status {done.returncode}: {done.stderr.decode()}")
         return done.stdout.decode()
 
+    @contextmanager
+    def background(self, name: str, *arguments: str) -> Iterator[subprocess.Popen[bytes]]:
+        """Runs a command until the block ends. It prints to the files `name`.out and `name`.err."""
+        with (self.folder / f"{name}.out").open("w") as out, (self.folder / f"{name}.err").open("w") as err:
+            command = [str(self.binary), *arguments]
+            with subprocess.Popen(command, stdout=out, stderr=err, cwd=self.folder, env=self.environment()) as process:
+                try:
+                    yield process
+                finally:
+                    process.kill()
+
 
 def wait_until(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + DEADLINE_S
+    deadline, pause_s = time.monotonic() + DEADLINE_S, 0.02
     while not condition():
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited {DEADLINE_S} s for {what}")
-        time.sleep(0.05)
+        time.sleep(pause_s)
+        pause_s = min(pause_s * 1.5, 0.5)
 
 
 def get(address: str, path: str) -> str:
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{address}{path}", timeout=DEADLINE_S) as response:
         return str(response.read().decode())
+
+
+def request(url: str, route: str, body: object) -> tuple[int, Any]:
+    """Sends a request such as `POST /reset` with a JSON body or None, and returns the status and the JSON of the response."""
+    method, path = route.split()
+    with closing(http.client.HTTPConnection(url.removeprefix("http://"), timeout=DEADLINE_S)) as connection:
+        connection.request(method, path, None if body is None else json.dumps(body), {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        return response.status, json.load(response)
 
 
 @contextmanager
@@ -109,3 +133,14 @@ def broker(klamm: Klamm, *flags: str) -> Iterator[str]:
         finally:
             klamm.address = ""
             process.kill()
+
+
+@contextmanager
+def dev(klamm: Klamm, *flags: str) -> Iterator[dict[str, Any]]:
+    """Runs `klamm dev` on free ports of the loopback, and gives its ready line."""
+    output = klamm.folder / "dev.out"
+    with replace(klamm, address="").background("dev", "dev", "--json", *flags) as process:
+        wait_until(lambda: process.poll() is not None or "\n" in output.read_text(), "klamm dev")
+        if process.poll() is not None:
+            raise RuntimeError(f"klamm dev did not start: {output.with_suffix('.err').read_text()}")
+        yield json.loads(output.read_text())

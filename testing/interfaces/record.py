@@ -25,6 +25,7 @@ def record(commit: str, binary: Path | None, folder: Path) -> None:
         klamm = Klamm(binary.resolve(), scratch)
         snapshots |= observe.of_help(klamm)
         snapshots |= observe.of_scenario(klamm)
+        snapshots |= observe.of_dev(klamm)
         if gaps := observe.gaps(snapshots):
             sys.exit("\n  ".join(["testing/interfaces/add: nothing was written; extend scenario.py, because", *gaps]))
     print(f"{write_programs(commit, sources, HERE / 'programs')} new pins")

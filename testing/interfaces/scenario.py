@@ -1,14 +1,15 @@
 """Runs a klamm of any release with real data, and collects what it prints. It uses only the commands that this klamm has."""
 
 import json
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from contextlib import ExitStack
 
+import scenario_groups
+import scenario_mirror
+import scenario_schemas
 import shapes
-from confluent_kafka import Consumer, Producer
-from processes import DEADLINE_S, Klamm, broker, free_port, get, minio, wait_until
-from snapshot import Snapshot
+from kafka_clients import group_member, open_transaction
+from printed import Printed
+from processes import Klamm, broker, free_port, get, minio, wait_until
 
 TOPIC, GROUP, IDLE_GROUP, TRANSACTION = "orders", "billing", "audit", "checkout"
 # Series that appear some time after their cause.
@@ -31,6 +32,7 @@ LISTINGS: list[tuple[str, list[str]]] = [
     ("cluster status", []),
     ("cluster brokers", []),
     ("cluster shards", []),
+    ("cluster upgrade", ["--dry-run"]),
     ("config print", []),
     ("config show", []),
     ("context list", []),
@@ -47,16 +49,6 @@ CHANGES: list[tuple[str, list[str]]] = [
 ]
 
 
-@dataclass
-class Printed:
-    json: Snapshot = field(default_factory=Snapshot)
-    metrics: str = ""
-    openapi: str = ""
-
-    def add(self, command: str, output: str) -> None:
-        shapes.add_json(self.json, f"klamm {command}: $", json.loads(output))
-
-
 def write_records(klamm: Klamm, printed: Printed) -> None:
     klamm.run("topic", "create", TOPIC, "--partitions=1")
     records = [
@@ -71,32 +63,38 @@ def write_records(klamm: Klamm, printed: Printed) -> None:
         klamm.run("consume", TOPIC, "--group", group, "--from-beginning", "--count=1")
 
 
-@contextmanager
-def group_member(klamm: Klamm) -> Iterator[None]:
-    consumer = Consumer({"bootstrap.servers": klamm.address, "group.id": GROUP, "enable.auto.commit": False})
-    try:
-        consumer.subscribe([TOPIC])
-        wait_until(lambda: (message := consumer.poll(0.05)) is not None and not message.error(), "a member to read")
-        yield
-    finally:
-        consumer.close()
+def scrape(http: str, series: set[str]) -> str:
+    """The first metrics that have these series."""
+    exposition = ""
+
+    def is_complete() -> bool:
+        nonlocal exposition
+        exposition = get(http, "/metrics")
+        return shapes.metrics(exposition).outputs.keys() >= series
+
+    wait_until(is_complete, f"the metrics {series}")
+    return exposition
 
 
-@contextmanager
-def open_transaction(klamm: Klamm) -> Iterator[None]:
-    producer = Producer({"bootstrap.servers": klamm.address, "transactional.id": TRANSACTION, "transaction.timeout.ms": 900_000})
-    producer.init_transactions(DEADLINE_S)
-    producer.begin_transaction()
-    producer.produce(TOPIC, b"pending")
-    wait_until(lambda: producer.flush(0.05) == 0, "a transaction's record")
-    yield
-    producer.abort_transaction(DEADLINE_S)
+def view_metrics(klamm: Klamm) -> str:
+    with broker(klamm, "--data=views", "--set=sql.priority=normal") as http:  # at idle priority, a busy machine starves the view
+        klamm.run("produce", "clicks", records=b'{"user_id": 1}\n')
+        query = "SELECT user_id, count(*) FROM clicks GROUP BY user_id WINDOW TUMBLING (INTERVAL 1 MINUTE)"
+        klamm.run("sql", "--server", http, "-c", f"CREATE MATERIALIZED VIEW visits AS {query}")
+        lines = scrape(http, {"klamm_view_late_records_total"}).splitlines(keepends=True)
+        return "".join(line for line in lines if "klamm_view_" in line)
 
 
-def scrape(klamm: Klamm, http: str) -> str:
-    klamm.run("produce", "filler", "--partition=0", records=(b"x" * 100_000 + b"\n") * 30)  # fills journal files, for a checkpoint
-    wait_until(lambda: shapes.metrics(get(http, "/metrics")).outputs.keys() >= LATE_SERIES, f"the metrics {LATE_SERIES}")
-    return get(http, "/metrics")
+def run_on_single_broker(klamm: Klamm, printed: Printed) -> None:
+    with broker(klamm, "--data=single"):
+        klamm.run("produce", TOPIC, records=b"kept\n")
+        if klamm.has("backup"):
+            for command in ("backup create", "backup list", "backup verify"):
+                printed.run(klamm, command, "backups")
+    printed.add("storage check", klamm.run("storage", "check", "--data=single", "-o", "json"))
+    if klamm.has("restore"):
+        with broker(klamm, "--data=restored"):
+            printed.run(klamm, "restore", "backups")
 
 
 def run(klamm: Klamm) -> Printed:
@@ -114,16 +112,27 @@ def run(klamm: Klamm) -> Printed:
             klamm.run(*command.split(), *arguments)
         if klamm.has("context set"):  # KLAMM_BOOTSTRAP goes before it
             klamm.run("context", "set", "local", "--bootstrap", klamm.address, "--as", "alice:wonderland")
-        running.enter_context(group_member(klamm))
+        running.enter_context(group_member(klamm.address, GROUP, TOPIC))
         if klamm.has("txn"):
-            running.enter_context(open_transaction(klamm))
+            running.enter_context(open_transaction(klamm.address, TRANSACTION, TOPIC))
         for command, arguments in (each for each in LISTINGS if klamm.has(each[0])):
-            flags = [argument for argument in arguments if argument.startswith("--")]
-            printed.add(" ".join([command, *flags]), klamm.run(*command.split(), *arguments, "-o", "json"))
+            printed.run(klamm, command, *arguments)
+        # The parts of later releases come after the listings, whose rows must stay those that the earlier releases saw.
+        series = set(LATE_SERIES)
         if http:
-            printed.metrics, printed.openapi = scrape(klamm, http), get(http, "/api/v1/openapi.json")
+            klamm.run("produce", "filler", "--partition=0", records=(b"x" * 100_000 + b"\n") * 30)  # fills journal files, for a checkpoint
+        if klamm.has("schema"):
+            scenario_schemas.run(klamm, printed)
+        if klamm.has("consume --share-group"):
+            running.enter_context(scenario_groups.members(klamm, printed))
+            series |= scenario_groups.SERIES
+        if klamm.has("mirror"):
+            running.enter_context(scenario_mirror.running(klamm, printed))
+            series |= scenario_mirror.SERIES
+        if http:
+            printed.metrics, printed.openapi = scrape(http, series), get(http, "/api/v1/openapi.json")
     if klamm.has("storage check"):
-        with broker(klamm, "--data=single"):
-            klamm.run("produce", TOPIC, records=b"kept\n")
-        printed.add("storage check", klamm.run("storage", "check", "--data=single", "-o", "json"))
+        run_on_single_broker(klamm, printed)
+    if klamm.has("sql") and klamm.has("schema"):  # the metrics of views came in the same release as the registry
+        printed.metrics += view_metrics(klamm)
     return printed

@@ -6,7 +6,7 @@ from snapshot import NULL, Snapshot
 
 JSON_TYPES = {bool: "boolean", int: "integer", float: "number", str: "string", list: "array", dict: "object", type(None): NULL}
 # Labels with a fixed set of values, which queries select.
-ENUMERATED_LABELS = ("le", "request", "result", "why")
+ENUMERATED_LABELS = ("delivery", "le", "request", "result", "type", "why")
 
 
 def add_json(snapshot: Snapshot, path: str, value: object) -> None:

@@ -1,6 +1,7 @@
-"""The classes, interfaces and functions of a TypeScript declaration file. Pure.
+"""The classes, interfaces, aliases and functions of a TypeScript declaration file. Pure.
 
-An interface is an input if a parameter names it, and an output otherwise. Types are compared as text, apart from unions and objects.
+An interface or an alias is an input if a parameter names it, and an output otherwise.
+Types are compared as text, apart from unions and objects.
 """
 
 from dataclasses import dataclass
@@ -9,6 +10,11 @@ from lexer import Tokens, find, group_end, split, text, tokenize
 from snapshot import Snapshot
 
 MODIFIERS = ("export", "declare", "function", "static", "readonly")
+SPACED = {"=>": " => ", "extends": " extends ", "readonly": "readonly "}
+
+
+def spaced(tokens: Tokens) -> str:
+    return text([SPACED.get(token, token) for token in tokens])
 
 
 def declarations(source: str) -> Snapshot:
@@ -20,11 +26,14 @@ def declarations(source: str) -> Snapshot:
             brace = find(tokens, ("{",))
             end, name = group_end(tokens, brace), tokens[2]
             walk = Walk(snapshot, is_input=tokens[1] == "interface" and name in parameters)
-            walk.promise(name, tokens[1] + text(tokens[3:brace]))
+            walk.promise(name, spaced([tokens[1], *tokens[3:brace]]))
             walk.add_members(name, tokens[brace + 1 : end - 1])
         elif tokens[:2] == ["export", "function"]:
             end = find(tokens, (";",)) + 1
             Walk(snapshot, is_input=False).add_members("module", tokens[:end])
+        elif tokens[:2] == ["export", "type"] and tokens[3] == "=":
+            end = find(tokens, (";",)) + 1
+            Walk(snapshot, is_input=tokens[2] in parameters).add_type(tokens[2], tokens[4 : end - 1])
         else:
             raise ValueError(f"typescript.py does not know this declaration: {' '.join(tokens[:8])}")
         tokens = tokens[end:]
@@ -71,4 +80,4 @@ class Walk:
                 end = group_end(alternative, start)
                 self.add_members(subject, alternative[start + 1 : end - 1])
                 alternative = [*alternative[:start], "{}", *alternative[end:]]
-            self.promise(subject, text(alternative).replace("=>", " => "))
+            self.promise(subject, spaced(alternative))

@@ -1,0 +1,29 @@
+"""What librdkafka's clients keep open while the scenario looks at a broker."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from confluent_kafka import Consumer, Producer
+from processes import DEADLINE_S, wait_until
+
+
+@contextmanager
+def group_member(address: str, group: str, topic: str) -> Iterator[None]:
+    consumer = Consumer({"bootstrap.servers": address, "group.id": group, "enable.auto.commit": False})
+    try:
+        consumer.subscribe([topic])
+        wait_until(lambda: (message := consumer.poll(0.05)) is not None and not message.error(), "a member to read")
+        yield
+    finally:
+        consumer.close()
+
+
+@contextmanager
+def open_transaction(address: str, transaction: str, topic: str) -> Iterator[None]:
+    producer = Producer({"bootstrap.servers": address, "transactional.id": transaction, "transaction.timeout.ms": 900_000})
+    producer.init_transactions(DEADLINE_S)
+    producer.begin_transaction()
+    producer.produce(topic, b"pending")
+    wait_until(lambda: producer.flush(0.05) == 0, "a transaction's record")
+    yield
+    producer.abort_transaction(DEADLINE_S)

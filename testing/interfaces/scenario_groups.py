@@ -1,0 +1,43 @@
+"""The part of the scenario with a consumer group (KIP-848) and a share group. Each has a member that has caught up."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from printed import Printed
+from processes import Klamm, wait_until
+
+TOPIC, CONSUMER_GROUP, SHARE_GROUP = "jobs", "reports", "workers"
+SERIES = {"klamm_share_group_lag"}
+
+
+def describe_when_settled(klamm: Klamm, printed: Printed, group: str, kind: str) -> None:
+    """Waits until the description has no empty list, and no unknown lag."""
+
+    def is_settled() -> bool:
+        output = klamm.run("group", "describe", group, "-o", "json")
+        members, offsets = json.loads(output)["members"], json.loads(output)["offsets"]
+        if not (members and offsets and all(each["partitions"] for each in members) and all(each["lag"] == 0 for each in offsets)):
+            return False
+        printed.add(f"group describe ({kind} group)", output)
+        return True
+
+    wait_until(is_settled, f"a member of the group {group} to catch up")
+
+
+@contextmanager
+def members(klamm: Klamm, printed: Printed) -> Iterator[None]:
+    klamm.run("topic", "create", TOPIC, "--partitions=1")
+    klamm.run("produce", TOPIC, "--json", records=b'{"key": "a.png", "value": "resize", "headers": [["width", "64"]]}\n')
+    klamm.run("group", "config", "set", SHARE_GROUP, "share.auto.offset.reset=earliest")
+    printed.run(klamm, "group config show", SHARE_GROUP)
+    consumer = ["consume", TOPIC, "--group", CONSUMER_GROUP, "--group-protocol=consumer"]
+    worker = ["consume", TOPIC, "--share-group", SHARE_GROUP]
+    klamm.run(*consumer, "--from-beginning", "--count=1")
+    printed.add("consume --share-group --json", klamm.run(*worker, "--json", "--count=1"))
+    printed.add("group reset (share group)", klamm.run("group", "reset", SHARE_GROUP, "--topic", TOPIC, "--to", "earliest", "-o", "json"))
+    with klamm.background("consumer", *consumer, "--instance-id=first"), klamm.background("worker", *worker):
+        describe_when_settled(klamm, printed, CONSUMER_GROUP, "consumer")
+        describe_when_settled(klamm, printed, SHARE_GROUP, "share")
+        printed.run(klamm, "group list", "--type=share")
+        yield

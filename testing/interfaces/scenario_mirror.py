@@ -1,0 +1,32 @@
+"""The part of the scenario with a mirror, whose source is a `klamm dev`."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+
+from kafka_clients import open_transaction
+from printed import Printed
+from processes import DEADLINE_S, Klamm, dev, request, wait_until
+
+TOPIC, PROMOTED_TOPIC = "imports", "impressions"
+SERIES = {"klamm_mirror_lag"}
+
+
+@contextmanager
+def running(klamm: Klamm, printed: Printed) -> Iterator[None]:
+    """The mirror has caught up inside the block. Afterwards it gets a gap, a difference and an obstacle, so that no list is empty."""
+    with dev(klamm, f"--topic={TOPIC}:1", f"--topic={PROMOTED_TOPIC}:1") as source:
+        replace(klamm, address=source["bootstrap"]).run("produce", TOPIC, records=b"copied\n")
+        settings = ["--topics=imp*", "--exclude-topics=important", "--skip=schemas,acls,quotas", "--throttle=1MiB"]
+        printed.add("mirror start", klamm.run("mirror", "start", "--from", source["bootstrap"], *settings, "-o", "json"))
+        printed.add("mirror status", klamm.run("mirror", "status", f"--wait={DEADLINE_S}s", "-o", "json"))
+        yield
+        # The record of an open transaction is not copied, so a forced promotion lists it as missing.
+        with open_transaction(source["bootstrap"], "pending", PROMOTED_TOPIC):
+            wait_until(lambda: json.loads(klamm.run("mirror", "status", "-o", "json"))[0]["lag"], "the mirror to see the transaction")
+            printed.add("mirror promote", klamm.run("mirror", "promote", "--topics", PROMOTED_TOPIC, "--force", "-o", "json"))
+        request(source["control"], "POST /reset", {})
+        printed.run(klamm, "mirror verify", status=1)
+        printed.run(klamm, "mirror stop")
+    printed.run(klamm, "mirror promote", status=1)
