@@ -7,11 +7,13 @@ from typing import Any, TypeVar
 
 from cluster import Cluster
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import NewTopic, OffsetSpec
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec, ResourceType
 from processes import DEADLINE_S, wait_for
 
 Partition = tuple[str, int]
 T = TypeVar("T")
+# A whole minute, long ago.
+BEGIN_MS = 1_700_000_040_000
 # While shards move between brokers.
 TRANSIENT = [
     KafkaError.LEADER_NOT_AVAILABLE,
@@ -53,11 +55,18 @@ def create_topic(cluster: Cluster, name: str, partitions: int = 1, config: dict[
     wait_for(f"topic {name} is listed", lambda: name in topics(cluster))
 
 
+def set_topic_config(cluster: Cluster, topic: str, key: str, value: str) -> None:
+    change = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
+    results(cluster.admin.incremental_alter_configs([ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[change])]))
+
+
 def delete_records(cluster: Cluster, topic: str, partition: int, before: int) -> None:
     retried(lambda: results(cluster.admin.delete_records([TopicPartition(topic, partition, before)])))
 
 
 def new_producer(cluster: Cluster, **settings: object) -> Any:
+    # With sparse connections, librdkafka waits half a second before it asks for a producer id.
+    settings |= {"enable_sparse_connections": False}
     return Producer(cluster.client(enable_idempotence=True, topic_metadata_refresh_interval_ms=1000, **settings))
 
 
@@ -68,6 +77,21 @@ def send(producer: Any, topic: str, records: Iterable[dict[str, Any]], partition
         producer.produce(topic, partition=partition, on_delivery=lambda error, _: errors.append(error), **record)
     if producer.flush(DEADLINE_S) or any(errors):
         raise RuntimeError(f"not all records were written to {topic}: {errors}")
+
+
+def write_error(producer: Any, topic: str, value: bytes, partition: int = 0) -> int | None:
+    """Writes one record, and returns the code of its error."""
+    errors: list[int | None] = []
+    producer.produce(topic, value, partition=partition, on_delivery=lambda error, _: errors.append(error and error.code()))
+    if producer.flush(DEADLINE_S):
+        raise TimeoutError(f"the write to {topic} got no response")
+    return errors[0]
+
+
+def commit(cluster: Cluster, group: str, positions: list[Any]) -> None:
+    with closing(Consumer(cluster.client(group_id=group))) as consumer:
+        for position in positions:
+            retried(consumer.commit, offsets=[position], asynchronous=False)
 
 
 def offsets(cluster: Cluster, partitions: Iterable[Partition], spec: Any, committed: bool = False) -> dict[Partition, int]:
@@ -96,6 +120,8 @@ def read(cluster: Cluster, partitions: Iterable[Partition], isolation: str = "re
     unfinished = set(messages)
     settings = {"enable_auto_commit": False, "enable_partition_eof": True, "check_crcs": True, "fetch_wait_max_ms": 20}
     with closing(Consumer(cluster.client(group_id="reader", isolation_level=isolation, **settings))) as consumer:
+        # Without the leaders at hand, librdkafka asks for the offsets only after half a second.
+        consumer.list_topics(timeout=DEADLINE_S)
         consumer.assign([TopicPartition(*partition, OFFSET_BEGINNING) for partition in messages])
         while unfinished:
             message = consumer.poll(DEADLINE_S)
@@ -124,5 +150,5 @@ def static_member(cluster: Cluster, group: str, topic: str) -> Any:
     return consumer
 
 
-def view_has_read_all(cluster: Cluster) -> bool:
-    return [(view["state"], view["lag"]) for view in cluster.sql("SHOW QUERIES")] == [("running", 0)]
+def views_have_read_all(cluster: Cluster) -> bool:
+    return {(view["state"], view["lag"]) for view in cluster.sql("SHOW QUERIES")} == {("running", 0)}

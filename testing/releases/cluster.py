@@ -1,18 +1,25 @@
 """The backends, and the brokers of one binary over one of them."""
 
+import http.client
+import json
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 import psycopg
 from confluent_kafka.admin import AdminClient
+from fixtures import below, prefixed
 from processes import DEADLINE_S, PASSWORD, claim_port, run, spawn, wait_for, wait_for_line
 from servers import S3, S3_CREDENTIALS, Postgres, Redis, Server, temporary
 
-# It has one backend, and no transactions, compaction, forks, users, ACLs, quotas or SQL.
-FIRST_RELEASE = "4549bc0"
+# The format level that a release writes, if it is not the newest. 0.1.0 has no transactions, compaction, forks, users, ACLs, quotas or SQL.
+LEVELS = {"4549bc0": 0, "d0f5763": 1}
+NEWEST_LEVEL = 2
+# Members that have left stay in their groups for so long after each start.
+SESSION_TIMEOUT_MS = 1_800_000
 
 
 @dataclass(frozen=True)
@@ -23,16 +30,24 @@ class Backend:
     # How many brokers replicate with Raft.
     replicas: int = 0
     has_sql: bool = False
+    # The fixture has backups of the cluster in place of its store.
+    is_backup: bool = False
+    # The format level of the first release that has it.
+    level: int = 1
 
 
 BACKENDS = {
-    "folder": Backend(has_sql=True),
+    "folder": Backend(has_sql=True, level=0),
+    "disks": Backend(settings={"store": "file:disks/1,file:disks/2"}, level=2),
     "raft": Backend(replicas=3),
+    "raft5": Backend(replicas=5, level=2),
     "tiered": Backend(S3, {"store": "tiered+{}", "log.local.retention.ms": "1", "remote.log.manager.task.interval.ms": "500"}, replicas=1),
     "objects": Backend(S3, {"store": "{}"}, has_sql=True),
     "postgres": Backend(Postgres, {"store": "{}"}),
     "redis": Backend(Redis, {"store": "{}"}),
     "slatedb": Backend(S3, {"store": "{}", "store.index": "slatedb+{}"}),
+    "backup": Backend(is_backup=True, level=2),
+    "backup-sql": Backend(has_sql=True, is_backup=True, level=2),
 }
 
 COMMON_SETTINGS = {
@@ -45,13 +60,19 @@ COMMON_SETTINGS = {
     "offset.metadata.max.bytes": "32000",
 }
 LATER_SETTINGS = {"http": "", "sql.priority": "normal", "super.users": "User:ANONYMOUS;User:analyst"}
+LEVEL_2_SETTINGS = {"group.consumer.max.session.timeout.ms": str(SESSION_TIMEOUT_MS), "group.consumer.min.heartbeat.interval.ms": "200"}
+
+
+def level_of(commit: str) -> int:
+    return LEVELS.get(commit, NEWEST_LEVEL)
 
 
 class Cluster:
-    """Brokers with relative data directories and free ports. `is_first` limits them to the keys of the first release."""
+    """Brokers with relative data directories and free ports. They get only the keys of releases up to the format level `level`."""
 
-    def __init__(self, stack: ExitStack, binary: Path, backend: Backend, is_first: bool, host: str, ports: range) -> None:
-        self.stack, self.binary, self.backend, self.is_first = stack, binary.resolve(), backend, is_first
+    def __init__(self, stack: ExitStack, binary: Path, backend: Backend, level: int, host: str, ports: range) -> None:
+        self.stack, self.binary, self.backend, self.level = stack, binary.resolve(), backend, level
+        self.host, self.ports = host, ports
         self.folder = temporary(stack)
         self.server = backend.server(stack) if backend.server else None
         self.processes: list[subprocess.Popen[bytes]] = []
@@ -59,15 +80,23 @@ class Cluster:
         def addresses() -> list[str]:
             return [f"{host}:{claim_port(stack, host, ports)}" for _ in range(max(backend.replicas, 1))]
 
-        self.plain, self.sasl, self.peers, self.postgres = addresses(), addresses(), addresses(), addresses()
+        self.plain, self.sasl, self.peers, self.postgres, self.http = (addresses() for _ in range(5))
+        # One connection, so that the broker verifies the password once. It connects with the first request.
+        self.registry = stack.enter_context(closing(http.client.HTTPConnection(self.http[0], timeout=DEADLINE_S)))
+
+    @cached_property
+    def source(self) -> "Cluster":
+        """The single broker that this cluster's mirrors copy. It is started on its own."""
+        return Cluster(self.stack, self.binary, Backend(), self.level, self.host, self.ports)
 
     def settings(self, index: int, compacts: bool) -> dict[str, str]:
         settings = COMMON_SETTINGS | {"data": f"disks/{index + 1}", "listen": self.plain[index]}
-        if self.is_first:
+        if self.level == 0:
             return settings
         settings |= LATER_SETTINGS | {"node.id": str(index + 1), "log.cleaner.backoff.ms": "500" if compacts else "86400000"}
         settings |= {"listen": f"PLAINTEXT://{self.plain[index]},SASL_PLAINTEXT://{self.sasl[index]}"}
         settings |= {"cluster.brokers": ",".join(self.peers)} if self.backend.replicas else {"peer.listen": self.peers[index]}
+        settings |= LEVEL_2_SETTINGS | {"http": self.http[index]} if self.level >= 2 else {}
         settings |= {"postgres": self.postgres[index]} if self.backend.has_sql else {"sql.enable": "false"}
         return settings | {key: value.format(self.server and self.server.url) for key, value in self.backend.settings.items()}
 
@@ -110,6 +139,10 @@ class Cluster:
     def klamm(self, *words: str) -> str:
         return run(self.binary, "-b", self.plain[0], *words)
 
+    def group_config(self, group: str) -> dict[str, Any]:
+        """The keys that are set for the group."""
+        return {row["key"]: row["value"] for row in json.loads(self.klamm("group", "config", "show", group, "-o", "json")) if row["set"]}
+
     def sql(self, *statements: str) -> list[Any]:
         """The rows of the last statement, as dictionaries."""
         with psycopg.connect(f"postgres://analyst:{PASSWORD}@{self.postgres[0]}/klamm", autocommit=True) as connection:
@@ -119,16 +152,17 @@ class Cluster:
             return list(cursor) if cursor.description else []
 
     def dump(self) -> dict[str, bytes]:
-        """All that is stored: the files of the brokers' disks, and those that the server exports."""
-        files = {str(path.relative_to(self.folder)): path.read_bytes() for path in self.folder.glob("disks/**/*") if path.is_file()}
-        files |= {f"{path.relative_to(self.folder)}/": b"" for path in self.folder.glob("disks/**")}
-        return files | {f"server/{name}": content for name, content in (self.server.dump() if self.server else {}).items()}
+        """The files of the brokers' disks or of the backups, and those that the server exports."""
+        top = "backups" if self.backend.is_backup else "disks"
+        files = {str(path.relative_to(self.folder)): path.read_bytes() for path in self.folder.glob(f"{top}/**/*") if path.is_file()}
+        files |= {f"{path.relative_to(self.folder)}/": b"" for path in self.folder.glob(f"{top}/**")}
+        return files | prefixed("server/", self.server.dump() if self.server else {})
 
     def load(self, files: dict[str, bytes]) -> None:
-        for name in sorted(name for name in files if name.startswith("disks/")):
+        for name in sorted(name for name in files if name.startswith(("disks/", "backups/"))):
             if name.endswith("/"):
                 (self.folder / name).mkdir()
             else:
                 (self.folder / name).write_bytes(files[name])
         if self.server:
-            self.server.load({name.removeprefix("server/"): content for name, content in files.items() if name.startswith("server/")})
+            self.server.load(below("server/", files))

@@ -25,6 +25,15 @@ def path(commit: str, backend: str) -> Path:
     return HOME / "fixtures" / commit / f"{backend}.tar.xz"
 
 
+def prefixed(prefix: str, files: dict[str, bytes]) -> dict[str, bytes]:
+    return {prefix + name: content for name, content in files.items()}
+
+
+def below(prefix: str, files: dict[str, bytes]) -> dict[str, bytes]:
+    """The files with this prefix, named without it."""
+    return {name.removeprefix(prefix): content for name, content in files.items() if name.startswith(prefix)}
+
+
 @dataclass
 class Fixture:
     # Names of directories end with a slash.

@@ -41,6 +41,21 @@ def claim_port(stack: ExitStack, host: str = "127.0.0.1", ports: range = PORTS) 
     raise OSError(f"no port of {ports} is free on {host}")
 
 
+def claim_address(stack: ExitStack, address: str) -> None:
+    """Claims one given port as `claim_port` does. Another test run may hold it for the length of a test."""
+    host, port = address.split(":")
+    claim = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+
+    def is_claimed() -> bool:
+        try:
+            claim.bind((host, int(port)))
+        except OSError:
+            return False
+        return True
+
+    wait_for(f"{address} is free", is_claimed, 5 * DEADLINE_S)
+
+
 def spawn(stack: ExitStack, command: Sequence[str | Path], log: Path, **variables: str) -> subprocess.Popen[bytes]:
     """Starts a process in the directory of its log."""
     with log.open("ab") as file:

@@ -7,6 +7,12 @@ import hashlib
 import json
 from typing import Any
 
+import consumer_groups
+import mirrors
+import replication
+import schemas
+import share_groups
+import sql_objects
 from cluster import Cluster
 from confluent_kafka import ConsumerGroupTopicPartitions, KafkaError, KafkaException, TopicCollection
 from confluent_kafka.admin import (
@@ -20,9 +26,9 @@ from confluent_kafka.admin import (
     ResourceType,
 )
 from processes import DEADLINE_S
-from workload import BEGIN_MS, padding_groups
+from workload import ROUNDS, padding_groups
 
-from clients import Partition, offsets, read, results, retried, topics
+from clients import BEGIN_MS, Partition, offsets, read, results, retried, topics
 
 Report = dict[str, Any]
 
@@ -106,13 +112,24 @@ def of_sql(cluster: Cluster) -> Report:
     return {f"sql {name}": sorted(json.dumps(row, default=str) for row in cluster.sql(f"SELECT * FROM {name}")) for name in names}
 
 
-def report(cluster: Cluster, is_first: bool) -> Report:
-    """With `is_first`, only what the first release can store."""
+def of_level_2(cluster: Cluster) -> Report:
+    found = schemas.report(cluster) | mirrors.report(cluster) | (sql_objects.report(cluster) if cluster.backend.has_sql else {})
+    for name in ROUNDS:
+        found |= consumer_groups.report(cluster, name) | share_groups.report(cluster, name)
+        if cluster.backend.replicas == 5:
+            found |= replication.report(cluster, name)
+    return found
+
+
+def report(cluster: Cluster, level: int) -> Report:
+    """Only what a release of this format level can store. The keys that need SQL begin with `sql`."""
     counts = topics(cluster)
     # A view's state is compacted at any time. Its results show whether it was read.
     partitions = [(name, index) for name, count in counts.items() if not name.startswith("__") for index in range(count)]
     found = {"cluster id": cluster.admin.describe_cluster().result(DEADLINE_S).cluster_id}
     found |= retried(of_topics, cluster, list(counts)) | of_partitions(cluster, partitions) | retried(of_groups, cluster)
-    if not is_first:
+    if level >= 1:
         found |= of_security(cluster) | (of_sql(cluster) if cluster.backend.has_sql else {})
+    if level >= 2:
+        found |= of_level_2(cluster)
     return found

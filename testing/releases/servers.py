@@ -18,6 +18,7 @@ from urllib.parse import quote, urlencode
 import psycopg
 from processes import CACHE, DEADLINE_S, PASSWORD, claim_port, run, spawn, wait_for_line, wait_until_ready
 
+TEMPORARY_PREFIX = "klamm-releases-"
 S3_CREDENTIALS = {"AWS_ACCESS_KEY_ID": "klamm", "AWS_SECRET_ACCESS_KEY": PASSWORD, "AWS_REGION": "us-east-1"}
 
 
@@ -32,7 +33,7 @@ class Server(Protocol):
 
 
 def temporary(stack: ExitStack) -> Path:
-    return Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="klamm-releases-")))
+    return Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=TEMPORARY_PREFIX)))
 
 
 class S3:
@@ -92,7 +93,9 @@ class Postgres:
     def __init__(self, stack: ExitStack) -> None:
         folder, port = temporary(stack), claim_port(stack)
         self.url = f"postgres://klamm@127.0.0.1:{port}/postgres"
-        self.programs = max(Path("/usr/lib/postgresql").glob("*/bin/postgres"), key=lambda path: int(path.parts[-3])).parent
+        installed = Path("/usr/lib/postgresql").glob("*/bin/postgres")
+        # For a user who is not root, testing/conformance/setup unpacks the programs into the cache.
+        self.programs = max(installed, key=lambda path: int(path.parts[-3]), default=CACHE / "bin/postgres").parent
         user = []
         if os.getuid() == 0:  # PostgreSQL refuses to run as root
             shutil.chown(folder, "postgres")

@@ -6,21 +6,28 @@ import re
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from dataclasses import replace
 from pathlib import Path
 
+import backups
+import consumer_groups
 import fixtures
+import mirrors
 import pytest
-from cluster import BACKENDS, FIRST_RELEASE, Cluster
+import replication
+import schemas
+import share_groups
+import sql_objects
+from cluster import BACKENDS, Cluster, level_of
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
-from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 from fixtures import Fixture
-from processes import CACHE, DEADLINE_S, PASSWORD, PORTS, wait_for
+from processes import CACHE, DEADLINE_S, PASSWORD, PORTS, claim_address, wait_for
 from report import Report, report
 from workload import ROUNDS, send_orders
 
-from clients import create_topic, new_producer, results, retried, send, static_member, unstable, values
+from clients import create_topic, new_producer, retried, send, set_topic_config, static_member, unstable, values, write_error
 
-KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/full/klamm")
+KLAMM = Path(os.environ.get("KLAMM_BIN") or Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target") / "debug/klamm")
 LISTED = [(commit, backend) for commit, backends in fixtures.releases().items() for backend in backends]
 
 
@@ -34,10 +41,21 @@ def test_every_listed_backend_has_a_fixture() -> None:
     assert sorted(fixtures.HOME.glob("fixtures/*/*")) == sorted(fixtures.path(*each) for each in LISTED), "run testing/releases/add COMMIT"
 
 
+def cases() -> Iterator[object]:
+    """A store with SQL is opened twice: by the default binary, which leaves SQL out, and by one with SQL."""
+    for commit, backend in LISTED:
+        has_sql, name = BACKENDS[backend].has_sql, f"{commit}-{backend}"
+        if not (has_sql and BACKENDS[backend].is_backup):
+            yield pytest.param(commit, backend, False, id=name, marks=[pytest.mark.optional] if backend == "slatedb" else [])
+        if has_sql:
+            yield pytest.param(commit, backend, True, id=f"{name}-with-sql", marks=pytest.mark.optional)
+
+
 @pytest.fixture
-def cluster(backend: str) -> Iterator[Cluster]:
+def cluster(commit: str, backend: str, with_sql: bool) -> Iterator[Cluster]:
     with ExitStack() as stack:
-        cluster = Cluster(stack, KLAMM, BACKENDS[backend], False, "127.0.0.1", PORTS)
+        # Today's binary opens the folder of 0.1.0 at level 1.
+        cluster = Cluster(stack, KLAMM, replace(BACKENDS[backend], has_sql=with_sql), max(level_of(commit), 1), "127.0.0.1", PORTS)
         yield cluster
         for name, log in cluster.logs().items():
             print(f"--- the end of {name}\n{log[-4000:]}")
@@ -76,10 +94,7 @@ def check_transactions(cluster: Cluster) -> None:
 def write_as(cluster: Cluster, user: str, mechanism: str, topic: str) -> int | None:
     """The error code of a write by a user."""
     login = {"security_protocol": "SASL_PLAINTEXT", "sasl_mechanism": mechanism, "sasl_username": user, "sasl_password": PASSWORD}
-    producer, errors = Producer(cluster.client(bootstrap_servers=",".join(cluster.sasl), **login)), []
-    producer.produce(topic, user, partition=2, on_delivery=lambda error, _: errors.append(error and error.code()))
-    assert producer.flush(DEADLINE_S) == 0
-    return errors[0]
+    return write_error(Producer(cluster.client(bootstrap_servers=",".join(cluster.sasl), **login)), topic, user.encode(), partition=2)
 
 
 def check_logins_and_acls(cluster: Cluster) -> None:
@@ -119,37 +134,69 @@ def finish_window(cluster: Cluster) -> None:
 
 def compact_again(cluster: Cluster) -> None:
     """The cleaner rewrites a segment that the release has compacted."""
-    change = ConfigEntry("max.compaction.lag.ms", "100", incremental_operation=AlterConfigOpType.SET)
-    results(cluster.admin.incremental_alter_configs([ConfigResource(ResourceType.TOPIC, "compacted", incremental_configs=[change])]))
+    set_topic_config(cluster, "compacted", "max.compaction.lag.ms", "100")
     send(new_producer(cluster), "compacted", [{"key": "c", "value": "c2"}])
     wait_for("the topic is compacted", lambda: values(cluster, "compacted") == [b"d1", None, b"a3", b"c2"])
 
 
-@pytest.mark.parametrize(("commit", "backend"), LISTED)
-def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
-    fixture, is_first = Fixture.unpack(fixtures.path(commit, backend).read_bytes()), commit == FIRST_RELEASE
+def use_level_2(cluster: Cluster) -> None:
+    for name in ROUNDS:
+        schemas.use(cluster, name)
+        consumer_groups.use(cluster, name)
+        share_groups.use(cluster, name)
+        if cluster.backend.is_backup:
+            append(cluster, [f"mirrored-{name}"])
+        else:
+            mirrors.use(cluster, name)
+        if cluster.backend.replicas == 5:
+            replication.use(cluster, name)
+    if cluster.backend.has_sql:
+        sql_objects.use(cluster)
+
+
+def open_fixture(cluster: Cluster, fixture: Fixture, level: int) -> Report:
+    """Starts the brokers on the fixture's store, or restores its backup. Returns what they report."""
     cluster.load(fixture.files)
+    if cluster.backend.is_backup:
+        verified = backups.verify(cluster)
+        cluster.start()
+        backups.restore(cluster)
+        return report(cluster, level) | {"backups": verified}
+    if level >= 2:
+        cluster.source.sasl = [mirrors.source_address(fixture.report)]
+        claim_address(cluster.stack, cluster.source.sasl[0])
+        cluster.source.load(fixtures.below("source/", fixture.files))
+        cluster.source.start()
     cluster.start()
-    assert_contains(report(cluster, is_first), fixture.report)
+    return report(cluster, level)
+
+
+@pytest.mark.parametrize(("commit", "backend", "with_sql"), list(cases()))
+def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
+    fixture, level = Fixture.unpack(fixtures.path(commit, backend).read_bytes()), level_of(commit)
+    expected = {key: value for key, value in fixture.report.items() if cluster.backend.has_sql or not key.startswith("sql ")}
+    assert_contains(open_fixture(cluster, fixture, level), expected)
 
     create_topic(cluster, "new")
-    append(cluster, ["new", *(f"{topic}-{name}" for topic in (["events"] if is_first else ["events", "fork"]) for name in ROUNDS)])
+    append(cluster, ["new", *(f"{topic}-{name}" for topic in (["events", "fork"] if level >= 1 else ["events"]) for name in ROUNDS)])
     for name in ROUNDS:
         resume_group(cluster, name)
-    if not is_first:
+    if level >= 2:
+        use_level_2(cluster)
+    if level >= 1:
         check_logins_and_acls(cluster)
         if cluster.backend.has_sql:
             finish_window(cluster)
         abort_open_transactions(cluster, fixture)
         check_transactions(cluster)
 
-    before = report(cluster, is_first)
+    before = report(cluster, level)
     for key, records in fixture.report.items():
         if key.startswith("records "):
             assert before[key][: len(records)] == records
     cluster.kill()
     cluster.start(compacts=True)
-    assert report(cluster, is_first) == before
-    if not is_first:
+    assert report(cluster, level) == before
+    if level >= 1:
         check_transactions(cluster)
         compact_again(cluster)

@@ -8,32 +8,43 @@ import json
 from contextlib import closing
 from typing import Any
 
+import consumer_groups
+import mirrors
+import replication
+import schemas
+import share_groups
+import sql_objects
 from cluster import Cluster
 from confluent_kafka import OFFSET_END, Consumer, TopicPartition
-from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, ResourceType
+from confluent_kafka.admin import NewPartitions
 from processes import DEADLINE_S, PASSWORD, wait_for
 
 from clients import (
+    BEGIN_MS,
+    commit,
     create_topic,
     delete_records,
     new_producer,
     results,
     retried,
     send,
+    set_topic_config,
     static_member,
     topics,
     unstable,
     values,
-    view_has_read_all,
+    views_have_read_all,
 )
 
 ROUNDS = ["snapshot", "tail"]
-# A whole minute, long ago.
-BEGIN_MS = 1_700_000_040_000
 # Open transactions must outlast the workload. Tests of a fixture that is younger wait for them.
 TRANSACTION_TIMEOUT_S = 180
 # More than a journal file of 1 MiB, in pieces that fit into the protocol's strings. It compresses to almost nothing.
 PADDING = [f"{number:02}" + "0" * 31_000 for number in range(36)]
+
+
+class BadTiming(Exception):
+    """The store is not as a fixture needs it, because something came too early or too late. Another attempt may succeed."""
 
 
 def write_records(cluster: Cluster, name: str) -> None:
@@ -56,12 +67,6 @@ def write_records(cluster: Cluster, name: str) -> None:
     create_topic(cluster, f"deleted-{name}")
     send(producer, f"deleted-{name}", [{"value": "deleted"}])
     results(cluster.admin.delete_topics([f"deleted-{name}"]))
-
-
-def commit(cluster: Cluster, group: str, positions: list[Any]) -> None:
-    with closing(Consumer(cluster.client(group_id=group))) as consumer:
-        for position in positions:
-            retried(consumer.commit, offsets=[position], asynchronous=False)
 
 
 def write_groups(cluster: Cluster, name: str) -> None:
@@ -93,6 +98,19 @@ def write_transactions(cluster: Cluster, name: str) -> None:
                 producer.abort_transaction(DEADLINE_S)
     send(new_producer(cluster), pending, [{"value": "plain"}])
     wait_for("the markers are written", lambda: not unstable(cluster, [closed]))
+
+
+def write_forgotten_offset(cluster: Cluster, name: str) -> None:
+    """A topic is deleted while a transaction has an offset in it. The commit leaves the group with its other offset only."""
+    create_topic(cluster, f"forgotten-{name}")
+    producer = new_producer(cluster, transactional_id=f"forgotten-{name}")
+    producer.init_transactions(DEADLINE_S)
+    producer.begin_transaction()
+    with closing(Consumer(cluster.client(group_id=f"forgotten-{name}"))) as consumer:
+        positions = [TopicPartition(f"{topic}-{name}", 0, 1) for topic in ("forgotten", "events")]
+        producer.send_offsets_to_transaction(positions, consumer.consumer_group_metadata())
+    results(cluster.admin.delete_topics([f"forgotten-{name}"]))
+    producer.commit_transaction(DEADLINE_S)
 
 
 def write_fork(cluster: Cluster, name: str) -> None:
@@ -131,12 +149,11 @@ def send_orders(cluster: Cluster, orders: list[tuple[int, str, int]]) -> None:
     """Each order is a second since BEGIN_MS, an item and a price."""
     rows = [{"ms": BEGIN_MS + second * 1000, "item": item, "price": price} for second, item, price in orders]
     send(new_producer(cluster), "orders", [{"value": json.dumps(row)} for row in rows])
-    wait_for("the view has read all orders", lambda: view_has_read_all(cluster))
+    wait_for("the view has read all orders", lambda: views_have_read_all(cluster))
 
 
 def write_sql(cluster: Cluster) -> None:
     """The view has emitted its first minute, and has two open groups in the second."""
-    cluster.klamm("user", "set", "analyst", "--password", PASSWORD)
     cluster.sql(
         "CREATE TABLE customers (id BIGINT PRIMARY KEY, name TEXT NOT NULL, score DOUBLE DEFAULT 0.5)",
         "INSERT INTO customers (id, name) VALUES (1, 'Frieda'), (2, 'Olga'), (3, 'Amalia')",
@@ -152,20 +169,29 @@ def write_sql(cluster: Cluster) -> None:
     wait_for("the view's table has the first minute", lambda: cluster.sql("SELECT * FROM revenue"))
 
 
-def pad_partitions(cluster: Cluster) -> None:
-    """Fills a journal file in each shard of partitions, and deletes the padding before it."""
+def pad_partition(cluster: Cluster, topic: str, partition: int) -> None:
+    """Fills a journal file in the partition's shard, and deletes the padding before it."""
     producer = new_producer(cluster, batch_size=200_000)
+    delete_records(cluster, topic, partition, OFFSET_END)
+    send(producer, topic, [{"value": value} for value in PADDING], partition)
+    send(producer, topic, [{"value": "in the next file"}], partition)
+
+
+def pad_homed_shards(cluster: Cluster) -> None:
+    for topic in replication.create_topics(cluster, "padding"):
+        for _ in range(2):
+            pad_partition(cluster, topic, 0)
+
+
+def pad_partitions(cluster: Cluster) -> None:
     for partition in range(topics(cluster)["padding"]):
-        delete_records(cluster, "padding", partition, OFFSET_END)
-        send(producer, "padding", [{"value": value} for value in PADDING], partition)
-        send(producer, "padding", [{"value": "in the next file"}], partition)
+        pad_partition(cluster, "padding", partition)
 
 
 def pad_metadata(cluster: Cluster) -> None:
     key = "leader.replication.throttled.replicas"
     for value in [*(f"{number}:1" + ",0:1" * 7800 for number in range(len(PADDING))), "0:1"]:
-        change = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
-        results(cluster.admin.incremental_alter_configs([ConfigResource(ResourceType.TOPIC, "padding", incremental_configs=[change])]))
+        set_topic_config(cluster, "padding", key, value)
 
 
 def padding_groups(cluster: Cluster) -> list[str]:
@@ -178,19 +204,34 @@ def pad_groups(cluster: Cluster) -> None:
         commit(cluster, group, [TopicPartition("padding", 0, 1, text) for text in [*PADDING, ""]])
 
 
+def write_level_2(cluster: Cluster, name: str) -> None:
+    config = {"klamm.validate.compressed": "false", "max.decompressed.message.bytes": "5000000"}
+    create_topic(cluster, f"configured-{name}", config=config)
+    write_forgotten_offset(cluster, name)
+    schemas.write(cluster, name)
+    consumer_groups.write(cluster, name)
+    share_groups.write(cluster, name)
+    mirrors.write(cluster, name)
+    if cluster.backend.replicas == 5:
+        replication.write(cluster, name)
+
+
 def write_round(cluster: Cluster, name: str) -> None:
     write_records(cluster, name)
-    if not cluster.is_first:
+    if cluster.level >= 1:
         write_fork(cluster, name)
         write_security(cluster, name)
         write_transactions(cluster, name)
     write_groups(cluster, name)
+    if cluster.level >= 2:
+        write_level_2(cluster, name)
 
 
 def partition_shards(cluster: Cluster) -> int:
     """How many shards have durable partitions. Over a shared store, a single broker has spare ones."""
     if not (cluster.server or cluster.backend.replicas):
-        return 1
+        # The others have the metadata and the groups.
+        return len(list(cluster.folder.glob("disks/*/shard-*"))) - 2 if cluster.level >= 2 else 1
     rows = json.loads(cluster.klamm("cluster", "shards", "-o", "json"))
     return len({row["shard"] for row in rows if row["holds"] not in ("metadata", "groups", "memory")})
 
@@ -201,15 +242,21 @@ def write_snapshots(cluster: Cluster) -> None:
     wait_for("there is a shard of partitions for each broker", lambda: partition_shards(cluster) >= len(cluster.plain))
     # As the first topic, it gets a partition in each shard.
     create_topic(cluster, "padding", partition_shards(cluster))
-    if not cluster.is_first:
+    if cluster.level >= 1:
         write_compacted(cluster)
+        # The super user of SQL and HTTP.
+        cluster.klamm("user", "set", "analyst", "--password", PASSWORD)
         if cluster.backend.has_sql:
             write_sql(cluster)
+        if cluster.backend.has_sql and cluster.level >= 2:
+            sql_objects.write(cluster)
     write_round(cluster, "snapshot")
     pad_partitions(cluster)
-    if not cluster.is_first:
-        # Over a remote store, d0f5763 serves the old records until it restarts.
+    if cluster.level >= 1:
+        # Over a remote store, 0.1.1 serves the old records until it restarts.
         wait_for("the sealed segment is compacted", lambda: any("partitions compacted" in log for log in cluster.logs().values()))
+    if cluster.backend.replicas == 5:
+        pad_homed_shards(cluster)
     # On a remote store, a rewritten segment is durable two checkpoints later.
     for pad in [pad_partitions, pad_metadata, pad_partitions, pad_groups, pad_partitions]:
         pad(cluster)
@@ -217,8 +264,7 @@ def write_snapshots(cluster: Cluster) -> None:
 
 
 def write_tail(cluster: Cluster) -> None:
-    """Starts the brokers, and leaves them running."""
-    cluster.start()
-    if not cluster.is_first and not is_compacted(cluster):
-        raise RuntimeError("the compacted segment was not durable before the restart; try again")
+    """The brokers have been started again."""
+    if cluster.level >= 1 and not is_compacted(cluster):
+        raise BadTiming("the compacted segment was not durable before the restart")
     write_round(cluster, "tail")
