@@ -8,6 +8,8 @@
 //!   cannot hold is refused.
 //! - With the default budget, a frame of n bytes needs at most 3 n + 1 MiB. Text, bytes and records are
 //!   borrowed from the frame and need no memory.
+//!
+//! The larger methods are never inlined: hundreds of generated functions call them, and each copy takes time to compile.
 
 use crate::{ApiKey, Blob, DecodeError, ErrorCode, Records, Str, Uuid};
 
@@ -156,7 +158,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// A length in one of its three forms; `None` is null.
-    #[inline]
+    #[inline(never)]
     fn length(&mut self, flex: bool, short: bool) -> Result<Option<usize>> {
         let length = match (flex, short) {
             (true, _) => i64::from(self.uvarint()?) - 1,
@@ -170,13 +172,13 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    #[inline]
+    #[inline(never)]
     pub(crate) fn string(&mut self, flex: bool) -> Result<Str<'a>> {
         let at = self.at;
         self.string_opt(flex)?.ok_or(DecodeError::Null { at })
     }
 
-    #[inline]
+    #[inline(never)]
     pub(crate) fn string_opt(&mut self, flex: bool) -> Result<Option<Str<'a>>> {
         let Some(length) = self.length(flex, true)? else { return Ok(None) };
         if length > STRING_BYTES_MAX {
@@ -231,16 +233,23 @@ impl<'a> Decoder<'a> {
         size_min: usize,
         mut element: impl FnMut(&mut Self) -> Result<T>,
     ) -> Result<Option<Vec<T>>> {
-        let Some(count) = self.length(flex, false)? else { return Ok(None) };
-        if count.checked_mul(size_min).is_none_or(|bytes| bytes > self.left()) {
-            return Err(DecodeError::Count { at: self.at, count, left: self.left() });
-        }
-        self.charge(count.saturating_mul(size_of::<T>()))?;
+        let Some(count) = self.array_length(flex, size_min, size_of::<T>())? else { return Ok(None) };
         let mut all = Vec::with_capacity(count);
         for _ in 0..count {
             all.push(element(self)?);
         }
         Ok(Some(all))
+    }
+
+    /// Reads an array's length, checks it against the bytes that are left, and charges the memory of its elements.
+    #[inline(never)]
+    fn array_length(&mut self, flex: bool, size_min: usize, element_bytes: usize) -> Result<Option<usize>> {
+        let Some(count) = self.length(flex, false)? else { return Ok(None) };
+        if count.checked_mul(size_min).is_none_or(|bytes| bytes > self.left()) {
+            return Err(DecodeError::Count { at: self.at, count, left: self.left() });
+        }
+        self.charge(count.saturating_mul(element_bytes))?;
+        Ok(Some(count))
     }
 
     #[inline]
@@ -257,6 +266,17 @@ impl<'a> Decoder<'a> {
     /// The tagged fields. `known` reads the field and says true, or says false, and the field is skipped.
     #[inline]
     pub(crate) fn tags(&mut self, mut known: impl FnMut(&mut Self, u32) -> Result<bool>) -> Result<()> {
+        // Nearly all structs have none.
+        if self.left() > 0 && self.frame[self.at] == 0 {
+            self.at += 1;
+            return Ok(());
+        }
+        self.tagged_fields(&mut known)
+    }
+
+    /// Not generic, so that the messages share one copy of it.
+    #[inline(never)]
+    fn tagged_fields(&mut self, known: &mut dyn FnMut(&mut Self, u32) -> Result<bool>) -> Result<()> {
         let count = self.uvarint()? as usize;
         if count > self.left() / 2 {
             return Err(DecodeError::Count { at: self.at, count, left: self.left() });

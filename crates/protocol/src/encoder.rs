@@ -1,5 +1,7 @@
 //! Encoder. Small fields go into one buffer; long records are taken over as they are, between two cuts of that buffer.
 //! Invariant: the concatenation of `parts` and `buffer` is what was written; a frame's length is in the first part.
+//!
+//! The larger methods are never inlined: hundreds of generated functions call them, and each copy takes time to compile.
 
 use crate::decoder::STRING_BYTES_MAX;
 use crate::{ApiKey, EncodeError, ErrorCode, Records, Uuid};
@@ -141,11 +143,13 @@ impl Encoder {
         self.buffer.put_i8(if value { 1 } else { -1 });
     }
 
+    #[inline(never)]
     pub(crate) fn uvarint(&mut self, value: u32) {
         let (bytes, length) = uvarint(value);
         self.buffer.put_slice(&bytes[..length]);
     }
 
+    #[inline(never)]
     pub(crate) fn string(&mut self, flex: bool, value: &str, field: &'static str) -> Result<()> {
         let length = value.len();
         let short = i16::try_from(length).map_err(|_| EncodeError::TooLong { field, length })?;
@@ -160,6 +164,7 @@ impl Encoder {
     }
 
     /// `null`: whether the version allows null.
+    #[inline(never)]
     pub(crate) fn string_opt(
         &mut self,
         flex: bool,
@@ -182,6 +187,7 @@ impl Encoder {
     }
 
     /// The number of elements, or of bytes.
+    #[inline(never)]
     pub(crate) fn count(&mut self, flex: bool, length: usize, field: &'static str) -> Result<()> {
         let said = i32::try_from(length).map_err(|_| EncodeError::TooLong { field, length })?;
         if flex {
@@ -214,6 +220,7 @@ impl Encoder {
         }
     }
 
+    #[inline(never)]
     pub(crate) fn bytes(&mut self, flex: bool, value: &[u8], field: &'static str) -> Result<()> {
         self.count(flex, value.len(), field)?;
         self.buffer.put_slice(value);
