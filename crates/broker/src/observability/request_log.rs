@@ -23,6 +23,9 @@ pub(crate) struct RequestLog {
     /// Requests that cost their connection: a broken client must not hide what others are refused.
     closed_lines: LogLimit,
     batch_lines: LogLimit,
+    /// Refused EndTxn requests have two limits, so that retries after a change of coordinator cannot hide a fatal error.
+    retriable_end_txn_lines: LogLimit,
+    fatal_end_txn_lines: LogLimit,
 }
 
 impl RequestLog {
@@ -33,7 +36,14 @@ impl RequestLog {
             refused_lines: LogLimit::of_clients(),
             closed_lines: LogLimit::of_clients(),
             batch_lines: LogLimit::of_clients(),
+            retriable_end_txn_lines: LogLimit::of_clients(),
+            fatal_end_txn_lines: LogLimit::of_clients(),
         }
+    }
+
+    /// The limit of the lines about EndTxn requests that were refused with this error.
+    pub(crate) fn end_txn_lines(&self, error: ErrorCode) -> &LogLimit {
+        if error.is_retriable() { &self.retriable_end_txn_lines } else { &self.fatal_end_txn_lines }
     }
 
     /// A request has its answer.

@@ -1,17 +1,12 @@
 //! Logs why an EndTxn request was refused. The response carries only an error code, and most codes are fatal to the
 //! producer.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
-use klamm_env::LogLimit;
 use klamm_protocol::{EndTxnRequest, ErrorCode};
 use klamm_transaction::{EndRefusal, Producer};
 
 use crate::request::context::Incoming;
-
-// Two limits, so that the retries after a change of coordinator cannot hide a fatal error.
-static RETRIABLE_LINES: LogLimit = LogLimit::of_clients();
-static FATAL_LINES: LogLimit = LogLimit::of_clients();
 
 enum Reason {
     NotAuthorized,
@@ -66,10 +61,8 @@ pub(crate) fn log_refused_end(
     raises_epoch: bool,
     error: ErrorCode,
 ) {
-    let limit = if error.is_retriable() { &RETRIABLE_LINES } else { &FATAL_LINES };
-    // The brokers of a process share the limits, and their monotonic clocks have different origins.
-    let now = Duration::from_millis(incoming.broker.env.clock.wall_ms().unsigned_abs());
-    let Some(count) = limit.count(now) else { return };
+    let limit = incoming.broker.request_log.end_txn_lines(error);
+    let Some(count) = limit.count(incoming.broker.env.clock.monotonic()) else { return };
     let id = &*request.transactional_id;
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let image = incoming.broker.groups_of(id).ok().map(|shard| shard.image());
