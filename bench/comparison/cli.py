@@ -111,7 +111,7 @@ def klamm_builds(arguments: argparse.Namespace) -> list[tuple[str, Path]]:
         labelled = re.fullmatch(r"([\w.+-]+)=(.+)", text)
         label, path = (labelled[1], Path(labelled[2])) if labelled else (Path(text).name, Path(text))
         builds.append((label, tools.executable(path)))
-    return builds or [("klamm", tools.klamm(build=not arguments.no_build))]
+    return builds or [("klamm", tools.klamm(build=not arguments.no_build, symbols=bool(arguments.perf)))]
 
 
 def chosen_subjects(arguments: argparse.Namespace) -> list[Subject]:

@@ -21,8 +21,11 @@ def executable(path: Path) -> Path:
     return path.absolute()
 
 
-def klamm(build: bool) -> Path:
-    if build and subprocess.call(["cargo", "build", "--release", "-p", "klamm", "--target-dir", TARGET], cwd=ROOT):
+def klamm(build: bool, symbols: bool = False) -> Path:
+    """The release binary. It is stripped unless `symbols` is set, which a profile needs."""
+    keep_symbols = ["--", "-C", "strip=debuginfo"] if symbols else []
+    command = ["cargo", "rustc", "--release", "-p", "klamm", "--bin", "klamm", "--target-dir", str(TARGET), *keep_symbols]
+    if build and subprocess.call(command, cwd=ROOT):
         raise BenchError("cargo did not build the broker (above)")
     return executable(TARGET / "release/klamm")
 

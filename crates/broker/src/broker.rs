@@ -173,6 +173,7 @@ impl Broker {
     }
 
     /// Takes up the controller's duties. Returns when each effect that stands in the outbox was tried once.
+    #[klamm_env::boxed]
     pub async fn lead(&self) {
         let (parts, ids, clock) =
             (self.parts.clone(), Arc::clone(&self.producer_ids), Arc::clone(&self.env.clock));

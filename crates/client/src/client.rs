@@ -6,7 +6,6 @@ use std::{
     time::Duration,
 };
 
-use futures_util::FutureExt as _;
 use klamm_env::Env;
 use klamm_filter::Filter;
 use klamm_protocol::{ApiKey, ErrorCode, MetadataRequest, Request, metadata::MetadataRequestTopic};
@@ -120,6 +119,7 @@ impl Client {
     }
 
     /// The connection to an address, made if need be.
+    #[klamm_env::boxed]
     pub(crate) async fn connection(&self, address: &str) -> Result<Arc<Connection>> {
         let place = Arc::clone(self.connections.lock().entry(address.to_owned()).or_default());
         let mut place = place.lock().await;
@@ -128,8 +128,7 @@ impl Client {
         }
         *place = None;
         let Inner { env, options, .. } = &*self.inner;
-        // Boxed, because it is rare, and would be part of every call's future.
-        let opened = Connection::open(env, address, &self.id, options, self.token.as_ref()).boxed().await;
+        let opened = Connection::open(env, address, &self.id, options, self.token.as_ref()).await;
         let connection = Arc::new(opened.map_err(|error| self.with_source(error))?);
         *place = Some(Arc::clone(&connection));
         Ok(connection)
@@ -147,6 +146,7 @@ impl Client {
     }
 
     /// A connection to any broker: the first bootstrap address that answers, else one that is known.
+    #[klamm_env::boxed]
     pub(crate) async fn any(&self) -> Result<Arc<Connection>> {
         let mut first = None;
         let known = self.known();
@@ -161,6 +161,7 @@ impl Client {
     }
 
     /// A connection to a broker by its id.
+    #[klamm_env::boxed]
     pub(crate) async fn node(&self, id: i32) -> Result<Arc<Connection>> {
         let address_in = |known: &Metadata| known.brokers.get(&id).map(|broker| broker.address.clone());
         let address = match address_in(&self.known()) {
@@ -178,6 +179,7 @@ impl Client {
     }
 
     /// A connection to the broker that changes the cluster.
+    #[klamm_env::boxed]
     pub(crate) async fn controller(&self) -> Result<Arc<Connection>> {
         let known = self.refresh(Some(&[]), false).await?;
         if known.brokers.contains_key(&known.controller) {
@@ -203,6 +205,7 @@ impl Client {
     }
 
     /// Waits before another try of `what`, or gives the error back: it can't pass, or the deadline would.
+    #[klamm_env::boxed]
     pub(crate) async fn pause(&self, backoff: &mut Backoff, what: &str, error: Error) -> Result<()> {
         if !error.is_retriable() {
             return Err(error);
@@ -222,6 +225,11 @@ impl Client {
 
     /// Asks for metadata: of these topics, or of all. Topics may be made on the way. No retry.
     pub async fn refresh(&self, topics: Option<&[String]>, create: bool) -> Result<Arc<Metadata>> {
+        self.fetch_metadata(topics, create).await
+    }
+
+    #[klamm_env::boxed]
+    async fn fetch_metadata(&self, topics: Option<&[String]>, create: bool) -> Result<Arc<Metadata>> {
         let topic =
             |name: &String| MetadataRequestTopic { name: Some(name.clone().into()), ..Default::default() };
         let request = MetadataRequest {
@@ -249,6 +257,11 @@ impl Client {
     /// A topic that exists, or is made on the way. Waits for a moment until every partition is led; the others must not wait for one whose
     /// brokers are gone. Retries until the deadline.
     pub async fn topic(&self, name: &str, create: bool) -> Result<Topic> {
+        self.wait_for_topic(name, create).await
+    }
+
+    #[klamm_env::boxed]
+    async fn wait_for_topic(&self, name: &str, create: bool) -> Result<Topic> {
         let (mut backoff, clock) = (self.backoff(), &self.inner.env.clock);
         let until = clock.monotonic() + LED_MAX;
         let what = format!("looking for topic {name}");

@@ -104,6 +104,7 @@ impl<R: Request> Answer<R> {
 
 impl Connection {
     /// Connects, asks what is served, and logs in: with the token if there is one.
+    #[klamm_env::boxed]
     pub(crate) async fn open(
         env: &Env,
         address: &str,
@@ -258,6 +259,7 @@ impl Connection {
     }
 
     /// See [`crate::Client::call_extension`].
+    #[klamm_env::boxed]
     pub(crate) async fn call_extension(
         &self,
         key: i16,
@@ -286,6 +288,7 @@ impl Connection {
     }
 
     /// Renews the login if that is due, sends a frame, and waits for its response. `name` is for errors.
+    #[klamm_env::boxed]
     async fn exchange(
         &self,
         name: &str,

@@ -36,8 +36,9 @@ impl fmt::Display for Coordinated<'_> {
 
 impl Client {
     /// Where the coordinator is. No retry.
-    async fn coordinator(&self, of: Coordinated<'_>) -> Result<String> {
-        let (key, key_type) = match of {
+    #[klamm_env::boxed]
+    async fn coordinator(&self, of: &Coordinated<'_>) -> Result<String> {
+        let (key, key_type) = match *of {
             Coordinated::Group(group) => (group, 0),
             Coordinated::Transaction(id) => (id, 1),
         };
@@ -80,7 +81,7 @@ impl Client {
         loop {
             let left = backoff.left(self.env().clock.monotonic());
             let tried = async {
-                let address = self.coordinator(of).await?;
+                let address = self.coordinator(&of).await?;
                 let connection = self.connection(&address).await?;
                 let answer = connection.ask(request, cap, left).await?;
                 let code = code(&answer.get()?);

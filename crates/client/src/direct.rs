@@ -53,6 +53,7 @@ impl Client {
     }
 
     /// As [`Self::read`], within a [`Fetcher::limit`].
+    #[klamm_env::boxed]
     pub(crate) async fn read_limited(
         &self,
         of: &TopicPartition,

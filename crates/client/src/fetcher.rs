@@ -192,6 +192,11 @@ impl Fetcher {
 
     /// What came next; empty when nothing came within half a second.
     pub async fn poll(&mut self) -> Result<Vec<Fetched>> {
+        self.next_response().await
+    }
+
+    #[klamm_env::boxed]
+    async fn next_response(&mut self) -> Result<Vec<Fetched>> {
         if let Some(error) = self.failed.take() {
             return Err(error);
         }
@@ -242,6 +247,7 @@ impl Fetcher {
     }
 
     /// Starts a fetch at each leader that has none under way.
+    #[klamm_env::boxed]
     async fn start(&mut self) -> Result<()> {
         let reads = || self.positions.keys().filter(|of| !self.paused.contains(*of));
         let mut leaders = self.client.by_leader(reads());

@@ -297,6 +297,7 @@ impl GroupConsumer {
         }
     }
 
+    #[klamm_env::boxed]
     async fn store(&mut self) -> Result<()> {
         let Some(active) = &self.active else { return Ok(()) };
         let news = active.read.iter().filter(|(of, offset)| active.committed.get(of) != Some(offset));
@@ -429,6 +430,7 @@ impl GroupConsumer {
     }
 
     /// Gets its partitions, and begins to read them at the group's offsets.
+    #[klamm_env::boxed]
     async fn join(&mut self) -> Result<Vec<TopicPartition>> {
         self.active = None;
         let Assigned { partitions, health, heart } = match self.protocol {

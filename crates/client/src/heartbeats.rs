@@ -104,6 +104,7 @@ pub(crate) fn by_topic(partitions: &BTreeSet<PartitionId>) -> BTreeMap<Uuid, Vec
 
 impl Subscriber {
     /// Leaves the group. It is no error if the member is gone already.
+    #[klamm_env::boxed]
     pub(crate) async fn leave(&self, client: &Client) -> Result<()> {
         let is_static = self.consumer.as_ref().is_some_and(|profile| profile.instance.is_some());
         let epoch = if is_static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
@@ -225,6 +226,7 @@ struct State {
 
 impl Heartbeats {
     /// Joins the group. A member that joins again keeps its id.
+    #[klamm_env::boxed]
     pub(crate) async fn join(client: &Client, subscriber: Subscriber) -> Result<Self> {
         let reply = subscriber.send(client, JOIN_EPOCH, &BTreeSet::new()).await?;
         let shared = Arc::new(Shared {
@@ -335,7 +337,7 @@ impl Task {
         let mut target = named(&self.client.known(), &self.assigned);
         if target.len() < self.assigned.len() {
             // A topic is new, or was created again. If this fails, the next heartbeat tries again.
-            let _ = Box::pin(self.client.refresh(Some(self.subscriber.topics.as_slice()), false)).await;
+            let _ = self.client.refresh(Some(self.subscriber.topics.as_slice()), false).await;
             target = named(&self.client.known(), &self.assigned);
         }
         let is_waiting = target.is_empty() || target.len() < self.assigned.len();

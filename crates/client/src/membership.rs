@@ -181,6 +181,7 @@ impl Client {
     }
 
     /// Leaves the group, so that others take over at once.
+    #[klamm_env::boxed]
     pub(crate) async fn leave(&self, group: &str, member: &Member) -> Result<()> {
         let alone = LeaveGroupRequest {
             group_id: group.into(),
@@ -196,6 +197,7 @@ impl Client {
     }
 
     /// Stores offsets. `member` is that of [`Client::join`], or none to set the offsets of a group without members.
+    #[klamm_env::boxed]
     pub(crate) async fn commit(
         &self,
         group: &str,

@@ -38,23 +38,23 @@ impl Client {
         at: At,
         committed: bool,
     ) -> Result<BTreeMap<TopicPartition, i64>> {
-        let mut found = self.found(partitions, at, committed).await?;
+        let mut found = self.found(partitions.into_iter().collect(), at, committed).await?;
         // Nothing is as young as that.
         let none = |(of, offset): (&TopicPartition, &i64)| (*offset < 0).then(|| of.clone());
         let none: Vec<_> = found.iter().filter_map(none).collect();
         if !none.is_empty() {
-            found.extend(self.found(&none, At::Latest, committed).await?);
+            found.extend(self.found(none.iter().collect(), At::Latest, committed).await?);
         }
         Ok(found)
     }
 
-    async fn found<'a>(
+    #[klamm_env::boxed]
+    async fn found(
         &self,
-        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+        mut wanted: Vec<&TopicPartition>,
         at: At,
         committed: bool,
     ) -> Result<BTreeMap<TopicPartition, i64>> {
-        let mut wanted: Vec<&TopicPartition> = partitions.into_iter().collect();
         let mut found = BTreeMap::new();
         let mut backoff = self.backoff();
         while !wanted.is_empty() {

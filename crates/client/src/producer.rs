@@ -172,6 +172,15 @@ impl Producer {
         options: ProducerOptions,
         on_delivery: impl Fn(Delivery<'_>) + Send + Sync + 'static,
     ) -> Result<Self> {
+        Self::spawn(client, options, Box::new(on_delivery)).await
+    }
+
+    #[klamm_env::boxed]
+    async fn spawn(
+        client: Client,
+        options: ProducerOptions,
+        on_delivery: Box<dyn Fn(Delivery<'_>) + Send + Sync>,
+    ) -> Result<Self> {
         let wanted = options.idempotent && options.acks == Acks::All;
         let timeout_ms = i32::try_from(options.transaction_timeout.as_millis()).unwrap_or(i32::MAX);
         let transaction = options.transactional_id.clone().map(|id| Transaction::new(id, timeout_ms));
@@ -187,7 +196,7 @@ impl Producer {
         };
         let (work, queue) = mpsc::channel(READY_MAX);
         let summary = Arc::<Mutex<Summary>>::default();
-        let report = Report { summary: Arc::clone(&summary), on_delivery: Box::new(on_delivery) };
+        let report = Report { summary: Arc::clone(&summary), on_delivery };
         let sender = Sender::new(client.clone(), &options, id, transaction, report);
         let sender = tokio::spawn(sender.run(queue));
         let batches = Mutex::new(Accumulator::new(options.compression, options.batch_bytes_max));

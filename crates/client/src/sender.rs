@@ -355,6 +355,7 @@ async fn send(client: Client, leader: Option<i32>, how: How, round: Round) -> Ve
     round.into_iter().map(|(of, _)| (of, Err(error.clone()), Named::new())).collect()
 }
 
+#[klamm_env::boxed]
 pub(crate) async fn try_send(
     client: &Client,
     leader: Option<i32>,

@@ -174,8 +174,8 @@ impl ShareConsumer {
     pub async fn poll(&mut self) -> Result<Vec<ShareRecord>> {
         self.receive_finished();
         if self.inbox.records.is_empty() && self.inbox.failed.is_none() {
-            Box::pin(self.follow_group()).await?;
-            Box::pin(self.find_leaders()).await;
+            self.follow_group().await?;
+            self.find_leaders().await;
             self.start_fetches();
             self.wait().await;
         } else {
@@ -220,7 +220,7 @@ impl ShareConsumer {
         let mut closing = Vec::new();
         for (broker, session) in &mut self.sessions {
             if let Some(call) = session.close(&mut self.inbox) {
-                closing.push(Box::pin(send(self.fetching.clone(), *broker, call, self.client.timeout())));
+                closing.push(send(self.fetching.clone(), *broker, call, self.client.timeout()));
             }
         }
         // A broker that does not get this releases the records when their locks expire, at the latest.
@@ -245,6 +245,7 @@ impl ShareConsumer {
     }
 
     /// Joins if it is no member, and takes the newest assignment.
+    #[klamm_env::boxed]
     async fn follow_group(&mut self) -> Result<()> {
         let health = self.health.as_mut().map(|health| health.borrow_and_update().clone());
         if health == Some(Health::Well) {
@@ -272,6 +273,7 @@ impl ShareConsumer {
     }
 
     /// Asks for metadata if a leader has moved or is not known. If that fails, so do the fetches or the heartbeats.
+    #[klamm_env::boxed]
     async fn find_leaders(&mut self) {
         let known = self.client.known();
         let is_unled = self.assignment.keys().any(|of| known.leader(of).is_none());
@@ -342,12 +344,13 @@ impl ShareConsumer {
     fn start(&mut self, calls: Vec<(i32, Call)>) {
         let wait_max = self.client.timeout().saturating_add(self.options.wait_max);
         for (broker, call) in calls {
-            let reply = Box::pin(send(self.fetching.clone(), broker, call, wait_max));
+            let reply = send(self.fetching.clone(), broker, call, wait_max);
             self.calls.spawn(async move { (broker, reply.await) });
         }
     }
 
     /// Waits for a response, for news of the group, or until a fetch may be tried again.
+    #[klamm_env::boxed]
     async fn wait(&mut self) {
         let now = self.client.env().clock.monotonic();
         let is_backing_off = self.sessions.values().any(|session| session.is_backing_off(now));
@@ -362,6 +365,7 @@ impl ShareConsumer {
     }
 
     /// Sends the acknowledgements, and waits until each has a result.
+    #[klamm_env::boxed]
     async fn flush(&mut self) {
         self.receive_finished();
         self.start_acknowledgements();
@@ -371,6 +375,7 @@ impl ShareConsumer {
         }
     }
 
+    #[klamm_env::boxed]
     async fn receive_next(&mut self) {
         if let Some(done) = self.calls.join_next().await {
             self.receive(done);
@@ -403,6 +408,7 @@ impl ShareConsumer {
     }
 }
 
+#[klamm_env::boxed]
 async fn send(client: Client, broker: i32, call: Call, wait_max: Duration) -> Result<Reply> {
     let connection = client.node(broker).await?;
     match call {

@@ -77,6 +77,7 @@ impl Search<'_> {
     }
 
     /// The offsets in the window at which the reader gets a record.
+    #[klamm_env::boxed]
     async fn visible(&self, window: Range<i64>) -> Result<Vec<i64>> {
         let (mut next, mut offsets) = (window.start, Vec::new());
         let mut backoff = self.client.backoff();

@@ -89,6 +89,7 @@ pub struct Joined {
 ///
 /// # Errors
 /// If the stores or the network refuse, or the broker's id is taken.
+#[klamm_env::boxed]
 pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Result<Joined, JoinError> {
     let listener = match stores.are_shared() {
         false => None,

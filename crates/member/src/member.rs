@@ -192,6 +192,7 @@ impl Member {
     ///
     /// # Errors
     /// If one of its shards can't be served.
+    #[klamm_env::boxed]
     pub async fn start(joined: Joined, broker: Arc<Broker>) -> Result<Self, StartError> {
         let Joined { id, parts, env, stores, settings, registration, listener, me, role } = joined;
         let peers = Arc::new(Peers::new(env.clone(), me.clone()));
@@ -274,6 +275,7 @@ impl Member {
     }
 
     /// Gives this broker's shards to others while clients are still served. Without other brokers this does nothing.
+    #[klamm_env::boxed]
     pub async fn leave(&self) {
         let (state, common) = (&*self.state, &self.state.common);
         let image = common.parts.image.load();
@@ -333,6 +335,7 @@ impl Member {
     }
 
     /// Stops all shards in good order.
+    #[klamm_env::boxed]
     pub async fn stop(mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
         self.state.common.host.close().await;

@@ -20,7 +20,7 @@ impl FormatLevel {
 
     /// The formats of commit d0f5763, and the level of every cluster that has recorded none.
     pub const FIRST: Self = Self(1);
-    /// The highest level that this release supports.
+    /// The highest level that this release supports. Level 2 is released and closed: a new record, file or call needs level 3.
     pub const NEWEST: Self = Self(2);
 
     /// Calls between brokers may end with Protocol Buffers fields.

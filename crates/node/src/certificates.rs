@@ -99,6 +99,7 @@ impl CertificateError {
 
 impl Certificates {
     /// Reads the files of everything that uses TLS.
+    #[klamm_env::boxed]
     pub(crate) async fn load(env: &Env, config: &Config, doors: &[Door]) -> Result<Self, CertificateError> {
         let mut watched = Watched { env: env.clone(), all: Vec::new(), refused: Arc::default() };
         if config.peer_ssl {
@@ -143,6 +144,7 @@ impl Certificates {
     }
 
     /// Looks at the files now.
+    #[klamm_env::boxed]
     pub(crate) async fn reload(&self) {
         self.watched.reload().await;
     }

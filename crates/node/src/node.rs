@@ -216,10 +216,12 @@ impl Klamm {
     }
 
     /// Ends without waiting for requests under way or for other brokers. Unlike a drop, it returns when the tasks have ended.
+    #[klamm_env::boxed]
     pub(crate) async fn abort(self) {
         self.close(Duration::ZERO).await;
     }
 
+    #[klamm_env::boxed]
     async fn stop_all(self) {
         let (clock, began) = (Arc::clone(&self.env.clock), self.env.clock.monotonic());
         self.hand_over().await;

@@ -35,7 +35,7 @@ pub async fn salvage(config: &Config, env: &Env) -> Result<Option<Repair>, Recov
         return Err(unsupported());
     }
     let layout = Layout { meta: meta.clone(), logs: plan.log_folders(), classes: plan.classes() };
-    Box::pin(klamm_recovery::salvage(env, &layout)).await
+    klamm_recovery::salvage(env, &layout).await
 }
 
 /// Plans to make this broker's disk a cluster of its own; None if its cluster has no other disk.
@@ -57,5 +57,5 @@ pub async fn recover(config: &Config, env: &Env) -> Result<Option<Repair>, Recov
     };
     let is_tiered = plan.classes()[0] == StorageClass::Tiered;
     let class = if is_tiered { StorageClass::Tiered } else { StorageClass::Replicated };
-    Box::pin(klamm_recovery::recover(env, data, class)).await
+    klamm_recovery::recover(env, data, class).await
 }

@@ -105,6 +105,7 @@ pub(crate) fn in_memory() -> Arc<dyn Backend> {
 }
 
 /// Opens a remote store for somebody who waits for it.
+#[klamm_env::boxed]
 pub(crate) async fn open(url: &str) -> Result<Arc<dyn Backend>, StoreError> {
     let Place::Remote(_, url) = Place::parse(url)? else {
         return Err(StoreError::Refused(format!("{} is not a remote store", without_secrets(url))));
@@ -233,6 +234,7 @@ impl Stores {
     }
 
     /// Takes the folders and connects to the remote stores.
+    #[klamm_env::boxed]
     pub(crate) async fn open(
         env: &Env,
         plan: Plan,
@@ -427,6 +429,7 @@ impl Stores {
         folders.iter().map(|(shard, folder)| (shard, folder.display().to_string())).collect()
     }
 
+    #[klamm_env::boxed]
     async fn shard(&self, shard: ShardId, place: &Place) -> Result<ShardStore, StoreError> {
         match place {
             Place::Memory => Ok(MemoryStore::open(shard)),
@@ -480,6 +483,7 @@ impl Stores {
     }
 
     /// Ends the stores' own tasks; call it once the shards have stopped.
+    #[klamm_env::boxed]
     pub(crate) async fn close(&self) {
         for backend in self.backends.values() {
             backend.close().await;

@@ -35,6 +35,7 @@ const ON_DISKS: [StorageClass; 2] = [StorageClass::Replicated, StorageClass::Tie
 ///
 /// # Errors
 /// If the folder is in use, a single broker's or a later release's, or the disk is damaged or lacks the metadata.
+#[klamm_env::boxed]
 pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Option<Repair>, RecoveryError> {
     let folder = Folder::open(env, data).await?;
     if folder.has(&Kind::Recover.marker()) {

@@ -47,6 +47,7 @@ pub struct Layout {
 ///
 /// # Errors
 /// If a folder is in use, a cluster's or a later release's, or the disk refuses.
+#[klamm_env::boxed]
 pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, RecoveryError> {
     let mut folders = vec![Folder::open(env, &layout.meta).await?];
     // Sorted, because the marker of an interrupted run has their numbers.

@@ -22,6 +22,7 @@ const SEGMENTS_MAX: usize = 7;
 const TARGET_BYTES_MAX: usize = 64 << 10;
 
 /// Responds to a request.
+#[klamm_env::boxed]
 pub async fn respond(host: &dyn Host, request: Request) -> Response {
     route(host, &request).await.unwrap_or_else(|error| Response::error(error.code as u32, &error.message))
 }

@@ -146,6 +146,7 @@ impl RegistryClient {
         })
     }
 
+    #[klamm_env::boxed]
     async fn fetch(&self, context: &str, id: SchemaId) -> Result<Arc<Schema>, Error> {
         if let Some(definition) = self.api.definition(context, id).await? {
             return self.parse_and_cache(context, id, definition).await;
@@ -168,6 +169,7 @@ impl RegistryClient {
         Ok(Version { version: stored.version, id: stored.id, schema })
     }
 
+    #[klamm_env::boxed]
     async fn parse_and_cache(
         &self,
         context: &str,

@@ -103,6 +103,7 @@ impl Endpoint {
     }
 
     /// The status and the body of the response.
+    #[klamm_env::boxed]
     pub(crate) async fn send(
         &self,
         method: &Method,

@@ -26,6 +26,7 @@ impl Import {
     ///
     /// # Errors
     /// If one of them fails, or refuses to show something.
+    #[klamm_env::boxed]
     pub async fn prepare(source: &RegistryClient, target: &RegistryClient) -> Result<Self, Error> {
         let theirs = Contents::read(source.api()).await?;
         let ours = Contents::read(target.api()).await?;
@@ -48,6 +49,7 @@ impl Import {
     }
 
     /// Copies what the target lacks, unless there are conflicts. Once `stop` is set, it restores the current subject's mode and returns.
+    #[klamm_env::boxed]
     pub async fn run(&self, stop: &AtomicBool) -> Report {
         apply::run(self.target.api(), &self.plan, stop).await
     }

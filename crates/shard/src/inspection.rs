@@ -37,6 +37,7 @@ pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, Str
 ///
 /// # Errors
 /// Those of [`inspect`].
+#[klamm_env::boxed]
 pub async fn inspect_partitions(store: &ShardStore) -> Result<Inspected<Partitions>, String> {
     read_stable(store, |machine: &Partitions| {
         let mut live = LiveOffsets::default();

@@ -72,6 +72,7 @@ pub struct Gap {
 impl FileStore {
     /// Opens a shard's folder, which [`crate::DataFolder`] keeps other processes out of; makes it if need be.
     /// `fatal` is called when nothing may be believed any more (a failed sync): it must end the process.
+    #[klamm_env::boxed]
     pub async fn open(
         disk: Arc<dyn Disk>,
         folder: &Path,

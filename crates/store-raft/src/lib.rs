@@ -152,6 +152,7 @@ pub struct Replicas {
 ///
 /// # Errors
 /// If the folder can't be read.
+#[klamm_env::boxed]
 pub async fn open(
     env: Env,
     folder: &Path,

@@ -35,6 +35,7 @@ impl Seed {
     ///
     /// # Errors
     /// If the folder can't be read.
+    #[klamm_env::boxed]
     pub async fn start(
         env: &Env,
         folder: &Path,

@@ -112,6 +112,7 @@ impl Broker {
     }
 
     /// Makes these users, by name and password, if there is none, so that somebody can make the others. Only the controller does so.
+    #[klamm_env::boxed]
     pub async fn add_first_users(&self, users: &[(String, String)]) {
         if users.is_empty() {
             return;

@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use klamm_cluster::{Cluster, Effect};
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, repeats_calls};
@@ -230,16 +231,18 @@ impl Broker {
     ///
     /// # Errors
     /// The reason why this broker can't.
-    pub async fn answer_peer(self: &Arc<Self>, kind: u16, body: Bytes) -> Result<Bytes, String> {
-        if repeats_calls() && [EFFECT, END].contains(&kind) {
-            let (broker, body) = (Arc::clone(self), body.clone());
-            let later = Duration::from_millis(self.env.entropy.u64() % AGAIN_MAX_MS);
-            tokio::spawn(async move {
-                tokio::time::sleep(later).await;
-                broker.answer_call(kind, body).await
-            });
-        }
-        self.answer_call(kind, body).await
+    pub fn answer_peer(self: &Arc<Self>, kind: u16, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+        Box::pin(async move {
+            if repeats_calls() && [EFFECT, END].contains(&kind) {
+                let (broker, body) = (Arc::clone(self), body.clone());
+                let later = Duration::from_millis(self.env.entropy.u64() % AGAIN_MAX_MS);
+                tokio::spawn(async move {
+                    tokio::time::sleep(later).await;
+                    broker.answer_call(kind, body).await
+                });
+            }
+            self.answer_call(kind, body).await
+        })
     }
 
     async fn answer_call(self: &Arc<Self>, kind: u16, body: Bytes) -> Result<Bytes, String> {

@@ -120,6 +120,7 @@ impl ReadReplicas {
 impl Broker {
     /// Turns fetching from followers on, and runs the read replicas until the future is dropped. Each keeps `tail_bytes` of its newest
     /// batches in memory. A second call returns at once.
+    #[klamm_env::boxed]
     pub async fn run_read_replicas(self: Arc<Self>, stores: Arc<dyn ReplicaStores>, tail_bytes: usize) {
         let (sender, mut starts) = mpsc::channel(STARTS_MAX);
         if self.read_replicas.starts.set(sender).is_err() {

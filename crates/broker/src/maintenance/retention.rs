@@ -45,6 +45,7 @@ fn keep(log: &LogConfig, now_ms: i64) -> Option<Keep> {
 
 impl Broker {
     /// Applies retention now, in one walk over all partitions.
+    #[klamm_env::boxed]
     pub async fn retain(&self) {
         let shards = self.parts.shards();
         // Neighbouring partitions are in different shards.

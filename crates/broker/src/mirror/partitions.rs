@@ -61,6 +61,7 @@ impl Host {
     }
 
     /// The end of a partition that this broker leads.
+    #[klamm_env::boxed]
     pub async fn tail(&self, id: PartitionId) -> Result<Tail, WriteError> {
         let (_, shard, view) = self.locate(id)?;
         if !view.is_all_mirrored() {
@@ -79,6 +80,7 @@ impl Host {
     }
 
     /// Takes the steps of several partitions. Returns once that is durable. The batches are parts of a frame of `frame_bytes`.
+    #[klamm_env::boxed]
     pub async fn write(
         &self,
         writes: Vec<(PartitionId, Vec<MirrorStep>)>,
@@ -120,6 +122,7 @@ impl Host {
     }
 
     /// Seals a partition that this broker leads. Returns where it ended before its open transactions were aborted.
+    #[klamm_env::boxed]
     pub async fn seal(&self, partition: PartitionId) -> Result<Offset, WriteError> {
         let (shard, mut markers) = (self.locate(partition)?.1.shard, 0);
         loop {

@@ -32,6 +32,7 @@ impl Host {
     }
 
     /// Changes a mirror, and waits until the other brokers know.
+    #[klamm_env::boxed]
     pub async fn change(&self, mirror: &str, changes: Vec<MirrorChange>) -> Result<(), String> {
         self.submit(changes.into_iter().map(|change| Command::Mirror(mirror.to_owned(), change)).collect())
             .await
@@ -45,6 +46,7 @@ impl Host {
     }
 
     /// Creates a read-only topic.
+    #[klamm_env::boxed]
     pub async fn create_topic(
         &self,
         mirror: &str,
@@ -60,6 +62,7 @@ impl Host {
     }
 
     /// Gives a topic so many partitions in all.
+    #[klamm_env::boxed]
     pub async fn grow_topic(&self, topic: TopicId, total: i32) -> Result<(), String> {
         match self.0.change(topic, Command::AddPartitions { topic, total, assigned: None }).await {
             Ok(Reply::Grown(_)) => Ok(()),
@@ -69,6 +72,7 @@ impl Host {
     }
 
     /// Changes a topic's configuration.
+    #[klamm_env::boxed]
     pub async fn configure_topic(
         &self,
         topic: TopicId,
@@ -78,6 +82,7 @@ impl Host {
     }
 
     /// Lets partitions in memory reach these ends. The others have no limit.
+    #[klamm_env::boxed]
     pub async fn reserve_offsets(&self, ends: Vec<(PartitionId, Offset)>) -> Result<(), String> {
         let image = self.image();
         let short = ends

@@ -30,6 +30,7 @@ pub struct Caller {
 
 impl Caller {
     /// Responds to a request of Confluent's REST API.
+    #[klamm_env::boxed]
     pub async fn respond(self, request: Request) -> Response {
         if request.method == "GET" {
             return self.respond_and_count(request).await;

@@ -41,6 +41,7 @@ impl Broker {
     }
 
     /// This broker's metrics, for a caller who may describe the cluster.
+    #[klamm_env::boxed]
     pub async fn snapshot(&self, principal: &Principal, from: IpAddr) -> Snapshot {
         let host = self.host.get().map(|host| host()).unwrap_or_default();
         let disk = self.fullest_disk(host.space).await;

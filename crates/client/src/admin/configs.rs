@@ -103,6 +103,7 @@ impl Client {
         self.describe_resource(&Resource::group(group)).await
     }
 
+    #[klamm_env::boxed]
     async fn describe_resource(&self, of: &Resource) -> Result<Vec<ConfigEntry>> {
         let resource = DescribeConfigsResource {
             resource_type: of.kind,
@@ -138,6 +139,7 @@ impl Client {
         self.alter_resource(&Resource::group(group), changes).await
     }
 
+    #[klamm_env::boxed]
     async fn alter_resource(&self, of: &Resource, changes: &[ConfigChange]) -> Result<()> {
         let change = |change: &ConfigChange| {
             let (name, config_operation, value) = match change {

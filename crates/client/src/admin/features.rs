@@ -85,6 +85,7 @@ impl Client {
     }
 
     /// Asks a broker, or else the controller.
+    #[klamm_env::boxed]
     async fn report(&self, broker: Option<i32>, feature: &str) -> Result<Report> {
         let connection = match broker {
             Some(id) => self.node(id).await?,

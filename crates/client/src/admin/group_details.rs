@@ -82,19 +82,20 @@ impl Client {
 
     /// As [`Self::describe_group`], with the group's type, the epochs and the instance ids.
     pub async fn group_details(&self, group: &str) -> Result<Option<GroupDetails>> {
-        if let Some(details) = Box::pin(self.describe_classic_group(group)).await? {
+        if let Some(details) = self.describe_classic_group(group).await? {
             return Ok(Some(details));
         }
-        match Box::pin(self.describe_consumer_group(group)).await {
+        match self.describe_consumer_group(group).await {
             Err(error) if is_of_other_type(&error) => {}
             described => return described.map(Some),
         }
-        match Box::pin(self.describe_share_group(group)).await {
+        match self.describe_share_group(group).await {
             Err(error) if is_of_other_type(&error) => Ok(None),
             described => described.map(Some),
         }
     }
 
+    #[klamm_env::boxed]
     async fn describe_classic_group(&self, group: &str) -> Result<Option<GroupDetails>> {
         let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
         let code = |told: &DescribeGroupsResponse<'_>| {
@@ -128,6 +129,7 @@ impl Client {
         }))
     }
 
+    #[klamm_env::boxed]
     async fn describe_consumer_group(&self, group: &str) -> Result<GroupDetails> {
         let request = ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
         let code = |told: &ConsumerGroupDescribeResponse<'_>| {
@@ -156,6 +158,7 @@ impl Client {
         })
     }
 
+    #[klamm_env::boxed]
     async fn describe_share_group(&self, group: &str) -> Result<GroupDetails> {
         let request = ShareGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
         let code = |told: &ShareGroupDescribeResponse<'_>| {

@@ -123,6 +123,7 @@ impl Client {
         self.fetch_offsets(group, Some(partitions), true).await
     }
 
+    #[klamm_env::boxed]
     async fn fetch_offsets(
         &self,
         group: &str,

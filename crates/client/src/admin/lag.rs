@@ -162,6 +162,7 @@ impl Client {
     }
 
     /// The type of a group without members; None if there is no such group.
+    #[klamm_env::boxed]
     async fn type_of_empty_group(&self, group: &str) -> Result<Option<GroupType>> {
         let Some(details) = self.group_details(group).await? else { return Ok(None) };
         let members = match details.members.len() {

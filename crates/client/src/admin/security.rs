@@ -111,6 +111,7 @@ impl Client {
         Ok(())
     }
 
+    #[klamm_env::boxed]
     async fn alter_users_at_once(&self, request: &AlterUserScramCredentialsRequest<'_>) -> Result<()> {
         let answer = self.controller().await?.ask(request, i16::MAX, self.timeout()).await?;
         for told in answer.get()?.results {

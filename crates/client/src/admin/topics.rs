@@ -122,6 +122,7 @@ impl Client {
     }
 
     /// What became of each topic, and the throttle time.
+    #[klamm_env::boxed]
     async fn delete_once(&self, names: &[String]) -> Result<(Vec<(String, Result<()>)>, i32)> {
         let state =
             |name: &String| DeleteTopicState { name: Some(name.clone().into()), ..Default::default() };

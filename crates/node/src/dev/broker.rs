@@ -64,8 +64,7 @@ impl DevBroker {
             let store = shared.store.clone();
             let connect = move |url: &str| store.clone().map_or_else(|| stores::connect(url), Ok);
             let faults = Some(Arc::clone(&shared.faults));
-            let klamm =
-                Box::pin(Klamm::start_with_faults(self.config.clone(), env, &connect, faults)).await?;
+            let klamm = Klamm::start_with_faults(self.config.clone(), env, &connect, faults).await?;
             let klamm = Arc::new(klamm);
             (self.id, self.addresses) = (klamm.id(), klamm.addresses().to_vec());
             let watcher = Watcher(tokio::spawn(watch(Arc::clone(&klamm), shared.events.clone())));

@@ -33,6 +33,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
+    #[klamm_env::boxed]
     pub(super) async fn start(
         config: &Config,
         options: &DevOptions,
@@ -91,6 +92,7 @@ impl Cluster {
         join_all(self.brokers.iter_mut().map(DevBroker::abort)).await;
     }
 
+    #[klamm_env::boxed]
     pub(super) async fn shut_down(&mut self) {
         match self.is_in_memory {
             true => self.abort_all().await,

@@ -82,6 +82,7 @@ impl TopicBody {
 }
 
 /// Never ends; dropping the future closes all connections.
+#[klamm_env::boxed]
 pub(super) async fn serve(listener: Box<dyn Listener>, controls: Controls) {
     let failed = |error| tracing::warn!(%error, "cannot accept connections to the controls; trying again");
     let serve = |connection, _| serve_connection(connection, controls.clone());

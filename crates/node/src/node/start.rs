@@ -47,10 +47,11 @@ impl Klamm {
         env: Env,
         connect: &Connect<'_>,
     ) -> Result<Self, StartError> {
-        Box::pin(Self::start_with_faults(config, env, connect, None)).await
+        Self::start_with_faults(config, env, connect, None).await
     }
 
     /// As [`Self::start_on_stores`]. Requests from the network meet `faults`.
+    #[klamm_env::boxed]
     pub(crate) async fn start_with_faults(
         config: Config,
         env: Env,
@@ -89,7 +90,7 @@ impl Klamm {
         // A shard whose store is dead for good tries for ever: the start must not wait for it.
         let started = tokio::select! { biased;
             why = failed(failure) => Err(StartError::Failed(why)),
-            started = Box::pin(Self::start_on(&config, env, between, stores, certificates, endpoints)) => started,
+            started = Self::start_on(&config, env, between, stores, certificates, endpoints) => started,
         }?;
         if let Some(error) = http_taken {
             let address = &config.http;
@@ -116,6 +117,7 @@ impl Klamm {
         Ok(started)
     }
 
+    #[klamm_env::boxed]
     async fn start_on(
         config: &Config,
         env: Env,
