@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, process::Command};
 fn libraries(selection: &str) -> BTreeSet<String> {
     let mut tree = Command::new(env!("CARGO"));
     tree.current_dir(xtask::root()).args(["tree", "--prefix", "none", "--format", "{p} {f}"]);
-    let output = tree.args(selection.split(' ')).output().unwrap();
+    let output = tree.args(selection.split_whitespace()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let lines = String::from_utf8(output.stdout).unwrap();
     lines.lines().filter(|line| !line.starts_with("klamm")).map(|line| line.replace(" (*)", "")).collect()
@@ -16,19 +16,23 @@ fn name(library: &str) -> &str {
     library.split(' ').next().unwrap()
 }
 
+/// The arguments that a function of `testing/runner/cargo.sh` prints.
+fn selection(function: &str) -> String {
+    let script = format!("source testing/runner/cargo.sh && {function}");
+    let output = Command::new("bash").current_dir(xtask::root()).args(["-c", &script]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
 #[test]
-fn both_binaries_of_the_test_script_share_their_libraries() {
-    let script = include_str!("../../../test");
-    let [default, full] = ["default_features=", "all_features="].map(|variable| {
-        let features = script.lines().find_map(|line| line.strip_prefix(variable)).unwrap();
-        libraries(&format!("--workspace --features {features}"))
-    });
-    assert!(default.len() > 500);
-    let twice: Vec<_> = default.difference(&full).collect();
-    assert!(
-        twice.is_empty(),
-        "built twice: {twice:?}; add what changes their features to xtask's dev-dependencies"
-    );
+fn default_tests_build_no_library_of_an_optional_feature() {
+    let [default, full] = ["default_selection", "full_selection"].map(|name| libraries(&selection(name)));
+    let has = |libraries: &BTreeSet<String>, wanted| libraries.iter().any(|library| name(library) == wanted);
+    for library in
+        ["arrow", "datafusion", "opentelemetry", "rustyline", "slatedb", "sqlparser", "tikv-client"]
+    {
+        assert!(has(&full, library) && !has(&default, library), "{library}");
+    }
 }
 
 #[test]

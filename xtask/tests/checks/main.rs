@@ -4,6 +4,6 @@ mod builds;
 mod cycles;
 mod generated_is_current;
 mod layers;
-mod rustc_wrapper;
+mod runner;
 mod tidy;
 mod timestamps;

@@ -1,4 +1,6 @@
-//! Tests of the features that are not built by default.
+//! Tests of the features that are not built by default. `./test sql` runs them.
+// With `required-features` in the manifest instead, Cargo would refuse the `--test '*'` of the default build.
+#![cfg(all(feature = "onnx", feature = "slatedb", feature = "tikv", feature = "traces"))]
 #![allow(clippy::disallowed_methods, reason = "tests start processes, make folders and wait")]
 
 mod backup;

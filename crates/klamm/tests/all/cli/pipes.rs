@@ -15,6 +15,9 @@ fn numbers(range: std::ops::RangeInclusive<u32>) -> String {
 
 #[test]
 fn a_group_goes_on_after_what_its_reader_took() {
+    if klamm_testing::find_program("jq").is_none() {
+        return klamm_testing::not_run("jq is missing");
+    }
     let broker = Broker::start();
     broker.good("produce|t|-q", numbers(1..=1000));
     let read = |line: &str| {

@@ -1,0 +1,122 @@
+# shellcheck shell=bash
+# The Cargo commands of ./test. docs/adr/0049-build-time-and-test-suites.md has the reasons.
+#
+# There are three builds, and clippy is the compiler of each, so no crate is checked a second time:
+#   programs  binaries and integration tests; the broker's crates are optimised (optimised.toml)
+#   unit      unit tests; incremental, because ./test --quick repeats it
+#   full      the crates and tests of the optional features
+
+optional_crates="klamm-postgres klamm-sql klamm-sql-core klamm-store-slatedb klamm-store-tikv"
+all_features=klamm/onnx,klamm/slatedb,klamm/tikv,klamm/traces
+shared_variables+=(optional_crates all_features)
+
+# Sets the environment of a build. Call it in a subshell: tests that run Cargo must not inherit it.
+use_clippy_as_compiler() {
+  RUSTC_WORKSPACE_WRAPPER=$(rustc --print sysroot)/bin/clippy-driver
+  # Cargo records the path of clippy's configuration. With the clone's own file, each new clone would build everything again.
+  export RUSTC_WORKSPACE_WRAPPER CLIPPY_CONF_DIR=$CARGO_TARGET_DIR/clippy
+  cmp -s clippy.toml "$CLIPPY_CONF_DIR/clippy.toml" || install -D -m 644 clippy.toml "$CLIPPY_CONF_DIR/clippy.toml"
+  # A panic names its line without debug information.
+  export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
+  # CI would otherwise switch incremental compilation off, and so share no build with a run by hand.
+  unset CARGO_INCREMENTAL
+  export CARGO_BUILD_INCREMENTAL=true
+}
+
+# Prints the arguments that select the workspace without the optional crates.
+default_selection() {
+  # shellcheck disable=SC2086 # one argument for each crate
+  printf ' --exclude %s' $optional_crates
+  echo " --workspace --features klamm-sim/planted ${CI:+--locked}"
+}
+
+# Prints the arguments that select klamm with all features, and the optional crates.
+full_selection() {
+  # shellcheck disable=SC2086 # one argument for each crate
+  printf ' --package %s' klamm $optional_crates
+  echo " --features $all_features ${CI:+--locked}"
+}
+
+nextest() { testing/conformance/setup nextest && "$KLAMM_CACHE/nextest/bin/cargo-nextest" nextest "$@"; }
+
+# list_tests NAME ARGUMENT...: builds tests and records where they are, so that running them does not wait for Cargo's lock.
+list_tests() {
+  mkdir -p "$KLAMM_CACHE/tests" &&
+    cargo metadata --format-version 1 --no-deps > "$KLAMM_CACHE/tests/$1.packages.json" &&
+    nextest list "${@:2}" --list-type binaries-only --message-format json > "$KLAMM_CACHE/tests/$1.binaries.json"
+}
+
+# run_tests NAME ARGUMENT...
+run_tests() {
+  nextest run --cargo-metadata "$KLAMM_CACHE/tests/$1.packages.json" --binaries-metadata "$KLAMM_CACHE/tests/$1.binaries.json" "${@:2}"
+}
+
+build_programs() (
+  use_clippy_as_compiler
+  read -ra arguments <<< "$(default_selection) --config testing/runner/optimised.toml --test *"
+  cargo build "${arguments[@]}" --bins --examples --bench '*' && list_tests programs "${arguments[@]}"
+)
+
+build_unit_tests() (
+  use_clippy_as_compiler
+  read -ra arguments <<< "$(default_selection)"
+  list_tests unit "${arguments[@]}" --lib --bins
+)
+
+# Both binaries are called klamm, so this one gets a target directory of its own. The intermediate files are shared.
+use_full_target_directory() { export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$CARGO_TARGET_DIR/full CARGO_BUILD_INCREMENTAL=false; }
+
+build_all_features() (
+  use_clippy_as_compiler
+  use_full_target_directory
+  read -ra arguments <<< "$(full_selection) --test optional --test slatedb --test tikv --lib"
+  cargo build "${arguments[@]}" --bins --examples && list_tests full "${arguments[@]}"
+)
+
+# check_warnings LOG...: fails if a build printed a warning. Cargo repeats the warnings of a crate that it did not compile again.
+check_warnings() {
+  local log status=0
+  for log in "$@"; do
+    grep -q '^ *Finished ' "$log" || { echo "$log is not the log of a finished build"; status=1; }
+    awk '/^warning/ { found = 1; within = 1 } /^ +(Compiling|Finished) / { within = 0 } within { print } END { exit found }' "$log" || status=1
+  done
+  return "$status"
+}
+
+check_docs() (
+  use_clippy_as_compiler
+  read -ra arguments <<< "$(default_selection)"
+  cargo test --doc --no-fail-fast "${arguments[@]}" || exit
+  use_full_target_directory
+  read -ra arguments <<< "$(full_selection)"
+  cargo test --doc --no-fail-fast "${arguments[@]}" || exit
+  unset RUSTC_WORKSPACE_WRAPPER
+  RUSTDOCFLAGS="-D warnings" cargo doc --workspace --features "klamm-sim/planted,$all_features" ${CI:+--locked} \
+    --lib --bins --examples --no-deps --keep-going
+)
+
+# A build of the whole workspace unifies features, and so hides a feature that a crate forgot to ask for.
+lint_other_features() (
+  use_clippy_as_compiler
+  export CARGO_BUILD_INCREMENTAL=false
+  lint() { cargo clippy ${CI:+--locked} "$@" -- -D warnings; }
+  lint --package klamm || exit                            # the features that users build
+  lint --package klamm-node --no-default-features || exit # the least that a program embeds
+  CC=false lint --package klamm-client || exit            # the client needs no C
+  # librdkafka is C that takes minutes to build. In its place there is a library that is never linked.
+  lint --manifest-path bench/rdkafka/Cargo.toml --config "target.$(rustc --print host-tuple).rdkafka.rustc-link-lib=[\"rdkafka\"]"
+)
+
+# Cargo never deletes what it built with other versions, features or flags. Above a limit, this deletes the workspace's own
+# crates, and the libraries too if they fill more than half of the limit.
+limit_build_cache() {
+  local gigabytes_max=${KLAMM_CACHE_GB:-30}
+  [[ $gigabytes_max =~ ^[0-9]+$ ]] || { echo "./test: KLAMM_CACHE_GB must be a number of gigabytes, not $gigabytes_max" >&2; return 1; }
+  build_cache_exceeds $((10#$gigabytes_max * 1024)) || return 0
+  echo "./test: the builds in $CARGO_TARGET_DIR exceed $gigabytes_max GB (KLAMM_CACHE_GB), so they are cleaned"
+  cargo clean --workspace || return
+  ! build_cache_exceeds $((10#$gigabytes_max * 512)) || cargo clean
+}
+
+# build_cache_exceeds MEGABYTES
+build_cache_exceeds() { [ -d "$CARGO_TARGET_DIR" ] && (($(du -sm "$CARGO_TARGET_DIR" | cut -f 1) > $1)); }
