@@ -16,6 +16,7 @@ use_clippy_as_compiler() {
   # Cargo records the path of clippy's configuration. With the clone's own file, each new clone would build everything again.
   export RUSTC_WORKSPACE_WRAPPER CLIPPY_CONF_DIR=$CARGO_TARGET_DIR/clippy
   cmp -s clippy.toml "$CLIPPY_CONF_DIR/clippy.toml" || install -D -m 644 clippy.toml "$CLIPPY_CONF_DIR/clippy.toml"
+  export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/testing/runner/rustc}
   # A panic names its line without debug information.
   export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
   # CI would otherwise switch incremental compilation off, and so share no build with a run by hand.

@@ -12,8 +12,8 @@ use std::{
 const SCRIPT: &str = r#"#!/usr/bin/env bash
 set -uo pipefail
 export CARGO_TARGET_DIR=$KLAMM_CACHE/target
-source runner/cargo.sh
-source runner/runner.sh
+source testing/runner/cargo.sh
+source testing/runner/runner.sh
 steps=(
   "compile 600 normal -       - compiles"
   "lint    600 normal compile - lints"
@@ -38,7 +38,8 @@ impl Project {
         project.write("test", SCRIPT);
         fs::set_permissions(project.0.join("test"), fs::Permissions::from_mode(0o755)).unwrap();
         project.write(".ci/run", &fs::read_to_string(xtask::root().join(".ci/run")).unwrap());
-        symlink(xtask::root().join("testing/runner"), project.0.join("runner")).unwrap();
+        fs::create_dir(project.0.join("testing")).unwrap();
+        symlink(xtask::root().join("testing/runner"), project.0.join("testing/runner")).unwrap();
         symlink(xtask::root().join("rust-toolchain.toml"), project.0.join("rust-toolchain.toml")).unwrap();
         for step in ["compile", "lint", "red", "blue"] {
             project.write(&format!("steps/{step}"), "true");
