@@ -71,7 +71,9 @@ build_all_features() (
   use_clippy_as_compiler
   use_full_target_directory
   read -ra arguments <<< "$(full_selection) --test optional --test slatedb --test tikv --lib"
-  cargo build "${arguments[@]}" --bins --examples && list_tests full "${arguments[@]}"
+  cargo build "${arguments[@]}" --bins --examples && list_tests full "${arguments[@]}" || exit
+  # Tests look for the stand-in for TiKV beside themselves, among the intermediate files.
+  ln -f "$CARGO_TARGET_DIR/debug/examples/fake_tikv" "$CARGO_BUILD_BUILD_DIR/debug/examples/"
 )
 
 # check_warnings LOG...: fails if a build printed a warning. Cargo repeats the warnings of a crate that it did not compile again.
