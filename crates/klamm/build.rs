@@ -1,10 +1,20 @@
 //! Finds the commit that `klamm --version` names: in the variable `KLAMM_COMMIT`, in a packaged crate's notes, or by git.
+//! In a release build, it also has the linker merge duplicates.
 
 #![allow(clippy::disallowed_methods, reason = "a build script has no `Env`")]
 
 use std::{env, fs, path::Path, process::Command};
 
+/// They merge identical functions, and strings that end alike. Rust's own linker has both; GNU ld lacks the first.
+const MERGING_FLAGS: [&str; 2] = ["-Wl,--icf=all", "-Wl,-O2"];
+
 fn main() {
+    if env::var("PROFILE").is_ok_and(|profile| profile == "release") && linker_can_merge() == Some(true) {
+        for flag in MERGING_FLAGS {
+            println!("cargo::rustc-link-arg-bins={flag}");
+        }
+    }
+
     println!("cargo::rerun-if-env-changed=KLAMM_COMMIT");
     let given = env::var("KLAMM_COMMIT").ok().map(|commit| commit.trim().to_owned());
     let commit = given.filter(|commit| !commit.is_empty()).or_else(packaged).or_else(checked_out);
@@ -14,6 +24,19 @@ fn main() {
         "cargo::rustc-env=KLAMM_BUILD_COMMIT={}",
         commit.get(..8).filter(|_| is_hash).unwrap_or(&commit)
     );
+}
+
+/// Links an empty program with [`MERGING_FLAGS`], for this build's target and with its linker.
+fn linker_can_merge() -> Option<bool> {
+    let out = env::var("OUT_DIR").ok()?;
+    let source = Path::new(&out).join("probe.rs");
+    fs::write(&source, "fn main() {}").ok()?;
+    let mut rustc = Command::new(env::var("RUSTC").ok()?);
+    rustc.arg(source).args(["--out-dir", &out, "--target", &env::var("TARGET").ok()?]);
+    rustc.args(env::var("CARGO_ENCODED_RUSTFLAGS").ok()?.split_terminator('\x1f'));
+    rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
+    rustc.args(MERGING_FLAGS.map(|flag| format!("-Clink-arg={flag}")));
+    Some(rustc.output().ok()?.status.success())
 }
 
 fn packaged() -> Option<String> {
