@@ -54,9 +54,12 @@ async fn a_call_ends_in_time_at_both_ends() {
 
 #[tokio::test]
 async fn an_idle_connection_closes_and_opens_again() {
-    let pair = Pair::new(Limits { idle_max: Duration::from_millis(20), ..Limits::default() }).await;
+    // Only the caller has a short limit. The server's could expire under a call while the machine stalls.
+    let (_server, address) = serve(tolerant(2), "127.0.0.1:0", &Handler::default()).await;
+    let limits = Limits { idle_max: Duration::from_millis(20), ..tolerant(1).limits };
+    let peers = Peers::new(Env::os(), Member { limits, ..member(1) });
     for _ in 0..5 {
-        pair.call(ECHO, b"", LONG).await.expect("it is answered");
+        peers.call(&address, ECHO, Bytes::new(), LONG).await.expect("it is answered");
         sleep(Duration::from_millis(30)).await;
     }
 }
