@@ -67,7 +67,10 @@ class Companion:
             for message in consumer.consume(500, 0.02):
                 if message.error():
                     if message.error().code() == KafkaError.NOT_COORDINATOR:
-                        continue  # the group has moved: librdkafka says so, and looks for it
+                        # librdkafka does not retry an OffsetFetch that reached the old coordinator: docs/groups.md.
+                        consumer.unsubscribe()
+                        consumer.subscribe([self.topic])
+                        continue
                     refuse(f"a consumer was told: {message.error()}")
                     continue
                 (number,) = struct.unpack(">q", message.value())

@@ -8,7 +8,7 @@ It works until it is killed. The same exists for Java's client and for franz-go 
 import signal
 import sys
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 BATCH_MAX = 500
 STUCK_S = 15
@@ -34,15 +34,23 @@ class Worker:
         more = {"group.id": target, "auto.offset.reset": "earliest", "isolation.level": "read_committed"}
         more |= {"enable.auto.commit": False, "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000}
         self.consumer = Consumer(servers | more | {"partition.assignment.strategy": "range"})
+        self.subscribe()
+
+    def subscribe(self):
         # What was read before the partitions went is the next owner's.
         forget = lambda *_: self.batch.clear()
-        self.consumer.subscribe([source], on_assign=forget, on_revoke=forget, on_lost=forget)
+        self.consumer.subscribe([self.source], on_assign=forget, on_revoke=forget, on_lost=forget)
 
     def read(self):
         self.batch.clear()
         while len(self.batch) < BATCH_MAX and (message := self.consumer.poll(0.02 if self.batch else 1)):
             if not message.error():
                 self.batch.append(message)
+            elif message.error().code() == KafkaError.NOT_COORDINATOR:
+                # librdkafka does not retry an OffsetFetch that reached the old coordinator: docs/groups.md.
+                self.batch.clear()
+                self.consumer.unsubscribe()
+                self.subscribe()
 
     def offsets(self, messages, more):
         places = {message.partition(): message.offset() + more for message in messages}

@@ -102,18 +102,25 @@ class Load:
             if error := message.error():
                 if error.fatal():
                     raise KafkaException(error)
+                if reader == GROUP_MEMBER and error.code() == KafkaError.NOT_COORDINATOR:
+                    # librdkafka does not retry an OffsetFetch that reached the old coordinator: docs/groups.md.
+                    consumer.unsubscribe()
+                    self._subscribe(consumer)
                 continue
             records = [[message.offset(), VALUE.unpack(message.value())]]
             poll = {"part": message.partition(), "consumer": reader, "last": reader == LAST_READER, "records": records}
             self._events.append({"event": "poll", **poll})
             ends[message.partition()] = message.offset() + 1
 
-    def _read(self) -> None:
+    def _subscribe(self, consumer: Any) -> None:
         def assigned(_: Any, partitions: list[Any]) -> None:
             self._events.extend({"event": "seek", "consumer": GROUP_MEMBER, "part": each.partition} for each in partitions)
 
-        consumer = self._consumer()
         consumer.subscribe([self.topic], on_assign=assigned)
+
+    def _read(self) -> None:
+        consumer = self._consumer()
+        self._subscribe(consumer)
         try:
             while self._open:
                 self._poll(consumer, GROUP_MEMBER, self._consumed_end)
