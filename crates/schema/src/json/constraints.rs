@@ -253,7 +253,7 @@ impl<'a> Check<'_, 'a> {
             }
             let matcher =
                 self.comparison.matchers.entry(pattern).or_insert_with(|| model.patterns.matcher(pattern));
-            if matcher.as_ref().is_some_and(|matcher| matcher.is_valid(&name.into())) {
+            if matcher.as_ref().is_some_and(|matcher| matcher.is_match(name)) {
                 return Some(*term);
             }
         }

@@ -2,7 +2,10 @@
 
 use std::collections::HashMap;
 
-use super::model::{Model, TermId};
+use super::{
+    model::{Model, TermId},
+    patterns::Matcher,
+};
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Policy {
@@ -32,7 +35,7 @@ pub(super) struct Comparison<'a> {
     models: [&'a Model; 2],
     pub(super) policy: Policy,
     /// The compiled patterns of `patternProperties`.
-    pub(super) matchers: HashMap<&'a str, Option<jsonschema::Validator>>,
+    pub(super) matchers: HashMap<&'a str, Option<Matcher>>,
     /// The work so far.
     pub(super) steps: usize,
     steps_max: usize,

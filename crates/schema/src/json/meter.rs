@@ -78,6 +78,10 @@ impl<T: ?Sized> Clone for View<'_, T> {
 }
 
 impl<'a, T: ?Sized> View<'a, T> {
+    pub(super) fn unmetered(inner: &'a T) -> Self {
+        Self { inner, meter: None }
+    }
+
     fn spend(&self, steps: usize) -> bool {
         self.meter.is_none_or(|meter| meter.spend(steps))
     }
@@ -121,7 +125,7 @@ impl Json for Metered {
         text: &str,
         f: impl FnOnce(Self::Node<'_>) -> T,
     ) -> T {
-        SerdeJson::with_string_node(buffer, text, |inner| f(View { inner, meter: None }))
+        SerdeJson::with_string_node(buffer, text, |inner| f(View::unmetered(inner)))
     }
 }
 

@@ -3,10 +3,13 @@
 
 use std::collections::HashSet;
 
-use jsonschema::{FancyRegex, PatternOptions};
+use jsonschema::{Draft, FancyRegex, PatternOptions};
 use serde_json::{Value, json};
 
-use super::subschemas::Subschemas;
+use super::{
+    meter::{Metered, View},
+    subschemas::Subschemas,
+};
 use crate::{
     InvalidSchema,
     limits::{JSON_BACKTRACKS_MAX, JSON_PATTERN_MEMORY_BYTES_MAX, JSON_PATTERNS_MAX},
@@ -39,11 +42,22 @@ impl Budget {
         PatternOptions::fancy_regex().backtrack_limit(JSON_BACKTRACKS_MAX).size_limit(self.bytes)
     }
 
-    /// A validator of the strings that match, unless the pattern is malformed.
-    pub(super) fn matcher(self, pattern: &str) -> Option<jsonschema::Validator> {
-        jsonschema::draft7::options()
+    /// Returns `None` if the pattern is malformed.
+    pub(super) fn matcher(self, pattern: &str) -> Option<Matcher> {
+        jsonschema::options_for::<Metered>()
+            .with_draft(Draft::Draft7)
             .with_pattern_options(self.options())
             .build(&json!({ "pattern": pattern }))
             .ok()
+            .map(Matcher)
+    }
+}
+
+/// A compiled pattern. It uses the records' representation of JSON, because each representation compiles all of `jsonschema` again.
+pub(super) struct Matcher(jsonschema::Validator<Metered>);
+
+impl Matcher {
+    pub(super) fn is_match(&self, text: &str) -> bool {
+        self.0.is_valid(View::unmetered(&text.into()))
     }
 }
