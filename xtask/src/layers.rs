@@ -372,16 +372,16 @@ fn remedy(graph: &Graph, from: &str, to: &str, allowed: &[&str]) -> String {
 impl Graph {
     /// Reads `cargo metadata` of the workspace at `root`.
     pub fn read(root: &Path) -> Result<Self, String> {
-        let metadata = MetadataCommand::new()
-            .manifest_path(root.join("Cargo.toml"))
-            .other_options(["--filter-platform".to_owned(), PLATFORM.to_owned()])
-            .exec()
-            .map_err(|error| format!("cargo metadata: {error}"))?;
-        let mut graph = Self::of_metadata(&metadata);
+        let mut graph = Self::of_metadata(&metadata(root, &["--filter-platform", PLATFORM])?);
         for name in PURE.iter().filter(|name| graph.members.contains_key(**name)) {
             graph.linked.insert((*name).to_owned(), linked(root, name)?);
         }
         Ok(graph)
+    }
+
+    /// Reads only the members and the imports that they declare, which needs no resolution of dependencies.
+    pub fn read_members(root: &Path) -> Result<Self, String> {
+        Ok(Self::of_metadata(&metadata(root, &["--no-deps"])?))
     }
 
     fn of_metadata(metadata: &Metadata) -> Self {
@@ -426,6 +426,14 @@ impl Graph {
         }
         None
     }
+}
+
+fn metadata(root: &Path, options: &[&str]) -> Result<Metadata, String> {
+    MetadataCommand::new()
+        .manifest_path(root.join("Cargo.toml"))
+        .other_options(options.iter().map(ToString::to_string).collect::<Vec<_>>())
+        .exec()
+        .map_err(|error| format!("cargo metadata: {error}"))
 }
 
 /// The names of all that `package` links when it is built alone.

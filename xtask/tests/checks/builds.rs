@@ -12,8 +12,8 @@ fn libraries(selection: &str) -> BTreeSet<String> {
     lines.lines().filter(|line| !line.starts_with("klamm")).map(|line| line.replace(" (*)", "")).collect()
 }
 
-fn name(library: &str) -> &str {
-    library.split(' ').next().unwrap()
+fn has(libraries: &BTreeSet<String>, name: &str) -> bool {
+    libraries.iter().any(|library| library.split(' ').next() == Some(name))
 }
 
 /// The arguments that a function of `testing/runner/cargo.sh` prints.
@@ -27,7 +27,6 @@ fn selection(function: &str) -> String {
 #[test]
 fn default_tests_build_no_library_of_an_optional_feature() {
     let [default, full] = ["default_selection", "full_selection"].map(|name| libraries(&selection(name)));
-    let has = |libraries: &BTreeSet<String>, wanted| libraries.iter().any(|library| name(library) == wanted);
     for library in
         ["arrow", "datafusion", "opentelemetry", "rustyline", "slatedb", "sqlparser", "tikv-client"]
     {
@@ -37,12 +36,9 @@ fn default_tests_build_no_library_of_an_optional_feature() {
 
 #[test]
 fn the_embedded_broker_needs_no_command_line() {
-    let has = |package: &str, wanted: &str| {
-        libraries(&format!("--package {package} --edges normal"))
-            .iter()
-            .any(|library| name(library) == wanted)
-    };
+    let [binary, embedded] =
+        ["klamm", "klamm-node"].map(|package| libraries(&format!("--package {package} --edges normal")));
     for library in ["clap", "rcgen", "tikv-jemallocator"] {
-        assert!(has("klamm", library) && !has("klamm-node", library), "{library}");
+        assert!(has(&binary, library) && !has(&embedded, library), "{library}");
     }
 }

@@ -23,7 +23,7 @@ fn rows_allow_only_what_is_used_and_below() {
         }
     }
     let rows: BTreeSet<_> = ALLOWED.iter().map(|(name, _)| *name).collect();
-    let graph = Graph::read(&root()).unwrap();
+    let graph = Graph::read_members(&root()).unwrap();
     for (name, allowed) in ALLOWED {
         for to in *allowed {
             assert!(graph.edges[*name].contains(*to), "{name} does not import {to}; take it out of its row");

@@ -14,7 +14,7 @@ const MADE_UP: &str = "xtask/tests/checks/tidy.rs";
 
 /// The folders of the workspace's members.
 fn members() -> Vec<PathBuf> {
-    Graph::read(&root()).unwrap().members.values().map(|folder| root().join(folder)).collect()
+    Graph::read_members(&root()).unwrap().members.values().map(|folder| root().join(folder)).collect()
 }
 
 #[test]
