@@ -2,9 +2,9 @@
 # The Cargo commands of ./test. docs/adr/0049-build-time-and-test-suites.md has the reasons.
 #
 # There are three builds, and clippy is the compiler of each, so no crate is checked a second time:
-#   programs  binaries and integration tests; the broker's crates are optimised (optimised.toml)
-#   unit      unit tests; incremental, because ./test --quick repeats it
-#   full      the crates and tests of the optional features
+#   default  binaries and tests; the broker's crates are optimised (optimised.toml)
+#   quick    unit tests for ./test --quick; unoptimised and incremental
+#   full     the crates and tests of the optional features
 
 optional_crates="klamm-postgres klamm-sql klamm-sql-core klamm-store-slatedb klamm-store-tikv"
 all_features=klamm/onnx,klamm/slatedb,klamm/tikv,klamm/traces
@@ -60,8 +60,14 @@ build_programs() (
 
 build_unit_tests() (
   use_clippy_as_compiler
-  read -ra arguments <<< "$(default_selection)"
+  read -ra arguments <<< "$(default_selection) --config testing/runner/optimised.toml"
   list_tests unit "${arguments[@]}" --lib --bins
+)
+
+build_quick_tests() (
+  use_clippy_as_compiler
+  read -ra arguments <<< "$(default_selection)"
+  list_tests quick "${arguments[@]}" --lib --bins
 )
 
 # Both binaries are called klamm, so this one gets a target directory of its own. The intermediate files are shared.

@@ -26,6 +26,8 @@ impl Program for Minio {
         minio.args(["server", "--quiet", "--address", &format!("127.0.0.1:{port}")]);
         minio.env("MINIO_VOLUMES", data).env("MINIO_SITE_REGION", "eu-central-1").env("MINIO_BROWSER", "off");
         minio.env("MINIO_ROOT_USER", USER).env("MINIO_ROOT_PASSWORD", PASSWORD);
+        // With Go's default, MinIO spends much of its time on garbage collection.
+        minio.env("GOGC", "400");
         Ok(minio)
     }
 
