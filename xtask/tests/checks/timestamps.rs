@@ -31,6 +31,8 @@ impl Clones {
         let clone = self.0.join(name);
         fs::create_dir_all(clone.join("src")).unwrap();
         fs::write(clone.join("Cargo.toml"), MANIFEST).unwrap();
+        // The machine may have no other toolchain.
+        fs::copy(xtask::root().join("rust-toolchain.toml"), clone.join("rust-toolchain.toml")).unwrap();
         fs::write(clone.join("src/main.rs"), format!("fn main() {{ print!(\"{{}}\", {expression}) }}"))
             .unwrap();
         run(Command::new("git").arg("init"), &clone);
