@@ -1,16 +1,33 @@
 //! Finds the commit that `klamm --version` names: in the variable `KLAMM_COMMIT`, in a packaged crate's notes, or by git.
-//! In a release build, it also has the linker merge duplicates.
+//! In a release build, it also has the linker merge duplicates and pack relocations.
 
 #![allow(clippy::disallowed_methods, reason = "a build script has no `Env`")]
 
-use std::{env, fs, path::Path, process::Command};
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 /// They merge identical functions, and strings that end alike. Rust's own linker has both; GNU ld lacks the first.
 const MERGING_FLAGS: [&str; 2] = ["-Wl,--icf=all", "-Wl,-O2"];
 
+/// It shrinks the table of relocations by 1.4 MB. The binary then needs glibc 2.36.
+const PACKING_FLAG: &str = "-Wl,-z,pack-relative-relocs";
+
 fn main() {
-    if env::var("PROFILE").is_ok_and(|profile| profile == "release") && linker_can_merge() == Some(true) {
-        for flag in MERGING_FLAGS {
+    if env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+        let merges = link_probe(&MERGING_FLAGS).is_some();
+        // The profile `dist` is for packages, which must also run on older systems. Only the path tells it from `release`.
+        let is_for_this_machine = env::var("HOST") == env::var("TARGET")
+            && env::var("OUT_DIR").is_ok_and(|out| out.contains("/release/build/"));
+        let runs = |probe: PathBuf| {
+            Command::new(probe)
+                .output()
+                .is_ok_and(|output| output.status.success() && output.stderr.is_empty())
+        };
+        let packs = merges && is_for_this_machine && link_probe(&[PACKING_FLAG]).is_some_and(runs);
+        for flag in MERGING_FLAGS.into_iter().filter(|_| merges).chain(packs.then_some(PACKING_FLAG)) {
             println!("cargo::rustc-link-arg-bins={flag}");
         }
     }
@@ -26,8 +43,8 @@ fn main() {
     );
 }
 
-/// Links an empty program with [`MERGING_FLAGS`], for this build's target and with its linker.
-fn linker_can_merge() -> Option<bool> {
+/// Links an empty program with these flags, for this build's target and with its linker. Returns its path.
+fn link_probe(flags: &[&str]) -> Option<PathBuf> {
     let out = env::var("OUT_DIR").ok()?;
     let source = Path::new(&out).join("probe.rs");
     fs::write(&source, "fn main() {}").ok()?;
@@ -35,8 +52,8 @@ fn linker_can_merge() -> Option<bool> {
     rustc.arg(source).args(["--out-dir", &out, "--target", &env::var("TARGET").ok()?]);
     rustc.args(env::var("CARGO_ENCODED_RUSTFLAGS").ok()?.split_terminator('\x1f'));
     rustc.args(env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
-    rustc.args(MERGING_FLAGS.map(|flag| format!("-Clink-arg={flag}")));
-    Some(rustc.output().ok()?.status.success())
+    rustc.args(flags.iter().map(|flag| format!("-Clink-arg={flag}")));
+    rustc.output().ok()?.status.success().then(|| Path::new(&out).join("probe"))
 }
 
 fn packaged() -> Option<String> {
