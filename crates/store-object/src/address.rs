@@ -18,7 +18,9 @@ pub(crate) enum Kind {
 impl Kind {
     fn parameters(self) -> &'static [&'static str] {
         match self {
-            Self::S3 => &["region", "endpoint", "path_style", "allow_http"],
+            Self::S3 => {
+                &["region", "endpoint", "path_style", "allow_http", "checksum", "sse", "sse_kms_key_id"]
+            }
             Self::Gcs => &["endpoint", "allow_http"],
             Self::Azure => &["account", "endpoint", "allow_http"],
             Self::Folder => &[],

@@ -4,6 +4,7 @@
 
 mod profile;
 mod temporary;
+pub(crate) mod uploads;
 
 use std::sync::Arc;
 

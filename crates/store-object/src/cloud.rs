@@ -95,6 +95,7 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
         .with_unsigned_payload(is_secure)
         .with_retry(once())
         .with_http_connector(connections.clone());
+    let builder = aws::uploads::configure(builder, address, options)?;
     let is_given = !matches!(source, Source::Instance);
     let providers = Providers { options, region, http: HttpClient::new(connections), builder: &builder };
     let provider = with_fallback(&providers.of(source)?);
