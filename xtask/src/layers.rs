@@ -107,6 +107,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
         "klamm-http",
         &[
             "klamm-mirror-api",
+            "klamm-backup-api",
             "klamm-registry-client",
             "klamm-schema",
             "klamm-sql",
@@ -186,6 +187,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ),
     // What the schema registry's routes mean, whichever listener they came by.
     ("klamm-registry-api", &["klamm-registry", "klamm-schema", "klamm-env"]),
+    // The messages of the private API for backups, and the client of checks.
+    ("klamm-backup-api", &["klamm-client", "klamm-env"]),
     // A client of any schema registry.
     ("klamm-registry-client", &["klamm-client", "klamm-schema", "klamm-tls", "klamm-env"]),
     // Talks to any broker over the wire, so it knows nothing of this one.
@@ -226,8 +229,6 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-store", &["klamm-model"]),
     // TLS around listeners and connections.
     ("klamm-tls", &["klamm-env"]),
-    // The messages of the private API for backups.
-    ("klamm-backup-api", &[]),
     // Avro, Protobuf and JSON Schema.
     ("klamm-schema", &[]),
     // Tokens of identity providers.

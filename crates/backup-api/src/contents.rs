@@ -205,4 +205,7 @@ pub struct Group {
     /// Its topics as a share group.
     #[prost(message, repeated, tag = "3")]
     pub share_topics: Vec<ShareTopic>,
+    /// Whether it uses the consumer protocol (KIP-848). Earlier releases restore it as a classic group.
+    #[prost(bool, tag = "4")]
+    pub is_consumer: bool,
 }

@@ -1,10 +1,12 @@
-//! The broker's private API for what Kafka's protocol lacks for backup and restore (`docs/adr/0026`). No I/O.
+//! The broker's private API for what Kafka's protocol lacks for backup and restore (`docs/adr/0026`), and for checks of
+//! stored records. Only [`check_page`] does I/O.
 //!
 //! A request has Kafka's request header, version 1, with [`API_KEY`]; a response has the correlation id. An [`Envelope`] follows.
 //!
 //! Contract: messages are protobuf, and only gain fields. `contents` is also a persisted format: archives hold it. For a
 //! field that must not be dropped, each side says that it knows it, and the other refuses it otherwise: see [`ReadGroups`] and [`Status`].
 
+mod check;
 mod contents;
 mod export;
 mod import;
@@ -12,6 +14,7 @@ mod import;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
 
+pub use check::{Check, CheckError, CheckFinding, CheckPage, Checked, CheckedRange, check_page};
 pub use contents::{
     Aborted, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, OffsetRange, Open, PartitionKey,
     SharePartition, ShareTopic, Subscription, Topic,
@@ -67,6 +70,7 @@ calls! {
     8: ListFiles -> Files;
     9: ReadFile -> FileChunk;
     10: ExportRegistry -> RegistryPieces;
+    11: Check -> Checked;
     32: Begin -> Notes;
     33: CreateTopic -> Notes;
     34: Import -> Position;

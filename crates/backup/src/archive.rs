@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! klamm-backup/manifests/CLUSTER/ID
+//! klamm-backup/pruning/CLUSTER/ID
 //! klamm-backup/parts/CLUSTER/TOPIC_ID/PARTITION/PART
 //! klamm-backup/parts/CLUSTER/sql/TABLE/PART
 //! klamm-backup/parts/CLUSTER/registry/PART
@@ -27,7 +28,9 @@ use crate::{
 };
 
 const ROOT: &str = "klamm-backup";
-const MANIFESTS: &str = "manifests";
+pub(crate) const MANIFESTS: &str = "manifests";
+/// The manifests of backups whose parts are being deleted.
+pub(crate) const PRUNING: &str = "pruning";
 /// How long a call to the store may take. Several parts share the disk or the network.
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -59,10 +62,12 @@ impl Archive {
             env.disk.list(&folder).await.map_err(|error| failed(&error))?;
             url = Url::from_directory_path(&folder).map_err(|()| failed(&"not a folder"))?.to_string();
         }
-        let variables: BTreeMap<String, String> = std::env::vars_os()
+        let mut variables: BTreeMap<String, String> = std::env::vars_os()
             .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
             .filter(|(name, _)| klamm_store_object::reads_variable(name))
             .collect();
+        // A bucket with Object Lock refuses puts without a checksum.
+        variables.entry("AWS_CHECKSUM_ALGORITHM".to_owned()).or_insert_with(|| "sha256".to_owned());
         let objects = klamm_store_object::objects(&url, &variables).map_err(|error| failed(&error))?;
         Ok(Self {
             location: if is_url(location) { objects.place } else { location.to_owned() },
@@ -89,7 +94,7 @@ impl Archive {
         Ok(archive)
     }
 
-    fn failed(&self, why: impl Display) -> Error {
+    pub(crate) fn failed(&self, why: impl Display) -> Error {
         Error::Archive { location: self.location.clone(), why: why.to_string() }
     }
 
@@ -98,8 +103,8 @@ impl Archive {
     }
 
     /// The id and the cluster of each backup, oldest first.
-    async fn ids(&self) -> Result<Vec<(String, String)>> {
-        let listed = self.blobs.list(MANIFESTS).await.map_err(|error| self.failed(error))?;
+    pub(crate) async fn ids(&self, folder: &str) -> Result<Vec<(String, String)>> {
+        let listed = self.blobs.list(folder).await.map_err(|error| self.failed(error))?;
         let mut ids = Vec::new();
         for blob in listed {
             let words: Vec<&str> = blob.name.split('/').collect();
@@ -119,8 +124,9 @@ impl Archive {
     /// If the store can't be listed.
     pub async fn list(&self) -> Result<Vec<(String, Result<Summary>)>> {
         let mut all = Vec::new();
-        for (id, cluster) in self.ids().await? {
-            let summary = self.read_manifest(&cluster, &id).await.map(|manifest| manifest.summary());
+        for (id, cluster) in self.ids(MANIFESTS).await? {
+            let summary =
+                self.read_manifest(MANIFESTS, &cluster, &id).await.map(|manifest| manifest.summary());
             all.push((id, summary));
         }
         Ok(all)
@@ -128,7 +134,7 @@ impl Archive {
 
     /// The backup with this id, else the newest. An older one never stands in for a damaged one.
     pub(crate) async fn manifest(&self, id: Option<&str>) -> Result<Manifest> {
-        let ids = self.ids().await?;
+        let ids = self.ids(MANIFESTS).await?;
         let clusters: BTreeSet<&String> = ids.iter().map(|(_, cluster)| cluster).collect();
         let found = match id {
             Some(id) => ids.iter().find(|(known, _)| known == id),
@@ -145,11 +151,11 @@ impl Archive {
                 None => self.failed("there is no backup"),
             });
         };
-        self.read_manifest(cluster, found).await
+        self.read_manifest(MANIFESTS, cluster, found).await
     }
 
-    async fn read_manifest(&self, cluster: &str, id: &str) -> Result<Manifest> {
-        let name = format!("{MANIFESTS}/{cluster}/{id}");
+    pub(crate) async fn read_manifest(&self, folder: &str, cluster: &str, id: &str) -> Result<Manifest> {
+        let name = format!("{folder}/{cluster}/{id}");
         let bytes = self.blobs.get(&name).await.map_err(|error| self.failed(error))?;
         match Manifest::from_bytes(&bytes.ok_or_else(|| self.damaged(&name, "is missing"))?) {
             Ok(manifest) => Ok(manifest),
@@ -160,12 +166,16 @@ impl Archive {
         }
     }
 
-    pub(crate) async fn put_manifest(&self, manifest: &Manifest) -> Result<()> {
-        let name = format!("{MANIFESTS}/{}/{}", manifest.catalog.cluster_id, manifest.id);
+    pub(crate) async fn put_manifest(&self, folder: &str, manifest: &Manifest) -> Result<()> {
+        let name = format!("{folder}/{}/{}", manifest.catalog.cluster_id, manifest.id);
         self.blobs
             .put(&name, vec![Bytes::from(manifest.to_bytes())])
             .await
             .map_err(|error| self.failed(error))
+    }
+
+    pub(crate) async fn delete(&self, names: &[String]) -> Result<()> {
+        self.blobs.delete(names).await.map_err(|error| self.failed(error))
     }
 
     /// The parts in a folder that have the size which their names say.

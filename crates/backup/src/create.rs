@@ -21,10 +21,11 @@ use klamm_env::Env;
 use self::{cut::Cut, log::LogCopy};
 use crate::{
     Archive, Error, Progress, Result, Summary,
+    archive::MANIFESTS,
     cluster::Cluster,
     concurrently,
     manifest::{Log, Manifest, topic_names},
-    tables,
+    prune, tables,
 };
 
 /// How many cuts are taken before the backup fails.
@@ -63,6 +64,7 @@ pub async fn create(
     let (catalog, _) = cluster.ask(&PLAIN_CATALOG, Bytes::new()).await?;
     let run = Run { cluster: &cluster, cluster_id: catalog.cluster_id, archive, progress };
     let (mut copies, mut cuts) = (Copies::new(), 0);
+    let earlier = prune::known_backups(archive).await?;
     loop {
         for _ in 0..PASSES_MAX {
             let before = progress.done_bytes();
@@ -79,7 +81,11 @@ pub async fn create(
         cuts += 1;
         match Box::pin(run.complete(cut, &mut copies)).await {
             Ok(manifest) => {
-                archive.put_manifest(&manifest).await?;
+                archive.put_manifest(MANIFESTS, &manifest).await?;
+                if !Box::pin(prune::is_spared(archive, &manifest, &earlier)).await? {
+                    archive.delete(&[format!("{MANIFESTS}/{}/{}", run.cluster_id, manifest.id)]).await?;
+                    return Err(archive.failed("a prune deletes parts that this backup would share; let `klamm backup prune` finish, and run this command again"));
+                }
                 progress.note(notes);
                 progress.note([manifest.omissions()]);
                 return Ok(manifest.summary());

@@ -1,8 +1,9 @@
 //! Backs up a running cluster, and restores a backup into a new one (`docs/adr/0026`). It is a client of the brokers' private
 //! API (`klamm-backup-api`), so it works with every store.
 //!
-//! Contract: a backup exists once its manifest does, and then all its parts are durable. Nothing in an archive is changed or
-//! deleted, so any number of runs may use it at once, and each may be killed. Memory holds the metadata, the schemas and a few parts.
+//! Contract: a backup exists once its manifest does, and then all its parts are durable. Nothing in an archive is changed, and only
+//! [`prune()`] deletes, so any number of runs may use it at once. Each may be killed.
+//! Memory holds the metadata, the schemas and a few parts.
 //!
 //! Code map: [`create()`], [`verify()`] and [`restore()`] are the procedures. `archive` reads and writes the formats `manifest`
 //! and `part`. `cluster` calls brokers, and `tables` finds SQL's files.
@@ -14,6 +15,7 @@ mod error;
 mod manifest;
 mod part;
 mod progress;
+mod prune;
 mod restore;
 mod tables;
 mod verify;
@@ -23,8 +25,10 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 pub use archive::Archive;
 pub use create::create;
 pub use error::{Error, Result};
+pub use klamm_backup_api::{CheckPage, check_page};
 pub use manifest::Summary;
 pub use progress::Progress;
+pub use prune::{PrunePolicy, Pruned, prune};
 pub use restore::{RestoreOptions, restore};
 pub use verify::verify;
 

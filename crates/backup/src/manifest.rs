@@ -231,7 +231,7 @@ mod tests {
         let partition = SharePartition { index: 1, start: 3, done: vec![OffsetRange { start: 5, end: 7 }] };
         let share_topics =
             vec![ShareTopic { topic_id: vec![9], first_count: 2, partitions: vec![partition] }];
-        let groups = vec![Group { name: "g".to_owned(), offsets: Vec::new(), share_topics }];
+        let groups = vec![Group { name: "g".to_owned(), share_topics, ..Group::default() }];
         let shared = Manifest { groups, ..Manifest::default() };
         let bytes = shared.to_bytes();
         let wanted = b"KLAMMBAK\0\0\0\x02\x1a\0\x22\x16\x0a\x01g\x1a\x11\x0a\x01\x09\x10\x02\x1a\x0a\x08\x01\x10\x03\x1a\x04\x08\x05\x10\x07";

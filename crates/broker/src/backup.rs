@@ -5,8 +5,10 @@
 //! tables and exported subjects also need the rights of their topic or group. Quotas do not apply.
 //!
 //! Code map: `catalog`, `cut` and `read` serve a backup; `restore` and `import` a restore; `registry`, `share_groups` and `tables` both.
+//! `check` serves `klamm cluster check`.
 
 mod catalog;
+mod check;
 mod cut;
 mod import;
 mod read;
@@ -77,6 +79,7 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
             let (batches, pieces) = read::read(caller, request(message)?).await?;
             Envelope::encode(api::REPLY, &batches, pieces)
         }
+        api::Check::METHOD => reply(&check::check(caller, request(message)?).await?),
         api::ListFiles::METHOD => reply(&tables::list(&caller.broker, request(message)?).await?),
         api::ReadFile::METHOD => {
             let bytes = tables::read(caller, request(message)?).await?;

@@ -45,6 +45,7 @@ pub use groups::GroupShard;
 pub use groups::coordinators::{Coordinators, Either};
 pub use maintenance::compaction::Compaction;
 pub use maintenance::retention::Retention;
+pub use maintenance::scrub::Scrub;
 pub use maintenance::tiering::Tiering;
 pub use observability::audit;
 pub use observability::loggers::Loggers;

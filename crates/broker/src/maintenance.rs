@@ -1,5 +1,6 @@
-//! Background work on logs: retention, compaction and tiering.
+//! Background work on logs: retention, compaction, tiering and the scrub.
 
 pub(crate) mod compaction;
 pub(crate) mod retention;
+pub(crate) mod scrub;
 pub(crate) mod tiering;

@@ -2,6 +2,7 @@
 //! coordinates the transactional id. `marker_sender` tells the participants of a transaction that it ended.
 
 mod commit_gate;
+mod deadlines;
 mod endings;
 mod marker_sender;
 mod producing;

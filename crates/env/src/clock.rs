@@ -9,6 +9,17 @@ pub trait Clock: Send + Sync {
     fn wall_ms(&self) -> i64;
     /// Time since an arbitrary start. Never goes back.
     fn monotonic(&self) -> Duration;
+
+    /// Wall time for deadlines and for the times that are stored with them. In a broker, it disregards a jump of [`Clock::wall_ms`],
+    /// and follows the majority of the cluster.
+    fn steady_ms(&self) -> i64 {
+        self.wall_ms()
+    }
+
+    /// Whether data may be deleted for its age by [`Clock::steady_ms`]. False while another clock contradicts that one.
+    fn may_expire(&self) -> bool {
+        true
+    }
 }
 
 /// The operating system's clock.

@@ -99,8 +99,11 @@ fn replace(folders: &Folders, path: &Path, bytes: &[u8]) -> io::Result<()> {
     folders.open(parent(path))?;
     let temp = path.with_extension("tmp");
     let mut file = fs::File::create(&temp)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
+    if let Err(error) = file.write_all(bytes).and_then(|()| file.sync_all()) {
+        // A partial file would keep the last space of a full disk.
+        let _ = fs::remove_file(&temp);
+        return Err(error);
+    }
     fs::rename(&temp, path)?;
     folders.sync(parent(path))
 }

@@ -4,6 +4,7 @@
 mod access;
 mod acl_check;
 mod browse;
+mod check;
 mod cluster;
 mod configs;
 mod decoded;
@@ -82,6 +83,7 @@ pub(crate) fn router() -> Router<Watched> {
         .routes(routes!(session::show_session, session::begin_session, session::end_session))
         .routes(routes!(cluster::show))
         .routes(routes!(storage::stores))
+        .routes(routes!(check::check_records))
         .routes(routes!(overview::show))
         .routes(routes!(configs::show, configs::alter))
         .routes(routes!(configs::reload))

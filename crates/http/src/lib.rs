@@ -100,6 +100,8 @@ pub struct Watched {
     pub allowed_hosts: AllowedHosts,
     /// Whether it is called by TLS.
     pub has_tls: bool,
+    /// The most partitions, and the most committed offsets and groups, that have series in its metrics.
+    pub metrics_partitions_max: usize,
     /// Its web console.
     pub console: Arc<Console>,
     /// The schema registry that records are encoded and decoded with, if it is not the cluster's own.

@@ -16,6 +16,8 @@ pub trait Below: Send + Sync {
     fn cache(&self) -> (u64, u64);
     /// The space of the data folder's disk, as of the last look.
     fn space(&self) -> Option<Space>;
+    /// The buffers below the broker: the name of each, its bytes, and its limit.
+    fn memory(&self) -> Vec<(&'static str, u64, u64)>;
     /// How often a new certificate could not be read or was bad.
     fn refused_certificates(&self) -> u64;
 }

@@ -57,6 +57,7 @@ impl Collector for Caller {
         }
         machine::encode(&*watched.below, &mut out)?;
         watched.connections(&mut out)?;
+        watched.memory(&mut out)?;
         let (brokers, controller) = broker.broker_figures();
         gauges(&mut out, "kafka_brokers", "Live brokers", one(wide(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
@@ -64,6 +65,8 @@ impl Collector for Caller {
         let sees = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
         let mut visible = broker.topic_figures();
         visible.retain(|topic| sees(&topic.name));
+        let mut partitions = SeriesBudget::new(watched.metrics_partitions_max);
+        visible.retain(|topic| partitions.admits(topic.partitions.len()));
         topics(&mut out, &visible)?;
         let mut visible = broker.traffic_figures();
         visible.retain(|traffic| traffic.is_overflow() || sees(&traffic.topic));
@@ -76,12 +79,26 @@ impl Collector for Caller {
         for group in &mut visible {
             group.offsets.retain(|(topic, ..)| sees(topic));
         }
+        // Groups with members come first: the lag of the others matters less.
+        let mut offsets = SeriesBudget::new(watched.metrics_partitions_max);
+        let (mut visible, idle): (Vec<_>, Vec<_>) = visible.into_iter().partition(|group| group.members > 0);
+        visible.extend(idle);
+        visible.retain(|group| offsets.admits(1 + group.offsets.len()));
         groups(&mut out, &visible)?;
         let mut shared = broker.share_group_figures();
         shared.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
         for group in &mut shared {
             group.partitions.retain(|partition| sees(&partition.topic));
         }
+        shared.retain(|group| offsets.admits(1 + group.partitions.len()));
+        let omitted = [("topic", partitions.omitted), ("group", offsets.omitted)].into_iter();
+        let omitted = omitted.map(|(kind, count)| ([("kind", kind.to_owned())], wide(count)));
+        gauges(
+            &mut out,
+            "klamm_metrics_omitted",
+            "Topics and groups left out by klamm.metrics.partitions.max",
+            omitted,
+        )?;
         states(&mut out, &visible, &shared)?;
         share_metrics::groups(&mut out, &shared)?;
         share_metrics::records(&mut out, &broker.share_metrics())?;
@@ -91,7 +108,40 @@ impl Collector for Caller {
     }
 }
 
+/// Bounds the series that grow with the partitions or the committed offsets. A topic or a group has all its series or none, because
+/// a sum over some of them would mislead.
+struct SeriesBudget {
+    left: usize,
+    omitted: usize,
+}
+
+impl SeriesBudget {
+    fn new(left: usize) -> Self {
+        Self { left, omitted: 0 }
+    }
+
+    fn admits(&mut self, count: usize) -> bool {
+        let fits = count.max(1) <= self.left;
+        if fits {
+            self.left -= count.max(1);
+        } else {
+            self.omitted += 1;
+        }
+        fits
+    }
+}
+
 impl Watched {
+    fn memory(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let (mut all, requests) = (self.below.memory(), self.server.request_memory());
+        all.push(("requests", requests.used() as u64, requests.limit() as u64));
+        let series = |name: &str, bytes: u64| ([("component", name.to_owned())], wide(bytes as usize));
+        let used = all.iter().map(|(name, bytes, _)| series(name, *bytes));
+        gauges(out, "klamm_memory_used_bytes", "Memory in use, by component", used)?;
+        let limits = all.iter().map(|(name, _, limit)| series(name, *limit));
+        gauges(out, "klamm_memory_limit_bytes", "A component's part of klamm.memory.bytes", limits)
+    }
+
     fn requests(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let figures = self.broker.request_figures();
         let used = || figures.iter().filter(|of| of.times.count() > 0);

@@ -120,7 +120,7 @@ pub(crate) enum Command {
     /// Check the stores, and measure their cost
     #[command(subcommand)]
     Storage(storage::StorageCommand),
-    /// Create, list and verify backups
+    /// Create, list, verify and prune backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),
     /// Restore a backup into a new cluster

@@ -88,6 +88,8 @@ pub type Pair = (Bytes, Bytes);
 pub trait Machine: Clone + Default + Send + Sync + 'static {
     /// What it holds, as the log says it.
     const HOLDS: &'static str;
+    /// Whether its commands that take space add users' records. They are refused first when a disk fills up.
+    const STORES_RECORDS: bool = false;
 
     /// What it is asked.
     type Command: Send + 'static;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_cluster::Registration;
+use klamm_env::ClusterTime;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, use_format_level};
 use prost::Message;
@@ -68,12 +69,26 @@ fn read_fields<M: Message + Default>(input: &mut PayloadReader) -> Result<Option
 /// What a [`Heartbeat`] has gained since format level 1.
 #[derive(PartialEq, Eq, Message)]
 pub(crate) struct HeartbeatFields {
-    /// The sender's wall clock, in milliseconds.
+    /// The sender's wall clock without recent steps, in milliseconds.
     #[prost(int64, optional, tag = "1")]
     pub(crate) wall_ms: Option<i64>,
     /// The shards of partitions that it serves.
     #[prost(message, repeated, tag = "2")]
     pub(crate) loads: Vec<ShardLoad>,
+    /// Whether the sender reads [`ResponseFields`]. Release 0.1.2 refuses a response that has them.
+    #[prost(bool, tag = "3")]
+    pub(crate) reads_fields: bool,
+}
+
+/// What follows a [`Heard`] if the heartbeat asked for it.
+#[derive(PartialEq, Eq, Message)]
+struct ResponseFields {
+    /// The wall time that most brokers have, in milliseconds.
+    #[prost(int64, optional, tag = "1")]
+    agreed_ms: Option<i64>,
+    /// Whether the brokers have not agreed on a time.
+    #[prost(bool, tag = "2")]
+    is_disputed: bool,
 }
 
 /// How much was written to a shard.
@@ -137,26 +152,45 @@ pub(crate) enum Heard {
 }
 
 impl Heard {
-    pub(crate) fn encode(&self) -> Bytes {
-        bytes(|out| match self {
-            Self::State(slot) => {
-                out.u8(0);
-                out.u64(slot.0);
+    /// [`ClusterTime::Unchecked`] adds no bytes.
+    pub(crate) fn encode(&self, time: ClusterTime) -> Bytes {
+        let fields = match time {
+            ClusterTime::Unchecked => None,
+            ClusterTime::Disputed => Some(ResponseFields { agreed_ms: None, is_disputed: true }),
+            ClusterTime::Agreed(wall_ms) => {
+                Some(ResponseFields { agreed_ms: Some(wall_ms), is_disputed: false })
             }
-            Self::Unknown => out.u8(1),
-            Self::Unconfirmed(slot) => {
-                use_format_level(FormatLevel::CALL_FIELDS);
-                out.u8(2);
-                out.u64(slot.0);
+        };
+        bytes(|out| {
+            match self {
+                Self::State(slot) => {
+                    out.u8(0);
+                    out.u64(slot.0);
+                }
+                Self::Unknown => out.u8(1),
+                Self::Unconfirmed(slot) => {
+                    use_format_level(FormatLevel::CALL_FIELDS);
+                    out.u8(2);
+                    out.u64(slot.0);
+                }
             }
+            write_fields(out, fields.as_ref());
         })
     }
 
-    pub(crate) fn decode(body: Bytes) -> Result<Self, String> {
-        read(body, |input| match input.u8()? {
-            0 => Ok(Self::State(Slot(input.u64()?))),
-            2 => Ok(Self::Unconfirmed(Slot(input.u64()?))),
-            _ => Ok(Self::Unknown),
+    pub(crate) fn decode(body: Bytes) -> Result<(Self, ClusterTime), String> {
+        read(body, |input| {
+            let heard = match input.u8()? {
+                0 => Self::State(Slot(input.u64()?)),
+                2 => Self::Unconfirmed(Slot(input.u64()?)),
+                _ => Self::Unknown,
+            };
+            let time = match read_fields(input)? {
+                Some(ResponseFields { agreed_ms: Some(wall_ms), .. }) => ClusterTime::Agreed(wall_ms),
+                Some(ResponseFields { is_disputed: true, .. }) => ClusterTime::Disputed,
+                _ => ClusterTime::Unchecked,
+            };
+            Ok((heard, time))
         })
     }
 }
@@ -278,7 +312,7 @@ mod tests {
             next: Slot(9),
             silence: Duration::from_millis(2500),
             waited: Duration::from_secs(1),
-            fields: wall_ms.is_some().then_some(HeartbeatFields { wall_ms, loads }),
+            fields: wall_ms.is_some().then_some(HeartbeatFields { wall_ms, loads, reads_fields: true }),
         }
     }
 
@@ -297,8 +331,15 @@ mod tests {
         for wall_ms in [None, Some(1 << 40)] {
             check(heartbeat(wall_ms).encode(), Heartbeat::decode, heartbeat(wall_ms));
         }
-        check(Heard::State(Slot(3)).encode(), Heard::decode, Heard::State(Slot(3)));
-        assert_eq!(Heard::decode(Heard::Unknown.encode()), Ok(Heard::Unknown));
+        for time in [ClusterTime::Unchecked, ClusterTime::Disputed, ClusterTime::Agreed(1 << 40)] {
+            check(Heard::State(Slot(3)).encode(time), Heard::decode, (Heard::State(Slot(3)), time));
+            assert_eq!(Heard::decode(Heard::Unknown.encode(time)), Ok((Heard::Unknown, time)));
+        }
+        assert_eq!(
+            Heard::State(Slot(3)).encode(ClusterTime::Unchecked).len(),
+            9,
+            "what earlier releases read"
+        );
         check(encode_registered(&Ok(4)), decode_registered, Ok(4));
         check(encode_registered(&Err("a:1".to_owned())), decode_registered, Err("a:1".to_owned()));
         let served = vec![Served { shard: ShardId(1), epoch: Epoch(2), handovers: 3 }; 2];

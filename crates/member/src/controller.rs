@@ -15,7 +15,7 @@ use klamm_cluster::{
     Cluster, Command, Registration, Reply, Standing,
     balancing::{Balancer, Reading},
 };
-use klamm_env::{LogLimit, watch};
+use klamm_env::{CLOCK_SKEW_MAX_MS, LogLimit, watch};
 use klamm_model::{BrokerId, Epoch, Replica, ShardId};
 use klamm_peer::phase;
 use klamm_shard::{Ack, Shard};
@@ -30,6 +30,7 @@ use crate::{
         Heard, Heartbeat, PREPARE, RELEASE, STORES, Served, ShardLoad, decode_answer, encode_registered,
         encode_shards,
     },
+    clocks::Clocks,
     common::Common,
     fenced::Fenced,
     removal::remove_shards,
@@ -51,8 +52,6 @@ const CUT_OFF: Duration = Duration::from_millis(1500);
 const STORE_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How long brokers may take to say whether their stores answer.
 const STORES_MAX: Duration = Duration::from_secs(4);
-/// Wall clocks that differ by more are logged: retention and timeouts go by the clock of whichever broker has a shard.
-const CLOCK_SKEW_MAX_MS: u64 = 60_000;
 
 // The controller ticks before any of these limits is reached.
 const _: () = assert!(SUSPECT.as_millis() <= BEAT.as_millis() && SUSPECT.as_millis() <= CUT_OFF.as_millis());
@@ -77,6 +76,7 @@ pub(crate) struct Controller {
     balancer: Mutex<Balancer>,
     /// The last state in which no shard had to move.
     balanced: Mutex<Weak<Cluster>>,
+    clocks: Mutex<Clocks>,
     skew_lines: LogLimit,
     /// Another broker has called, registered or not.
     has_followers: AtomicBool,
@@ -96,6 +96,7 @@ impl Controller {
             fenced,
             balancer,
             balanced,
+            clocks: Mutex::default(),
             skew_lines: LogLimit::each_minute(),
             has_followers: AtomicBool::new(false),
             may_be_replaced: AtomicBool::new(false),
@@ -295,6 +296,7 @@ impl Controller {
             }
         }
         self.forget(common, now).await?;
+        self.clocks.lock().compare(&common.parts.image.load(), &common.settings.clock);
         Box::pin(remove_shards(common, &self.cluster)).await?;
         let image = common.parts.image.load();
         let missing = common.settings.missing_shards(&image, &*common.stores);
@@ -441,16 +443,7 @@ impl Controller {
         if let Some(fields) = &heartbeat.fields {
             self.report(common, from, &fields.loads);
         }
-        if let Some(wall_ms) = heartbeat.fields.as_ref().and_then(|fields| fields.wall_ms) {
-            let ahead_ms = wall_ms.saturating_sub(common.env.clock.wall_ms());
-            if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS && self.skew_lines.allows(now) {
-                tracing::warn!(
-                    broker = from,
-                    ahead_ms,
-                    "a broker's clock differs from the controller's; synchronise them"
-                );
-            }
-        }
+        self.compare_clock(common, from, heartbeat.fields.as_ref().and_then(|fields| fields.wall_ms));
         common.broker.followers.has(from, Some(heartbeat.next));
         let news =
             async { while self.cluster.durable() <= heartbeat.next && changes.changed().await.is_ok() {} };
@@ -469,6 +462,24 @@ impl Controller {
             true => Heard::Unconfirmed(self.cluster.durable()),
             false => Heard::State(self.cluster.durable()),
         }
+    }
+
+    /// Takes in a broker's wall time. At format level 1 a broker sends none, and counts as agreeing with the controller.
+    fn compare_clock(&self, common: &Common, from: BrokerId, wall_ms: Option<i64>) {
+        let (clock, now) = (&common.settings.clock, common.env.clock.monotonic());
+        let own_ms = clock.own_ms();
+        let wall_ms = wall_ms.unwrap_or(own_ms);
+        if wall_ms.abs_diff(own_ms) > CLOCK_SKEW_MAX_MS && self.skew_lines.allows(now) {
+            let ahead_ms = wall_ms.saturating_sub(own_ms);
+            tracing::warn!(
+                broker = from,
+                ahead_ms,
+                "a broker's clock differs from the controller's; synchronise them"
+            );
+        }
+        let mut clocks = self.clocks.lock();
+        clocks.report(from, wall_ms, now);
+        clocks.compare(&common.parts.image.load(), clock);
     }
 
     pub(crate) async fn register(&self, common: &Common, new: Registration) -> Result<Bytes, String> {

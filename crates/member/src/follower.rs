@@ -45,8 +45,11 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
         let silence = sent.saturating_sub(heard);
         let incarnation = common.registration.incarnation;
         let has_fields = follower.machine().format_level() >= FormatLevel::CALL_FIELDS;
-        let fields = has_fields
-            .then(|| HeartbeatFields { wall_ms: Some(common.env.clock.wall_ms()), loads: common.loads() });
+        let fields = has_fields.then(|| HeartbeatFields {
+            wall_ms: Some(common.settings.clock.own_ms()),
+            loads: common.loads(),
+            reads_fields: true,
+        });
         let heartbeat =
             Heartbeat { incarnation, next: follower.next(), silence, waited: common.waited(), fields };
         let asked = async {
@@ -61,7 +64,11 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
         };
         let now = common.env.clock.monotonic();
         match told.map(Heard::decode) {
-            Ok(Ok(told @ (Heard::State(slot) | Heard::Unconfirmed(slot)))) => {
+            Ok(Ok((told @ (Heard::State(slot) | Heard::Unconfirmed(slot)), time))) => {
+                // The time in a response is stale if this process was paused meanwhile.
+                if now <= sent + HEARTBEAT_MAX {
+                    common.settings.clock.set_cluster_time(time);
+                }
                 // The answer may have taken a while, and the controller counts from its question.
                 heard = sent;
                 common.confirm_membership(sent);
@@ -82,8 +89,8 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
                 continue;
             }
             // It has left, and answers the last requests of its clients.
-            Ok(Ok(Heard::Unknown)) if common.has_left() => {}
-            Ok(Ok(Heard::Unknown)) => {
+            Ok(Ok((Heard::Unknown, _))) if common.has_left() => {}
+            Ok(Ok((Heard::Unknown, _))) => {
                 // It was fenced: others have its shards, or are about to.
                 common.parts.set_cut_off(true);
                 common.host.close().await;

@@ -322,7 +322,9 @@ impl Host {
     fn partitions(&self, id: ShardId, class: StorageClass, store: ShardStore, image: &Cluster) -> What {
         let (view, filler) = Partitions::new(Arc::clone(&store.segments), self.settings.tail_bytes);
         let cluster = Arc::clone(&self.parts.image);
-        let filler = filler.with_format_level(move || cluster.load().format_level());
+        let filler = filler
+            .with_format_level(move || cluster.load().format_level())
+            .with_memory(&self.settings.records_memory);
         // A journal in memory forgets its epochs. Those of its shard rise with every start.
         let last = image.shards().find(|(known, _)| *known == id).map_or(Epoch(0), |(_, shard)| shard.epoch);
         let above = match (class, self.parts.cluster().map(|cluster| cluster.state())) {

@@ -9,6 +9,7 @@
 //! the brokers say to each other, and `timing` says when the controller wakes. `removal` ends shards whose only disk goes.
 
 mod calls;
+mod clocks;
 mod common;
 mod controller;
 mod fenced;

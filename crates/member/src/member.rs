@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use klamm_broker::{Broker, KINDS_FROM, Others};
 use klamm_cluster::{Cluster, Command, Standing};
+use klamm_env::ClusterTime;
 use klamm_model::{BrokerId, ShardId, StorageClass};
 use klamm_peer::{PeerError, PeerHandler, PeerServer, Peers, phase};
 use klamm_shard::{Follower, Shard, ShardState};
@@ -206,6 +207,9 @@ impl Member {
             true => stores.meta(ShardId::CLUSTER).await.ok().and_then(|store| store.replication),
             false => None,
         };
+        if parts.image.load().brokers().any(|other| other.registration.id != id) {
+            settings.clock.set_cluster_time(ClusterTime::Disputed);
+        }
         let common = Common {
             id,
             env: env.clone(),
@@ -517,7 +521,16 @@ impl PeerHandler for Answers {
         let no_controller = || if common.has_left() { ENDS } else { NOT_CONTROLLER }.to_owned();
         let controller = state.controller().ok_or_else(no_controller)?;
         match kind {
-            HEARTBEAT => Ok(controller.heartbeat(common, from, &Heartbeat::decode(body)?).await.encode()),
+            HEARTBEAT => {
+                let heartbeat = Heartbeat::decode(body)?;
+                let heard = controller.heartbeat(common, from, &heartbeat).await;
+                let reads_fields = heartbeat.fields.is_some_and(|fields| fields.reads_fields);
+                Ok(heard.encode(if reads_fields {
+                    common.settings.clock.cluster_time()
+                } else {
+                    ClusterTime::Unchecked
+                }))
+            }
             REGISTER => controller.register(common, decode_registration(body)?).await,
             SERVING => controller.serving(common, from, decode_served(body)?).await.map(|()| Bytes::new()),
             LEAVE => controller.leave(common, from).await.map(|()| Bytes::new()),

@@ -4,8 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
 use klamm_cluster::{Cluster, Command, Endpoint, ShardRole};
+use klamm_env::SteadyClock;
 use klamm_group::GroupConfig;
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
+use klamm_shard::RecordsMemory;
 use klamm_store::{Replication, ShardStore};
 
 /// How this broker takes part.
@@ -41,6 +43,10 @@ pub struct Settings {
     pub file_bytes: u64,
     /// How much of the newest records stays in memory, in bytes.
     pub tail_bytes: usize,
+    /// The memory that all shards share for their newest records.
+    pub records_memory: RecordsMemory,
+    /// The broker's clock, which the cluster corrects.
+    pub clock: Arc<SteadyClock>,
     /// What the group coordinators go by.
     pub groups: GroupConfig,
 }

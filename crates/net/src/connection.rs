@@ -29,6 +29,7 @@ use crate::{
     connection::deadline::Timer,
     framer::Framer,
     limits::{DRAIN_MAX, LINGER_MAX, PARKED_AFTER_CLOSE_MAX},
+    memory::HeldBytes,
     outgoing::Outgoing,
     registry::{Admitted, Shared},
     service::Session,
@@ -44,6 +45,7 @@ const WRITE_AT_BYTES: usize = 64 << 10;
 pub(crate) struct Driver<S> {
     // The order of the fields is the order in which they are dropped: calls, session, socket, then the place.
     calls: Calls,
+    held: HeldBytes,
     session: S,
     stream: Box<dyn Connection>,
     framer: Framer,
@@ -81,6 +83,7 @@ impl<S: Session> Driver<S> {
         stream.reset_at_end(true);
         Self {
             calls: Calls::default(),
+            held: admitted.shared.memory.hold(),
             session,
             stream,
             framer: Framer::default(),
@@ -139,6 +142,7 @@ impl<S: Session> Driver<S> {
     /// Closes our end and waits a little for the peer to close its own.
     async fn linger(mut self) {
         self.calls.clear();
+        self.held.set(0);
         let close = async {
             self.stream.shutdown().await?;
             let mut scratch = [0; 512];
@@ -178,6 +182,7 @@ impl<S: Session> Driver<S> {
                 break;
             }
         }
+        self.wait_for_memory(cx);
         self.check_time(cx)
     }
 

@@ -13,6 +13,7 @@ mod connection;
 mod counters;
 mod framer;
 mod limits;
+mod memory;
 mod outgoing;
 mod registry;
 mod server;

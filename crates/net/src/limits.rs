@@ -23,6 +23,8 @@ pub struct Limits {
     pub in_flight_max: usize,
     /// Bytes of the frames of calls under way in a connection; a frame that would go above waits, unless it is alone.
     pub in_flight_bytes_max: usize,
+    /// Bytes of the frames of calls under way in all connections; from there on, large frames wait.
+    pub requests_bytes_max: usize,
 }
 
 impl Default for Limits {
@@ -36,6 +38,7 @@ impl Default for Limits {
             login_max: Duration::from_secs(20),
             in_flight_max: 64,
             in_flight_bytes_max: 64 << 20,
+            requests_bytes_max: usize::MAX,
         }
     }
 }

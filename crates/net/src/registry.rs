@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use crate::{
     counters::{Counters, add},
     limits::Limits,
+    memory::RequestMemory,
     signals::{Order, Signals},
 };
 
@@ -26,6 +27,7 @@ pub(crate) struct Shared {
     pub(crate) connections_per_address_max: AtomicUsize,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) counters: Counters,
+    pub(crate) memory: Arc<RequestMemory>,
     /// Limits the log's lines about connections that are refused.
     pub(crate) refused_lines: LogLimit,
     /// Limits the log's lines about connections that are closed because of what their peers do.
@@ -62,6 +64,7 @@ impl Shared {
         Self {
             connections_max: limits.connections_max.into(),
             connections_per_address_max: limits.connections_per_address_max.into(),
+            memory: RequestMemory::new(limits.requests_bytes_max),
             limits,
             clock,
             counters: Counters::default(),

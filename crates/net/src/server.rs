@@ -52,6 +52,11 @@ impl Server {
         Ok(Self { shared, accepting: Mutex::new(accepting), local })
     }
 
+    /// The memory of the requests under way.
+    pub fn request_memory(&self) -> &klamm_env::MemoryPool {
+        &self.shared.memory.pool
+    }
+
     /// Where it listens, in the order of the listeners.
     pub fn local_addresses(&self) -> &[SocketAddr] {
         &self.local

@@ -14,6 +14,7 @@ pub mod embedded;
 mod faults;
 mod jwks;
 mod logins;
+mod memory;
 mod node;
 pub mod recovery;
 mod seed;

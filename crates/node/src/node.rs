@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::{Broker, Compaction, INSIDE, Principal, Retention, Tiering};
+use klamm_broker::{Broker, Compaction, INSIDE, Principal, Retention, Scrub, Tiering};
 use klamm_client::{Client, Options};
 use klamm_env::Env;
 use klamm_http::Http;
@@ -64,6 +64,7 @@ pub struct Klamm {
     retention: Retention,
     compaction: Compaction,
     tiering: Option<Tiering>,
+    scrub: Option<Scrub>,
     issuers: Vec<Issuer>,
     tuning: Tuning,
     watch: Watch,
@@ -179,6 +180,11 @@ impl Klamm {
         }
     }
 
+    /// Whether `klamm cluster remove` has taken this broker out of its cluster. [`Self::failed`] then reports an end that was wanted.
+    pub fn is_removed(&self) -> bool {
+        self.stores.is_removed()
+    }
+
     /// Stops in good order: answers what is under way, makes it durable, closes.
     pub async fn stop(self) {
         let failure = self.failure.clone();
@@ -239,6 +245,7 @@ impl Klamm {
             self.retention,
             self.compaction,
             self.tiering,
+            self.scrub,
             self.issuers,
             self.tuning,
             self.watch,

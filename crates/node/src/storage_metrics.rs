@@ -29,6 +29,13 @@ impl Below for OfBroker {
         self.stores.cache.hits_and_misses()
     }
 
+    fn memory(&self) -> Vec<(&'static str, u64, u64)> {
+        let (budget, (cached, capacity)) = (&self.stores.memory, self.stores.cache.bytes_and_capacity());
+        let pools = [("records", &budget.records.pool), ("replica_entries", &budget.replica_entries)];
+        let pools = pools.into_iter().map(|(name, pool)| (name, pool.used() as u64, pool.limit() as u64));
+        pools.chain([("cache", cached, capacity)]).collect()
+    }
+
     fn refused_certificates(&self) -> u64 {
         self.refused_certificates.load(Relaxed)
     }

@@ -7,6 +7,7 @@ mod read_only;
 mod replication;
 pub(crate) mod shard_count;
 mod shard_folders;
+mod verify;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -22,12 +23,12 @@ use klamm_env::Env;
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::{Backend, Blobs, ConnectError, ShardStore, Usage, memory::MemoryStore};
 use klamm_store_blobs::{BlobSnapshots, BlockCache};
-use klamm_store_file::{DataFolder, Fatal, FileStore, FolderError, OpenError, Options};
+use klamm_store_file::{DataFolder, Fatal, FileStore, FolderError, OpenError, Options, SpaceMonitor};
 use klamm_store_raft::Replicas;
 pub(crate) use klamm_store_raft::Seed;
 use tokio::{sync::watch, time::timeout};
 
-use crate::Config;
+use crate::{Config, memory::MemoryBudget};
 
 pub use plan::PlanError;
 pub(crate) use plan::{Place, Plan, without_secrets};
@@ -67,6 +68,9 @@ pub(crate) struct Stores {
     pub(crate) plan: Plan,
     /// Folders that this process owns.
     folders: BTreeMap<PathBuf, DataFolder>,
+    /// The free space of each of them.
+    monitors: BTreeMap<PathBuf, SpaceMonitor>,
+    pub(crate) memory: MemoryBudget,
     /// Which of them has each shard of the storage class `disk`; known once the metadata is.
     shard_folders: Mutex<ShardFolders>,
     /// The format level at which a new cluster begins.
@@ -178,13 +182,20 @@ fn fatal(failure: &watch::Sender<Option<String>>) -> Fatal {
     })
 }
 
+/// Watches the free space of a folder that this process has locked.
+async fn monitor(env: &Env, folder: &DataFolder, config: &Config) -> SpaceMonitor {
+    let threshold_bytes = config.klamm_disk_min_free_bytes.map(|bytes| bytes.max(0).unsigned_abs());
+    SpaceMonitor::start(env, folder.path(), threshold_bytes, config.klamm_journal_file_bytes).await
+}
+
 /// Opens this broker's part of what the cluster keeps on its own disks.
 async fn replicas(
     env: &Env,
     plan: &Plan,
     config: &Config,
+    memory: &MemoryBudget,
     failure: &watch::Sender<Option<String>>,
-) -> Result<(DataFolder, Arc<FileStore>, Arc<Replicas>), StoreError> {
+) -> Result<(DataFolder, SpaceMonitor, Arc<FileStore>, Arc<Replicas>), StoreError> {
     let cluster = plan.cluster.as_ref().expect("a plan with replicas has a cluster");
     let folder = DataFolder::open(&env.disk, &config.data).await?;
     let names = env.disk.list(folder.path()).await.unwrap_or_default();
@@ -196,7 +207,12 @@ async fn replicas(
         )));
     }
     let path = folder.path().join(REPLICAS);
-    let options = Options { file_bytes: config.klamm_journal_file_bytes, ..Options::default() };
+    let monitor = monitor(env, &folder, config).await;
+    let options = Options {
+        file_bytes: config.klamm_journal_file_bytes,
+        space: Some(monitor.space()),
+        ..Options::default()
+    };
     let shard = klamm_store_raft::LOG_SHARD;
     let log =
         FileStore::open(Arc::clone(&env.disk), &path.join("log"), shard, options, fatal(failure)).await?;
@@ -213,6 +229,10 @@ async fn replicas(
         secret: config.cluster_secret.clone(),
         file_bytes: config.klamm_journal_file_bytes,
         copy_rate: config.follower_replication_throttled_rate,
+        verify: verify::is_blob_intact,
+        scrub_interval: Duration::from_millis(config.klamm_scrub_interval_ms),
+        scrub_rate: config.klamm_scrub_bytes_per_second,
+        entries_memory: Arc::clone(&memory.replica_entries),
         ended: Box::new({
             let ended = fatal(failure);
             move |why| ended(why)
@@ -221,7 +241,7 @@ async fn replicas(
     let opened = klamm_store_raft::open(env.clone(), &path, log.store, listener, settings).await;
     let replicas = opened.map_err(refused)?;
     replicas.erase_every(Duration::from_millis(config.klamm_erase_interval_ms));
-    Ok((folder, log.files, replicas))
+    Ok((folder, monitor, log.files, replicas))
 }
 
 impl Stores {
@@ -244,8 +264,8 @@ impl Stores {
     ) -> Result<Self, StoreError> {
         layout::check_folders(&*env.disk, &plan).await?;
         layout::begin_first_start(&*env.disk, &plan).await?;
-        let (file_bytes, cache_bytes) = (config.klamm_journal_file_bytes, config.klamm_cache_bytes);
-        let (mut folders, mut backends) = (BTreeMap::new(), BTreeMap::new());
+        let (file_bytes, memory) = (config.klamm_journal_file_bytes, MemoryBudget::of(config));
+        let (mut folders, mut monitors, mut backends) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         let (mut opened, mut own, failure) = (Vec::new(), None, watch::Sender::new(None));
         for place in plan.logs.iter().chain([&plan.meta]) {
             if let Place::Folder(path) = place
@@ -258,6 +278,7 @@ impl Stores {
                         path.display()
                     )));
                 }
+                monitors.insert(folder.path().to_owned(), monitor(env, &folder, config).await);
                 folders.insert(path.clone(), folder);
             }
         }
@@ -273,7 +294,9 @@ impl Stores {
             if let Entry::Vacant(vacant) = backends.entry(url) {
                 let backend = match place.class() {
                     StorageClass::Replicated => {
-                        let (folder, files, backend) = replicas(env, &plan, config, &failure).await?;
+                        let (folder, monitor, files, backend) =
+                            replicas(env, &plan, config, &memory, &failure).await?;
+                        monitors.insert(folder.path().to_owned(), monitor);
                         folders.insert(folder.path().to_owned(), folder);
                         opened.push(files);
                         own = Some(Arc::clone(&backend));
@@ -307,12 +330,14 @@ impl Stores {
             }
         }
         let opened = Mutex::new(opened);
-        let cache = BlockCache::new(cache_bytes);
+        let cache = BlockCache::new(memory.cache_bytes);
         let level_max = level_up_to(config.klamm_format_level_max, FormatLevel::NEWEST);
         Ok(Self {
             env: env.clone(),
             plan,
             folders,
+            monitors,
+            memory,
             shard_folders: Mutex::default(),
             initial_level: level_up_to(config.klamm_format_level_initial, level_max),
             backends,
@@ -475,7 +500,8 @@ impl Stores {
 
     async fn files(&self, shard: ShardId, folder: &DataFolder) -> Result<ShardStore, StoreError> {
         let fatal = fatal(&self.failure);
-        let options = Options { file_bytes: self.file_bytes, ..Options::default() };
+        let space = self.monitors.get(folder.path()).map(SpaceMonitor::space);
+        let options = Options { file_bytes: self.file_bytes, space, ..Options::default() };
         let folder = folder.shard(shard);
         let opened = FileStore::open(Arc::clone(&self.env.disk), &folder, shard, options, fatal).await?;
         self.opened.lock().unwrap_or_else(PoisonError::into_inner).push(opened.files);

@@ -1,5 +1,5 @@
-//! Checks regularly what an operator should know in time: how full the disk is, and how many messages the log left
-//! out.
+//! Checks regularly what an operator should know in time: how full the disk is, whether the clock is wrong, and how
+//! many messages the log left out.
 
 use std::{
     path::{Path, PathBuf},
@@ -7,8 +7,8 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::Broker;
-use klamm_env::{Env, Space};
+use klamm_broker::{Broker, TopicFigures};
+use klamm_env::{CLOCK_SKEW_MAX_MS, Clock, Env, LogLimit, Space};
 use klamm_net::Server;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -20,6 +20,13 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const WARNINGS_PERCENT: [u64; 3] = [90, 95, 99];
 /// A disk whose use goes up and down around a warning's limit by less than this is warned of once, in percent.
 const SLACK_PERCENT: u64 = 2;
+
+/// The rate at which a disk fills is measured over this time.
+const TREND_WINDOW: Duration = Duration::from_secs(600);
+/// A disk that will be full sooner is warned of once in each window, however much space it has.
+const TIME_LEFT_MIN: Duration = Duration::from_secs(2 * 3600);
+/// A warning names so many topics.
+const LARGEST_TOPICS: usize = 3;
 
 /// The space of the data folder's disk, as of the last look; of several, that with the least left.
 pub(crate) type Seen = Arc<Mutex<Option<Space>>>;
@@ -38,17 +45,22 @@ impl Watch {
     ) -> Self {
         Self(tokio::spawn(async move {
             let mut folders: Vec<_> =
-                folders.into_iter().map(|folder| (folder, Fullness::default())).collect();
+                folders.into_iter().map(|folder| (folder, Fullness::default(), Trend::default())).collect();
+            let clock_lines = LogLimit::each_minute();
+            let mut could_expire = true;
             while let (Some(server), Some(broker)) = (server.upgrade(), broker.upgrade()) {
                 log_left_out(&server, &broker, clock.monotonic());
-                drop((server, broker));
+                drop(server);
+                log_clock(&*clock, &clock_lines, &mut could_expire);
                 // There are places without a size, and a look that failed is made up for by the next.
                 let mut least = None::<Space>;
-                for (folder, fullness) in &mut folders {
+                for (folder, fullness, trend) in &mut folders {
                     let Ok(space) = disk.space(folder).await else { continue };
-                    fullness.log(folder, space);
+                    let is_imminent = trend.observe(clock.monotonic(), space.usable);
+                    fullness.log(folder, space, trend.time_left(space.usable), is_imminent, &broker);
                     least = least.filter(|least| least.usable <= space.usable).or(Some(space));
                 }
+                drop(broker);
                 if least.is_some() {
                     *seen.lock() = least;
                 }
@@ -68,6 +80,67 @@ impl Drop for Watch {
 pub(crate) fn log_left_out(server: &Server, broker: &Broker, now: Duration) {
     server.log_left_out(now);
     broker.log_left_out(now);
+}
+
+/// Warns of a clock that is not followed. `could_expire` is the result of the last look: just after a start, the clocks of a cluster
+/// have not been compared yet.
+fn log_clock(clock: &dyn Clock, lines: &LogLimit, could_expire: &mut bool) {
+    let (ahead_ms, may_expire) = (clock.wall_ms().saturating_sub(clock.steady_ms()), clock.may_expire());
+    let is_paused = !std::mem::replace(could_expire, may_expire) && !may_expire;
+    if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS && lines.allows(clock.monotonic()) {
+        warn!(
+            ahead_ms,
+            may_expire,
+            "the system's clock has jumped, or differs from the cluster's; the broker disregards it"
+        );
+    } else if is_paused && lines.allows(clock.monotonic()) {
+        warn!(
+            "no majority of the brokers agrees on the time, so nothing expires; start the others, or synchronise their clocks"
+        );
+    }
+}
+
+/// The topics whose partitions on this broker are largest, with their sizes.
+fn largest_topics(broker: &Broker) -> String {
+    let (mut topics, mut largest) = (broker.topic_figures(), Vec::new());
+    let bytes = |topic: &TopicFigures| topic.partitions.iter().map(|partition| partition.bytes).sum::<u64>();
+    while largest.len() < LARGEST_TOPICS
+        && let Some(at) = (0..topics.len()).max_by_key(|at| bytes(&topics[*at]))
+    {
+        let topic = topics.swap_remove(at);
+        largest.push(format!("{} ({} MiB)", topic.name, bytes(&topic) >> 20));
+    }
+    largest.join(", ")
+}
+
+/// How fast a disk fills.
+#[derive(Debug, Default)]
+struct Trend {
+    /// When the current window began, and the free bytes then.
+    start: Option<(Duration, u64)>,
+    /// The bytes a second that were used up in the last complete window, or else so far.
+    rate: u64,
+    has_complete_window: bool,
+}
+
+impl Trend {
+    /// Takes in the free bytes. True at the end of a window whose rate would fill the disk soon.
+    fn observe(&mut self, now: Duration, free_bytes: u64) -> bool {
+        let (since, before) = *self.start.get_or_insert((now, free_bytes));
+        let elapsed = now.saturating_sub(since);
+        let is_complete = elapsed >= TREND_WINDOW;
+        if is_complete || !self.has_complete_window {
+            self.rate = before.saturating_sub(free_bytes).checked_div(elapsed.as_secs()).unwrap_or(0);
+        }
+        if is_complete {
+            (self.start, self.has_complete_window) = (Some((now, free_bytes)), true);
+        }
+        is_complete && self.time_left(free_bytes).is_some_and(|left| left < TIME_LEFT_MIN)
+    }
+
+    fn time_left(&self, free_bytes: u64) -> Option<Duration> {
+        free_bytes.checked_div(self.rate).map(Duration::from_secs)
+    }
 }
 
 /// How many warnings hold.
@@ -93,13 +166,22 @@ impl Fullness {
         }
     }
 
-    fn log(&mut self, folder: &Path, Space { total, usable: free_bytes }: Space) {
+    fn log(
+        &mut self,
+        folder: &Path,
+        Space { total, usable: free_bytes }: Space,
+        time_left: Option<Duration>,
+        is_imminent: bool,
+        broker: &Broker,
+    ) {
         let free_percent = u128::from(free_bytes) * 100 / u128::from(total.max(1));
         let used_percent = 100_u64.saturating_sub(free_percent as u64);
         let data = folder.display();
-        match self.look(used_percent) {
+        match self.look(used_percent).or(is_imminent.then_some(Change::NearlyFull)) {
             Some(Change::NearlyFull) => {
-                warn!(%data, used_percent, free_bytes, "the disk is nearly full; add space, or let topics keep less");
+                let (minutes_left, largest_topics) =
+                    (time_left.map(|left| left.as_secs() / 60), largest_topics(broker));
+                warn!(%data, used_percent, free_bytes, minutes_left, largest_topics, "the disk is nearly full; add space, or let topics keep less");
             }
             Some(Change::SpaceAgain) => info!(%data, used_percent, free_bytes, "the disk has space again"),
             None => {}
@@ -123,4 +205,21 @@ mod tests {
         assert_eq!([said(87), said(87), said(90)], [Some(Change::SpaceAgain), None, full()]);
         assert_eq!([said(100), said(0)], [full(), Some(Change::SpaceAgain)], "it may jump");
     }
+}
+
+#[test]
+fn a_disk_that_fills_fast_is_reported_at_the_end_of_a_window() {
+    let mut trend = Trend::default();
+    let mut observe = |minutes: u64, free_minutes: u64| {
+        trend.observe(Duration::from_secs(minutes * 60), free_minutes * 60_000)
+    };
+    let reported = [
+        observe(0, 135),
+        observe(5, 130),
+        observe(10, 125),
+        observe(19, 116),
+        observe(20, 115),
+        observe(30, 115),
+    ];
+    assert_eq!(reported, [false, false, false, false, true, false]);
 }

@@ -189,6 +189,7 @@ impl Partitions {
 
 impl Machine for Partitions {
     const HOLDS: &'static str = "partitions";
+    const STORES_RECORDS: bool = true;
 
     type Command = Command;
     type Reply = Reply;

@@ -102,6 +102,11 @@ fn hash(bytes: &[u8]) -> u128 {
     twox_hash::XxHash3_128::oneshot(bytes)
 }
 
+/// Whether a chunk of a snapshot has the hash that its name ends with.
+pub fn is_chunk_intact(name: &str, chunk: &[u8]) -> bool {
+    name.ends_with(&format!("{:032x}", hash(chunk)))
+}
+
 /// The pairs of a chunk.
 fn pairs(chunk: Bytes) -> impl Iterator<Item = Result<Pair, Corrupt>> {
     let mut input = PayloadReader::new(chunk);

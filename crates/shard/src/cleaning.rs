@@ -8,9 +8,10 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use klamm_env::LogLimit;
 use klamm_machine::Machine;
 use klamm_model::{ShardId, Slot};
-use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo, Segments};
+use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore};
+use tokio::sync::oneshot;
 
-use crate::View;
+use crate::{Progress, View};
 
 /// How long the cleaner rests after something failed.
 const RETRY: Duration = Duration::from_secs(2);
@@ -36,6 +37,10 @@ enum Sweeps {
 pub(crate) struct Cleaner {
     shard: ShardId,
     segments: Arc<dyn Segments>,
+    /// Where to request checkpoints, in a store that deletes the inputs of a merge only after one.
+    checkpoints: Option<Arc<Progress>>,
+    /// Whether segments were merged since the cleaner last requested a checkpoint.
+    has_merged: bool,
     /// Segments to delete.
     doomed: Vec<SegmentId>,
     /// There may be segments that a merge replaced.
@@ -50,11 +55,12 @@ pub(crate) struct Cleaner {
 
 impl Cleaner {
     /// Nothing is known to be dead; but an earlier owner may have been stopped after a merge.
-    pub(crate) fn new(shard: ShardId, segments: &Arc<dyn Segments>) -> Self {
-        let segments = Arc::clone(segments);
+    pub(crate) fn new(shard: ShardId, store: &ShardStore, progress: &Arc<Progress>) -> Self {
         Self {
             shard,
-            segments,
+            segments: Arc::clone(&store.segments),
+            checkpoints: store.is_shared.then(|| Arc::clone(progress)),
+            has_merged: false,
             doomed: Vec::new(),
             any_replaced: true,
             sweeps: Sweeps::NotYet,
@@ -70,6 +76,8 @@ impl Cleaner {
         if self.work.is_some() {
             return;
         }
+        let pressure = self.segments.pressure();
+        view.adapt(pressure);
         self.doomed.extend(view.take_dead(trimmed));
         if std::mem::take(&mut self.any_replaced) {
             self.doomed.extend(self.segments.replaced());
@@ -87,6 +95,15 @@ impl Cleaner {
             self.work = Some(delete.map(Cleaned::Deleted).boxed());
         } else if self.sweeps == Sweeps::Now {
             self.work = Some(async move { Cleaned::Swept(segments.sweep().await) }.boxed());
+        } else if let Some(progress) = &self.checkpoints
+            && self.has_merged
+            && pressure.is_some()
+        {
+            // The space of one merge's inputs is needed for the next merge.
+            self.has_merged = false;
+            let (request, done) = oneshot::channel();
+            progress.checkpoint_requests.lock().push(request);
+            self.work = Some(done.map(|_| Cleaned::Rested).boxed());
         } else if let Some(merge) = view.plan_merge(trimmed, file_bytes) {
             self.work = Some(
                 async move {
@@ -136,7 +153,7 @@ impl Cleaner {
             }
             Cleaned::Combined(merge, info) => {
                 view.combined(&merge, info.as_ref());
-                self.any_replaced = true;
+                (self.any_replaced, self.has_merged) = (true, true);
                 if let Some(combinations) = self.combined_lines.count(now) {
                     let (segments, bytes) = (merge.inputs.len(), info.map_or(0, |info| info.bytes));
                     tracing::info!(shard = self.shard.0, segments, bytes, combinations, "segments combined");
@@ -144,7 +161,7 @@ impl Cleaner {
             }
             Cleaned::Merged(merge, Ok(info)) => {
                 view.merged(&merge, info.as_ref());
-                self.any_replaced = true;
+                (self.any_replaced, self.has_merged) = (true, true);
                 if let Some(merges) = self.merged_lines.count(now) {
                     let (segments, bytes) = (merge.inputs.len(), info.map_or(0, |info| info.bytes));
                     tracing::info!(shard = self.shard.0, segments, bytes, merges, "segments merged");

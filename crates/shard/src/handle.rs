@@ -61,12 +61,34 @@ pub enum ShardError {
 
 pub(crate) struct Request<M: Machine> {
     pub(crate) commands: Vec<M::Command>,
+    /// Has the commands instead until they are decided, if the caller may withdraw them.
+    pub(crate) revocable: Option<Revocable<M>>,
     /// See [`Shard::submit_shared`].
     pub(crate) pinned_bytes: usize,
     pub(crate) ack: Ack,
     /// See [`Shard::expedite`].
     pub(crate) expedites: bool,
     pub(crate) reply: oneshot::Sender<Vec<M::Reply>>,
+}
+
+type Revocable<M> = Arc<Mutex<Vec<<M as Machine>::Command>>>;
+
+impl<M: Machine> Request<M> {
+    /// Makes the commands final. A request that was withdrawn has none.
+    pub(crate) fn claim(&mut self) {
+        if let Some(revocable) = self.revocable.take() {
+            self.commands = std::mem::take(&mut revocable.lock());
+        }
+    }
+}
+
+/// Withdraws a request's commands when it is dropped, unless the shard has claimed them.
+struct RevokeOnDrop<M: Machine>(Revocable<M>);
+
+impl<M: Machine> Drop for RevokeOnDrop<M> {
+    fn drop(&mut self) {
+        self.0.lock().clear();
+    }
 }
 
 /// What others see of a shard's work.
@@ -173,9 +195,30 @@ impl<M: Machine> Shard<M> {
         ack: Ack,
         pinned_bytes: usize,
     ) -> Result<Vec<M::Reply>, ShardError> {
-        const QUEUE_WAIT: Duration = Duration::from_secs(30);
         let (reply, answer) = oneshot::channel();
-        let request = Request { commands, pinned_bytes, ack, expedites: false, reply };
+        self.enqueue(Request { commands, revocable: None, pinned_bytes, ack, expedites: false, reply })
+            .await?;
+        answer.await.map_err(|_| ShardError::NotServing)
+    }
+
+    /// [`Self::submit_shared`] for a caller that may go away. If the future is dropped before the commands are decided, they have no
+    /// effect, and their memory is freed at once.
+    pub async fn submit_revocable(
+        &self,
+        commands: Vec<M::Command>,
+        ack: Ack,
+        pinned_bytes: usize,
+    ) -> Result<Vec<M::Reply>, ShardError> {
+        let (reply, answer) = oneshot::channel();
+        let guard = RevokeOnDrop::<M>(Arc::new(Mutex::new(commands)));
+        let revocable = Some(Arc::clone(&guard.0));
+        self.enqueue(Request { commands: Vec::new(), revocable, pinned_bytes, ack, expedites: false, reply })
+            .await?;
+        answer.await.map_err(|_| ShardError::NotServing)
+    }
+
+    async fn enqueue(&self, request: Request<M>) -> Result<(), ShardError> {
+        const QUEUE_WAIT: Duration = Duration::from_secs(30);
         let sent = match self.line.try_read() {
             Ok(_nobody_waits) => self.queue.try_send(request),
             Err(_) => Err(TrySendError::Full(request)),
@@ -195,14 +238,20 @@ impl<M: Machine> Shard<M> {
                 }
             }
         }
-        answer.await.map_err(|_| ShardError::NotServing)
+        Ok(())
     }
 
     /// Has what was submitted before written as soon as no entry is in flight, without gathering more.
     pub fn expedite(&self) {
         let (reply, _) = oneshot::channel();
-        let request =
-            Request { commands: Vec::new(), pinned_bytes: 0, ack: Ack::Written, expedites: true, reply };
+        let request = Request {
+            commands: Vec::new(),
+            revocable: None,
+            pinned_bytes: 0,
+            ack: Ack::Written,
+            expedites: true,
+            reply,
+        };
         // A shard whose queue is full has a full entry to write.
         let _ = self.queue.try_send(request);
     }

@@ -28,16 +28,16 @@ mod takeover_permit;
 mod tests;
 mod view;
 
-pub use checkpoint::{Checkpoint, restore_chunk};
+pub use checkpoint::{Checkpoint, is_chunk_intact, restore_chunk};
 pub use following::{FollowError, Follower};
 pub use handle::{Ack, Progress, Shard, ShardError, ShardState};
 pub use image::{Image, ImageView, Observer};
 pub use inspection::{Inspected, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication, ShardStore};
 pub use partitions::{
-    Compacted, CompactionPlan, Dirt, EraseError, Fetched, PartitionRead, PartitionView, Partitions,
-    PartitionsView, ReadError, Room, SegmentFigures, TimestampQuery, Waiter, Watermarks, grown_file_bytes,
-    read_partitions,
+    CheckStep, Compacted, CompactionPlan, Dirt, EraseError, Fetched, PartitionRead, PartitionView,
+    Partitions, PartitionsView, ReadError, RecordsMemory, Room, SegmentFigures, TimestampQuery, Waiter,
+    Watermarks, are_batches_intact, grown_file_bytes, read_partitions,
 };
 pub use read_replica::ReadReplica;
 pub use runtime::{RecentWrites, ShardConfig};

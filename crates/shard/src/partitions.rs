@@ -1,6 +1,7 @@
 //! The published state of a partition shard. Fetches read it and never enter the shard's queue. Each partition has
 //! its own lock, which is held only for look-ups, never across I/O.
 
+mod check;
 mod combining;
 mod compacting;
 mod erasure;
@@ -8,6 +9,7 @@ mod fetch;
 mod fetch_plan;
 mod file_size;
 mod held;
+mod memory;
 mod partition;
 mod policy;
 mod read;
@@ -22,6 +24,7 @@ use klamm_model::PartitionId;
 use klamm_store::{KeepOf, Segments, Tiering};
 use parking_lot::{Mutex, RwLock};
 
+pub use check::CheckStep;
 pub use compacting::{Compacted, CompactionPlan, Dirt};
 pub use erasure::EraseError;
 pub(crate) use erasure::LiveOffsets;
@@ -29,8 +32,9 @@ pub use fetch::read_partitions;
 pub use fetch_plan::PartitionRead;
 pub use file_size::grown_file_bytes;
 pub use held::SegmentFigures;
+pub use memory::RecordsMemory;
 pub use partition::{PartitionView, Watermarks};
-pub use read::{Fetched, ReadError, Room, TimestampQuery};
+pub use read::{Fetched, ReadError, Room, TimestampQuery, are_batches_intact};
 pub use view::PartitionsView;
 pub use waiters::Waiter;
 

@@ -24,6 +24,11 @@ impl Room {
         room
     }
 
+    /// Leaves room only for records that free space, or are owed.
+    pub(crate) fn only_owed(&mut self) {
+        self.any = 0;
+    }
+
     /// One more entry is begun.
     pub(crate) fn next_entry(&mut self) {
         self.spend(HEADER_BYTES as u64);

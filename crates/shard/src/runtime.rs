@@ -125,7 +125,7 @@ async fn run<M: Machine, V: View<M>>(
             shard,
             writer: context.config.broker,
             nonce: Nonce(context.env.entropy.bytes16()),
-            time_ms: context.env.clock.wall_ms(),
+            time_ms: context.env.clock.steady_ms(),
             epoch_above: context.config.epoch_above,
             only_at,
         };
@@ -287,7 +287,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             chunk_hashes: ChunkHashes::default(),
             checkpoint_waiters: Vec::new(),
             background: Some(sweep.map(Ok).boxed()),
-            cleaner: Cleaner::new(context.config.shard, &context.store.segments),
+            cleaner: Cleaner::new(context.config.shard, &context.store, &context.progress),
             checkpoint_lines: LogLimit::each_minute(),
             seal_lines: LogLimit::each_minute(),
         }
@@ -303,11 +303,12 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         // It is not set anew for each entry: that would wake the timers' thread each time.
         let mut recheck = pin!(tokio::time::sleep(Duration::ZERO));
         loop {
+            // The cleaner may request a checkpoint.
+            self.cleaner.start(self.view, self.trimmed, self.context.config.file_bytes);
             if !stop && let Err(error) = self.roll_if_requested().await {
                 return Exit::Failed(error);
             }
             self.start_background();
-            self.cleaner.start(self.view, self.trimmed, self.context.config.file_bytes);
             if stop && self.in_flight.is_empty() && drained.is_empty() {
                 return Exit::Stopped;
             }
@@ -378,16 +379,21 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         self.group_commit.written(began, self.in_flight.is_empty());
         self.roll_if_due().await?;
         let entry_bytes = self.context.store.pace.entry_bytes;
-        let now = Now { epoch: self.epoch, wall_ms: self.context.env.clock.wall_ms() };
+        let now = Now { epoch: self.epoch, wall_ms: self.context.env.clock.steady_ms() };
         let can_be_replaced = self.context.store.is_shared && !planted(Bug::JudgeOnOldState);
         let segments = &*self.context.store.segments;
-        let commands = drained.iter().flat_map(|request| &request.commands);
+        drained.iter_mut().for_each(Request::claim);
+        let is_full = M::STORES_RECORDS && segments.pressure().is_some_and(|pressure| pressure.is_full);
+        let commands = drained.iter().flat_map(|request| &request.commands).filter(|_| !is_full);
         // What finds no space after it was decided costs the shard its state.
         if let Some(made) = segments.make_room(commands.filter_map(M::space_bytes).map(room::estimate).sum())
         {
             made.await;
         }
         let mut room = Room::of(segments);
+        if is_full {
+            room.only_owed();
+        }
         let (mut draft, mut waiting) = (Draft::with_capacity(256), Vec::new());
         for request in drained.drain(..) {
             let mut replies = Vec::with_capacity(request.commands.len());

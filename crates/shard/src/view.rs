@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use klamm_machine::{At, Machine};
 use klamm_model::{PartitionId, Slot};
-use klamm_store::{BatchAt, CompressedSegment, Key, Merge, SegmentId, SegmentInfo};
+use klamm_store::{BatchAt, CompressedSegment, Key, Merge, SegmentId, SegmentInfo, SpacePressure};
 
 /// The bytes of a record that readers are served from, in at most two shared pieces.
 #[derive(Debug, Clone, Default)]
@@ -56,6 +56,16 @@ pub trait View<M: Machine>: Send + 'static {
     fn grown_file_bytes(&self, file_bytes: u64) -> u64 {
         file_bytes
     }
+    /// The bytes of unsealed entries that a remote journal may keep in memory.
+    fn unsealed_bytes_max(&self) -> u64 {
+        u64::MAX
+    }
+
+    /// Adapts to the free disk space and the free memory. It is called before each round of cleaning.
+    fn adapt(&mut self, pressure: Option<SpacePressure>) {
+        let _ = pressure;
+    }
+
     /// The batches of these slots are in a segment now.
     fn sealed(&mut self, segment: &SegmentInfo);
     /// Segments below a slot that nobody needs, forgotten by this call.

@@ -22,6 +22,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The size of a block.
 const BLOCK_BYTES: u64 = 1 << 20;
+/// The memory of a block beside its bytes. It matters only for small ones.
+const ENTRY_BYTES: u64 = 256;
 /// How many blocks are read ahead while the store keeps up with the reader.
 const AHEAD_MAX: u64 = 8;
 /// How many blocks are read ahead at most when it does not.
@@ -43,7 +45,7 @@ struct Bytewise;
 
 impl Weighter<Place, Block> for Bytewise {
     fn weight(&self, _: &Place, block: &Block) -> u64 {
-        block.bytes.len().max(1) as u64
+        (block.bytes.len() as u64 + ENTRY_BYTES).min(BLOCK_BYTES)
     }
 }
 
@@ -91,6 +93,11 @@ impl BlockCache {
         let blocks = Cache::with_options(options, Bytewise, hasher, lifecycle);
         let ahead = Arc::new(Semaphore::new(room as usize / 4));
         Arc::new(Self { blocks, ahead, hits: AtomicU64::new(0), misses: AtomicU64::new(0) })
+    }
+
+    /// The bytes that it holds, and the most that it may.
+    pub fn bytes_and_capacity(&self) -> (u64, u64) {
+        (self.blocks.weight(), self.blocks.capacity())
     }
 
     /// How often a block was there that was wanted, and how often it was not.
@@ -255,9 +262,8 @@ async fn fill(
     for (number, guard) in claimed.drain(..) {
         let from = ((number * BLOCK_BYTES - start) as usize).min(bytes.len());
         let to = (from + BLOCK_BYTES as usize).min(bytes.len());
-        // A copy: a block that stays must not keep its neighbours in memory.
-        let bytes =
-            if to - from == bytes.len() { bytes.clone() } else { Bytes::copy_from_slice(&bytes[from..to]) };
+        // A slice would pin the store's buffer, which may be far larger than the block.
+        let bytes = Bytes::copy_from_slice(&bytes[from..to]);
         let permit = ahead.as_mut().and_then(|ahead| ahead.split(1));
         let block = Block { bytes, ahead: Arc::new(Mutex::new(permit)) };
         let _ = guard.insert(block.clone());
@@ -336,6 +342,17 @@ mod tests {
         }
         let all = walkers as u64 * (TOTAL >> 20);
         (all / store.gets.load(Relaxed), 100 * (store.bytes.load(Relaxed) >> 20) / all)
+    }
+
+    #[tokio::test]
+    async fn a_small_block_does_not_pin_the_buffer_that_it_was_read_into() {
+        let (buffer, blobs) = (Bytes::from(vec![1; 1 << 20]), klamm_store::memory::MemoryBlobs::default());
+        blobs.put("index", vec![buffer.slice(..100)]).await.unwrap();
+        let (blobs, cache): (Arc<dyn Blobs>, _) = (Arc::new(blobs), BlockCache::new(64 << 20));
+        let wanted = Wanted { range: 0..100, within: 0..100, total: 100 };
+        cache.read(&blobs, &"index".into(), wanted).await.unwrap();
+        drop(blobs);
+        assert!(buffer.is_unique() && cache.has(&"index".into(), 0));
     }
 
     #[tokio::test]

@@ -13,7 +13,7 @@ use klamm_model::{Bug, Epoch, Offset, PartitionId, Slot, is_newer, planted};
 use klamm_store::{
     BatchAt, BlobError, CompressedSegment, Driver as _, DriverError, EntryKind, Extent, Header, Key, Listing,
     ManifestEntry, ManifestStream, Merge, MergeSink, Name, Pace, Place, SegmentError, SegmentId, SegmentInfo,
-    Segments, StorageCheck, Tiering, Value,
+    Segments, SpacePressure, StorageCheck, Tiering, Value,
     entry::HEADER_BYTES,
     flatten,
     index::{block_bytes, check_block, decode_block, encode_blocks},
@@ -270,6 +270,10 @@ impl Segments for RemoteShard {
         self.heal_part(&stored, Some(&stored.parts[stored.part_at(position)?])).await
     }
 
+    fn pressure(&self) -> Option<SpacePressure> {
+        self.driver.pressure()
+    }
+
     fn active_bytes(&self) -> u64 {
         self.active_bytes.load(Ordering::Relaxed)
     }
@@ -475,6 +479,7 @@ impl Segments for RemoteShard {
             self.log.delete(&unshared).await.map_err(io)?;
         }
         self.table.lock().remove(id);
+        self.cache.forget(&self.index_name(&stored.written), stored.index_bytes);
         Ok(())
     }
 

@@ -66,6 +66,11 @@ impl Ahead {
         Self { bytes: (2 * self.bytes).max(asked).min(whole), ..self.clone() }
     }
 
+    /// No more than the disk can spare, but as much as for an idle shard.
+    pub(crate) fn within(&self, headroom_bytes: u64) -> Self {
+        Self { bytes: self.bytes.min(headroom_bytes).max(self.first_bytes), ..self.clone() }
+    }
+
     /// No more than what was written lately.
     pub(crate) fn fall_back(&mut self, written: u64) {
         self.bytes = self.bytes.min(written).max(self.first_bytes);

@@ -42,9 +42,12 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 window.set(sleep(WINDOW));
             }
             load.record(staged.bytes);
+            shared.options.consumed(staged.bytes);
             match flush(&shared, &mut end, &mut staged, &load).await {
                 Ok(()) => release(&shared, staged.ticket),
-                Err(error) if is_full(&error) && shared.take_back(&staged, &error) => {}
+                Err(error) if is_full(&error) && shared.take_back(&staged, &error) => {
+                    shared.options.measure_soon()
+                }
                 Err(error) => {
                     let path = shared.path(staged.first);
                     shared.die(format!("cannot make {} durable: {error}", path.display()));

@@ -9,7 +9,7 @@
 //! `preallocation` keeps as much space ahead of the writer as `ahead` says. `catalog` and `keys` are the index in
 //! memory, which can be rebuilt. `driver`, `segments` and `snapshots` implement the three traits of `klamm-store`.
 //! `merge` writes what is needed of several segments into one. `read` fetches bytes, in the ranges that `coalesce` plans. [`offline`] reads and
-//! encodes single files for repairs.
+//! encodes single files for repairs. `space` watches the free space of the disk.
 //!
 //! Invariants: A file is named `<first slot>.log` only when its header is durable. A put is answered with Ok only
 //! after `sync_data` has returned for it. A failed write or sync ends the process, with one exception: a full disk,
@@ -40,6 +40,7 @@ mod scan;
 mod segments;
 mod shared;
 mod snapshots;
+mod space;
 mod staged;
 mod store;
 mod writer;
@@ -47,4 +48,5 @@ mod writer;
 pub use error::{FolderError, OpenError};
 pub use folder::DataFolder;
 pub use open::{Gap, Opened, Report};
+pub use space::{DiskSpace, SpaceMonitor};
 pub use store::{Fatal, FileStore, Options};

@@ -92,6 +92,7 @@ impl FileStore {
             self.shared.catalog.lock().merged(id, trailer);
             return Err(SegmentError::Io(format!("cannot remove {}: {error}", path.display())));
         }
+        self.shared.options.measure_soon();
         self.shared.asked.notify_one();
         Ok(())
     }
@@ -145,6 +146,7 @@ impl Writer {
 
     async fn wrote(&mut self, bytes: usize) -> Result<(), SegmentError> {
         self.end += bytes as u64;
+        self.shared.options.consumed(bytes as u64);
         if self.end - self.synced >= SYNC_BYTES {
             self.sync().await?;
         }

@@ -8,7 +8,8 @@ use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, future::Bo
 use klamm_env::File;
 use klamm_model::{PartitionId, Slot};
 use klamm_store::{
-    BatchAt, CompressedSegment, Extent, Merge, Place, SegmentError, SegmentId, SegmentInfo, Segments, Value,
+    BatchAt, CompressedSegment, Extent, Merge, Place, SegmentError, SegmentId, SegmentInfo, Segments,
+    SpacePressure, Value,
     entry::HEADER_BYTES,
     index::{decode_block, decode_directory, encode_blocks, encode_directory},
 };
@@ -32,6 +33,10 @@ const DIRECTORIES_AT_ONCE: usize = 16;
 impl Segments for FileStore {
     fn active_bytes(&self) -> u64 {
         self.shared.active_bytes.load(Ordering::Relaxed)
+    }
+
+    fn pressure(&self) -> Option<SpacePressure> {
+        self.shared.options.space.as_ref()?.pressure()
     }
 
     fn make_room(&self, bytes: u64) -> Option<BoxFuture<'_, ()>> {
@@ -173,6 +178,7 @@ impl Segments for FileStore {
             self.shared.catalog.lock().insert(first, file);
             return Err(SegmentError::Io(format!("cannot remove {}: {error}", path.display())));
         }
+        self.shared.options.measure_soon();
         self.shared.asked.notify_one();
         Ok(())
     }

@@ -145,6 +145,7 @@ impl Shared {
             self.die(format!("{what} in {}: {error}", self.folder.display()));
             return;
         }
+        self.options.measure_soon();
         let is_news = {
             // Whoever sees that it is full sees the room that there is, too.
             let writer = self.writer.lock();

@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
-    catalog::Catalog, flush, format::head::Heads, preallocation, read::Reader, shared::Shared, writer::Writer,
+    DiskSpace, catalog::Catalog, flush, format::head::Heads, preallocation, read::Reader, shared::Shared,
+    writer::Writer,
 };
 
 /// Told why the process must end, before anything is answered.
@@ -33,6 +34,8 @@ pub struct Options {
     pub handles_max: usize,
     /// The cache of index blocks of sealed files.
     pub index_cache_bytes: u64,
+    /// The free space of the disk, if it is watched.
+    pub space: Option<Arc<DiskSpace>>,
 }
 
 impl Default for Options {
@@ -43,11 +46,27 @@ impl Default for Options {
             reserve_bytes: 256 << 10,
             handles_max: 64,
             index_cache_bytes: 8 << 20,
+            space: None,
         }
     }
 }
 
 impl Options {
+    /// The most space to allocate ahead of the writer.
+    pub(crate) fn headroom_bytes(&self) -> u64 {
+        self.space.as_ref().map_or(u64::MAX, |space| space.headroom_bytes())
+    }
+
+    /// Counts bytes that the store took of the disk.
+    pub(crate) fn consumed(&self, bytes: u64) {
+        self.space.iter().for_each(|space| space.consumed(bytes));
+    }
+
+    /// Has the disk measured again, because the store ran out of space or freed some.
+    pub(crate) fn measure_soon(&self) {
+        self.space.iter().for_each(|space| space.measure_soon());
+    }
+
     /// Kept for entries that free space when the disk is full.
     pub(crate) fn reserve(&self) -> u64 {
         self.reserve_bytes.min(self.file_bytes / 4)

@@ -6,6 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten, value_bytes};
 use klamm_store_remote::Failure;
+use tokio::sync::MutexGuard;
 
 use crate::{
     command::{Command, Outcome, Part, ValueName},
@@ -16,6 +17,8 @@ use crate::{
 
 /// New bytes are agreed on in pieces of about this size.
 const PIECE_BYTES: usize = 1 << 20;
+/// Smaller puts are never refused for lack of space: checkpoints need them.
+const LARGE_PUT_BYTES: u64 = 256 << 10;
 
 /// The named values.
 pub(crate) struct RaftBlobs(pub(crate) Arc<Node>, pub(crate) Arc<Shards>);
@@ -81,6 +84,11 @@ impl RaftBlobs {
     ) -> Result<bool, Failure> {
         let whole = ValueName::Blob(name.into());
         let mut sources = split(value, |bytes| known.and_then(|shard| shard.origins.lock().find(bytes)));
+        let new_bytes = sources.iter().map(|source| match source {
+            Source::New(value) => value_bytes(value) as u64,
+            Source::Known(_) => 0,
+        });
+        let _turn = self.reserve_space(shard_of(name), new_bytes.sum()).await?;
         if let [Source::New(value)] = &mut sources[..] {
             let value = std::mem::take(value);
             group.propose(Command::Put { name: whole, value }).await?;
@@ -110,6 +118,22 @@ impl RaftBlobs {
             group.propose(Command::Delete { names: pieces }).await?;
         }
         Ok(composed != Outcome::Missing)
+    }
+
+    /// Refuses a large put for which the disks may lack space. A replica's log can't skip an entry, so a put that filled the disk
+    /// would block the deletions behind it. The guard is held during the put.
+    async fn reserve_space(&self, shard: u32, bytes: u64) -> Result<Option<MutexGuard<'_, ()>>, Failure> {
+        if bytes < LARGE_PUT_BYTES || self.0.pressure_of(shard).is_none() {
+            return Ok(None);
+        }
+        let turn = self.0.large_put.lock().await;
+        match self.0.pressure_of(shard) {
+            Some(pressure) if bytes > pressure.available_bytes / 2 => {
+                let text = format!("the replicas' disks have no space for {bytes} bytes");
+                Err(Failure { text, refused: true })
+            }
+            _ => Ok(Some(turn)),
+        }
     }
 
     async fn try_get(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, Failure> {

@@ -4,7 +4,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
-use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written};
+use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, Written};
 use klamm_store_remote::{Failure, append_max, rest};
 
 use crate::{
@@ -116,6 +116,10 @@ impl Driver for RaftDriver {
         self.1.origins.lock().remove(&names);
         self.0.route(self.1.id).await?.propose(Command::Delete { names }).await?;
         Ok(())
+    }
+
+    fn pressure(&self) -> Option<SpacePressure> {
+        self.0.pressure_of(self.1.id)
     }
 
     fn gets_ahead(&self) -> usize {

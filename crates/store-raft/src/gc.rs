@@ -17,12 +17,16 @@ use crate::{Replicas, group::Group, group_log::GroupLog, node::Node};
 
 /// How often the shared log is looked after.
 const GC_INTERVAL: Duration = Duration::from_secs(2);
+/// The same while the disk is full. Freeing a file takes several passes.
+const FULL_DISK_INTERVAL: Duration = Duration::from_millis(500);
 /// An idle broker looks this often: a follower may apply entries without a write.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// For each so many files that values use, the shared log grows by one more file between two snapshots.
 const FILES_PER_STRIDE: usize = 16_384;
 /// The shared log keeps so many complete files. Older ones go, after what is needed of them was moved.
 const FILES_MAX: usize = 4;
+/// At least so many kept files are emptied together. Their values are copied before any of them is deleted.
+const EMPTIED_FILES_MIN: usize = 8;
 /// The first erasure comes so soon, or a broker that restarts within each interval would never erase.
 const FIRST_ERASURE_MAX: Duration = Duration::from_secs(3600);
 
@@ -102,16 +106,19 @@ impl Node {
             next_file: (Slot(0), Duration::ZERO),
             applied: None,
         };
-        let (mut swept, mut written) = (None, Slot(0));
+        let (mut swept, mut written, mut rolled_at) = (None, Slot(0), 0);
         loop {
-            sleep(GC_INTERVAL).await;
+            sleep(if self.is_disk_full() { FULL_DISK_INTERVAL } else { GC_INTERVAL }).await;
+            if self.is_disk_full() {
+                self.roll_if_wasteful(&mut rolled_at).await;
+            }
             let durable = self.storage.log.durable();
             let is_quiet = std::mem::replace(&mut written, durable) == durable;
             let next_erasure = self.erase_if_due(&mut erasure);
             let collected = self.collect_garbage(&mut erasure, &mut swept).await;
             self.purge_logs().await;
             match collected {
-                Ok(true) if is_quiet => {
+                Ok(true) if is_quiet && !self.is_disk_full() => {
                     // Either end of the wait leads to the next pass.
                     let _ = timeout(next_erasure.min(IDLE_MAX), self.storage.log.wait_durable(durable)).await;
                 }
@@ -121,11 +128,37 @@ impl Node {
         }
     }
 
+    fn is_disk_full(&self) -> bool {
+        self.storage.log.pressure().is_some_and(|pressure| pressure.is_full)
+    }
+
+    /// The most bytes that one round of snapshots may copy out of files that leave.
+    fn copy_bytes_max(&self) -> u64 {
+        self.storage.log.pressure().map_or(u64::MAX, |pressure| pressure.rewrite_bytes_max())
+    }
+
+    /// Ends the active file if much of it is garbage: on a full disk it would not fill up. `rolled_at` counts the entries that were
+    /// applied at the last roll, because the snapshots that a roll causes are no reason for another.
+    async fn roll_if_wasteful(&self, rolled_at: &mut u64) {
+        let ((slots, bytes), groups) = (self.storage.log.active_file(), self.started());
+        let garbage = bytes.saturating_sub(groups.iter().map(|group| group.bytes_in(&slots)).sum());
+        let applied = groups.iter().map(|group| group.last_applied()).sum();
+        if let Some(group) = groups.first()
+            && garbage > self.settings.file_bytes.min(self.copy_bytes_max()) / 4
+            && std::mem::replace(rolled_at, applied) != applied
+        {
+            self.storage.log.roll();
+            // The snapshot's record begins the next file.
+            group.trigger_snapshot().await;
+        }
+    }
+
     /// Purges the Raft entries in the files that leave the shared log. The next pass deletes the files.
     async fn purge_logs(&self) {
         let horizon = self.storage.leaving.lock().horizon;
         for group in self.started() {
             group.purge_below(horizon).await;
+            group.machine.log.index.lock().evict();
         }
     }
 
@@ -176,16 +209,20 @@ impl Node {
         let (log, groups) = (&self.storage.log, self.started());
         let files = log.files();
         let mut horizon = erasure.below;
-        let stride = stride(groups.iter().map(|group| used_files(group)).sum());
-        if let Some(leaving) = leaving_files(files.len(), stride) {
-            let (old, new) = files.split_at(leaving);
-            horizon = horizon.max(new[0].0.start);
+        // A full disk keeps no entries for followers that lag, and waits for no more files to gather.
+        let (is_full, mut copy_bytes) = (self.is_disk_full(), self.copy_bytes_max());
+        let stride = if is_full { 1 } else { stride(groups.iter().map(|group| used_files(group)).sum()) };
+        let leaving = if is_full { Some(files.len()) } else { leaving_files(files.len(), stride) };
+        if let old @ [.., (last, _)] = &files[..leaving.unwrap_or(0)] {
+            horizon = horizon.max(last.end);
             let is_placed = |slots: &Range<Slot>| {
                 self.storage.leaving.lock().positions.range(slots.clone()).next().is_some()
             };
             for (slots, bytes) in old.iter().filter(|(slots, _)| !is_placed(slots)) {
                 let live: u64 = groups.iter().map(|group| group.bytes_in(slots)).sum();
-                if live * 2 > *bytes {
+                if live * 2 <= *bytes && live <= copy_bytes {
+                    copy_bytes -= live;
+                } else {
                     let positions = log.keep(slots.clone()).await?;
                     let positions = positions.into_iter().map(|(slot, at)| (slot, (slots.start, at)));
                     self.storage.leaving.lock().positions.extend(positions);
@@ -232,7 +269,10 @@ impl Node {
         }
         let (roots, erased) = (Roots::of(log.start(), &groups), self.next_to_erase(erasure));
         let slack_bytes = (stride as u64 - 1) * self.settings.file_bytes;
-        if erased.is_some() || swept.as_ref().is_none_or(|swept| swept.differs(&roots, slack_bytes)) {
+        if is_full
+            || erased.is_some()
+            || swept.as_ref().is_none_or(|swept| swept.differs(&roots, slack_bytes))
+        {
             *swept = None;
             if self.sweep(&groups, erased, stride).await? {
                 *swept = Some(roots);
@@ -260,14 +300,23 @@ impl Node {
             });
         }
         self.storage.files.keep_only(&files).await.map_err(|error| error.to_string())?;
-        let mut leaving = BTreeSet::new();
+        let file_bytes = self.settings.file_bytes;
+        let live_max = if self.is_disk_full() { file_bytes - file_bytes / 10 } else { file_bytes / 2 };
+        let mut sparse = BTreeSet::new();
         for file in log.kept() {
             match kept.get(&file) {
                 None => log.delete(file).await?,
                 // A new snapshot does not need it any more.
-                Some(bytes) if *bytes < self.settings.file_bytes / 2 => drop(leaving.insert(file)),
+                Some(bytes) if *bytes < live_max => drop(sparse.insert((*bytes, file))),
                 Some(_) => {}
             }
+        }
+        let mut copy_bytes = self.copy_bytes_max().min(stride.max(EMPTIED_FILES_MIN) as u64 * live_max);
+        let mut leaving = BTreeSet::new();
+        for (bytes, file) in sparse {
+            let Some(rest) = copy_bytes.checked_sub(bytes) else { break };
+            copy_bytes = rest;
+            leaving.insert(file);
         }
         leaving.extend(erased);
         self.storage.leaving.lock().files = leaving.clone();

@@ -14,8 +14,8 @@ use std::{
 
 use futures_util::FutureExt as _;
 use klamm_machine::PayloadReader;
-use klamm_model::{Bug, ShardId, Slot, planted};
-use klamm_store::{Value, flatten};
+use klamm_model::{Bug, Slot, planted};
+use klamm_store::Value;
 use klamm_store_remote::{DEADLINE, Failure};
 use openraft::{
     Config, ReadPolicy, SnapshotPolicy,
@@ -36,9 +36,8 @@ use crate::{
     machine::Machine,
     network::Network,
     node::Node,
-    pieces::{Piece, Place, Stored},
+    pieces::Stored,
     placement::Nodes,
-    router::RemoteGroup,
     rpc::{PROPOSE, READ, REQUEST_LEADERSHIP, Routed, group_body, read_routed},
     snapshot_install::StagedSnapshot,
     timing::{ELECTION_MS, HEARTBEAT_MS},
@@ -75,7 +74,7 @@ pub(crate) struct Group {
     /// What it copied for a snapshot of another replica.
     pub(crate) staged: StagedSnapshot,
     /// One value is healed at a time.
-    healing: tokio::sync::Mutex<()>,
+    pub(crate) healing: tokio::sync::Mutex<()>,
     /// How many readers asked to catch up, and for how many of them this replica did.
     readers: AtomicU64,
     caught_up: tokio::sync::Mutex<u64>,
@@ -118,6 +117,7 @@ impl Group {
             ..Config::default()
         };
         index.lock().is_forgotten = false;
+        index.lock().memory = Some(node.settings.entries_memory.lease());
         let config = config.validate().map_err(|error| failed(error.to_string()))?;
         let log = GroupLog {
             group: id,
@@ -373,39 +373,6 @@ impl Group {
                 Err(error) => return Err(indeterminate(format!("a replica of shard {}: {error}", self.id))),
             }
         }
-    }
-
-    /// Bytes of a value that this disk can't read, or has damaged, from another one. The value gets a new place here.
-    pub(crate) async fn read_repair(&self, name: &ValueName, range: Range<u64>) -> Option<Value> {
-        let before = self.find(name);
-        let _turn = self.healing.lock().await;
-        if self.find(name) != before {
-            return self.read(name, range).await.ok()?; // somebody else needed it, too
-        }
-        let node = self.node.get().ok()?;
-        let cluster = node
-            .known_cluster()
-            .filter(|cluster| cluster.nodes.len() > 1 && !ShardId(self.id).is_single())?;
-        let remote = RemoteGroup::new(&node, self.id, cluster).without(*self.raft.node_id());
-        let value = remote.read(name, 0..u64::MAX).await.ok()??;
-        let whole = flatten(value);
-        tracing::warn!(
-            shard = self.id,
-            ?name,
-            "this disk has lost or damaged a value; it gets another broker's copy"
-        );
-        let _places = self.machine.disk.deleting.read().await;
-        if let Ok(number) = self.machine.disk.files.put(&whole).await {
-            let piece = Piece { place: Place::File { number, at: 0 }, bytes: whole.len() as u64 };
-            let mut applied = self.machine.applied.lock();
-            if applied.state.values.contains_key(name) {
-                applied.state.values.insert(name.clone(), Stored::new([piece]));
-            }
-        }
-        // A start would find the old place otherwise.
-        self.trigger_snapshot().await;
-        let end = range.end.min(whole.len() as u64);
-        Some(vec![whole.slice(range.start.min(end) as usize..end as usize)])
     }
 
     /// The first slot of the shared log that is needed.

@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use klamm_env::MemoryLease;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{Bug, Slot, planted};
 use klamm_store::{Key, Name, Value, Written};
@@ -52,6 +53,8 @@ const SNAPSHOT_END: u8 = 9;
 
 /// Entries stay in memory up to so many bytes in each group: replicas that keep up read none from the disk.
 const RECENT_BYTES: usize = 16 << 20;
+/// A group keeps at least so many, however small its share of the broker's memory is.
+const RECENT_BYTES_MIN: usize = 2 << 20;
 /// One message to a replica has about so many bytes at most.
 const MESSAGE_BYTES: usize = 4 << 20;
 /// A record with several entries, or with part of a snapshot, has about so many bytes at most.
@@ -89,6 +92,8 @@ pub(crate) struct Index {
     /// Of the entries in memory: their bytes, and an index below which there is none.
     recent_bytes: usize,
     recent_from: u64,
+    /// Counts `recent_bytes` in the broker's memory.
+    pub(crate) memory: Option<MemoryLease>,
     pub(crate) saved: Option<Saved>,
     /// Of a snapshot that is being read: where it begins, and what it has so far.
     parts: Option<(Slot, State)>,
@@ -247,12 +252,21 @@ impl Index {
         }
         self.recent_bytes += located.end - located.start;
         self.entries.insert(located.log_id.index(), located);
-        while self.recent_bytes > RECENT_BYTES {
+        self.evict();
+    }
+
+    /// Drops the oldest entries from memory until the rest fit into this group's share.
+    pub(crate) fn evict(&mut self) {
+        let share = self.memory.as_ref().map_or(RECENT_BYTES, MemoryLease::share);
+        while self.recent_bytes > share.clamp(RECENT_BYTES_MIN, RECENT_BYTES) {
             let Some((index, oldest)) = self.entries.range_mut(self.recent_from..).next() else { break };
             self.recent_from = index + 1;
             if oldest.entry.take().is_some() {
                 self.recent_bytes -= oldest.end - oldest.start;
             }
+        }
+        if let Some(lease) = &mut self.memory {
+            lease.set(self.recent_bytes);
         }
     }
 

@@ -17,6 +17,8 @@
 //! values, pieces    the map of values with its counts of live bytes; the pieces of one value
 //! piece_table       the pieces of a large value on the disk, read on demand
 //! reader            the bytes of a value, from wherever its pieces are
+//! repair, scrub     verifies values, and replaces damaged ones from other replicas
+//! pressure          which disks are short of space
 //! relocation        other places for values in files that leave
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
 //! files, gc         large values that stay for long; garbage collection of the shared log
@@ -58,14 +60,17 @@ mod piece_table;
 mod pieces;
 mod pipeline;
 mod placement;
+mod pressure;
 mod reader;
 mod readiness;
 mod reconciler;
 mod relocation;
+mod repair;
 mod replicas;
 mod router;
 mod rpc;
 mod runtime;
+mod scrub;
 mod seed;
 mod shard;
 mod single;
@@ -80,10 +85,11 @@ mod values;
 mod watching;
 mod wire;
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use klamm_env::{Env, Listener, Net};
+use bytes::Bytes;
+use klamm_env::{Env, Listener, MemoryPool, Net};
 use klamm_model::{BrokerId, ShardId};
 use klamm_peer::{PeerServer, SharedPort};
 use klamm_store::{Backend, Blobs, ConnectError, Driver, Pace, Replication, ShardStore};
@@ -103,7 +109,7 @@ use crate::{
     shard::Shards,
 };
 
-pub use operator::{Operator, Seated};
+pub use operator::{Operator, Seated, Settlement};
 pub use seed::Seed;
 pub use survivor::{Forced, LocalReplica, LogFiles, RaftLogs, Survivor};
 
@@ -114,7 +120,7 @@ const REPLACE: &str =
 pub const LOG_SHARD: ShardId = ShardId(u32::MAX);
 
 /// How long [`Backend::check`] waits for the other brokers.
-const CHECK_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+const CHECK_MAX: Duration = Duration::from_secs(5);
 
 /// How this broker takes part.
 pub struct Settings {
@@ -134,6 +140,14 @@ pub struct Settings {
     pub file_bytes: u64,
     /// How many bytes a second this broker copies at most for replicas that it gets.
     pub copy_rate: u64,
+    /// Whether the blob of this name matches the checksums in it.
+    pub verify: fn(&str, &Bytes) -> bool,
+    /// The pause between two scrubs; zero for none.
+    pub scrub_interval: Duration,
+    /// How many bytes a second a scrub reads.
+    pub scrub_rate: u64,
+    /// The memory that all groups share for their newest entries.
+    pub entries_memory: Arc<MemoryPool>,
     /// Told when this broker can't be in the cluster any more, and why.
     pub ended: Box<dyn Fn(String) + Send + Sync>,
 }
@@ -202,6 +216,8 @@ pub async fn open(
         tokio::spawn(Arc::clone(&node).reconcile()),
         tokio::spawn(Arc::clone(&node).send_heartbeats()),
         tokio::spawn(Arc::clone(&node).run_gc()),
+        tokio::spawn(Arc::clone(&node).report_pressure()),
+        tokio::spawn(Arc::clone(&node).run_scrub()),
     ];
     Ok(Arc::new(Replicas { node, shards: Arc::default(), tasks, server, port }))
 }

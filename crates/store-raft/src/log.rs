@@ -12,7 +12,8 @@ use klamm_model::{BrokerId, Epoch, Offset, PartitionId, ShardId, Slot, TopicId};
 use klamm_store::Place::{Journal, Segment};
 use klamm_store::{
     AppendError, BatchAt, BatchTime, Claim, Entry, EntryHash, EntryKind, Head, Header, Key, Nonce, ReadError,
-    SegmentError, SegmentId, ShardStore, Value, Written, acquire, entry::crc32c, flatten, value_bytes,
+    SegmentError, SegmentId, ShardStore, SpacePressure, Value, Written, acquire, entry::crc32c, flatten,
+    value_bytes,
 };
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
@@ -139,6 +140,18 @@ impl SharedLog {
     /// The size at which a file is complete.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.file_bytes
+    }
+
+    /// Some while this disk is short of space.
+    pub(crate) fn pressure(&self) -> Option<SpacePressure> {
+        self.store.segments.pressure()
+    }
+
+    /// The slots of the file that is written to, and how many bytes they have.
+    pub(crate) fn active_file(&self) -> (Range<Slot>, u64) {
+        let end = self.end.lock();
+        let start = end.files.last_key_value().map_or(Slot(0), |(slot, _)| *slot);
+        (start..end.next.slot, self.store.segments.active_bytes())
     }
 
     /// All slots below are durable.

@@ -25,6 +25,7 @@ use crate::{
     group_log::Index,
     machine::Disk,
     placement::{NO_BROKER_ID, NodeInfo, place},
+    pressure::PressureReports,
     rpc::{GET, PROPOSE, SNAPSHOT, VALUE, VALUES, at, member},
 };
 
@@ -66,6 +67,9 @@ pub(crate) struct Node {
     pub(crate) seen: Mutex<BTreeMap<u64, u64>>,
     /// The disks of groups with a single replica, as far as they were looked up. They never change.
     pub(crate) holders: Mutex<BTreeMap<u32, u64>>,
+    pub(crate) pressure_reports: PressureReports,
+    /// While disks are short of space, this broker puts one large blob at a time.
+    pub(crate) large_put: tokio::sync::Mutex<()>,
     /// Votes and heartbeats do not wait behind entries.
     pub(crate) control: Peers,
     pub(crate) bulk: Peers,
@@ -103,6 +107,8 @@ impl Node {
             promised: Mutex::default(),
             seen: Mutex::new(identity.seen),
             holders: Mutex::default(),
+            pressure_reports: PressureReports::default(),
+            large_put: tokio::sync::Mutex::default(),
             control,
             bulk,
             groups: Mutex::default(),

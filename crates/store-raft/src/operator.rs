@@ -31,6 +31,24 @@ pub struct Seated {
     pub address: String,
 }
 
+/// What a change of the cluster's disks still waits for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settlement {
+    /// How many shards the brokers know.
+    pub shards: usize,
+    /// Those whose replicas are not yet where they should be.
+    pub pending_shards: Vec<u32>,
+    /// Brokers that do not respond.
+    pub silent_brokers: Vec<BrokerId>,
+}
+
+impl Settlement {
+    /// Whether nothing is left to wait for.
+    pub fn is_complete(&self) -> bool {
+        self.shards > 0 && self.pending_shards.is_empty() && self.silent_brokers.is_empty()
+    }
+}
+
 /// Whoever knows the cluster's secret and the address of a broker.
 pub struct Operator {
     peers: Peers,
@@ -149,13 +167,24 @@ impl Operator {
     /// # Errors
     /// If there is no cluster.
     pub async fn is_settled(&self) -> Result<bool, String> {
-        let cluster = self.cluster().await?;
+        Ok(self.settlement().await?.is_complete())
+    }
+
+    /// How far the shards are from having their copies where they should be.
+    ///
+    /// # Errors
+    /// If there is no cluster.
+    pub async fn settlement(&self) -> Result<Settlement, String> {
+        let (cluster, mut silent_brokers) = (self.cluster().await?, Vec::new());
         let (mut known, mut settled) = (BTreeSet::new(), BTreeSet::new());
         // A leader may not have noticed the last change of the cluster yet.
         let version = bytes(|out| out.u64(cluster.version));
         for info in cluster.nodes.values() {
             let response = self.peers.call(&at(&info.address), SETTLED, version.clone(), CALL_MAX).await;
-            let Ok(response) = response else { return Ok(false) };
+            let Ok(response) = response else {
+                silent_brokers.push(info.broker);
+                continue;
+            };
             let mut input = PayloadReader::new(response);
             for all in [&mut known, &mut settled] {
                 let groups = input
@@ -164,7 +193,8 @@ impl Operator {
                 all.extend(groups.map_err(|corrupt| corrupt.to_string())?);
             }
         }
-        Ok(!known.is_empty() && known.is_subset(&settled))
+        let pending_shards = known.difference(&settled).copied().collect();
+        Ok(Settlement { shards: known.len(), pending_shards, silent_brokers })
     }
 
     /// The disks of the cluster. Those that have left are not there, but what brokers say may be a moment old.

@@ -51,21 +51,7 @@ impl RaftReplication {
 #[async_trait]
 impl Replication for RaftReplication {
     fn replicas(&self) -> Option<Vec<Replica>> {
-        let group = self.group().filter(|group| group.is_leader())?;
-        let metrics = group.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let (replication, heartbeat) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
-        let last = metrics.last_log_index.unwrap_or_default();
-        let members = metrics.membership_config.membership();
-        let voters = members.voter_ids().filter_map(|disk| Some((disk, members.get_node(&disk)?)));
-        let replica = |(disk, info): (u64, &crate::placement::NodeInfo)| {
-            let matched = replication.get(&disk).copied().flatten().map_or(0, |matched| matched.index());
-            let is_heard =
-                heartbeat.get(&disk).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < SILENCE_MAX);
-            let keeps_up = is_heard && matched + LAG_MAX >= last;
-            Replica { broker: info.broker, is_in_sync: disk == metrics.id || keeps_up }
-        };
-        let mut replicas: Vec<_> = voters.map(replica).collect();
+        let mut replicas: Vec<_> = self.group()?.voters()?.into_iter().map(|(_, replica)| replica).collect();
         replicas.sort_unstable();
         Some(replicas)
     }
@@ -96,6 +82,27 @@ impl Replication for RaftReplication {
 }
 
 impl Group {
+    /// The voters with their disks. Only a leader knows which are in sync.
+    pub(crate) fn voters(&self) -> Option<Vec<(u64, Replica)>> {
+        if !self.is_leader() {
+            return None;
+        }
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let (replication, heartbeat) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
+        let last = metrics.last_log_index.unwrap_or_default();
+        let members = metrics.membership_config.membership();
+        let voters = members.voter_ids().filter_map(|disk| Some((disk, members.get_node(&disk)?)));
+        let replica = |(disk, info): (u64, &crate::placement::NodeInfo)| {
+            let matched = replication.get(&disk).copied().flatten().map_or(0, |matched| matched.index());
+            let is_heard =
+                heartbeat.get(&disk).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < SILENCE_MAX);
+            let keeps_up = is_heard && matched + LAG_MAX >= last;
+            (disk, Replica { broker: info.broker, is_in_sync: disk == metrics.id || keeps_up })
+        };
+        Some(voters.map(replica).collect())
+    }
+
     /// On a leader, an index that covers all writes that this broker has seen acknowledged.
     fn written_index(&self) -> u64 {
         let applied = self.machine.applied.lock().last;

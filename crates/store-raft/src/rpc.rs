@@ -19,6 +19,8 @@ pub(crate) const RETIRE: u16 = 3;
 pub(crate) const HOLDS: u16 = 4;
 /// Which groups do you know, and which do you lead that are where they should be?
 pub(crate) const SETTLED: u16 = 5;
+/// The caller's disk is short of space, or no longer is.
+pub(crate) const PRESSURE: u16 = 6;
 
 /// Calls from here on are about a group, and for one disk. First come those that only replicas make.
 pub(crate) const APPEND: u16 = 16;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::{Bytes, BytesMut};
 use klamm_machine::PayloadReader;
 use klamm_model::{Bug, Slot, planted};
+use klamm_peer::PeerError;
 use klamm_store_remote::DEADLINE;
 use parking_lot::Mutex;
 
@@ -16,7 +17,8 @@ use crate::{
     error::{ReplicaError, SnapshotError},
     group::Group,
     pieces::{Piece, Place, Stored},
-    rpc::{PART_BYTES, VALUE, VALUES, group_body},
+    repair::BestCopy,
+    rpc::{PART_BYTES, VALUES, group_body},
     state::State,
     types::Snapshot,
     values::Usage,
@@ -82,7 +84,9 @@ impl Group {
             missing = missing.len(),
             "a replica that is far behind takes a snapshot in"
         );
-        self.fetch_all(vote.leader_id.voted_for, missing).await?;
+        let members = meta.last_membership.membership().nodes().map(|(disk, _)| *disk);
+        let sources = self.sources(&*self.node.get()?, Some(vote.leader_id.voted_for), members);
+        self.fetch_all(&sources, missing).await?;
         let state = self.assemble(&manifest).await?;
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: state }).await;
         let response = installed.map_err(ReplicaError::raft)?;
@@ -113,40 +117,55 @@ impl Group {
         Ok(state)
     }
 
-    /// Copies values from another replica.
-    async fn fetch_all(&self, from: u64, values: Vec<&(ValueName, u64)>) -> Result<(), ReplicaError> {
+    /// Copies values from the leader, which is the first of `sources`. The others stand in for what it has lost or damaged.
+    async fn fetch_all(&self, sources: &[u64], values: Vec<&(ValueName, u64)>) -> Result<(), ReplicaError> {
         let (mut small, mut small_bytes) = (Vec::new(), 0);
         for (name, bytes) in values {
             if *bytes > SMALL_BYTES {
-                self.fetch(from, name, *bytes).await?;
+                let mut value = self.fetch(sources, name, *bytes).await?;
+                if planted(Bug::LoseTail) {
+                    let mut changed = value.to_vec();
+                    changed[value.len() - value.len() / 4..].fill(0);
+                    value = changed.into();
+                }
+                self.store(&value, vec![(name.clone(), 0, *bytes)]).await?;
                 continue;
             }
             small.push((name.clone(), *bytes));
             small_bytes += bytes;
             if small_bytes > PART_BYTES || small.len() >= FETCHED_AT_ONCE {
-                self.fetch_small(from, std::mem::take(&mut small)).await?;
+                self.fetch_small(sources, std::mem::take(&mut small)).await?;
                 small_bytes = 0;
             }
         }
-        if small.is_empty() { Ok(()) } else { self.fetch_small(from, small).await }
+        if small.is_empty() { Ok(()) } else { self.fetch_small(sources, small).await }
     }
 
     /// Copies small values. They get a file together.
-    async fn fetch_small(&self, from: u64, values: Vec<(ValueName, u64)>) -> Result<(), ReplicaError> {
-        let node = self.node.get()?;
-        let body = group_body(self.id, from, |out| {
+    async fn fetch_small(&self, sources: &[u64], values: Vec<(ValueName, u64)>) -> Result<(), ReplicaError> {
+        let (node, leader) = (self.node.get()?, sources[0]);
+        let body = group_body(self.id, leader, |out| {
             out.u32(values.len() as u32);
             values.iter().for_each(|(name, _)| name.encode(out));
         });
-        let response = node.call(from, None, VALUES, body, DEADLINE).await?;
-        node.throttle.pass(response.len()).await;
-        let (mut input, mut gathered, mut copied) =
-            (PayloadReader::new(response), BytesMut::new(), Vec::new());
+        let mut response = match node.call(leader, None, VALUES, body, DEADLINE).await {
+            // The leader can't read one of them, so each is fetched alone.
+            Err(PeerError::Refused(_)) => None,
+            response => Some(PayloadReader::new(response?)),
+        };
+        node.throttle.pass(response.as_ref().map_or(0, PayloadReader::remaining)).await;
+        let (mut gathered, mut copied) = (BytesMut::new(), Vec::new());
         for (name, bytes) in values {
-            let mut value = input.bytes().map_err(ReplicaError::BadResponse)?;
-            if value.len() as u64 != bytes {
-                return Err(SnapshotError::SizeMismatch.into());
-            }
+            let mut value = match response
+                .as_mut()
+                .map(PayloadReader::bytes)
+                .transpose()
+                .map_err(ReplicaError::BadResponse)?
+            {
+                Some(value) if value.len() as u64 != bytes => return Err(SnapshotError::SizeMismatch.into()),
+                Some(value) if node.is_intact(&name, &value) => value,
+                _ => self.fetch(sources, &name, bytes).await?,
+            };
             if planted(Bug::LoseTail) {
                 value.truncate(value.len() / 2);
             }
@@ -156,30 +175,20 @@ impl Group {
         self.store(&gathered, copied).await
     }
 
-    /// Copies a value.
-    async fn fetch(&self, from: u64, name: &ValueName, bytes: u64) -> Result<(), ReplicaError> {
+    /// The best copy of a value. If all are damaged, waiting would only leave the group with a replica less.
+    async fn fetch(&self, sources: &[u64], name: &ValueName, bytes: u64) -> Result<Bytes, ReplicaError> {
         let node = self.node.get()?;
-        let mut value = BytesMut::new();
-        while (value.len() as u64) < bytes {
-            let at = value.len() as u64;
-            let body = group_body(self.id, from, |out| {
-                name.encode(out);
-                out.u64(at);
-                out.u64((bytes - at).min(PART_BYTES));
-            });
-            let part = node.call(from, None, VALUE, body, DEADLINE).await?;
-            if part.is_empty() {
-                return Err(SnapshotError::Truncated.into());
+        match self.fetch_best(&node, sources, name, bytes).await? {
+            BestCopy::Intact(value) => Ok(value),
+            BestCopy::Damaged(value) => {
+                tracing::error!(
+                    shard = self.id,
+                    ?name,
+                    "a value is damaged, and no other replica had an intact copy"
+                );
+                Ok(value)
             }
-            value.extend_from_slice(&part);
-            // Others need the disks and the network, too.
-            node.throttle.pass(part.len()).await;
         }
-        if planted(Bug::LoseTail) {
-            let end = value.len();
-            value[end - end / 4..].fill(0);
-        }
-        self.store(&value, vec![(name.clone(), 0, bytes)]).await
     }
 
     /// Writes values into a file; each has a position and a length there.

@@ -149,6 +149,11 @@ pub trait Driver: Send + Sync + 'static {
         Ok(true)
     }
 
+    /// Some while the store's disks are short of space.
+    fn pressure(&self) -> Option<crate::SpacePressure> {
+        None
+    }
+
     /// The value if it has no more than so many bytes; what is larger is not kept. For values that must wait for their turn.
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
         Ok(match self.get(name).await? {
@@ -175,6 +180,10 @@ pub trait Driver: Send + Sync + 'static {
 
 #[async_trait]
 impl<D: Driver + ?Sized> Driver for std::sync::Arc<D> {
+    fn pressure(&self) -> Option<crate::SpacePressure> {
+        (**self).pressure()
+    }
+
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         (**self).put(name, value, written).await
     }

@@ -97,6 +97,23 @@ pub fn check_block(extent: &Extent, block: &[u8], directory_at: u64) -> Result<(
     Ok(())
 }
 
+/// Whether these bytes are whole blocks that match their checksums.
+pub fn are_blocks_intact(mut blocks: &[u8]) -> bool {
+    while !blocks.is_empty() {
+        let Some(count) = blocks.get(4 + PartitionId::BYTES..).and_then(|rest| rest.first_chunk()) else {
+            return false;
+        };
+        let bytes = BLOCK_FRAME_BYTES + u64::from(u32::from_be_bytes(*count)) * BATCH_BYTES as u64;
+        let Some((block, rest)) = blocks.split_at_checked(bytes as usize) else { return false };
+        let (body, crc) = block.split_at(block.len() - 4);
+        if crc != crc32c([body]).to_be_bytes() {
+            return false;
+        }
+        blocks = rest;
+    }
+    true
+}
+
 /// The batches of a checked block.
 pub fn decode_block(id: SegmentId, block: &Bytes) -> Vec<BatchAt> {
     let mut body = &block[8 + PartitionId::BYTES..block.len() - 4];

@@ -28,6 +28,7 @@ mod manifest;
 pub mod memory;
 mod merge;
 mod pace;
+mod pressure;
 mod replication;
 mod segments;
 mod snapshots;
@@ -50,6 +51,7 @@ pub use journal::{AppendError, Journal, ReadError, Tail, TrimError};
 pub use manifest::{ManifestEntry, ManifestStream};
 pub use merge::{BatchCheck, Merge, MergeSink, Rewrite};
 pub use pace::Pace;
+pub use pressure::SpacePressure;
 pub use replication::Replication;
 pub use segments::{
     BatchAt, CompressedSegment, Extent, Keep, KeepOf, Place, SegmentError, SegmentId, SegmentInfo, Segments,

@@ -18,7 +18,9 @@ use bytes::Bytes;
 use futures_util::{TryStreamExt as _, future::BoxFuture};
 use klamm_model::{Epoch, Offset, PartitionId, Slot};
 
-use crate::{BatchCheck, BatchTime, ExtentList, Key, ManifestEntry, ManifestStream, Merge, Value};
+use crate::{
+    BatchCheck, BatchTime, ExtentList, Key, ManifestEntry, ManifestStream, Merge, SpacePressure, Value,
+};
 
 /// A segment's name within its shard. A name is never used for other bytes: whoever holds a place in a segment that was
 /// replaced is told that it is gone, and looks again.
@@ -284,6 +286,11 @@ pub trait Segments: Send + Sync + 'static {
         let _ = batch;
         self.heal(id).await
     }
+    /// Some while the store's disks are short of space.
+    fn pressure(&self) -> Option<SpacePressure> {
+        None
+    }
+
     /// Bytes in the active file.
     fn active_bytes(&self) -> u64;
     /// Makes room for appends of so many bytes before they are decided. None where there is room already, or where the disk

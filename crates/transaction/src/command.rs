@@ -55,7 +55,7 @@ pub enum Request {
         /// The transaction.
         number: u64,
     },
-    /// The transaction of this number took too long.
+    /// The transaction of this number took too long. The caller measures that by a monotonic clock.
     TimeOut {
         /// The transaction.
         number: u64,

@@ -163,7 +163,7 @@ impl Machine for Transactions {
     type Reply = Reply;
     type Record = TransactionRecord;
 
-    fn decide(&self, command: Command, now: Now) -> Decided {
+    fn decide(&self, command: Command, _: Now) -> Decided {
         let Command { id, request } = command;
         let Some(known) = self.get(id.as_str()) else {
             return match request {
@@ -192,12 +192,8 @@ impl Machine for Transactions {
                 Decision::record(TransactionRecord::Completed(id), Reply::Done)
             }
             Request::TimeOut { number } if known.number == number && known.stage == Stage::Ongoing => {
-                let age_ms = now.wall_ms.saturating_sub(known.started_ms);
-                match age_ms >= known.timeout_ms.into() {
-                    // The producer may go on, if it is still there and no other has the id (KIP-588).
-                    true => Decision::record(known.abort(id, Some(known.producer)), Reply::Done),
-                    false => Decision::reply(Reply::Done),
-                }
+                // The producer may go on, if it is still there and no other has the id (KIP-588).
+                Decision::record(known.abort(id, Some(known.producer)), Reply::Done)
             }
             Request::Expire { unchanged_since_ms }
                 if known.changed_ms < unchanged_since_ms

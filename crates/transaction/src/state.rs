@@ -2,7 +2,7 @@
 
 use std::{borrow::Borrow, collections::BTreeSet, fmt, sync::Arc};
 
-use imbl::{OrdMap, OrdSet};
+use imbl::{OrdMap, OrdSet, ordset::DiffItem};
 use klamm_model::{PartitionId, ProducerEpoch, ProducerId};
 
 /// A transactional id (`transactional.id`): a name that a producer keeps when it starts anew. Cheap to clone.
@@ -189,6 +189,14 @@ impl Transactions {
     /// Those whose participants are to be told of the end.
     pub fn ending(&self) -> impl Iterator<Item = (&TransactionalId, &Arc<Transaction>)> {
         self.ending.iter().map(|id| (id, &self.all[id]))
+    }
+
+    /// The ids that are ending here, and were not in an earlier state. The cost follows the changes between the two.
+    pub fn newly_ending<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a TransactionalId> {
+        earlier.ending.diff(&self.ending).filter_map(|change| match change {
+            DiffItem::Add(id) => Some(id),
+            DiffItem::Remove(_) => None,
+        })
     }
 
     /// Those that are open.

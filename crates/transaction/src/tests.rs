@@ -209,10 +209,7 @@ fn a_transaction_that_takes_too_long_is_aborted() {
     story.begin(None);
     let me = producer(1000, 0);
     story.join(me, 0);
-    story.now_ms = i64::from(TIMEOUT_MS) - 1;
-    story.ask(Request::TimeOut { number: 1 });
-    assert_eq!(story.stage(), Stage::Ongoing);
-    story.now_ms += 1;
+
     story.ask(Request::TimeOut { number: 0 });
     assert_eq!(story.stage(), Stage::Ongoing, "another transaction was meant");
     story.ask(Request::TimeOut { number: 1 });
@@ -300,4 +297,23 @@ fn commit_after_the_timeout_is_refused_with_its_reason() {
     story.complete();
     assert_eq!(story.refusal(me, true, true, Error::InvalidTxnState), EndRefusal::AlreadyAborted);
     assert_eq!(story.refusal(me, true, false, Error::ProducerFenced), EndRefusal::EpochMismatch);
+}
+
+#[test]
+fn newly_ending_names_only_the_changes() {
+    let mut story = Story::default();
+    story.begin(None);
+    story.join(producer(1000, 0), 0);
+    story.end(producer(1000, 0), true, false);
+    let ending = crate::Transaction::clone(story.machine.get("t").unwrap());
+    let mut state = Transactions::default();
+    for number in 0..3000 {
+        let (before, id) = (state.clone(), (number * 7919 % 3001).to_string());
+        state.put(&id.as_str().into(), ending.clone());
+        if number % 3 == 2 {
+            state.remove(&((number - 1) * 7919 % 3001).to_string().as_str().into());
+        }
+        assert_eq!(Vec::from_iter(state.newly_ending(&before).map(|id| id.as_str())), [id]);
+    }
+    assert_eq!(state.newly_ending(&Transactions::default()).count(), 2000);
 }

@@ -190,3 +190,13 @@ def test_a_cluster_is_shown_whole_and_says_which_broker_hangs_or_is_gone(start, 
     console.audit("overview-degraded")
     reasons.get_by_role("link", name=f"Show broker {lost}").click()
     console.sees("It has stopped, or sends no heartbeats.")
+
+
+def test_the_brokers_page_checks_the_stored_records(start, visit):
+    broker = start()
+    fill(broker, "orders", "billing", partitions=3)
+    console = visit(broker)
+    console.page.get_by_role("link", name="Brokers", exact=True).first.click()
+    console.click("Check records")
+    expect(console.page.get_by_text("All records are intact")).to_be_visible()
+    expect(console.page.get_by_text("Checked 3 partitions")).to_be_visible()

@@ -7,6 +7,7 @@ import { Card, Notice, Page, Stats } from "../../ui/layout";
 import { Empty, Loaded } from "../../ui/states";
 import { Text } from "../../ui/text";
 import { type Broker, type Cluster, POLL_EVERY_MS, loadCluster } from "../overview/api";
+import { Check } from "./check";
 import { Configuration } from "./configuration";
 import { BrokerBadges, BrokerTable, STATES } from "./table";
 
@@ -59,6 +60,7 @@ export function Brokers({ segments: [id] }: { segments: string[] }): VNode {
   return (
     <Page title="Brokers">
       <Loaded query={query}>{(cluster) => <Card flush><BrokerTable cluster={cluster} /></Card>}</Loaded>
+      <Check />
       <Configuration broker={null} />
     </Page>
   );

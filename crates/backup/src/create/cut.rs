@@ -152,7 +152,7 @@ mod tests {
                 offset,
                 ..GroupOffset::default()
             };
-            Group { name: name.to_owned(), offsets: vec![committed], share_topics: Vec::new() }
+            Group { name: name.to_owned(), offsets: vec![committed], ..Group::default() }
         };
         let mut groups =
             vec![group("beyond", 1, 11), group("no id", 0, 10), group("of a deleted topic", 2, 5)];

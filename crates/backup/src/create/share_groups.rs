@@ -84,7 +84,7 @@ mod tests {
         let ends: BTreeMap<PartitionKey, LogEnd> =
             (0..3).map(|index| (PartitionKey { topic_id: vec![1; 16], index }, log.clone())).collect();
         let share_topics = vec![ShareTopic { topic_id: vec![id; 16], first_count, partitions }];
-        let mut groups = [Group { name: "g".to_owned(), offsets: Vec::new(), share_topics }];
+        let mut groups = [Group { name: "g".to_owned(), share_topics, ..Group::default() }];
         let notes = fit(&mut groups, &topics, &ends);
         let [Group { share_topics, .. }] = groups;
         (share_topics.into_iter().flat_map(|topic| topic.partitions).collect(), notes)

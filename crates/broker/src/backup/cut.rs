@@ -97,7 +97,7 @@ pub(super) fn groups(caller: &Caller, request: api::ReadGroups) -> Result<api::G
             continue;
         }
         let image = shard.image();
-        for (id, _) in image.groups.iter() {
+        for (id, group) in image.groups.iter() {
             caller.require(Operation::Describe, Resource::Group(id.as_str()))?;
             let offsets =
                 image.groups.offsets(id.as_str()).map(|(topic, partition, committed)| api::GroupOffset {
@@ -108,12 +108,22 @@ pub(super) fn groups(caller: &Caller, request: api::ReadGroups) -> Result<api::G
                     metadata: committed.metadata.to_string(),
                 });
             let name = id.as_str().to_owned();
-            groups.push(api::Group { name, offsets: offsets.collect(), share_topics: Vec::new() });
+            let is_consumer = group.consumer().is_some();
+            groups.push(api::Group {
+                name,
+                offsets: offsets.collect(),
+                share_topics: Vec::new(),
+                is_consumer,
+            });
         }
         for (id, group) in image.groups.share_groups() {
             caller.require(Operation::Describe, Resource::Group(id.as_str()))?;
             let name = id.as_str().to_owned();
-            groups.push(api::Group { name, offsets: Vec::new(), share_topics: share_groups::export(group) });
+            groups.push(api::Group {
+                name,
+                share_topics: share_groups::export(group),
+                ..api::Group::default()
+            });
         }
     }
     let has_share_groups = groups.iter().any(|group| !group.share_topics.is_empty());

@@ -6,9 +6,10 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_backup_api::{self as api, Failure};
-use klamm_group::{Answer, Commit, Event, GroupError, NewOffset};
-use klamm_model::{PartitionId, TopicId};
+use klamm_group::{Answer, Commit, ConsumerHeartbeat, Event, GroupError, NewOffset};
+use klamm_model::{FormatLevel, PartitionId, TopicId};
 use klamm_partition::{Command, Move, Phase, Reply, Standing, Step};
+use klamm_protocol::ErrorCode;
 use klamm_records::{BatchError, Limits, ValidBatch, field, validate};
 use klamm_shard::Ack;
 
@@ -116,9 +117,39 @@ pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Resul
     Ok(api::Committed { groups: groups? })
 }
 
+/// Makes a group an empty consumer group (KIP-848): a member joins without a subscription, and leaves.
+async fn create_consumer_group(caller: &Caller, name: &str) -> Result<(), Failure> {
+    let failed = |code: ErrorCode| Failure::retriable(format!("group {name}: {code}"));
+    let groups = caller.broker.groups_of(name).map_err(failed)?;
+    for epoch in [0, -1] {
+        let heartbeat = ConsumerHeartbeat {
+            group: name.into(),
+            member: api::CLIENT_ID.into(),
+            epoch,
+            instance: None,
+            rack: None,
+            client_id: api::CLIENT_ID.into(),
+            client_host: format!("/{}", caller.peer.ip().to_canonical()).into(),
+            rebalance_timeout_ms: Some(groups.consumer_config.session_timeout_ms),
+            topics: Some(Default::default()),
+            pattern: None,
+            matches: None,
+            assignor: None,
+            owned: Some(Default::default()),
+            session_timeout_ms: groups.consumer_config.session_timeout_ms,
+            assignment_interval_ms: 0,
+        };
+        let response = groups.ask(move |token| Event::ConsumerHeartbeat(token, heartbeat)).await;
+        if let Answer::ConsumerHeartbeat(Err(refusal)) = response.map_err(failed)? {
+            return Err(failed(crate::groups::code(refusal.error)));
+        }
+    }
+    Ok(())
+}
+
 /// Returns the group's name.
 async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
-    let api::Group { name, offsets: wanted, share_topics } = group;
+    let api::Group { name, offsets: wanted, share_topics, is_consumer } = group;
     caller.require(Operation::Read, Resource::Group(&name))?;
     if !share_topics.is_empty() {
         share_groups::import(&caller.broker, &name, &share_topics).await?;
@@ -138,6 +169,12 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
             leader_epoch: -1,
             metadata: one.metadata.into(),
         });
+    }
+    if is_consumer
+        && image.format_level() >= FormatLevel::CONSUMER_GROUPS
+        && caller.broker.group_version() > 0
+    {
+        create_consumer_group(caller, &name).await?;
     }
     let commit = Commit {
         group: name.as_str().into(),

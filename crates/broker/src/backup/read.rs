@@ -1,6 +1,8 @@
 //! Reads batches for a backup. Unlike Fetch, it keeps batches without records, reads across segments, and reports how far the
 //! log was compacted.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use klamm_backup_api::{self as api, Failure};
 use klamm_shard::{ReadError, Room};
@@ -19,7 +21,7 @@ pub(super) async fn read(caller: &Caller, request: api::Read) -> Result<(api::Ba
     };
     caller.require(Operation::Read, Resource::Topic(topic.name.as_str()))?;
     let delete_retention_ms = broker.tunables().log.with(&topic.configs).delete_retention_ms;
-    let located = broker.locate(topic, id.index).map_err(|_| not_leader())?;
+    let located = broker.locate(Arc::clone(&topic), id.index).map_err(|_| not_leader())?;
     let (view, epoch) = located.leading_view(-1).map_err(|_| not_leader())?;
 
     let compacted = view.dirt().compacted;
@@ -27,6 +29,16 @@ pub(super) async fn read(caller: &Caller, request: api::Read) -> Result<(api::Ba
     let stable = transactions.stable_end(offsets.end).max(offsets.start);
     let from = request.offset.max(offsets.start);
     let end = if request.until < 0 { stable } else { request.until.min(offsets.end) };
+    if let Some(lost) = view.lost_offsets(from).filter(|lost| lost.start < end) {
+        return Err(Failure::fatal(format!(
+            "{}[{}] has lost the offsets {} to {}, so the backup would be incomplete; put the missing segment back, or accept the \
+                 loss with `klamm storage salvage`",
+            topic.name,
+            id.index,
+            lost.start,
+            lost.end - 1
+        )));
+    }
     let mut room = request.bytes_max.min(api::PAYLOAD_BYTES_MAX as u64) as usize;
     let (mut next, mut pieces) = (from, Vec::new());
     for _ in 0..READS_MAX {

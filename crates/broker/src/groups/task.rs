@@ -11,7 +11,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use klamm_cluster::Cluster;
 use klamm_env::Env;
 use klamm_group::{
-    Answer, Coordinator, Event, GroupConfig, Output, Reply, Ticket, Token, TopicLookup, Topics,
+    Answer, Coordinator, Event, GroupConfig, Output, Reply, Request, Ticket, Token, TopicLookup, Topics,
 };
 use klamm_model::{TopicId, TopicName};
 use klamm_shard::{Image, Shard};
@@ -58,7 +58,12 @@ impl Desk {
                         let _ = reply.send(answer);
                     }
                 }
-                Output::Submit(ticket, command) => {
+                Output::Submit(ticket, mut command) => {
+                    if let Request::Expire { groups, .. } = &mut command.request
+                        && !self.env.clock.may_expire()
+                    {
+                        groups.clear();
+                    }
                     let shard = self.shard.clone();
                     let mut write = async move { (ticket, ask_groups(&shard, command).await.ok()) }.boxed();
                     // The first poll queues the command.

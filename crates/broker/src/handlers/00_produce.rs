@@ -20,6 +20,7 @@ use std::{
 use futures_util::future::join_all;
 use indexmap::{IndexMap, map::Entry};
 use klamm_cluster::Topic;
+use klamm_env::CLOCK_SKEW_MAX_MS;
 use klamm_model::{PartitionId, ShardId};
 use klamm_partition::{Command, Produce, ProduceError, Produced, Reply};
 use klamm_protocol::{
@@ -177,7 +178,7 @@ pub(crate) async fn handle<'a>(
     let remote: Vec<ShardId> = remote.map(|(&id, _)| id).collect();
     let in_flight = (!remote.is_empty()).then(|| incoming.turns.window.enter(incoming.frame.len(), remote));
     let asked = groups.into_values().map(|group| async move {
-        let replies = group.shard.shard.submit_shared(group.commands, ack, pinned_bytes).await;
+        let replies = group.shard.shard.submit_revocable(group.commands, ack, pinned_bytes).await;
         let copied = match &group.shard.replication {
             Some(copies) if group.replicas > 0 => {
                 timeout(copies_max, copies.reach(group.replicas)).await.is_ok()
@@ -456,10 +457,18 @@ fn admit(
         clock,
         arrived,
     });
-    let admission = Admission { log: &log, topic: topic.name.as_str(), index, now_ms, registry };
+    let mut admission = Admission { log: &log, topic: topic.name.as_str(), index, now_ms, registry };
     let records = records.in_frame(&incoming.frame);
     // Asked first, as Kafka does: it is the request that may not, whatever else is wrong with the batch.
-    let batch = admission.admit(&records, budget).inspect_err(|refused| {
+    let mut admitted = admission.admit(&records, budget);
+    if admitted.as_ref().is_err_and(|refused| refused.code == ErrorCode::INVALID_TIMESTAMP) {
+        // While the two clocks differ, either may be the right one.
+        admission.now_ms = clock.steady_ms();
+        if admission.now_ms.abs_diff(now_ms) > CLOCK_SKEW_MAX_MS {
+            admitted = admission.admit(&records, budget);
+        }
+    }
+    let batch = admitted.inspect_err(|refused| {
         if refused.code == ErrorCode::INVALID_RECORD {
             broker.traffic.count(
                 topic.id,

@@ -33,7 +33,7 @@ pub(crate) async fn handle<'a>(
     let stages: Vec<_> = known.iter().filter_map(|name| stage(name)).collect();
     // As Kafka: who names only states that are none gets nothing.
     let any_stage = stages.is_empty() && unknown.is_empty();
-    let now_ms = incoming.broker.env.clock.wall_ms();
+    let now_ms = incoming.broker.env.clock.steady_ms();
     let is_wanted = |transaction: &Transaction| {
         let age_ms = now_ms.saturating_sub(transaction.started_ms);
         let is_old = transaction.stage == Stage::Ongoing && age_ms > request.duration_filter;

@@ -131,7 +131,7 @@ impl Broker {
         shard: &PartitionShard,
         partitions: &'a mut BTreeMap<PartitionId, Schedule>,
     ) -> Vec<(Due, &'a mut Schedule)> {
-        let (now_ms, mut needs_roll) = (self.env.clock.wall_ms(), false);
+        let (now_ms, mut needs_roll) = (self.env.clock.steady_ms(), false);
         for schedule in partitions.values_mut() {
             schedule.observe(&shard.view, now_ms).await;
         }
@@ -159,6 +159,10 @@ impl Broker {
 
     async fn compact_shard(&self, shard: &PartitionShard, due: Vec<(Due, &mut Schedule)>, keys_max: usize) {
         let state @ ShardState::Serving(_) = shard.shard.state() else { return };
+        // Tombstones and the minimum lag expire by the clock.
+        if !self.env.clock.may_expire() {
+            return;
+        }
         let (mut plans, mut planned, mut keys, mut searched_bytes) = (Vec::new(), Vec::new(), 0, 0);
         for (due, schedule) in due {
             let partition = schedule.view.id;
@@ -251,7 +255,7 @@ impl Broker {
         let marks = view.watermarks();
         let (dirt, transactions) = (view.dirt(), view.transactions());
         let end = dirt.sealed_end.min(marks.last_stable_offset);
-        let now_ms = self.env.clock.wall_ms();
+        let now_ms = self.env.clock.steady_ms();
         let young_ms = now_ms.saturating_sub(log.compaction_lag_min_ms);
         let mut last = LastOffsets::new([self.env.entropy.u64(), self.env.entropy.u64()], keys_max);
         let mut at = dirt.compacted.max(marks.log_start);

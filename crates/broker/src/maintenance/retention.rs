@@ -15,6 +15,9 @@ use crate::{Broker, LogConfig, PartitionShard};
 /// Moves of one shard that are asked for together.
 const MOVES_MAX: usize = 128;
 
+/// While a disk is full, retention runs this often, whatever its interval.
+const FULL_DISK_INTERVAL: Duration = Duration::from_secs(3);
+
 /// The task. Dropping this ends it.
 pub struct Retention(JoinHandle<()>);
 
@@ -22,9 +25,16 @@ impl Retention {
     /// Starts the task; its first walk comes after an interval.
     pub fn start(broker: Arc<Broker>, interval: Duration) -> Self {
         Self(tokio::spawn(async move {
+            let mut left = interval;
             loop {
-                tokio::time::sleep(interval).await;
-                broker.retain().await;
+                let pause = left.min(FULL_DISK_INTERVAL);
+                tokio::time::sleep(pause).await;
+                left -= pause;
+                if left.is_zero() || broker.is_disk_full() {
+                    broker.retain().await;
+                    broker.seal_deleted_if_full().await;
+                    left = interval;
+                }
             }
         }))
     }
@@ -36,14 +46,28 @@ impl Drop for Retention {
     }
 }
 
-/// What a topic keeps, if anything of it may go.
-fn keep(log: &LogConfig, now_ms: i64) -> Option<Keep> {
-    let since_ms = log.retention_ms.map(|age| now_ms.saturating_sub(age));
+/// What a topic keeps, if anything of it may go. Without a time, only its size counts.
+fn keep(log: &LogConfig, now_ms: Option<i64>) -> Option<Keep> {
+    let since_ms = now_ms.zip(log.retention_ms).map(|(now_ms, age)| now_ms.saturating_sub(age));
     let keep = Keep { since_ms, bytes: log.retention_bytes };
     (log.cleanup_delete && (since_ms.is_some() || keep.bytes.is_some())).then_some(keep)
 }
 
 impl Broker {
+    /// Whether a shard of this broker refuses records for lack of space.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.parts.shards().values().any(|shard| shard.view.is_disk_full())
+    }
+
+    /// A journal is sealed when it has grown, which it does not on a full disk. Only sealed records can be freed.
+    async fn seal_deleted_if_full(&self) {
+        for (id, shard) in self.parts.shards().iter().filter(|(_, shard)| shard.view.is_disk_full()) {
+            if !shard.view.seal_deleted(&shard.shard).await {
+                tracing::debug!(shard = %id, "deleted records stay in the journal until the next round");
+            }
+        }
+    }
+
     /// Applies retention now, in one walk over all partitions.
     #[klamm_env::boxed]
     pub async fn retain(&self) {
@@ -56,7 +80,8 @@ impl Broker {
             if self.require_writable(&topic).is_err() {
                 continue;
             }
-            let (now_ms, tunables) = (self.env.clock.wall_ms(), self.tunables());
+            let (clock, tunables) = (&self.env.clock, self.tunables());
+            let now_ms = clock.may_expire().then(|| clock.steady_ms());
             let Some(keep) = keep(&tunables.log.with(&topic.configs), now_ms) else { continue };
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let Some(shard) = shards.get(&partition.shard) else { continue };
@@ -75,6 +100,9 @@ impl Broker {
         }
         for moves in by_shard.values_mut() {
             moves.send().await;
+        }
+        if !self.env.clock.may_expire() {
+            return;
         }
         // A partition that is written to forgets them by itself.
         let expiration_ms = self.tunables().producer_expiration_ms;

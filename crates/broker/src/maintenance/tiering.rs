@@ -35,7 +35,7 @@ impl Drop for Tiering {
 impl Broker {
     /// One walk over all shards.
     async fn tier(&self, lines: &LogLimit) {
-        let (image, now_ms) = (self.parts.image.load(), self.env.clock.wall_ms());
+        let (image, now_ms) = (self.parts.image.load(), self.env.clock.steady_ms());
         let Some(cluster) = image.id() else { return };
         // A topic that is gone keeps nothing.
         let keep = |id: PartitionId| {

@@ -215,6 +215,7 @@ impl Broker {
         why.extend(
             own.filter(|(id, _)| !is_served(*id)).map(|(id, _)| format!("shard {} is not served yet", id.0)),
         );
+        why.extend(crate::request::restoring::unfinished(self));
         let behind = self.parts.catching_up().into_iter();
         why.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));
         why

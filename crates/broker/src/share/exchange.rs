@@ -237,7 +237,7 @@ impl Exchange<'_> {
     ) -> Result<Option<(Offer, Reservation)>, ErrorCode> {
         let Part { leading, cursor, .. } = part;
         if part.is_fetched && !cursor.is_known() {
-            let wall_ms = self.incoming.broker.env.clock.wall_ms();
+            let wall_ms = self.incoming.broker.env.clock.steady_ms();
             delivery.reset_offset = Some(leading.reset_offset(self.settings, wall_ms).await?);
         }
         if !part.is_fetched || budget.records <= 0 {

@@ -9,6 +9,9 @@ use klamm_protocol::ApiKey;
 use super::messages::{ClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicRanges};
 use crate::{Broker, Operation, Principal, Resource};
 
+/// A snapshot names at most so many partitions that have lost records.
+const LOST_RECORDS_MAX: usize = 10;
+
 /// What only the process around a broker knows.
 #[derive(Debug, Default)]
 pub struct Host {
@@ -48,7 +51,7 @@ impl Broker {
         let sees: Sees<'_> = &|resource| self.may(principal, from, Operation::Describe, resource);
         let requests = self.request_figures();
         let latency = |api| requests.iter().find(|of| of.api == api).map(|of| of.times.steps.clone());
-        let (storage, topics) = self.led_partitions(sees);
+        let (storage, topics, lost_records) = self.led_partitions(sees);
         let mut snapshot = Snapshot {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: self.env.clock.monotonic().saturating_sub(self.started).as_millis() as u64,
@@ -60,6 +63,8 @@ impl Broker {
             storage,
             topics,
             groups: self.group_offsets(sees),
+            is_disk_full: self.is_disk_full(),
+            lost_records,
             ..Snapshot::default()
         };
         for traffic in self.traffic_figures() {
@@ -86,8 +91,8 @@ impl Broker {
         Some(DiskSpace { total: fullest.total, usable: fullest.usable })
     }
 
-    fn led_partitions(&self, sees: Sees<'_>) -> (Vec<ClassUsage>, Vec<TopicRanges>) {
-        let image = self.parts.image.load();
+    fn led_partitions(&self, sees: Sees<'_>) -> (Vec<ClassUsage>, Vec<TopicRanges>, Vec<String>) {
+        let (image, mut lost_records) = (self.parts.image.load(), Vec::new());
         let (mut classes, mut topics) = (BTreeMap::<_, (u64, u64)>::new(), Vec::new());
         for topic in image.topics() {
             let name = topic.name.as_str();
@@ -104,6 +109,17 @@ impl Broker {
                 ranges.indexes.push(index);
                 ranges.starts.push(marks.log_start);
                 ranges.ends.push(marks.high_watermark);
+                if lost_records.len() < LOST_RECORDS_MAX {
+                    let lost = view.lost_offsets(0).map(|offsets| ("lost the offsets", offsets));
+                    let damaged = || view.damaged_offsets().map(|offsets| ("damage in the offsets", offsets));
+                    if let Some((what, offsets)) = lost.or_else(damaged) {
+                        lost_records.push(format!(
+                            "{name}[{index}] has {what} {} to {}",
+                            offsets.start,
+                            offsets.end - 1
+                        ));
+                    }
+                }
                 let class = image.class_of(place.shard).unwrap_or(topic.class);
                 let (partitions, bytes) = classes.entry(class.name()).or_default();
                 *partitions += 1;
@@ -118,7 +134,7 @@ impl Broker {
             partitions,
             bytes,
         };
-        (classes.into_iter().map(usage).collect(), topics)
+        (classes.into_iter().map(usage).collect(), topics, lost_records)
     }
 
     fn group_offsets(&self, sees: Sees<'_>) -> Vec<GroupOffsets> {

@@ -47,6 +47,12 @@ pub struct Snapshot {
     /// The groups that it coordinates.
     #[prost(message, repeated, tag = "14")]
     pub groups: Vec<GroupOffsets>,
+    /// Whether it refuses records for lack of disk space.
+    #[prost(bool, tag = "15")]
+    pub is_disk_full: bool,
+    /// Some of the partitions that it leads and that have lost records, each with the first offsets that are missing.
+    #[prost(string, repeated, tag = "16")]
+    pub lost_records: Vec<String>,
 }
 
 /// The space of a disk.

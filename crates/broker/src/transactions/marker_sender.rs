@@ -19,7 +19,7 @@ use klamm_shard::{Image, Shard, ShardError, ShardState};
 use klamm_transaction::{Command, Participants, Request, Stage, Transaction, TransactionalId};
 use tokio::sync::Notify;
 
-use super::endings::Endings;
+use super::{deadlines::Deadlines, endings::Endings};
 use crate::{
     Parts,
     cluster::effects::EffectError,
@@ -70,14 +70,21 @@ impl MarkerSender {
         let (mut told, mut on_their_way) = (FuturesUnordered::new(), BTreeSet::new());
         let (mut expired_at, mut has_backlog) = (self.env.clock.monotonic(), false);
         let (mut look_at, mut looks) = (self.env.clock.monotonic() + LOOK_EVERY, FuturesUnordered::new());
+        let (mut seen, mut closed, mut deadlines) =
+            (Arc::<Coordinators>::default(), None, Deadlines::default());
         while self.shard.state() == ShardState::Serving(self.epoch) {
             drop(changes.borrow_and_see());
             let state = image.load();
-            for (id, transaction) in state.transactions.ending() {
-                if on_their_way.insert((id.clone(), transaction.number)) {
+            // The next transaction of an id that was just closed may be ending already, which the difference does not show.
+            for id in state.transactions.newly_ending(&seen.transactions).chain(closed.take().as_ref()) {
+                if let Some(transaction) = state.transactions.get(id.as_str())
+                    && transaction.stage.is_ending()
+                    && on_their_way.insert((id.clone(), transaction.number))
+                {
                     told.push(self.finish(id.clone(), Arc::clone(transaction)));
                 }
             }
+            seen = Arc::clone(&state);
             let has_open = state.transactions.open().next().is_some();
             let now = self.env.clock.monotonic();
             let expires_at = expired_at + if has_backlog { LOOK_EVERY } else { self.expire_every() };
@@ -88,13 +95,16 @@ impl MarkerSender {
                 if expires {
                     (expired_at, has_backlog) = (now, false);
                 }
-                looks.push(self.look(Arc::clone(&state), expires));
+                let open = state.transactions.open().map(|(id, open)| (id, &**open));
+                let late = deadlines.overdue(open, now, self.env.clock.steady_ms());
+                looks.push(self.look(Arc::clone(&state), late, expires));
             }
             let next = if has_open { look_at } else { expires_at };
             let wait = if looks.is_empty() { next.saturating_sub(now) } else { LOOK_EVERY };
             tokio::select! { biased;
                 Some((finished, result)) = told.next(), if !told.is_empty() => {
                     on_their_way.remove(&finished);
+                    closed = Some(finished.0);
                     if result.is_err() {
                         return;
                     }
@@ -125,18 +135,14 @@ impl MarkerSender {
     }
 
     /// Aborts what takes too long, and forgets unused ids. Whether there may be more of these.
-    async fn look(&self, state: Arc<Coordinators>, expires: bool) -> bool {
-        self.time_out(&state).await;
+    async fn look(&self, state: Arc<Coordinators>, late: Vec<TransactionalId>, expires: bool) -> bool {
+        self.time_out(&state, &late).await;
         expires && self.expire(&state).await
     }
 
     /// Aborts transactions that take too long. What fails is tried again with the next look.
-    async fn time_out(&self, state: &Coordinators) {
-        let now_ms = self.env.clock.wall_ms();
-        let late = state
-            .transactions
-            .open()
-            .filter(|(_, open)| now_ms.saturating_sub(open.started_ms) >= open.timeout_ms.into());
+    async fn time_out(&self, state: &Coordinators, late: &[TransactionalId]) {
+        let late = late.iter().filter_map(|id| Some((id, state.transactions.get(id.as_str())?)));
         let abort = |(id, open): (&TransactionalId, &Arc<Transaction>)| {
             tracing::warn!(transactional_id = %id, timeout_ms = open.timeout_ms, "a transaction took too long and is aborted");
             let (id, request) = (id.clone(), Request::TimeOut { number: open.number });
@@ -147,8 +153,8 @@ impl MarkerSender {
     }
 
     async fn expire(&self, state: &Coordinators) -> bool {
-        let Some(kept_ms) = self.kept_ms() else { return false };
-        let unchanged_since_ms = self.env.clock.wall_ms().saturating_sub(kept_ms);
+        let Some(kept_ms) = self.kept_ms().filter(|_| self.env.clock.may_expire()) else { return false };
+        let unchanged_since_ms = self.env.clock.steady_ms().saturating_sub(kept_ms);
         let old = state
             .transactions
             .iter()

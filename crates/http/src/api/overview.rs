@@ -50,12 +50,16 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
 
     let snapshots: Vec<_> = polled.values().flatten().collect();
     let (totals, storage) = (lag::totals(&snapshots), storage(&snapshots));
+    let storage_faults = polled
+        .iter()
+        .flat_map(|(id, polled)| polled.iter().flat_map(|snapshot| health::of_storage(*id, snapshot)))
+        .collect();
     let members = std::mem::take(&mut topology.members);
     let brokers: Vec<_> =
         members.into_iter().map(|member| describe(polled.remove(&member.id), member)).collect();
     let is_silent = |one: &BrokerOverview| one.metrics.is_none() && one.state != BrokerState::Gone;
     Json(Overview {
-        health: health::assess(&topology, &brokers),
+        health: health::assess(&topology, &brokers, storage_faults),
         partial: topology.offline > 0 || brokers.iter().any(is_silent),
         cluster_id: topology.id,
         controller: topology.controller,

@@ -1,4 +1,4 @@
-//! `klamm backup create|list|verify` and `klamm restore`. `klamm-backup` does the work.
+//! `klamm backup create|list|verify|prune` and `klamm restore`. `klamm-backup` does the work.
 
 use std::{
     io::{IsTerminal as _, Write as _},
@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, Subcommand};
-use klamm::Env;
-use klamm_backup::{Archive, Progress, RestoreOptions, Summary};
+use clap::{ArgGroup, Args, Subcommand};
+use klamm::{Env, config::Kind};
+use klamm_backup::{Archive, Progress, PrunePolicy, RestoreOptions, Summary};
 use rustix::{fs::Mode, process::umask};
 use serde_json::{Value, json};
 
@@ -16,6 +16,7 @@ use super::{
     Remote, Stop,
     listing::{ListArgs, Listing, Shape, print, print_json},
     say::{plural, say},
+    units,
 };
 
 /// How often notes and progress are looked at.
@@ -57,6 +58,42 @@ Examples:
         #[arg(long, value_name = "ID")]
         backup: Option<String>,
     },
+    /// Delete old backups, and the parts that only they have
+    #[command(after_help = "\
+A backup stays if either flag keeps it. The newest backup of each cluster always stays.
+
+Examples:
+  klamm backup prune backups --keep-last 7
+  klamm backup prune backups --keep-within 30d --dry-run")]
+    Prune(PruneArgs),
+}
+
+/// Which backups stay.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("keep").required(true).multiple(true)))]
+pub(crate) struct PruneArgs {
+    /// A directory, or a URL such as s3://BUCKET/PREFIX
+    location: String,
+    /// Keep so many of the newest backups of each cluster
+    #[arg(long, value_name = "COUNT", group = "keep", value_parser = clap::value_parser!(u32).range(1..))]
+    keep_last: Option<u32>,
+    /// Keep the backups that are at most so much older than the newest, such as 12h or 30d
+    #[arg(long, value_name = "DURATION", group = "keep", value_parser = age)]
+    keep_within: Option<Duration>,
+    /// Only show what would be deleted
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+/// A duration with a unit.
+fn age(text: &str) -> Result<Duration, String> {
+    let millis = units::number(Kind::Millis { min: 0, max: i64::MAX }, text)
+        .filter(|_| text.trim().ends_with(char::is_alphabetic));
+    millis.map(Duration::from_millis).ok_or_else(|| {
+        "expected a whole number with one of the units ms, s, min, h and d, such as 30d".to_owned()
+    })
 }
 
 /// Where the backups are, and what is printed.
@@ -116,6 +153,7 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), S
         BackupCommand::List { location, list: args } => {
             list(&Archive::open(&env, &location).await.map_err(Stop::failed)?, &args).await
         }
+        BackupCommand::Prune(args) => Box::pin(prune(&env, args)).await,
         BackupCommand::Verify { archive: args, backup } => {
             let archive = Archive::open(&env, &args.location).await.map_err(Stop::failed)?;
             let work = Box::pin(klamm_backup::verify(&archive, backup.as_deref(), &progress));
@@ -123,6 +161,24 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), S
             report(&format!("verified {}", describe(&summary)), &summary, &progress, &args.list)
         }
     }
+}
+
+async fn prune(env: &Env, args: PruneArgs) -> Result<(), Stop> {
+    let PruneArgs { location, keep_last, keep_within, dry_run, list } = args;
+    let archive = Archive::open(env, &location).await.map_err(Stop::failed)?;
+    let policy = PrunePolicy { keep_last: keep_last.unwrap_or(1) as usize, keep_within, dry_run };
+    // Manifests are written again, and they have salted passwords.
+    umask(Mode::RWXG | Mode::RWXO);
+    let pruned = klamm_backup::prune(&archive, &policy).await.map_err(Stop::failed)?;
+    if list.output == Shape::Json {
+        return print_json(&json!(pruned));
+    }
+    let verb = if dry_run { "would delete" } else { "deleted" };
+    for id in &pruned.deleted {
+        print(&format!("{verb} backup {id}\n"))?;
+    }
+    let (deleted, freed) = (plural(pruned.deleted.len(), "backup"), mib(pruned.freed_bytes));
+    print(&format!("{verb} {deleted} and {freed}; {} left\n", pruned.kept))
 }
 
 /// Runs `klamm restore`.

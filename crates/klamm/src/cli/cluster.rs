@@ -2,6 +2,7 @@
 
 mod balance;
 mod change;
+mod check;
 mod served;
 mod upgrade;
 
@@ -47,6 +48,15 @@ Examples:
         #[command(flatten)]
         list: ListArgs,
     },
+    /// Read all stored records, and report those that are lost or damaged
+    #[command(after_help = "\
+Each partition's leader reads it, and repairs what another copy still has. The command exits with 1 if it finds anything, or if a
+partition can't be checked.
+
+Examples:
+  klamm cluster check
+  klamm cluster check -o json")]
+    Check(check::CheckArgs),
     /// Move partitions until each broker leads as many as the others
     #[command(after_help = "\
 Clients are not interrupted. New brokers get a share of new topics automatically; this gives them a share of existing topics, whose records
@@ -108,6 +118,7 @@ pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), 
         ClusterCommand::Brokers { list } => brokers(&client, &list).await,
         ClusterCommand::Shards { list } => shards(&client, &list).await,
         ClusterCommand::Balance(args) => balance::run(&client, &args).await,
+        ClusterCommand::Check(args) => Box::pin(check::run(&client, &args)).await,
         ClusterCommand::Upgrade(args) => upgrade::run(&client, &args).await,
         ClusterCommand::Change(_) => unreachable!("it needs no client"),
         ClusterCommand::Drain { broker, undo } => {

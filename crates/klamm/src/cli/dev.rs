@@ -104,7 +104,7 @@ fn without_delays(mut config: Config) -> Config {
     if !config.sources.of("group.consumer.assignment.interval.ms").is_set() {
         config.group_consumer_assignment_interval_ms = config.group_consumer_min_assignment_interval_ms;
     }
-    serve::with_cores(config)
+    serve::with_machine(config)
 }
 
 /// Runs it.

@@ -188,10 +188,13 @@ pub(super) async fn with_log(
     }
 }
 
-/// Fills `klamm.cores` in. The runtime has a thread for each core that the process may use, unless `TOKIO_WORKER_THREADS` is set.
-pub(super) fn with_cores(mut config: Config) -> Config {
+/// Fills `klamm.cores` and `klamm.memory.bytes` in.
+/// The runtime has a thread for each core that the process may use, unless `TOKIO_WORKER_THREADS` is set.
+pub(super) fn with_machine(mut config: Config) -> Config {
     let threads = tokio::runtime::Handle::current().metrics().num_workers();
     config.klamm_cores = config.klamm_cores.or(Some(threads.min(4096) as i64));
+    let memory_bytes = || klamm_env::default_memory_budget().and_then(|bytes| i64::try_from(bytes).ok());
+    config.klamm_memory_bytes = config.klamm_memory_bytes.or_else(memory_bytes);
     config
 }
 
@@ -237,7 +240,7 @@ async fn live(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<()
         return seed(&config, &env).await;
     }
     let (klamm, mut signals) =
-        Signals::after(Box::pin(Klamm::start(with_cores(config), env.clone()))).await?;
+        Signals::after(Box::pin(Klamm::start(with_machine(config), env.clone()))).await?;
     let klamm = klamm.map_err(Stop::failed)?;
     if let Fit::GaveWay(told) = &fit {
         tracing::info!("{told}"); // of no use to whoever's broker does not start
@@ -251,7 +254,14 @@ async fn live(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<()
         "Klamm is ready on {address} (data: {stores}, {topics} topics, started in {took_ms} ms)"
     ));
     let signal = tokio::select! { biased;
-        why = klamm.failed() => return Err(Stop::failed(why)),
+        why = klamm.failed() => {
+            if !klamm.is_removed() {
+                return Err(Stop::failed(why));
+            }
+            // A supervisor would restart a process that fails.
+            super::say::say(why);
+            return Ok(());
+        }
         signal = async {
             loop {
                 let signal = tokio::select! { biased;
@@ -266,7 +276,7 @@ async fn live(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<()
                     break signal;
                 }
                 match args.configure(&*env.disk).await {
-                    Ok((config, _)) => klamm.reload(&with_cores(config)).await,
+                    Ok((config, _)) => klamm.reload(&with_machine(config)).await,
                     Err(error) => tracing::error!(%error, "the configuration stays as it was"),
                 }
             }

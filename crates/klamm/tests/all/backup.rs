@@ -4,6 +4,7 @@ mod contents;
 mod faults;
 mod groups;
 mod incremental;
+mod keeping;
 mod page;
 mod refusals;
 mod registry;

@@ -16,6 +16,7 @@ mod group_rest;
 mod help;
 mod log;
 mod members;
+mod production;
 mod recovery;
 mod registry;
 mod schema_validation;

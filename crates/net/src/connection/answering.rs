@@ -27,7 +27,10 @@ impl<S: Session> Driver<S> {
         let mut progress = false;
         loop {
             let answer = match self.calls.pop(cx) {
-                Ok(None) => return progress,
+                Ok(None) => {
+                    self.held.set(self.calls.frame_bytes());
+                    return progress;
+                }
                 Ok(Some(answer)) => answer,
                 Err(panic) => self.panicked(&panic),
             };
@@ -42,6 +45,7 @@ impl<S: Session> Driver<S> {
                 Answer::Nothing => {}
                 Answer::Close(reason) => {
                     self.calls.clear();
+                    self.held.set(0);
                     self.end(CloseReason::Service(reason), Some(DRAIN_MAX));
                     return true;
                 }

@@ -17,6 +17,7 @@ use crate::{
     counters::add,
     framer::{PIECE_BYTES, Room},
     limits::{DRAIN_MAX, OUTGOING_BYTES_MAX, OUTGOING_SEGMENTS_MAX},
+    memory::SMALL_FRAME_BYTES,
     service::Session,
 };
 
@@ -35,8 +36,23 @@ impl<S: Session> Driver<S> {
                 .in_flight_bytes_max
                 .saturating_sub(self.calls.frame_bytes() + self.session.extra_bytes()),
         };
+        let bytes = if self.shared().memory.is_exhausted() { bytes.min(SMALL_FRAME_BYTES) } else { bytes };
         let frame_bytes_max = limits.frame_bytes_max.min(self.session.frame_bytes_max());
         Room { open, bytes, frame_bytes_max }
+    }
+
+    /// Arranges a wake-up if a large frame waits, for the time when other connections have freed memory.
+    pub(super) fn wait_for_memory(&self, cx: &Context<'_>) {
+        if !self.framer.has_waiting() {
+            return;
+        }
+        let room = self.room();
+        if room.open && self.framer.waits_for_room(Room { bytes: SMALL_FRAME_BYTES, ..room }) {
+            self.shared().memory.register(self.admitted.id, cx.waker());
+            if !self.framer.waits_for_room(self.room()) {
+                cx.waker().wake_by_ref();
+            }
+        }
     }
 
     /// Starts the frames that waited, then reads once. Whether anything happened.

@@ -163,3 +163,21 @@ async fn many_connections_on_two_threads() {
     }
     assert_eq!(setup.server.counts().frames, 20 * 50 * 8);
 }
+
+#[tokio::test]
+async fn large_frames_wait_for_the_memory_of_other_connections_and_small_ones_pass() {
+    let setup = Setup::new(Limits { requests_bytes_max: 50_000, ..Limits::default() }).await;
+    let (mut first, mut second, mut third) =
+        (setup.client().await, setup.client().await, setup.client().await);
+    let calls = || setup.log.events().iter().filter(|event| event.starts_with("call")).count();
+    first.send(&frame(b'g', 0, &[b'a'; 60_000])).await;
+    while calls() == 0 {
+        sleep(Duration::from_millis(1)).await;
+    }
+    second.send(&frame(b'o', 0, &[b'b'; 60_000])).await;
+    third.send(&frame(b'o', 50, b"c")).await;
+    assert_eq!(third.text().await.unwrap(), "c");
+    assert_eq!(calls(), 2, "the second large frame has not started");
+    setup.log.add("go");
+    assert_eq!(second.answer().await.unwrap()[3..], [b'b'; 60_000]);
+}

@@ -434,6 +434,16 @@ keys! {
     klamm_shards_per_broker: Option<i64>, "klamm.shards.per.broker" = "", Kind::Optional(&Kind::Int { min: 1, max: 64 });
     /// The fewest shards of each durable storage class in a cluster. Empty: 3, or 1 on local disks.
     klamm_shards_min: Option<i64>, "klamm.shards.min" = "", Kind::Optional(&Kind::Int { min: 1, max: 1000 });
+    /// The memory that buffers are sized for. Empty: the cgroup's limit, or 1/32 of the machine, from 1 GiB.
+    klamm_memory_bytes: Option<i64>, "klamm.memory.bytes" = "", Kind::Optional(&Kind::Bytes { min: 128 * MIB, max: 1 << 50 });
+    /// Below this free disk space, records are refused. Empty: 8 journal files, at most 1/4 of the disk.
+    klamm_disk_min_free_bytes: Option<i64>, "klamm.disk.min.free.bytes" = "", Kind::Optional(&Kind::Bytes { min: 0, max: 1 << 50 });
+    /// The pause between two scrubs, which verify this broker's disks and repair its replicas; 0 for none.
+    klamm_scrub_interval_ms: u64, "klamm.scrub.interval.ms" = "604800000", Kind::Millis { min: 0, max: MILLIS_MAX };
+    /// How many bytes a second a scrub reads.
+    klamm_scrub_bytes_per_second: u64, "klamm.scrub.bytes.per.second" = "8MiB", Kind::Bytes { min: 1024, max: i64::MAX };
+    /// The most partitions, and the most committed offsets and groups, that have series in /metrics.
+    klamm_metrics_partitions_max: usize, "klamm.metrics.partitions.max" = "20000", Kind::Int { min: 0, max: INT_MAX };
     /// Memory for recent records, from which readers are served.
     klamm_tail_bytes: usize, "klamm.tail.bytes" = "64MiB", Kind::Bytes { min: MIB, max: 1 << 40 };
     /// The size of the read cache for remote stores.

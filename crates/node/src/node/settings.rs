@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use klamm_broker::{AllowClients, Authorizer, BrokerConfig, ByAcls, Parts, Sasl};
 use klamm_cluster::{Endpoint, version_with_levels};
-use klamm_env::{Listener, host_name};
+use klamm_env::{Listener, SteadyClock, host_name};
 use klamm_group::{Assignor, ConsumerConfig, GroupConfig, MigrationPolicy};
 use klamm_member::Settings;
 use klamm_model::{BrokerId, FormatLevel, ShardId};
@@ -29,7 +29,11 @@ impl Starting<'_> {
     }
 
     /// How the broker takes part in its cluster.
-    pub(super) fn member(&self, listeners: &[(Door, Box<dyn Listener>)]) -> Settings {
+    pub(super) fn member(
+        &self,
+        listeners: &[(Door, Box<dyn Listener>)],
+        clock: Arc<SteadyClock>,
+    ) -> Settings {
         let config = self.config;
         let mut endpoints: Vec<_> =
             listeners.iter().map(|(door, listener)| endpoint(door, &**listener)).collect();
@@ -73,6 +77,8 @@ impl Starting<'_> {
             classes,
             file_bytes: config.klamm_journal_file_bytes,
             tail_bytes: config.klamm_tail_bytes,
+            records_memory: self.stores.memory.records.clone(),
+            clock,
             groups: GroupConfig {
                 session_timeout_min_ms: config.group_min_session_timeout_ms,
                 session_timeout_max_ms: config.group_max_session_timeout_ms,
@@ -143,6 +149,7 @@ impl Starting<'_> {
             connections_max: self.config.max_connections,
             connections_per_address_max: self.config.max_connections_per_ip,
             idle_max: Duration::from_millis(self.config.connections_max_idle_ms),
+            requests_bytes_max: self.stores.memory.requests_bytes,
             ..Limits::default()
         }
     }

@@ -2,8 +2,8 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use klamm_broker::{Broker, Compaction, Retention, Tiering};
-use klamm_env::{Env, Listener};
+use klamm_broker::{Broker, Compaction, Retention, Scrub, Tiering};
+use klamm_env::{Env, Listener, SteadyClock};
 use klamm_http::{Console, Http, Watched};
 use klamm_member::{JoinError, Member};
 use klamm_mirror::Mirroring;
@@ -58,6 +58,8 @@ impl Klamm {
         connect: &Connect<'_>,
         faults: Option<Arc<Faults>>,
     ) -> Result<Self, StartError> {
+        let clock = Arc::new(SteadyClock::new(env.clock));
+        let env = Env { clock: Arc::clone(&clock) as _, ..env };
         let began = env.clock.monotonic();
         if config.cluster_seed_only {
             let why = "cluster.seed.only makes this process a seed, and no broker; start it with `klamm serve` or `Seed::start`";
@@ -90,7 +92,7 @@ impl Klamm {
         // A shard whose store is dead for good tries for ever: the start must not wait for it.
         let started = tokio::select! { biased;
             why = failed(failure) => Err(StartError::Failed(why)),
-            started = Self::start_on(&config, env, between, stores, certificates, endpoints) => started,
+            started = Self::start_on(&config, env, clock, between, stores, certificates, endpoints) => started,
         }?;
         if let Some(error) = http_taken {
             let address = &config.http;
@@ -121,6 +123,7 @@ impl Klamm {
     async fn start_on(
         config: &Config,
         env: Env,
+        clock: Arc<SteadyClock>,
         between: Env,
         stores: Stores,
         certificates: Certificates,
@@ -132,7 +135,7 @@ impl Klamm {
         let users = logins::plain_users(&env, config, &doors).await?;
         let stores = Arc::new(stores);
         let start = Starting { config, stores: &stores };
-        let settings = start.member(&listeners);
+        let settings = start.member(&listeners, clock);
         let joined =
             klamm_member::join(stores.with_peer_port(between), Arc::clone(&stores) as _, settings).await;
         let joined = joined.map_err(|error| match error {
@@ -184,12 +187,15 @@ impl Klamm {
         let interval = Duration::from_millis(config.log_retention_check_interval_ms);
         let retention = Retention::start(Arc::clone(&broker), interval);
         let interval = Duration::from_millis(config.log_cleaner_backoff_ms);
-        let memory_bytes = config.log_cleaner_dedupe_buffer_size;
+        let memory_bytes = stores.memory.compaction_bytes;
         let compaction = Compaction::start(Arc::clone(&broker), interval, memory_bytes)
             .erase_every(Duration::from_millis(config.klamm_erase_interval_ms));
         let interval = Duration::from_millis(config.remote_log_manager_task_interval_ms);
         let is_tiered = stores.plan.classes().contains(&StorageClass::Tiered);
         let tiering = is_tiered.then(|| Tiering::start(Arc::clone(&broker), interval));
+        let interval = Duration::from_millis(config.klamm_scrub_interval_ms);
+        let scrub = (!interval.is_zero())
+            .then(|| Scrub::start(Arc::clone(&broker), interval, config.klamm_scrub_bytes_per_second));
         let server = Arc::new(server);
         // Only health checks ask.
         if http.is_some() || registry.is_some() || !config.grpc.is_empty() {
@@ -219,6 +225,7 @@ impl Klamm {
             external_registry,
             allowed_hosts: config.allowed_hosts(&config.http),
             has_tls: config.http_ssl,
+            metrics_partitions_max: config.klamm_metrics_partitions_max,
             console,
             env: env.clone(),
             #[cfg(feature = "sql")]
@@ -254,6 +261,7 @@ impl Klamm {
             retention,
             compaction,
             tiering,
+            scrub,
             issuers,
             tuning,
             watch,

@@ -167,6 +167,16 @@ impl Partitions {
         damage.map_or(Ok(count), |error| Err(error.into()))
     }
 
+    /// Whether the store refuses records for lack of space.
+    pub fn is_disk_full(&self) -> bool {
+        self.segments.pressure().is_some_and(|pressure| pressure.is_full)
+    }
+
+    /// Seals the journal of `shard` if it has deleted batches, so that merges can free their space. False if that failed.
+    pub async fn seal_deleted(&self, shard: &Shard<Machine>) -> bool {
+        !self.journal_has_deleted() || shard.checkpoint().await
+    }
+
     fn journal_has_deleted(&self) -> bool {
         let has_orphans = !self.erasure.lock().orphans.is_empty();
         has_orphans

@@ -132,6 +132,8 @@ pub(super) struct Segments {
     nothing_to_join: Option<(Slot, u64)>,
     /// The slot below which no segments can be combined, as long as none comes or goes.
     nothing_to_combine: Option<Slot>,
+    /// The most that a merge may write, while the disk is short of space.
+    merge_bytes_max: Option<u64>,
     /// Somebody has the figures as they are.
     told: bool,
 }
@@ -263,6 +265,13 @@ impl Segments {
         dead
     }
 
+    /// Limits the size of merges, and makes them eager, while the disk is short of space.
+    pub(super) fn set_merge_bytes_max(&mut self, bytes_max: Option<u64>) {
+        if std::mem::replace(&mut self.merge_bytes_max, bytes_max) != bytes_max {
+            self.planned = None;
+        }
+    }
+
     /// The segments below a slot to merge next.
     pub(super) fn plan(&mut self, below: Slot, file_bytes: u64) -> Option<Vec<SegmentId>> {
         if self.planned == Some(below) {
@@ -273,13 +282,19 @@ impl Segments {
             free.subtract(held);
         }
         let has_garbage = policy::has_too_much_garbage(free.mergeable_bytes, free.mergeable_needed);
-        if has_garbage || self.nothing_to_join != Some((below, file_bytes)) {
+        if has_garbage || self.merge_bytes_max.is_some() || self.nothing_to_join != Some((below, file_bytes))
+        {
             let free = self.held.iter().take_while(|(_, held)| held.slots.end <= below);
             let (ids, candidates): (Vec<_>, Vec<_>) = free.map(|(id, held)| (*id, held.candidate())).unzip();
-            if let Some(run) = policy::choose(&candidates, file_bytes) {
+            let run = match self.merge_bytes_max {
+                Some(bytes_max) => policy::choose_under_pressure(&candidates, file_bytes, bytes_max),
+                None => policy::choose(&candidates, file_bytes),
+            };
+            if let Some(run) = run {
                 return Some(ids[run].to_vec());
             }
-            self.nothing_to_join = (!has_garbage).then_some((below, file_bytes));
+            self.nothing_to_join =
+                (!has_garbage && self.merge_bytes_max.is_none()).then_some((below, file_bytes));
         }
         self.planned = Some(below);
         None

@@ -68,6 +68,12 @@ impl PartitionView {
         (state.log_start..state.high_watermark, state.transactions.clone())
     }
 
+    /// The first offsets at or after `from` whose records went with a missing segment. Readers skip them.
+    pub fn lost_offsets(&self, from: Offset) -> Option<Range<Offset>> {
+        let state = self.state.lock();
+        if state.has_lost_records { state.first_gap(from) } else { None }
+    }
+
     /// Whether all its offsets came from a mirror, or it has none yet.
     pub fn is_all_mirrored(&self) -> bool {
         let state = self.state.lock();

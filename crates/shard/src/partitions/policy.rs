@@ -22,6 +22,10 @@ const GARBAGE_MAX: u64 = 14;
 /// A neighbour is worth rewriting for its own sake when at least one byte in so many would go. The worst segment of
 /// those that are above [`GARBAGE_MAX`] together is always worth it.
 const WORTH_PARTS: u64 = 4;
+/// When the disk is short of space, a segment is rewritten for one byte in so many.
+const PRESSURE_PARTS: u64 = 10;
+/// Less garbage than this may be the overhead of a small segment, which no merge removes.
+const PRESSURE_GARBAGE_MIN: u64 = 16 << 10;
 /// Small segments are joined when at least so many are neighbours; small is what so many of make a whole one.
 const JOIN_MIN: usize = 8;
 
@@ -52,6 +56,26 @@ pub(super) fn choose(segments: &[Candidate], file_bytes: u64) -> Option<Range<us
     } else {
         small(segments, file_bytes)
     }
+}
+
+/// [`choose`] for a disk that is short of space: less garbage is worth a merge, and no result has more than about `bytes_max`.
+pub(super) fn choose_under_pressure(
+    segments: &[Candidate],
+    file_bytes: u64,
+    bytes_max: u64,
+) -> Option<Range<usize>> {
+    let pays = |(_, segment): &(usize, &Candidate)| {
+        !segment.barred
+            && segment.needed <= bytes_max
+            && segment.garbage() >= PRESSURE_GARBAGE_MIN.max(segment.bytes / PRESSURE_PARTS)
+    };
+    let worst = segments
+        .iter()
+        .enumerate()
+        .filter(pays)
+        .reduce(|worst, next| if next.1.is_worse(worst.1) { next } else { worst });
+    let bytes_max = bytes_max.min(file_bytes);
+    worst.map(|(seed, _)| grow(segments, seed, bytes_max)).or_else(|| small(segments, bytes_max))
 }
 
 /// Whether segments that take `bytes` together, of which `needed` are needed, are merged to free space.
@@ -139,6 +163,22 @@ mod tests {
         check(&[(100, 100), (100, 72), (100, 60)], None);
         check(&[(100, 72)], None);
         check(&[(100, 71)], Some(0..1));
+    }
+
+    #[test]
+    fn under_pressure_less_garbage_pays_and_the_result_must_fit() {
+        let choose_mib = |segments: &[(u64, u64)], mib_max: u64| {
+            let candidate = |(bytes, needed): &(u64, u64)| Candidate {
+                bytes: bytes << 20,
+                needed: needed << 20,
+                barred: false,
+            };
+            choose_under_pressure(&Vec::from_iter(segments.iter().map(candidate)), 100 << 20, mib_max << 20)
+        };
+        assert_eq!(choose_mib(&[(100, 100), (100, 90), (100, 100)], 100), Some(1..2));
+        assert_eq!(choose_mib(&[(100, 91)], 100), None);
+        assert_eq!(choose_mib(&[(100, 10), (100, 10), (100, 10)], 25), Some(0..2));
+        assert_eq!(choose_mib(&[(100, 30), (20, 15)], 25), Some(1..2));
     }
 
     #[test]

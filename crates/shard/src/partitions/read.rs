@@ -17,7 +17,7 @@ use super::{
 use crate::Served;
 
 /// How often a read is begun again because a file was sealed or trimmed under it.
-const TRIES_MAX: u32 = 8;
+pub(super) const TRIES_MAX: u32 = 8;
 /// How many bytes are checked before other tasks may run.
 const YIELD_BYTES: usize = 512 << 10;
 
@@ -166,7 +166,7 @@ impl Partitions {
     }
 
     /// Heals what a read found damaged: the batches from `first` on, or else their index.
-    async fn heal(&self, id: SegmentId, first: Option<BatchAt>) -> Result<bool, SegmentError> {
+    pub(super) async fn heal(&self, id: SegmentId, first: Option<BatchAt>) -> Result<bool, SegmentError> {
         match first {
             Some(batch) => self.segments.heal_batch(id, &batch).await,
             None => self.segments.heal(id).await,
@@ -228,7 +228,7 @@ impl Partitions {
         Ok(batches)
     }
 
-    async fn bytes_of(&self, batches: &[BatchAt]) -> Result<Fetched, SegmentError> {
+    pub(super) async fn bytes_of(&self, batches: &[BatchAt]) -> Result<Fetched, SegmentError> {
         let values = self.segments.read(batches).await?;
         Verifier::default().verify(batches, values).await
     }
@@ -405,6 +405,11 @@ pub(super) fn is_whole(batch: &BatchAt, bytes: &Bytes) -> bool {
         let header = valid.header();
         (header.base_offset, header.last_offset()) == (batch.base_offset, batch.last_offset)
     })
+}
+
+/// Whether these bytes are whole batches that match their checksums. A checksum covers neither the base offset nor the leader epoch.
+pub fn are_batches_intact(bytes: &Bytes) -> bool {
+    klamm_records::batches(bytes).all(|batch| batch.and_then(|raw| validate(raw, &Limits::broker())).is_ok())
 }
 
 /// How many of the first batches have at most `bytes_max` together.

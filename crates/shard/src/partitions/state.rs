@@ -50,6 +50,10 @@ pub(super) struct State {
     pub(super) edge: Option<Edge>,
     /// The topic was deleted.
     pub(super) dropped: bool,
+    /// Whether a segment with some of its records was missing when the shard was loaded.
+    pub(super) has_lost_records: bool,
+    /// Some of the offsets that checks have found damaged.
+    pub(super) damaged: Vec<Range<Offset>>,
 }
 
 /// The first batch of a partition, as long as the log's start and the first segment are these.
@@ -113,6 +117,8 @@ impl State {
             extents: ExtentList::default(),
             edge: None,
             dropped: false,
+            has_lost_records: false,
+            damaged: Vec::new(),
         }
     }
 
@@ -312,11 +318,11 @@ impl State {
         changed
     }
 
-    /// The first offsets that no batch has, although neither retention nor compaction removed them, here or at a mirror's source.
-    pub(super) fn first_gap(&self) -> Option<Range<Offset>> {
+    /// The first offsets at or after `from` that no batch has, although neither retention nor compaction removed them, here or at a mirror's source.
+    pub(super) fn first_gap(&self, from: Offset) -> Option<Range<Offset>> {
         let sealed = self.extents.iter().map(|(_, extent)| (extent.base_offset, extent.last_offset));
         let open = self.open.iter().map(|batch| (batch.base_offset, batch.last_offset));
-        let mut next = self.log_start.max(self.compacted).max(self.mirrored_end);
+        let mut next = self.log_start.max(self.compacted).max(self.mirrored_end).max(from);
         for (first, last) in sealed.chain(open) {
             if first > next {
                 return Some(next..first);

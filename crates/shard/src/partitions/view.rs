@@ -9,16 +9,18 @@ use std::{
     sync::Arc,
 };
 
+use klamm_env::MemoryLease;
 use klamm_model::{FormatLevel, Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{
     Fork, Partition, PartitionRecord, Partitions as Machine, Phase, StoredBatch, Transactions, layers,
 };
 use klamm_store::{
     BatchAt, BatchTime, CompressedSegment, Extent, ExtentList, Key, Merge, Place, SegmentId, SegmentInfo,
+    SpacePressure,
 };
 
 use super::{
-    PartitionView, Partitions,
+    PartitionView, Partitions, RecordsMemory,
     file_size::{self, Unsealed},
     held::{Load, Segments},
     state::State,
@@ -32,6 +34,8 @@ pub struct PartitionsView {
     resident: VecDeque<(Arc<PartitionView>, usize)>,
     resident_bytes: usize,
     tail_bytes: usize,
+    /// Counts `resident_bytes` in the broker's memory for records.
+    memory: Option<(RecordsMemory, MemoryLease)>,
     segments: Segments,
     unsealed: Unsealed,
     /// Partitions that have batches which segments have under another id, by that id.
@@ -54,6 +58,7 @@ impl PartitionsView {
             resident: VecDeque::new(),
             resident_bytes: 0,
             tail_bytes,
+            memory: None,
             segments: Segments::default(),
             unsealed: Unsealed::default(),
             borrowers: HashMap::new(),
@@ -65,6 +70,12 @@ impl PartitionsView {
     #[must_use]
     pub fn with_format_level(self, level: impl Fn() -> FormatLevel + Send + Sync + 'static) -> Self {
         Self { format_level: Box::new(level), ..self }
+    }
+
+    /// Makes the shard keep to its share of the broker's memory for records.
+    #[must_use]
+    pub fn with_memory(self, memory: &RecordsMemory) -> Self {
+        Self { memory: Some((memory.clone(), memory.pool.lease())), ..self }
     }
 
     fn batch(&mut self, key: Key, at: u32, time_ms: i64, batch: &StoredBatch, served: &Served) {
@@ -88,10 +99,14 @@ impl PartitionsView {
 
     /// Lets the oldest batches go until the rest fits.
     fn evict(&mut self) {
-        while self.resident_bytes > self.tail_bytes {
+        let share = self.memory.as_ref().map_or(usize::MAX, |(memory, lease)| memory.tail_bytes_max(lease));
+        while self.resident_bytes > self.tail_bytes.min(share) {
             let (view, bytes) = self.resident.pop_front().expect("bytes are resident in batches");
             self.resident_bytes -= bytes;
             view.state.lock().tail.pop_front();
+        }
+        if let Some((_, lease)) = &mut self.memory {
+            lease.set(self.resident_bytes);
         }
     }
 
@@ -311,11 +326,12 @@ impl View<Machine> for PartitionsView {
 
     fn loaded(&mut self) {
         for (id, view) in self.shared.views.read().iter() {
-            let state = view.state.lock();
+            let mut state = view.state.lock();
             // A fork or a moved partition may have the gaps of an earlier compaction.
             let is_original =
                 state.phase == Phase::Serving && state.layers.iter().all(|layer| layer.stored == *id);
-            if is_original && let Some(offsets) = state.first_gap() {
+            if is_original && let Some(offsets) = state.first_gap(0) {
+                state.has_lost_records = true;
                 tracing::error!(topic_id = %id.topic, partition = id.index, ?offsets,
                     "a segment is missing, and readers skip its records; stop the broker and put it back, or run `klamm storage salvage`");
             }
@@ -387,6 +403,16 @@ impl View<Machine> for PartitionsView {
             return file_bytes;
         }
         file_size::grown_file_bytes(file_bytes, self.segments.live_bytes())
+    }
+
+    fn unsealed_bytes_max(&self) -> u64 {
+        self.memory.as_ref().map_or(u64::MAX, |(memory, lease)| memory.unsealed_bytes_max(lease))
+    }
+
+    fn adapt(&mut self, pressure: Option<SpacePressure>) {
+        // The share of an idle shard shrinks when others become busy.
+        self.evict();
+        self.segments.set_merge_bytes_max(pressure.map(|pressure| pressure.rewrite_bytes_max()));
     }
 
     fn sealed(&mut self, segment: &SegmentInfo) {

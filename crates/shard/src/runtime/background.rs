@@ -50,6 +50,9 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     fn has_file_size(&self) -> bool {
         let (store, file_bytes) = (&self.context.store, self.context.config.file_bytes);
         let bytes = store.segments.active_bytes();
+        if store.is_shared && bytes >= self.view.unsealed_bytes_max() {
+            return true;
+        }
         // A remote segment is built in memory, so it does not grow. On a full disk, only sealed files can be freed.
         let may_grow = || !store.is_shared && store.segments.room() == u64::MAX;
         bytes >= file_bytes && (bytes >= self.view.grown_file_bytes(file_bytes) || !may_grow())
@@ -97,7 +100,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     }
 
     async fn append_empty(&mut self) {
-        let time_ms = self.context.env.clock.wall_ms();
+        let time_ms = self.context.env.clock.steady_ms();
         self.append(EntryKind::Records, Vec::new(), Content::Records(Vec::new()), Vec::new(), time_ms).await;
     }
 
@@ -203,7 +206,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         match done {
             Ok(Done::Sealed(info, checkpoint)) => {
                 info.iter().for_each(|info| self.view.sealed(info));
-                let time_ms = self.context.env.clock.wall_ms();
+                let time_ms = self.context.env.clock.steady_ms();
                 let payload = vec![checkpoint.encode()];
                 self.append(
                     EntryKind::Checkpoint,

@@ -167,3 +167,15 @@ async fn an_image_keeps_what_it_has_while_its_shard_loads_again() {
     super::eventually(async || shard.ask(create(2)).await.is_ok()).await;
     assert_eq!(partitions(), 2);
 }
+
+#[tokio::test]
+async fn a_request_whose_caller_is_gone_is_not_written() {
+    let served = serve(&memory(), 1 << 20, 1 << 20).await;
+    served.create(1).await;
+    let submit =
+        |value| served.shard.submit_revocable(vec![produce(0, batch(value, 0, None))], Ack::Durable, 0);
+    // The first poll queues the request, and the shard's task does not run before the future is dropped.
+    assert!(futures_util::FutureExt::now_or_never(submit("withdrawn")).is_none());
+    submit("awaited").await.unwrap();
+    assert_eq!(served.values(0, 0).await, ["awaited"]);
+}

@@ -95,9 +95,10 @@ async fn cut_torn(shared: &Shared) -> io::Result<()> {
 
 /// Space for so many bytes, and more ahead of them than before.
 async fn raise(shared: &Shared, bytes: u64) -> io::Result<()> {
-    lengthen(shared, |writer| writer.ahead.raised(bytes).length(writer.end + bytes)).await?;
+    let headroom = shared.options.headroom_bytes();
+    lengthen(shared, |writer| writer.ahead.raised(bytes).within(headroom).length(writer.end + bytes)).await?;
     let mut writer = shared.writer.lock();
-    writer.ahead = writer.ahead.raised(bytes);
+    writer.ahead = writer.ahead.raised(bytes).within(headroom);
     shared.has_space(&writer);
     Ok(())
 }
@@ -119,6 +120,7 @@ async fn lengthen(shared: &Shared, length: impl FnOnce(&Writer) -> u64) -> io::R
     let grown = |writer: &mut Writer| {
         // Where entries were taken back meanwhile the file is cut first: whoever needs space says so again.
         if !writer.torn {
+            shared.options.consumed(length.saturating_sub(writer.allocated));
             writer.allocated = length;
             shared.publish(writer);
         }

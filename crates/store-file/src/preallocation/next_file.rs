@@ -36,12 +36,14 @@ pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u6
 
 /// Makes the next file, as long as the load asks for, or short where the disk has little space.
 pub(super) async fn make(shared: &Shared) -> io::Result<()> {
-    let (bytes, bytes_min) = (shared.writer.lock().ahead.length(0), Ahead::new(&shared.options).length(0));
+    let bytes = shared.writer.lock().ahead.within(shared.options.headroom_bytes()).length(0);
+    let bytes_min = Ahead::new(&shared.options).length(0);
     let mut spare = create_spare(&shared.disk, &shared.journal(), bytes).await;
     if bytes > bytes_min && spare.as_ref().is_err_and(is_full) {
         spare = create_spare(&shared.disk, &shared.journal(), bytes_min).await;
     }
     let spare = spare?;
+    shared.options.consumed(spare.bytes);
     let mut writer = shared.writer.lock();
     writer.spare = Some(spare);
     shared.has_space(&writer);

@@ -11,7 +11,7 @@ use super::{JoinState, Node};
 use crate::{
     cluster::Introduction,
     error::ReplicaError,
-    rpc::{APPEND, EXPECT, HOLDS, PROMISE, PROPOSE, RETIRE, SETTLED, WHO, redirect},
+    rpc::{APPEND, EXPECT, HOLDS, PRESSURE, PROMISE, PROPOSE, RETIRE, SETTLED, WHO, redirect},
     wire::{bytes, read_append},
 };
 
@@ -67,6 +67,10 @@ impl RpcHandler {
             HOLDS => {
                 let disk = input.u64()?;
                 return Ok(bytes(|out| out.u8(node.holds(disk).into())));
+            }
+            PRESSURE => {
+                node.pressure_reports.receive(input, node.env.clock.monotonic())?;
+                return Ok(Bytes::new());
             }
             SETTLED => {
                 // d0f5763 sends no version, and ignores one.

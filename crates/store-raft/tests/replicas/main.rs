@@ -106,6 +106,10 @@ impl Three {
             secret: "a secret".to_owned(),
             file_bytes: FILE_BYTES,
             copy_rate: u64::MAX,
+            verify: |_, _| true,
+            scrub_interval: Duration::ZERO,
+            scrub_rate: u64::MAX,
+            entries_memory: klamm_env::MemoryPool::new(usize::MAX),
             ended: Box::new(move |why| ended.lock().push(why)),
         };
         let log = Arc::clone(&opened.store.journal);

@@ -1,15 +1,19 @@
 //! Judges the cluster's health. Pure.
 
-use klamm_broker::snapshot::Topology;
+use klamm_broker::snapshot::{Snapshot, Topology};
 
 use super::types::{BrokerOverview, BrokerState, ClusterHealth, HealthReason, HealthStatus};
 
 /// A disk with less than this share of free space is nearly full.
 const FREE_PERCENT_MIN: u128 = 5;
 
-pub(super) fn assess(topology: &Topology, brokers: &[BrokerOverview]) -> ClusterHealth {
-    let mut reasons: Vec<_> =
-        brokers.iter().flat_map(|one| [of_state(one), of_disk(one)]).flatten().collect();
+/// `reasons` are those from [`of_storage`].
+pub(super) fn assess(
+    topology: &Topology,
+    brokers: &[BrokerOverview],
+    mut reasons: Vec<HealthReason>,
+) -> ClusterHealth {
+    reasons.extend(brokers.iter().flat_map(|one| [of_state(one), of_disk(one)]).flatten());
     for (kind, count, what) in [
         ("offline_partitions", topology.offline, "offline"),
         ("under_replicated_partitions", topology.under_replicated, "under-replicated"),
@@ -31,6 +35,17 @@ pub(super) fn assess(topology: &Topology, brokers: &[BrokerOverview]) -> Cluster
         HealthStatus::Degraded
     };
     ClusterHealth { status, reasons }
+}
+
+/// What a broker reports of full disks and lost records.
+pub(super) fn of_storage(id: i32, snapshot: &Snapshot) -> Vec<HealthReason> {
+    let reason = |kind, message| HealthReason { kind, broker: Some(id), message };
+    let full = snapshot
+        .is_disk_full
+        .then(|| reason("disk_full", format!("Broker {id} refuses records, because disks are full")));
+    full.into_iter()
+        .chain(snapshot.lost_records.iter().map(|lost| reason("records_lost", lost.clone())))
+        .collect()
 }
 
 fn of_state(broker: &BrokerOverview) -> Option<HealthReason> {

@@ -71,7 +71,8 @@ pub(super) enum HealthStatus {
 /// Something that is wrong.
 #[derive(Serialize, ToSchema)]
 pub(super) struct HealthReason {
-    /// `broker_gone`, `broker_unresponsive`, `broker_unready`, `disk_nearly_full`, `offline_partitions` or `under_replicated_partitions`.
+    /// `broker_gone`, `broker_unresponsive`, `broker_unready`, `disk_nearly_full`, `disk_full`, `records_lost`,
+    /// `offline_partitions` or `under_replicated_partitions`.
     pub(super) kind: &'static str,
     /// The broker that it is about.
     pub(super) broker: Option<i32>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
-use klamm_store_raft::{Operator, Seated};
+use klamm_store_raft::{Operator, Seated, Settlement};
 use tokio::time::sleep;
 
 use crate::cli::{
@@ -16,6 +16,12 @@ use crate::cli::{
 
 /// Between two looks at what has happened.
 const LOOK: Duration = Duration::from_millis(500);
+
+/// A wait reports its progress after so many looks, and then at intervals of so many.
+const LOOKS_BEFORE_REPORT: usize = 2;
+const LOOKS_PER_REPORT: usize = 20;
+/// A report names at most so many shards.
+const NAMED_SHARDS_MAX: usize = 5;
 
 /// So often in a row nobody may answer whoever begins a cluster.
 const TRIES: usize = 6;
@@ -142,7 +148,11 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             say(format!(
                 "copying the replicas of broker {broker} to others; this continues if the command exits"
             ));
+            let mut progress = Progress::default();
             while operator.disks().await.map_err(Stop::failed)?.iter().any(|one| one.disk == last) {
+                if let Ok(settlement) = operator.settlement().await {
+                    progress.report(|| waiting_for(&settlement));
+                }
                 sleep(LOOK).await;
             }
             print(&format!("broker {broker} has left the cluster\n"))
@@ -157,16 +167,43 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             if no_wait {
                 return Ok(());
             }
+            let mut progress = Progress::default();
             while !operator.disks().await.map_err(Stop::failed)?.iter().any(is_new) {
+                progress
+                    .report(|| format!("waiting for broker {broker} to join with an empty data directory"));
                 sleep(LOOK).await;
             }
-            while !operator.is_settled().await.map_err(Stop::failed)? {
+            while let settlement = operator.settlement().await.map_err(Stop::failed)?
+                && !settlement.is_complete()
+            {
+                progress.report(|| waiting_for(&settlement));
                 sleep(LOOK).await;
             }
             print(&format!("broker {broker} has all copies\n"))
         }
         Change::Recover(args) => Box::pin(recovery::recover(&args)).await,
     }
+}
+
+/// Counts the looks of a wait.
+#[derive(Default)]
+struct Progress(usize);
+
+impl Progress {
+    fn report(&mut self, line: impl FnOnce() -> String) {
+        self.0 += 1;
+        if self.0 % LOOKS_PER_REPORT == LOOKS_BEFORE_REPORT {
+            say(line());
+        }
+    }
+}
+
+fn waiting_for(Settlement { shards, pending_shards, silent_brokers }: &Settlement) -> String {
+    let pending = pending_shards.iter().take(NAMED_SHARDS_MAX).map(|shard| format!("shard {shard}"));
+    let silent = silent_brokers.iter().map(|broker| format!("broker {broker}, which does not respond"));
+    let awaited = Vec::from_iter(pending.chain(silent)).join("; ");
+    let awaited = if awaited.is_empty() { "the cluster to record the change" } else { &awaited };
+    format!("{} of {shards} shards have their replicas; waiting for {awaited}", shards - pending_shards.len())
 }
 
 /// Retires the disks of a broker that do not answer. It has two if its new disk has joined before the old one has left.

@@ -64,8 +64,11 @@ fn an_unfinished_restore_serves_nobody_and_goes_on() {
     flip(&parts[2]);
     fails(&target, &format!("klamm restore {} --no-verify", site.archive), &[name(&parts[2])]);
     drop(target); // killed
-    target = site.broker("target", "");
+    let http = format!("127.0.0.1:{}", super::free_port());
+    target = site.broker("target", &format!("--http {http}"));
     assert!(topic_count(&target) == 1 && !is_open_to_clients(&target));
+    let readiness = format!("curl -s --noproxy '*' {http}/readyz");
+    assert!(target.run(&readiness).contains("is unfinished"));
     let another = format!("klamm restore {} --backup {}", site.archive, name(&manifests[0]));
     fails(&target, &another, &["unfinished", name(&manifests[2])]);
     fails(&target, &format!("klamm backup create {}", site.archive), &["unfinished"]);
@@ -74,6 +77,7 @@ fn an_unfinished_restore_serves_nobody_and_goes_on() {
     flip(&parts[2]);
     assert_noted(&site.restore(&target, ""), "an earlier run");
     assert_same(&source, &target, "numbers", 300);
+    assert_eq!(target.run(&readiness), "ok\n");
     drop(target); // killed
     assert_same(&source, &site.broker("target", ""), "numbers", 300);
 }

@@ -143,6 +143,8 @@ fn a_consumer_group_keeps_its_offsets_and_its_configuration() {
 
     let target = in_memory();
     site.restore(&target, "");
+    let groups = target.run("klamm group list -o json");
+    assert!(groups.contains("\"consumer\"") && !groups.contains("classic"), "{groups}");
     join_consumer_group(&target, "billing", "orders");
     assert_eq!(committed(slice::from_ref(&target), "billing"), (7, -1, "page 2".to_owned()));
     assert_eq!(configured(&target, "billing", key), "50000");

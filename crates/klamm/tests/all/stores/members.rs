@@ -125,7 +125,7 @@ fn disks_are_lost_and_brokers_come_and_go() {
     let told = cluster.change(&["remove", "1"]);
     assert!(told.contains("broker 1 has left"), "{told}");
     let mut gone = brokers[0].take().expect("it runs").process;
-    assert!(!gone.wait(LIMIT).expect("it ends by itself").success());
+    assert!(gone.wait(LIMIT).expect("it ends by itself").success());
     assert_eq!(read(&fourth), 500);
     for change in ["init", "replace-disk broker=2", "remove broker=1"] {
         let line = format!("cluster change requested change={change} address=127.0.0.1:");

@@ -50,7 +50,7 @@ pub(super) const REASONS: &[(&[&str], &str)] = &[
         ],
         "Klamm uses all processors",
     ),
-    (&["queued.max"], "memory is limited by connection"),
+    (&["queued.max"], "klamm.memory.bytes bounds the requests in memory"),
     (&["socket.send.buffer", "socket.receive.buffer"], "the system sizes its buffers"),
     (&["socket.listen.backlog."], "the backlog of a listener is fixed"),
     (

@@ -23,6 +23,7 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("GET /metrics", "", "kafka_consumergroup_lag{", "describe:topic describe:group"),
     ("GET /api/v1/cluster", "", "", ""),
     ("GET /api/v1/storage", "", "", ""),
+    ("GET /api/v1/check", "", r#""partitions":1"#, "describe:topic clusteraction:cluster|alter:cluster"),
     ("GET /api/v1/storage/classes", "", "memory", ""),
     ("GET /api/v1/overview", "", "billing", "describe:group describe:topic"),
     ("GET /api/v1/configs/details", "", "", "describeconfigs:cluster"),

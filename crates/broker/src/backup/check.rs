@@ -1,0 +1,42 @@
+//! Checks a part of a partition for `klamm cluster check`. No record leaves the broker.
+
+use std::{ops::Range, time::Duration};
+
+use klamm_backup_api::{self as api, Failure};
+use klamm_shard::ReadError;
+
+use super::{Caller, not_leader};
+use crate::{Operation, Resource};
+
+/// A call begins no further step after this time, or after so many findings.
+const CALL_MAX: Duration = Duration::from_secs(1);
+const FINDINGS_MAX: usize = 100;
+
+pub(super) async fn check(caller: &Caller, request: api::Check) -> Result<api::Checked, Failure> {
+    let broker = &caller.broker;
+    caller.require(Operation::Describe, Resource::Topic(&request.topic))?;
+    let topic = broker.parts.image.load().topic_named(&request.topic).cloned().ok_or_else(not_leader)?;
+    let located = broker.locate(topic, request.partition).map_err(|_| not_leader())?;
+    let (view, _) = located.leading_view(-1).map_err(|_| not_leader())?;
+    let end = request.end.min(view.watermarks().high_watermark);
+    let mut checked = api::Checked { next: request.offset, end, ..api::Checked::default() };
+    let range = |offsets: Range<i64>| api::CheckedRange { first: offsets.start, last: offsets.end - 1 };
+    let deadline = broker.env.clock.monotonic() + CALL_MAX;
+    while checked.next < end && checked.damaged.len() + checked.lost.len() < FINDINGS_MAX {
+        let step = match located.shard.view.check(&view, checked.next).await {
+            Ok(step) => step,
+            // The next call meets the error again, and reports it from this offset on.
+            Err(_) if checked.next > request.offset => break,
+            Err(ReadError::Storage(why)) => return Err(Failure::retriable(why)),
+            Err(ReadError::OutOfRange | ReadError::Dropped) => return Err(not_leader()),
+        };
+        checked.next = step.next;
+        checked.bytes += step.bytes;
+        checked.lost.extend(step.lost.map(range));
+        checked.damaged.extend(step.damaged.into_iter().map(range));
+        if broker.env.clock.monotonic() >= deadline {
+            break;
+        }
+    }
+    Ok(checked)
+}

@@ -1,0 +1,79 @@
+//! Checks the partitions on the brokers' own disks in the background, so that damage which nothing can repair shows in the cluster's
+//! health (`docs/adr/0053`). Remote stores are left out, because they charge for reads.
+
+use std::{sync::Arc, time::Duration};
+
+use klamm_cluster::Topic;
+use klamm_env::Throttle;
+use klamm_model::StorageClass;
+use tokio::{task::JoinHandle, time::sleep};
+
+use crate::Broker;
+
+/// The first pass comes this soon, or a broker that restarts within each interval would never scrub.
+const FIRST_PASS_MAX: Duration = Duration::from_secs(3600);
+/// A step counts as at least so many bytes, because each one costs a seek.
+const STEP_BYTES_MIN: u64 = 64 << 10;
+
+/// The task. Dropping this ends it.
+pub struct Scrub(JoinHandle<()>);
+
+impl Scrub {
+    /// Starts the task. It pauses for `interval` between passes, and reads `rate` bytes a second.
+    pub fn start(broker: Arc<Broker>, interval: Duration, rate: u64) -> Self {
+        Self(tokio::spawn(async move {
+            let throttle = Throttle::new(Arc::clone(&broker.env.clock), rate);
+            sleep(interval.min(FIRST_PASS_MAX)).await;
+            loop {
+                let topics = Vec::from_iter(broker.parts.image.load().topics().cloned());
+                for topic in topics {
+                    for (index, _) in (0..).zip(&topic.partitions) {
+                        broker.scrub(&topic, index, &throttle).await;
+                    }
+                }
+                sleep(interval).await;
+            }
+        }))
+    }
+}
+
+impl Drop for Scrub {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Broker {
+    /// Checks a partition up to its present end, for as long as this broker leads it.
+    async fn scrub(&self, topic: &Arc<Topic>, index: i32, throttle: &Throttle) {
+        let (mut offset, mut end) = (0, i64::MAX);
+        while let Ok(located) = self.locate(Arc::clone(topic), index)
+            && let Ok((view, _)) = located.leading_view(-1)
+            && let Some(StorageClass::Disk | StorageClass::Replicated) = self.class_of(located.shard_id)
+        {
+            let marks = view.watermarks();
+            (offset, end) = (offset.max(marks.log_start), end.min(marks.high_watermark));
+            if offset >= end {
+                return;
+            }
+            let step = match located.shard.view.check(&view, offset).await {
+                Ok(step) => step,
+                Err(klamm_shard::ReadError::Storage(error)) => {
+                    return tracing::warn!(topic = %topic.name, partition = index, offset, error, "a partition can't be scrubbed");
+                }
+                Err(_) => return,
+            };
+            if let Some(offsets) = step.damaged.first() {
+                tracing::error!(topic = %topic.name, partition = index, ?offsets, "the scrub found damaged records that it can't repair");
+            }
+            offset = step.next;
+            // A shard that moves away meanwhile must not stay in memory.
+            drop((located, view));
+            throttle.pass(step.bytes.max(STEP_BYTES_MIN) as usize).await;
+        }
+    }
+
+    fn class_of(&self, shard: klamm_model::ShardId) -> Option<StorageClass> {
+        self.parts.image.load().class_of(shard)
+    }
+}

@@ -1,0 +1,164 @@
+//! Memory that several holders share, and how much memory a broker may assume it has (`docs/adr/0052`).
+
+use std::{
+    fs,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
+};
+
+/// A lease that holds less takes no share from the others.
+const HOLDER_BYTES_MIN: usize = 1 << 20;
+/// Without a limit of its own, a broker takes this part of the machine, and leaves the rest to the page cache.
+const MACHINE_PARTS: u64 = 32;
+/// It takes at least so much, unless that is more than half of the machine.
+const MACHINE_BUDGET_MIN: u64 = 1 << 30;
+
+/// Counts the bytes that its leases hold. The holders keep to the limit themselves.
+#[derive(Debug)]
+pub struct MemoryPool {
+    limit: usize,
+    used: AtomicUsize,
+    holders: AtomicUsize,
+}
+
+/// One holder's part of a [`MemoryPool`]. Dropping it returns its bytes.
+#[derive(Debug)]
+pub struct MemoryLease {
+    pool: Arc<MemoryPool>,
+    bytes: usize,
+}
+
+impl MemoryPool {
+    /// A pool of `limit` bytes.
+    pub fn new(limit: usize) -> Arc<Self> {
+        Arc::new(Self { limit, used: AtomicUsize::new(0), holders: AtomicUsize::new(0) })
+    }
+
+    /// An empty lease.
+    pub fn lease(self: &Arc<Self>) -> MemoryLease {
+        MemoryLease { pool: Arc::clone(self), bytes: 0 }
+    }
+
+    /// Its size in bytes.
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// The bytes that all leases hold.
+    pub fn used(&self) -> usize {
+        self.used.load(SeqCst)
+    }
+}
+
+impl MemoryLease {
+    /// The bytes that it holds.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Records how many bytes its holder has now.
+    pub fn set(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes != before {
+            self.pool.used.fetch_add(bytes.wrapping_sub(before), SeqCst);
+        }
+        if before < HOLDER_BYTES_MIN && bytes >= HOLDER_BYTES_MIN {
+            self.pool.holders.fetch_add(1, SeqCst);
+        } else if before >= HOLDER_BYTES_MIN && bytes < HOLDER_BYTES_MIN {
+            self.pool.holders.fetch_sub(1, SeqCst);
+        }
+    }
+
+    /// The bytes that it may hold if the pool is divided equally among the leases that use it.
+    pub fn share(&self) -> usize {
+        let holders = self.pool.holders.load(SeqCst) + usize::from(self.bytes < HOLDER_BYTES_MIN);
+        self.pool.limit / holders.max(1)
+    }
+}
+
+impl Drop for MemoryLease {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+/// The memory for a broker in this process, in bytes: its cgroup's limit, or else a part of the machine. None without `/proc`.
+pub fn default_memory_budget() -> Option<u64> {
+    budget(&|path| fs::read_to_string(path).ok())
+}
+
+fn budget(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+    let memory = read(Path::new("/proc/meminfo"))?;
+    let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let machine = total.split_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1024);
+    let part = (machine / MACHINE_PARTS).max(MACHINE_BUDGET_MIN).min(machine / 2);
+    Some(cgroup_limit(read).filter(|limit| *limit < machine).unwrap_or(part))
+}
+
+/// The lowest limit of this process's cgroup and its ancestors, in either version. A container sees its own cgroup as the root.
+fn cgroup_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+    let (cgroups, mut limits) = (read(Path::new("/proc/self/cgroup"))?, Vec::new());
+    for line in cgroups.lines() {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
+            }
+            _ => continue,
+        };
+        for cgroup in Path::new(path.trim_start_matches('/')).ancestors() {
+            let limit = read(&Path::new(root).join(cgroup).join(file));
+            limits.extend(limit.and_then(|limit| limit.trim().parse::<u64>().ok()));
+        }
+    }
+    limits.into_iter().min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn idle_leases_take_no_share() {
+        let pool = MemoryPool::new(60 * MIB);
+        let [mut first, mut second, mut idle] = [(); 3].map(|()| pool.lease());
+        first.set(50 * MIB);
+        idle.set(100);
+        assert_eq!((first.share(), second.share()), (60 * MIB, 30 * MIB));
+        second.set(MIB);
+        assert_eq!((first.share(), pool.used()), (30 * MIB, 51 * MIB + 100));
+        drop(first);
+        assert_eq!((second.share(), pool.used()), (60 * MIB, MIB + 100));
+    }
+
+    #[test]
+    fn the_budget_is_the_lowest_cgroup_limit_or_a_part_of_the_machine() {
+        let budget_mib = |machine_gib: u64, files: &[(&str, &str)]| {
+            let read = |path: &Path| match files.iter().find(|(name, _)| Path::new(name) == path) {
+                None if path.ends_with("meminfo") => Some(format!("MemTotal: {} kB\n", machine_gib << 20)),
+                found => found.map(|(_, text)| (*text).to_owned()),
+            };
+            budget(&read).unwrap() >> 20
+        };
+        assert_eq!([1, 16, 256].map(|machine_gib| budget_mib(machine_gib, &[])), [512, 1024, 8192]);
+        let nested = [
+            ("/proc/self/cgroup", "0::/pod/broker\n"),
+            ("/sys/fs/cgroup/pod/broker/memory.max", "max\n"),
+            ("/sys/fs/cgroup/pod/memory.max", "314572800\n"),
+        ];
+        assert_eq!(budget_mib(16, &nested), 300);
+        for (limit, expected) in [("4294967296\n", 4096), ("9223372036854771712\n", 1024)] {
+            let first_version = [
+                ("/proc/self/cgroup", "5:cpu:/\n4:memory:/docker/1\n"),
+                ("/sys/fs/cgroup/memory/memory.limit_in_bytes", limit),
+            ];
+            assert_eq!(budget_mib(16, &first_version), expected);
+        }
+    }
+}

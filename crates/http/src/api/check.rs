@@ -1,0 +1,34 @@
+//! `/api/v1/check`.
+
+use axum::{Json, http::StatusCode};
+use klamm_backup_api::{CheckError, CheckPage, check_page};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::Query;
+use crate::{caller::Caller, problem::Problem};
+
+/// What to check.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct CheckSelection {
+    /// Only this topic.
+    topic: Option<String>,
+    /// `next` of the page before.
+    after: Option<String>,
+}
+
+/// Read stored records for about two seconds, and report those that are lost or damaged
+#[utoipa::path(get, path = "/api/v1/check", tag = "cluster", params(CheckSelection), responses((status = 200, body = CheckPage), Problem))]
+pub(super) async fn check_records(
+    caller: Caller,
+    Query(selection): Query<CheckSelection>,
+) -> Result<Json<CheckPage>, Problem> {
+    match check_page(&caller.client(), selection.topic.as_deref(), selection.after.as_deref()).await {
+        Ok(page) => Ok(Json(page)),
+        Err(CheckError::Client(error)) => Err(error.into()),
+        Err(CheckError::Refused(why)) => Err(Problem::new(StatusCode::FORBIDDEN, why)),
+        Err(error @ CheckError::BadCursor) => Err(Problem::bad(error.to_string())),
+    }
+}

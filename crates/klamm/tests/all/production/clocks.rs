@@ -1,0 +1,148 @@
+//! A wall clock that is a year off deletes nothing. The brokers run in this process, each with a clock of its own.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use klamm::{
+    Config, Env, Klamm,
+    config::{Flag, Inputs},
+};
+use klamm_env::{Clock, OsClock};
+use klamm_testing::{TempDir, command, servers::free_port};
+use tokio::{runtime::Runtime, task::JoinHandle};
+
+use crate::common::{search_path, stores::eventually};
+
+const YEAR_MS: i64 = 365 * 86_400_000;
+const RECORDS: usize = 60;
+const GROUPS: &str = "a b c d e f";
+
+struct WrongClock {
+    system: OsClock,
+    error_ms: AtomicI64,
+}
+
+impl Clock for WrongClock {
+    fn wall_ms(&self) -> i64 {
+        self.system.wall_ms() + self.error_ms.load(Relaxed)
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.system.monotonic()
+    }
+}
+
+struct Cluster {
+    brokers: Vec<Klamm>,
+    clocks: Vec<Arc<WrongClock>>,
+    runtime: Runtime,
+    folder: TempDir,
+}
+
+impl Cluster {
+    /// A broker for each of these errors, with records and committed offsets.
+    fn start(errors_ms: &[i64]) -> Self {
+        let (folder, runtime) = (TempDir::new(), Runtime::new().unwrap());
+        let peers = Vec::from_iter(errors_ms.iter().map(|_| format!("127.0.0.1:{}", free_port()))).join(",");
+        let clock =
+            |error_ms: &i64| Arc::new(WrongClock { system: OsClock::new(), error_ms: (*error_ms).into() });
+        let clocks: Vec<_> = errors_ms.iter().map(clock).collect();
+        let start = |(clock, id): (&Arc<WrongClock>, usize)| {
+            let mut settings = format!(
+                "listen=127.0.0.1:0 http= data={} log.retention.check.interval.ms=100 offsets.retention.check.interval.ms=100",
+                folder.file(&id.to_string()).display()
+            );
+            if clocks.len() > 1 {
+                settings += &format!(" cluster.brokers={peers} node.id={id}");
+            }
+            let settings = settings.split(' ').map(|setting| setting.split_once('=').unwrap());
+            let flags = settings.map(|(key, value)| Flag {
+                flag: "-c",
+                key: key.to_owned(),
+                value: value.to_owned(),
+            });
+            let config = Config::load(&Inputs { flags: flags.collect(), ..Inputs::default() }).unwrap();
+            let (env, handle) =
+                (Env { clock: Arc::clone(clock) as _, ..Env::os() }, runtime.handle().clone());
+            runtime.spawn_blocking(move || handle.block_on(Klamm::start(config, env)).unwrap())
+        };
+        let starting: Vec<JoinHandle<Klamm>> = clocks.iter().zip(1..).map(start).collect();
+        let brokers = starting.into_iter().map(|started| runtime.block_on(started).unwrap()).collect();
+        let cluster = Self { brokers, clocks, runtime, folder };
+        cluster.run(&format!(
+            "klamm topic create kept -p 6 && seq {RECORDS} | klamm produce kept -q --batch-bytes 1 && \
+             klamm topic create brief -p 6 -c retention.bytes=1 && \
+             for group in {GROUPS}; do klamm group reset $group --topic kept --to earliest --execute; done"
+        ));
+        cluster
+    }
+
+    fn run(&self, line: &str) -> String {
+        let mut shell = command("sh");
+        shell.args(["-ec", line]).env("PATH", search_path()).env("OUT", self.folder.file("output"));
+        let output = shell.env("KLAMM_BOOTSTRAP", self.brokers[0].address().to_string()).output().unwrap();
+        assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    fn count(&self, topic: &str) -> usize {
+        // The command fails if retention overtakes it.
+        self.run(&format!(
+            "for try in 1 2 3; do klamm consume {topic} -e > $OUT && exec cat $OUT; done; false"
+        ))
+        .lines()
+        .count()
+    }
+
+    /// Lets retention run on every broker, and checks that it has left the records and the offsets alone.
+    fn check_nothing_expired(&self) {
+        for _ in 0..2 {
+            self.run("for partition in 0 1 2 3 4 5; do seq 2 | klamm produce brief -q -p $partition --batch-bytes 1; done");
+            eventually(|| {
+                (self.count("brief") <= 6).then_some(()).ok_or("retention does not run".to_owned())
+            });
+        }
+        assert_eq!(self.count("kept"), RECORDS);
+        let groups = self.run("klamm group list -o json");
+        assert!(GROUPS.split(' ').all(|group| groups.contains(&format!("\"{group}\""))), "{groups}");
+    }
+
+    fn check_age_still_counts(&self) {
+        self.run("klamm topic alter kept -c retention.ms=1000");
+        eventually(|| (self.count("kept") == 0).then_some(()).ok_or("old records stay".to_owned()));
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let _runtime = self.runtime.enter();
+        self.brokers.clear();
+    }
+}
+
+#[test]
+fn a_jump_deletes_nothing() {
+    for count in [1, 3] {
+        let cluster = Cluster::start(&vec![0; count]);
+        for error_ms in [-YEAR_MS, YEAR_MS] {
+            cluster.clocks.iter().for_each(|clock| clock.error_ms.store(error_ms, Relaxed));
+            cluster.check_nothing_expired();
+        }
+        cluster.check_age_still_counts();
+    }
+}
+
+#[test]
+fn the_majority_overrules_a_clock_that_starts_wrong() {
+    // The first broker becomes the controller.
+    for errors_ms in [[YEAR_MS, 0, 0], [0, YEAR_MS, 0], [0, 0, -YEAR_MS]] {
+        let cluster = Cluster::start(&errors_ms);
+        cluster.check_nothing_expired();
+        cluster.check_age_still_counts();
+    }
+}

@@ -1,0 +1,119 @@
+//! Damage on one replica is repaired from the others, and is not copied to new ones.
+
+use std::{fs, os::unix::fs::FileExt as _, path::Path};
+
+use klamm_testing::TempDir;
+
+use super::{Node, start_all};
+use crate::common::stores::{Broker, eventually};
+
+const RECORDS: usize = 1200;
+const SMALL_FILES: &str = "-c klamm.journal.file.bytes=1MiB";
+
+fn cluster(folder: &TempDir, flags: &str) -> (Vec<Node>, String, Vec<Broker>) {
+    let (nodes, peers) = Node::three(["a", "b", "c"].map(|name| folder.file(name)), folder.path(), flags);
+    let brokers = start_all(&nodes);
+    brokers[0].run(&format!("seq -f '<%06g>' {RECORDS} | awk '{{ printf \"%s%10000s\\n\", $0, \"\" }}' | klamm produce ledger -q --batch-bytes 100000"));
+    (nodes, peers, brokers)
+}
+
+/// Changes a byte of a record in each file below `folder` that has it. Returns their count.
+fn damage(folder: &Path, record: &str) -> usize {
+    let mut count = 0;
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            count += damage(&path, record);
+        } else if let Some(at) = String::from_utf8_lossy(&ascii(&path)).find(record) {
+            let file = fs::OpenOptions::new().write(true).open(&path);
+            count += usize::from(file.and_then(|file| file.write_all_at(b"!", at as u64 + 100)).is_ok());
+        }
+    }
+    count
+}
+
+/// A file's bytes with their positions kept as text. Empty if the broker has deleted it.
+fn ascii(path: &Path) -> Vec<u8> {
+    let mut bytes = fs::read(path).unwrap_or_default();
+    bytes.iter_mut().for_each(|byte| *byte &= 0x7f);
+    bytes
+}
+
+/// Waits until the first file has left the replicas' log, so that no start reads it.
+fn await_trim(node: &Node) {
+    eventually(|| {
+        node.data.join("replicas/log/head").exists().then_some(()).ok_or("the log is whole".to_owned())
+    });
+}
+
+#[test]
+fn replacing_disks_does_not_spread_the_leaders_damage() {
+    let folder = TempDir::new();
+    let (nodes, peers, mut brokers) = cluster(&folder, SMALL_FILES);
+    let topics: serde_json::Value =
+        serde_json::from_str(&brokers[0].run("klamm topic describe ledger -o json")).unwrap();
+    let leader = topics[0]["partitions"][0]["leader"].as_u64().unwrap() as usize - 1;
+    nodes.iter().for_each(await_trim);
+    assert!(damage(&nodes[leader].data, "<000020>") > 0);
+    for index in (0..3).filter(|index| *index != leader) {
+        drop(brokers.remove(index));
+        fs::remove_dir_all(&nodes[index].data).unwrap();
+        let launched = nodes[index].launch();
+        brokers[0].run(&format!("timeout 120 klamm cluster replace-disk {} --seeds {peers}", index + 1));
+        brokers.insert(index, nodes[index].ready(launched));
+    }
+    // The tails still have the records.
+    brokers.clear();
+    assert_eq!(start_all(&nodes)[0].count("ledger"), RECORDS);
+}
+
+#[test]
+fn the_scrub_repairs_records_that_nobody_reads() {
+    let folder = TempDir::new();
+    let flags = format!("{SMALL_FILES} -c klamm.scrub.interval.ms=500 -c klamm.scrub.bytes.per.second=1GiB");
+    let (nodes, _, brokers) = cluster(&folder, &flags);
+    // Two replicas of one segment are damaged in different places.
+    for (node, record) in nodes.iter().zip(["<000020>", "<000021>"]) {
+        await_trim(node);
+        assert!(damage(&node.data, record) > 0);
+    }
+    for node in &nodes[..2] {
+        let is_repaired = || {
+            node.log()
+                .split_once("gets another broker's copy")
+                .is_some_and(|(_, later)| later.contains("damaged=0"))
+        };
+        eventually(|| is_repaired().then_some(()).ok_or_else(|| node.log()));
+    }
+    assert!(brokers[0].run("klamm cluster check").contains("all records are intact"));
+    assert!(brokers[1].get("/api/v1/check").contains(r#""findings":[]"#));
+    let intact = nodes[2].log();
+    assert!(
+        intact.contains("were scrubbed") && !intact.contains("is damaged") && !intact.contains("or damaged"),
+        "{intact}"
+    );
+}
+
+#[test]
+fn damage_without_another_copy_is_reported_by_topic_and_offsets() {
+    let folder = TempDir::new();
+    let flags = format!("{SMALL_FILES} -c klamm.scrub.interval.ms=200 -c klamm.scrub.bytes.per.second=1GiB");
+    let node = Node::new(folder.file("data"), folder.file("log"), &flags);
+    let broker = node.start();
+    broker.run("seq -f '<%06g>' 400 | awk '{ printf \"%s%10000s\\n\", $0, \"\" }' | klamm produce ledger -q --batch-bytes 1");
+    assert!(broker.run("klamm cluster check --topic ledger").starts_with("checked 1 partition and 3 MiB"));
+    assert!(damage(&node.data, "<000020>") > 0 && damage(&node.data, "<000021>") > 0);
+    eventually(|| {
+        let overview = broker.get("/api/v1/overview");
+        overview.contains("ledger[0] has damage in the offsets 19 to 20").then_some(()).ok_or(overview)
+    });
+    assert!(!broker.succeeds("klamm cluster check"));
+    let expected = serde_json::json!([{
+        "topic": "ledger", "partition": 0, "first_offset": 19, "last_offset": 20, "kind": "damaged", "message": "no copy matches its checksum",
+    }]);
+    for report in [broker.run("klamm cluster check -o json || true"), broker.get("/api/v1/check")] {
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&report).unwrap()["findings"], expected);
+    }
+    assert!(broker.get("/api/v1/check?after=ledger:0:21:400").contains(r#""findings":[]"#));
+    assert!(broker.get("/api/v1/check?after=ledger").contains("earlier page"));
+    assert!(!broker.succeeds("klamm cluster check --topic absent"));
+}

@@ -1,0 +1,142 @@
+//! A full disk refuses records, and nothing else. Each disk is a small tmpfs; not run where mounting is not allowed.
+
+use std::{fs, io::Write as _, path::PathBuf, process::Command};
+
+use klamm_testing::{TempDir, find_program, not_run};
+
+use super::{Node, produce, start_all};
+use crate::common::stores::{Broker, eventually};
+
+const SMALL_FILES: &str = "-c klamm.journal.file.bytes=2MiB";
+/// The broker is strace's parent, so it ends with its [`Broker`].
+const WITHOUT_FALLOCATE: &[&str] = &[
+    "strace",
+    "-Dfqq",
+    "--seccomp-bpf",
+    "-o/dev/null",
+    "-etrace=fallocate",
+    "-einject=fallocate:error=EOPNOTSUPP",
+];
+
+struct SmallDisk(PathBuf);
+
+impl SmallDisk {
+    fn mount(folder: &TempDir, name: &str) -> Option<Self> {
+        let path = folder.file(name);
+        fs::create_dir(&path).unwrap();
+        let mounted =
+            Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m", "tmpfs"]).arg(&path).output();
+        if !mounted.is_ok_and(|output| output.status.success()) {
+            not_run("a tmpfs can't be mounted");
+            return None;
+        }
+        Some(Self(path))
+    }
+
+    fn data(&self) -> PathBuf {
+        self.0.join("data")
+    }
+
+    /// Takes all free space, as another program would.
+    fn fill(&self) {
+        let mut file = fs::File::create(self.0.join("foreign")).unwrap();
+        let free = rustix::fs::statvfs(&self.0).unwrap();
+        let _ = file.write_all(&vec![1; (free.f_bavail * free.f_frsize) as usize]);
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+    }
+}
+
+fn is_refusing(brokers: &[Broker]) -> bool {
+    brokers.iter().any(|broker| broker.get("/api/v1/overview").contains("disk_full"))
+}
+
+/// Writes to `junk` and a little to `keep`, which share a shard, until records are refused.
+fn fill(brokers: &[Broker]) {
+    eventually(|| {
+        let is_taken = brokers[0]
+            .succeeds(&format!("seq 5000 | timeout 3 klamm produce keep -q && {}", produce("junk")));
+        if !is_taken && is_refusing(brokers) { Ok(()) } else { Err("records are still taken".to_owned()) }
+    });
+}
+
+fn create_topics(broker: &Broker) {
+    broker.run(
+        "klamm topic create keep -p 3 && klamm topic create junk -p 3 && seq 100 | klamm produce keep -q",
+    );
+}
+
+/// Reads and commits go on, and `remedy` makes room for much more than a reserve.
+fn check_recovery(brokers: &[Broker], remedy: &str) {
+    let (broker, kept) = (&brokers[0], brokers[0].count("keep"));
+    assert!(kept >= 100);
+    broker.run("timeout 60 klamm group reset readers --topic keep --to latest --execute");
+    assert_eq!(broker.get("/readyz"), "ok\n");
+    broker.run(remedy);
+    for _ in 0..8 {
+        eventually(|| {
+            broker.succeeds(&produce("keep")).then_some(()).ok_or("records are refused".to_owned())
+        });
+    }
+    assert!(broker.count("keep") > kept);
+}
+
+#[test]
+fn a_single_broker_frees_interleaved_records() {
+    // Retention would not run for five minutes, and a default journal file is larger than the disk.
+    for (flags, remedy) in
+        [(SMALL_FILES, "klamm topic alter junk -c retention.ms=1"), ("", "klamm topic delete junk")]
+    {
+        let folder = TempDir::new();
+        let Some(disk) = SmallDisk::mount(&folder, "disk") else { return };
+        let brokers = [Node::new(disk.data(), folder.file("log"), flags).start()];
+        create_topics(&brokers[0]);
+        fill(&brokers);
+        check_recovery(&brokers, remedy);
+    }
+}
+
+#[test]
+fn another_program_fills_a_disk_that_reserves_nothing() {
+    let folder = TempDir::new();
+    let Some(disk) = SmallDisk::mount(&folder, "disk") else { return };
+    if find_program("strace").is_none() {
+        return not_run("strace is not installed");
+    }
+    let node = Node { wrapper: WITHOUT_FALLOCATE, ..Node::new(disk.data(), folder.file("log"), SMALL_FILES) };
+    let brokers = [node.start()];
+    create_topics(&brokers[0]);
+    (0..20).for_each(|_| drop(brokers[0].run(&produce("junk").replace("timeout 3", ""))));
+    disk.fill();
+    fill(&brokers);
+    check_recovery(&brokers, "klamm topic delete junk");
+}
+
+#[test]
+fn three_full_disks_allow_a_restart_and_a_deletion() {
+    for is_foreign in [false, true] {
+        let folder = TempDir::new();
+        let [Some(a), Some(b), Some(c)] = ["a", "b", "c"].map(|name| SmallDisk::mount(&folder, name)) else {
+            return;
+        };
+        let disks = [a, b, c];
+        let (nodes, _) = Node::three(disks.each_ref().map(SmallDisk::data), folder.path(), SMALL_FILES);
+        let mut brokers = start_all(&nodes);
+        create_topics(&brokers[0]);
+        if is_foreign {
+            (0..22).for_each(|_| drop(brokers[0].run(&produce("junk").replace("timeout 3", ""))));
+            disks.iter().for_each(SmallDisk::fill);
+        }
+        fill(&brokers);
+        brokers.clear();
+        brokers = start_all(&nodes);
+        eventually(|| {
+            (brokers[0].get("/readyz") == "ok\n").then_some(()).ok_or("it is not ready".to_owned())
+        });
+        check_recovery(&brokers, "klamm topic delete junk");
+    }
+}

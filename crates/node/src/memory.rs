@@ -1,0 +1,79 @@
+//! Divides `klamm.memory.bytes` among a broker's buffers (`docs/adr/0052`). Pure. A size that is configured keeps its value.
+
+use std::sync::Arc;
+
+use klamm_env::MemoryPool;
+use klamm_shard::RecordsMemory;
+
+use crate::Config;
+
+/// The budget of an embedded broker, which does not know what its program needs.
+const EMBEDDED_BYTES: u64 = 1 << 30;
+/// No smaller budget is divided.
+const BUDGET_BYTES_MIN: u64 = 128 << 20;
+
+/// The parts of the budget. About a third of it is left for metadata, responses and the allocator.
+pub(crate) struct MemoryBudget {
+    /// The tails and the unsealed entries of all shards.
+    pub(crate) records: RecordsMemory,
+    /// The newest entries of all Raft groups.
+    pub(crate) replica_entries: Arc<MemoryPool>,
+    /// The requests of all connections.
+    pub(crate) requests_bytes: usize,
+    /// The read cache for remote stores.
+    pub(crate) cache_bytes: u64,
+    /// The keys during a compaction.
+    pub(crate) compaction_bytes: usize,
+}
+
+impl MemoryBudget {
+    pub(crate) fn of(config: &Config) -> Self {
+        let total = config.klamm_memory_bytes.map_or(EMBEDDED_BYTES, i64::unsigned_abs).max(BUDGET_BYTES_MIN);
+        let sixteenths = |count: u64| usize::try_from(total / 16 * count).unwrap_or(usize::MAX);
+        // A program sets fields without a source.
+        let default = Config::default();
+        let is_default = |key: &str, is_equal: bool| is_equal && !config.sources.of(key).is_set();
+        let at_most_an_eighth =
+            |key: &str, bytes: usize, default_bytes: usize| match is_default(key, bytes == default_bytes) {
+                true => bytes.min(sixteenths(2)),
+                false => bytes,
+            };
+        let cache_bytes = at_most_an_eighth(
+            "klamm.cache.bytes",
+            config.klamm_cache_bytes as usize,
+            default.klamm_cache_bytes as usize,
+        );
+        Self {
+            records: RecordsMemory {
+                pool: MemoryPool::new(sixteenths(4)),
+                limits_tails: is_default(
+                    "klamm.tail.bytes",
+                    config.klamm_tail_bytes == default.klamm_tail_bytes,
+                ),
+                limits_segments: is_default(
+                    "klamm.journal.file.bytes",
+                    config.klamm_journal_file_bytes == default.klamm_journal_file_bytes,
+                ),
+            },
+            replica_entries: MemoryPool::new(sixteenths(2)),
+            requests_bytes: sixteenths(3),
+            cache_bytes: cache_bytes as u64,
+            compaction_bytes: at_most_an_eighth(
+                "log.cleaner.dedupe.buffer.size",
+                config.log_cleaner_dedupe_buffer_size,
+                default.log_cleaner_dedupe_buffer_size,
+            ),
+        }
+    }
+}
+
+#[test]
+fn a_small_budget_shrinks_only_the_sizes_that_are_not_configured() {
+    let small = Config { klamm_memory_bytes: Some(256 << 20), ..Config::default() };
+    let budget = MemoryBudget::of(&small);
+    assert_eq!((budget.cache_bytes, budget.records.pool.limit()), (32 << 20, 64 << 20));
+    assert!(budget.records.limits_tails && budget.records.limits_segments);
+    let budget =
+        MemoryBudget::of(&Config { klamm_cache_bytes: 100 << 20, klamm_tail_bytes: 90 << 20, ..small });
+    assert_eq!((budget.cache_bytes, budget.records.limits_tails), (100 << 20, false));
+}

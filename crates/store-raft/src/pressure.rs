@@ -1,0 +1,121 @@
+//! Which disks of the cluster are short of space (`docs/adr/0050`). A broker whose disk is reports that to all others.
+//!
+//! A group has the pressure of the worst disk that it needs for a quorum. So one full disk of three stops no producer, and two
+//! stop them while both still have space for deletions.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use klamm_machine::{Corrupt, PayloadReader};
+use klamm_store::SpacePressure;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use crate::{node::Node, placement::place, rpc::PRESSURE, wire::bytes};
+
+/// How often a pressure is reported. A change between full and not full is reported at once.
+const REPORT_INTERVAL: Duration = Duration::from_millis(250);
+/// A report that is not repeated counts for this long.
+const REPORT_LIFETIME: Duration = Duration::from_secs(5);
+/// The pause between two looks at this disk while its log is written to.
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The last report of each other disk, and when it came.
+#[derive(Default)]
+pub(crate) struct PressureReports(Mutex<BTreeMap<u64, (SpacePressure, Duration)>>);
+
+impl PressureReports {
+    /// Handles [`PRESSURE`].
+    pub(crate) fn receive(&self, input: &mut PayloadReader, now: Duration) -> Result<(), Corrupt> {
+        let disk = input.u64()?;
+        if input.remaining() == 0 {
+            self.0.lock().remove(&disk);
+        } else {
+            let pressure = SpacePressure::new(input.u8()? != 0, input.u64()?);
+            self.0.lock().insert(disk, (pressure, now));
+        }
+        Ok(())
+    }
+}
+
+/// The pressure of the worst disk in the best quorum of `voters`. `disks` has those that are in sync.
+fn of_quorum(mut disks: Vec<Option<SpacePressure>>, voters: usize) -> Option<SpacePressure> {
+    disks.sort_by_key(|disk| disk.map(|disk| (disk.is_full, u64::MAX - disk.available_bytes)));
+    *disks.get(voters / 2).or(disks.last())?
+}
+
+impl Node {
+    /// The pressure that a group's writes meet.
+    pub(crate) fn pressure_of(&self, id: u32) -> Option<SpacePressure> {
+        let own = self.storage.log.pressure();
+        let mut reports = self.pressure_reports.0.lock();
+        reports.retain(|_, (_, received)| self.env.clock.monotonic() < *received + REPORT_LIFETIME);
+        if own.is_none() && reports.is_empty() {
+            return None;
+        }
+        let others = reports.clone();
+        drop(reports);
+        let voters = match self.running(id).and_then(|group| group.voters()) {
+            Some(voters) => voters.into_iter().map(|(disk, replica)| (disk, replica.is_in_sync)).collect(),
+            None => {
+                Vec::from_iter(place(&self.known_cluster()?.nodes, id).into_iter().map(|disk| (disk, true)))
+            }
+        };
+        let of_disk = |disk: u64| if disk == self.disk { own } else { Some(others.get(&disk)?.0) };
+        let in_sync = voters.iter().filter(|(_, is_in_sync)| *is_in_sync);
+        of_quorum(in_sync.map(|(disk, _)| of_disk(*disk)).collect(), voters.len())
+    }
+
+    /// Reports this disk's pressure for as long as the node lives. An idle broker with enough space does not wake up for it.
+    pub(crate) async fn report_pressure(self: Arc<Self>) {
+        let (log, clock) = (&self.storage.log, &self.env.clock);
+        let (mut was_full, mut reported_at) = (None, clock.monotonic());
+        loop {
+            let (durable, pressure) = (log.durable(), log.pressure());
+            let is_full = pressure.map(|pressure| pressure.is_full);
+            if is_full != was_full || is_full.is_some() && clock.monotonic() >= reported_at + REPORT_INTERVAL
+            {
+                (was_full, reported_at) = (is_full, clock.monotonic());
+                // A broker that does not respond must not delay the next report.
+                tokio::spawn(Arc::clone(&self).broadcast(pressure));
+            }
+            let written = log.wait_durable(durable);
+            let waited = match pressure {
+                Some(_) => timeout(REPORT_INTERVAL, written).await.unwrap_or(Ok(())),
+                None => written.await,
+            };
+            if waited.is_err() {
+                return;
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn broadcast(self: Arc<Self>, pressure: Option<SpacePressure>) {
+        let Some(cluster) = self.known_cluster() else { return };
+        let body = bytes(|out| {
+            out.u64(self.disk);
+            if let Some(pressure) = pressure {
+                out.u8(pressure.is_full.into());
+                out.u64(pressure.available_bytes);
+            }
+        });
+        let others = cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk);
+        // A lost report is repeated or expires, and an earlier release refuses the call.
+        join_all(
+            others.map(|(disk, info)| self.call(*disk, Some(info), PRESSURE, body.clone(), REPORT_LIFETIME)),
+        )
+        .await;
+    }
+}
+
+#[test]
+fn a_group_has_the_pressure_of_its_best_quorum() {
+    let [tight, tighter, full] = [(false, 90), (false, 60), (true, 70)]
+        .map(|(is_full, bytes)| Some(SpacePressure::new(is_full, bytes)));
+    assert_eq!(of_quorum(vec![full, None, None], 3), None);
+    assert_eq!(of_quorum(vec![full, tighter, tight], 3), tighter);
+    assert_eq!(of_quorum(vec![full, None, full], 3), full);
+    assert_eq!(of_quorum(vec![None, full], 3), full, "the third replica is down");
+    assert_eq!(of_quorum(vec![full], 1), full);
+}
