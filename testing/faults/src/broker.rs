@@ -33,6 +33,8 @@ pub(crate) struct Broker {
     stores: Vec<String>,
     /// More than [`SETTINGS`].
     settings: &'static [&'static str],
+    /// Whether it goes without [`SETTINGS`].
+    has_default_files: bool,
     data: PathBuf,
     log: PathBuf,
     address: String,
@@ -60,7 +62,18 @@ impl Broker {
         let address = free_address();
         let (binary, data, log) = (bench.binary.clone(), data.to_owned(), log.to_owned());
         let (stores, wrapper) = Default::default();
-        Ok(Self { binary, bug: None, stores, settings: &[], data, log, address, wrapper, child: None })
+        Ok(Self {
+            binary,
+            bug: None,
+            stores,
+            settings: &[],
+            has_default_files: false,
+            data,
+            log,
+            address,
+            wrapper,
+            child: None,
+        })
     }
 
     /// A broker of a cluster. The arguments name the stores that all its brokers share.
@@ -76,6 +89,11 @@ impl Broker {
     /// The same broker with more settings, each `key=value`.
     pub(crate) fn with(self, settings: &'static [&'static str]) -> Self {
         Self { settings, ..self }
+    }
+
+    /// The same broker with journal files of the default size.
+    pub(crate) fn with_default_files(self) -> Self {
+        Self { has_default_files: true, ..self }
     }
 
     /// The program of its next starts.
@@ -125,7 +143,13 @@ impl Broker {
             true => command.arg("--data").arg(&self.data),
             false => command.args(&self.stores).envs(environment()),
         };
-        command.args(SETTINGS.iter().chain(self.settings).flat_map(|setting| ["--set", *setting]));
+        command.args(
+            SETTINGS
+                .iter()
+                .filter(|_| !self.has_default_files)
+                .chain(self.settings)
+                .flat_map(|setting| ["--set", *setting]),
+        );
         command.envs(self.bug.map(|bug| (planted::VARIABLE, bug)));
         self.child = Some(Process::spawn(command.stderr(log)).map_err(Stop::io("run", &self.binary))?);
         Ok(())

@@ -23,11 +23,7 @@ mod transactions;
 mod trial;
 mod workers;
 
-use std::{
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Instant,
-};
+use std::{path::PathBuf, process::ExitCode, time::Instant};
 
 use clap::Parser;
 
@@ -96,6 +92,10 @@ struct Cli {
     /// `klamm cluster upgrade`.
     #[arg(long, value_name = "OLD_BINARY", conflicts_with = "planted")]
     upgrade_from: Option<PathBuf>,
+    /// In place of the faults, a soak: so many gigabytes through three brokers on their own disks, and then through three over S3. It
+    /// needs a release build.
+    #[arg(long, value_name = "GB", conflicts_with_all = ["planted", "upgrade_from"], value_parser = clap::value_parser!(u32).range(1..))]
+    soak: Option<u32>,
     /// The broker; by default KLAMM_BIN, or `klamm` beside this program.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
@@ -138,7 +138,16 @@ fn main() -> ExitCode {
     let bench = Bench::new(cli.binary.clone(), cli.seed);
     match bench {
         Ok(mut bench) if let Some(only) = &cli.planted => return planted::hunt(&mut bench, only),
-        Ok(mut bench) if let Some(old) = &cli.upgrade_from => upgrade(&mut bench, old, &mut report),
+        Ok(mut bench) if let Some(old) = &cli.upgrade_from => {
+            on_both_clusters(["upgrade, Raft", "upgrade, S3"], &mut report, |is_s3, counts| {
+                rows::upgrades::run(&mut bench, old, is_s3, counts)
+            })
+        }
+        Ok(mut bench) if let Some(gigabytes) = cli.soak => {
+            on_both_clusters(["soak, Raft", "soak, S3"], &mut report, |is_s3, counts| {
+                rows::soak::run(&mut bench, gigabytes, is_s3, counts)
+            })
+        }
         Ok(mut bench) => run(&mut bench, cli.counts(), &mut report),
         Err(why) => {
             for (row, _) in ROWS.iter().zip(cli.counts()).filter(|(_, count)| *count > 0) {
@@ -163,11 +172,16 @@ fn run(bench: &mut Bench, wanted: [u32; ROWS.len()], report: &mut Report) {
     }
 }
 
-fn upgrade(bench: &mut Bench, old: &Path, report: &mut Report) {
-    for (name, is_s3) in [("upgrade, Raft", false), ("upgrade, S3", true)] {
+/// Runs a row over Raft, and then over S3. It has a name for each.
+fn on_both_clusters(
+    names: [&'static str; 2],
+    report: &mut Report,
+    mut run: impl FnMut(bool, &mut Counts) -> Result<(), Stop>,
+) {
+    for (name, is_s3) in names.into_iter().zip([false, true]) {
         println!("{name}");
         let (mut counts, began) = (Counts::default(), Instant::now());
-        let result = rows::upgrades::run(bench, old, is_s3, &mut counts);
+        let result = run(is_s3, &mut counts);
         let signalled = matches!(result, Err(Stop::Signal));
         report.add(name, counts, began.elapsed().as_secs_f64(), Verdict::of(result));
         if signalled {

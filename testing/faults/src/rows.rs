@@ -12,6 +12,7 @@ mod pipelines;
 mod power_cuts;
 mod queues;
 mod restarts;
+pub(crate) mod soak;
 pub(crate) mod upgrades;
 
 use crate::{bench::Bench, folder::Folder, stop::Stop, trial::Counts};
