@@ -59,7 +59,7 @@ def report(error: KafkaError | None, message: Message) -> None:
 
 
 def write_round(config: dict[str, str], topics: list[str], consumer: Consumer) -> None:
-    settings = {"enable.idempotence": "true", "message.timeout.ms": "0", "delivery.report.only.error": "true"}
+    settings = {"enable.idempotence": "true", "message.timeout.ms": "0", "delivery.report.only.error": True}
     producer, value = Producer(config | settings), os.urandom(VALUE_BYTES)
     for number, topic in zip(range(RECORDS_PER_ROUND), itertools.cycle(topics)):
         producer.produce(topic, value, key=str(number % KEYS), on_delivery=report)

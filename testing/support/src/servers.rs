@@ -203,11 +203,6 @@ impl Server {
         self.port
     }
 
-    /// The folder that has its data.
-    pub fn folder(&self) -> &std::path::Path {
-        self.folder.path()
-    }
-
     /// Its URL, with user and password.
     pub fn url(&self) -> String {
         self.url_at(self.port)

@@ -8,7 +8,7 @@ use std::{
 };
 
 use klamm_checker::Event;
-use klamm_testing::{Signal, servers::Server};
+use klamm_testing::{Signal, TempDir, servers::Server};
 
 use super::{clusters::disks, rounds};
 use crate::{
@@ -22,6 +22,8 @@ use crate::{
 
 const BROKERS: usize = 3;
 const BUDGET_MIB: u64 = 512;
+/// The soak ends here, rather than fill the machine's disk.
+const DISK_MIB_MAX: u64 = 12 << 10;
 const SETTINGS: &[&str] =
     &["klamm.memory.bytes=512MiB", "log.retention.check.interval.ms=2000", "log.cleaner.backoff.ms=5000"];
 /// The load that the checker judges. `bulk.py` writes the gigabytes.
@@ -58,7 +60,9 @@ struct Soak<'a> {
 /// Writes so many gigabytes to one cluster.
 pub(crate) fn run(bench: &mut Bench, gigabytes: u32, is_s3: bool, counts: &mut Counts) -> Result<(), Stop> {
     rounds(bench, 1, 1, counts, |bench, _, folder, counts| {
-        let s3 = is_s3.then(Server::s3).transpose().map_err(Stop::Missing)?;
+        // A server's usual folder is in memory.
+        let s3 = is_s3.then(|| Server::s3_in(TempDir::new())).transpose().map_err(Stop::Missing)?;
+        let store = s3.as_ref().map_or_else(|| folder.path().to_owned(), Server::bucket_folder);
         let arguments = match &s3 {
             Some(s3) => vec![vec!["--store".to_owned(), s3.url()]; BROKERS],
             None => disks(None, folder.path(), folder.path()),
@@ -78,7 +82,7 @@ pub(crate) fn run(bench: &mut Bench, gigabytes: u32, is_s3: bool, counts: &mut C
             trial,
             others,
             bulk: Load::spawn(command, &folder.path().join("load.log"))?,
-            store: s3.as_ref().map_or(folder.path(), Server::folder),
+            store: &store,
             written_mb: 0,
             total_mb: u64::from(gigabytes) * 1000,
             peaks: Default::default(),
@@ -141,6 +145,12 @@ impl Soak<'_> {
             peaks.memory = peaks.memory.max(resident_mib(broker.pid())?);
         }
         peaks.disk = peaks.disk.max(folder_bytes(self.store) >> 20);
+        if peaks.disk > DISK_MIB_MAX {
+            return Err(self
+                .trial
+                .broker
+                .wrong(&format!("takes more than {DISK_MIB_MAX} MiB of disk space")));
+        }
         Ok(())
     }
 

@@ -28,6 +28,8 @@ impl Program for Minio {
         minio.env("MINIO_ROOT_USER", USER).env("MINIO_ROOT_PASSWORD", PASSWORD);
         // With Go's default, MinIO spends much of its time on garbage collection.
         minio.env("GOGC", "400");
+        // By default, deleted objects keep their space for five minutes.
+        minio.env("MINIO_API_DELETE_CLEANUP_INTERVAL", "10s");
         Ok(minio)
     }
 
@@ -57,7 +59,12 @@ impl Program for Minio {
 impl Server {
     /// S3 with the bucket `klamm`.
     pub fn s3() -> Result<Self, String> {
-        let (program, folder) = (Minio(http::installed("minio", "minio")?), folder());
+        Self::s3_in(folder())
+    }
+
+    /// The same with its data in this folder.
+    pub fn s3_in(folder: crate::TempDir) -> Result<Self, String> {
+        let program = Minio(http::installed("minio", "minio")?);
         fs::create_dir_all(folder.file("data/klamm")).map_err(|error| error.to_string())?;
         Self::start(Box::new(program), folder, Vec::new())
     }
