@@ -37,10 +37,8 @@ fn main() {
     let commit = given.filter(|commit| !commit.is_empty()).or_else(packaged).or_else(checked_out);
     let commit = commit.unwrap_or_else(|| "unknown".to_owned());
     let is_hash = commit.bytes().all(|byte| byte.is_ascii_hexdigit());
-    println!(
-        "cargo::rustc-env=KLAMM_BUILD_COMMIT={}",
-        commit.get(..8).filter(|_| is_hash).unwrap_or(&commit)
-    );
+    // `cargo run` passes this variable to the broker too, which refuses unknown names that begin with KLAMM_.
+    println!("cargo::rustc-env=BUILD_COMMIT={}", commit.get(..8).filter(|_| is_hash).unwrap_or(&commit));
 }
 
 /// Links an empty program with these flags, for this build's target and with its linker. Returns its path.

@@ -19,7 +19,7 @@ pub(super) fn line() -> &'static str {
     static LINE: LazyLock<String> = LazyLock::new(|| {
         let features: Vec<_> = FEATURES.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name).collect();
         let features = if features.is_empty() { "none".to_owned() } else { features.join(", ") };
-        let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("KLAMM_BUILD_COMMIT"));
+        let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("BUILD_COMMIT"));
         let (first, newest) = (FormatLevel::FIRST.0, FormatLevel::NEWEST.0);
         format!("{version} (commit: {commit}; features: {features}; format levels: {first} to {newest})")
     });

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests start processes, make folders and wait")]
 
 mod backup;
+mod cargo_run;
 mod cli;
 mod client;
 #[path = "../common/mod.rs"]

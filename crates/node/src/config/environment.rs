@@ -10,7 +10,7 @@ const PREFIX: &str = "KLAMM_";
 /// The variable that names the configuration file.
 const CONFIG: &str = "KLAMM_CONFIG";
 /// The variables of the commands, and of this project's scripts and tests; of whole families, how they begin.
-const OF_TOOLS: [&str; 15] = [
+const OF_TOOLS: [&str; 18] = [
     "KLAMM_BOOTSTRAP",
     "KLAMM_CONTEXT",
     "KLAMM_USER",
@@ -25,6 +25,9 @@ const OF_TOOLS: [&str; 15] = [
     "KLAMM_MIRROR_TRUSTSTORE_PASSWORD",
     "KLAMM_BIN",
     "KLAMM_CACHE",
+    "KLAMM_CACHE_GB",
+    "KLAMM_CI_SECONDS",
+    "KLAMM_COMMIT",
     "KLAMM_KAFKA_ENV",
 ];
 const OF_TOOLS_BEGIN: [&str; 2] = ["KLAMM_CONFORMANCE_", "KLAMM_ORACLE_"];
