@@ -94,7 +94,7 @@ pub struct CheckPage {
     pub partitions: u64,
     /// The bytes that it has read.
     pub bytes: u64,
-    /// What it has found.
+    /// Its findings.
     pub findings: Vec<CheckFinding>,
     /// Where the next page begins; null after the last.
     pub next: Option<String>,
@@ -106,9 +106,15 @@ pub enum CheckError {
     /// The cluster did not respond, or lacks the topic.
     #[error(transparent)]
     Client(#[from] klamm_client::Error),
-    /// The caller lacks a right, or the broker is of an earlier release.
+    /// The broker refuses, as it does if the caller lacks a right.
     #[error("{0}")]
     Refused(String),
+    /// The broker lacks the API.
+    #[error("broker {0} is no Klamm, or an earlier release")]
+    Unsupported(i32),
+    /// A response makes no sense.
+    #[error("the response of broker {0} is malformed")]
+    Malformed(i32),
     /// The cursor is not that of a page.
     #[error("`after` must be the value of `next` of an earlier page")]
     BadCursor,
@@ -232,12 +238,10 @@ async fn call(client: &Client, request: &Check) -> Result<Result<Checked, String
     let body = Envelope::encode(Check::METHOD, request, Vec::new());
     let response: Bytes = match client.call_extension(leader, (API_KEY, API_VERSION), body, CALL_MAX).await {
         Ok(Some(response)) => response,
-        Ok(None) => {
-            return Err(CheckError::Refused(format!("broker {leader} is no Klamm, or an earlier release")));
-        }
+        Ok(None) => return Err(CheckError::Unsupported(leader)),
         Err(error) => return Ok(Err(error.to_string())),
     };
-    let malformed = || CheckError::Refused(format!("the response of broker {leader} is malformed"));
+    let malformed = || CheckError::Malformed(leader);
     let envelope = Envelope::decode(response).ok_or_else(malformed)?;
     if envelope.tag == REPLY {
         return Checked::decode(envelope.message).map(Ok).map_err(|_| malformed());

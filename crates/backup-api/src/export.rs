@@ -34,6 +34,12 @@ pub struct Status {
     /// Whether this broker exports and restores the schema registry.
     #[prost(bool, tag = "7")]
     pub knows_registry: bool,
+    /// Whether this broker keeps clients away from a single topic that is being restored.
+    #[prost(bool, tag = "8")]
+    pub knows_closed_topics: bool,
+    /// The cluster's id.
+    #[prost(string, tag = "9")]
+    pub cluster_id: String,
 }
 
 /// Asks the controller for the cluster's metadata.

@@ -1,4 +1,5 @@
-//! The calls of a restore. Each may be repeated. All after [`Begin`] need a cluster that is restoring the backup which they name.
+//! The calls of a restore. Each may be repeated. All after [`Begin`] or [`CreateClosedTopic`] need a cluster or a topic that is
+//! restoring the backup which they name.
 
 use prost::Message;
 
@@ -156,4 +157,43 @@ pub struct Finish {
     /// As [`Catalog::security`].
     #[prost(bytes = "vec", repeated, tag = "2")]
     pub security: Vec<Vec<u8>>,
+}
+
+/// Has the controller of a running cluster create a topic that serves no clients until [`OpenTopics`]. [`Import`] fills it.
+#[derive(Clone, PartialEq, Message)]
+pub struct CreateClosedTopic {
+    /// Names the backup, its topic and the time limit. An [`Import`] has it in place of a backup's id.
+    #[prost(string, tag = "1")]
+    pub restore: String,
+    /// The topic, with its new name. It gets a new id.
+    #[prost(message, required, tag = "2")]
+    pub topic: Topic,
+    /// Where each of its partitions will end.
+    #[prost(int64, repeated, tag = "3")]
+    pub ends: Vec<i64>,
+    /// The size of its largest part.
+    #[prost(uint64, tag = "4")]
+    pub part_bytes_max: u64,
+    /// Whether nothing is to be changed.
+    #[prost(bool, tag = "5")]
+    pub validate_only: bool,
+}
+
+/// The reply to [`CreateClosedTopic`].
+#[derive(Clone, PartialEq, Message)]
+pub struct ClosedTopic {
+    /// The topic's id.
+    #[prost(bytes = "vec", tag = "1")]
+    pub id: Vec<u8>,
+    /// As [`Notes::notes`].
+    #[prost(string, repeated, tag = "2")]
+    pub notes: Vec<String>,
+}
+
+/// Has the controller open restored topics to clients, all at once.
+#[derive(Clone, PartialEq, Message)]
+pub struct OpenTopics {
+    /// Their ids.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub ids: Vec<Vec<u8>>,
 }

@@ -24,8 +24,8 @@ pub use export::{
     ListFiles, Probe, Read, ReadEnds, ReadFile, ReadGroups, RegistryPieces, Release, Status,
 };
 pub use import::{
-    Begin, CommitGroups, Committed, CreateTopic, Finish, Import, ImportRegistry, Notes, Position, Seal,
-    WriteFile,
+    Begin, ClosedTopic, CommitGroups, Committed, CreateClosedTopic, CreateTopic, Finish, Import,
+    ImportRegistry, Notes, OpenTopics, Position, Seal, WriteFile,
 };
 
 /// The API's key, far from Kafka's: the bytes `KL`.
@@ -78,6 +78,8 @@ calls! {
     36: WriteFile -> Notes;
     37: Finish -> Notes;
     38: ImportRegistry -> Notes;
+    39: CreateClosedTopic -> ClosedTopic;
+    40: OpenTopics -> Notes;
 }
 
 /// Why a call failed.

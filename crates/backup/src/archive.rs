@@ -11,19 +11,21 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Display,
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
 use klamm_backup_api::Aborted;
-use klamm_env::Env;
+use klamm_env::{Entropy, Env};
 use klamm_store::Blobs as _;
 use klamm_store_object::ObjectBlobs;
 use url::Url;
 
 use crate::{
-    Error, Result,
-    manifest::{Manifest, Summary, Unreadable},
+    EncryptionKey, Error, Result,
+    encryption::{OVERHEAD_BYTES, SALT_BYTES},
+    manifest::{Manifest, Summary, Unreadable, frame_encrypted},
     part::Part,
 };
 
@@ -41,6 +43,8 @@ pub struct Archive {
     location: String,
     /// The URL of its folder, unless it is in a cloud.
     folder_url: Option<String>,
+    key: Option<EncryptionKey>,
+    entropy: Arc<dyn Entropy>,
 }
 
 fn is_url(location: &str) -> bool {
@@ -73,6 +77,8 @@ impl Archive {
             location: if is_url(location) { objects.place } else { location.to_owned() },
             blobs: ObjectBlobs::new(objects.store, objects.prefix.join(ROOT)).with_deadline(DEADLINE),
             folder_url: objects.is_folder.then_some(url),
+            key: None,
+            entropy: Arc::clone(&env.entropy),
         })
     }
 
@@ -92,6 +98,32 @@ impl Archive {
             let _ = klamm_store_object::remove_interrupted_puts(url, ROOT).await;
         }
         Ok(archive)
+    }
+
+    /// The same archive with a key. It then writes and reads only files that this key encrypts.
+    #[must_use]
+    pub fn with_key(self, key: Option<EncryptionKey>) -> Self {
+        Self { key, ..self }
+    }
+
+    pub(crate) fn key(&self) -> Option<&EncryptionKey> {
+        self.key.as_ref()
+    }
+
+    /// Refuses to add to backups with another key or none. A forgotten flag must not put records there in the clear.
+    pub(crate) async fn check_key(&self) -> Result<()> {
+        let Some((id, cluster)) = self.ids(MANIFESTS).await?.pop() else { return Ok(()) };
+        match self.read_manifest(MANIFESTS, &cluster, &id).await {
+            Err(error @ Error::Key { .. }) => Err(error),
+            // A damaged backup is the reason for a new one.
+            _ => Ok(()),
+        }
+    }
+
+    fn encrypt(&self, key: &EncryptionKey, name: &str, contents: Vec<Bytes>) -> Vec<Bytes> {
+        let mut salt = [0; SALT_BYTES];
+        self.entropy.fill(&mut salt);
+        key.encrypt(name, salt, contents)
     }
 
     pub(crate) fn failed(&self, why: impl Display) -> Error {
@@ -134,30 +166,35 @@ impl Archive {
 
     /// The backup with this id, else the newest. An older one never stands in for a damaged one.
     pub(crate) async fn manifest(&self, id: Option<&str>) -> Result<Manifest> {
-        let ids = self.ids(MANIFESTS).await?;
+        let (id, cluster) = self.candidates(id).await?.pop().expect("there is a candidate");
+        self.read_manifest(MANIFESTS, &cluster, &id).await
+    }
+
+    /// The id and the cluster of the backup with this id, else of all backups of the only cluster, oldest first. There is at least one.
+    pub(crate) async fn candidates(&self, id: Option<&str>) -> Result<Vec<(String, String)>> {
+        let mut ids = self.ids(MANIFESTS).await?;
+        ids.retain(|(known, _)| id.is_none_or(|id| id == known));
         let clusters: BTreeSet<&String> = ids.iter().map(|(_, cluster)| cluster).collect();
-        let found = match id {
-            Some(id) => ids.iter().find(|(known, _)| known == id),
-            None if clusters.len() > 1 => {
-                return Err(self.failed(
-                    "there are backups of several clusters; choose one from `klamm backup list` with --backup",
-                ));
+        match (id, clusters.len()) {
+            (Some(id), 0) => {
+                Err(self.failed(format!("there is no backup {id}; `klamm backup list` shows them")))
             }
-            None => ids.last(),
-        };
-        let Some((found, cluster)) = found else {
-            return Err(match id {
-                Some(id) => self.failed(format!("there is no backup {id}; `klamm backup list` shows them")),
-                None => self.failed("there is no backup"),
-            });
-        };
-        self.read_manifest(MANIFESTS, cluster, found).await
+            (None, 0) => Err(self.failed("there is no backup")),
+            (None, 2..) => Err(self.failed(
+                "there are backups of several clusters; choose one from `klamm backup list` with --backup",
+            )),
+            _ => Ok(ids),
+        }
     }
 
     pub(crate) async fn read_manifest(&self, folder: &str, cluster: &str, id: &str) -> Result<Manifest> {
         let name = format!("{folder}/{cluster}/{id}");
         let bytes = self.blobs.get(&name).await.map_err(|error| self.failed(error))?;
-        match Manifest::from_bytes(&bytes.ok_or_else(|| self.damaged(&name, "is missing"))?) {
+        let bytes = bytes.ok_or_else(|| self.damaged(&name, "is missing"))?;
+        match Manifest::from_file(&bytes, self.key(), &format!("{cluster}/{id}")) {
+            Err(Unreadable::Key(mismatch)) => {
+                Err(Error::Key { location: self.location.clone(), id: id.to_owned(), mismatch })
+            }
             Ok(manifest) => Ok(manifest),
             Err(Unreadable::Damaged) => Err(self.damaged(&name, "does not match its checksum")),
             Err(Unreadable::Newer(version)) => {
@@ -167,9 +204,13 @@ impl Archive {
     }
 
     pub(crate) async fn put_manifest(&self, folder: &str, manifest: &Manifest) -> Result<()> {
-        let name = format!("{folder}/{}/{}", manifest.catalog.cluster_id, manifest.id);
+        let (name, mut file) =
+            (format!("{}/{}", manifest.catalog.cluster_id, manifest.id), manifest.to_bytes());
+        if let Some(key) = self.key() {
+            file = frame_encrypted(key, &self.encrypt(key, &name, vec![file.into()]));
+        }
         self.blobs
-            .put(&name, vec![Bytes::from(manifest.to_bytes())])
+            .put(&format!("{folder}/{name}"), vec![file.into()])
             .await
             .map_err(|error| self.failed(error))
     }
@@ -181,14 +222,20 @@ impl Archive {
     /// The parts in a folder that have the size which their names say.
     pub(crate) async fn parts(&self, folder: &str) -> Result<Vec<Part>> {
         let listed = self.blobs.list(folder).await.map_err(|error| self.failed(error))?;
+        let overhead = self.key().map_or(0, |_| OVERHEAD_BYTES);
         let parts = listed.into_iter().filter_map(|blob| {
-            Part::named(blob.name.rsplit('/').next()?).filter(|part| part.bytes == blob.bytes)
+            Part::named(blob.name.rsplit('/').next()?)
+                .filter(|part| blob.bytes.checked_sub(overhead) == Some(part.bytes))
         });
         Ok(parts.collect())
     }
 
     pub(crate) async fn put_part(&self, folder: &str, part: &Part, contents: Vec<Bytes>) -> Result<()> {
         let name = format!("{folder}/{}", part.name());
+        let contents = match self.key() {
+            Some(key) => self.encrypt(key, &name, contents),
+            None => contents,
+        };
         self.blobs.put(&name, contents).await.map_err(|error| self.failed(error))
     }
 
@@ -197,7 +244,12 @@ impl Archive {
         let name = format!("{folder}/{}", part.name());
         let contents = self.blobs.get(&name).await.map_err(|error| self.failed(error))?;
         let contents = contents.ok_or_else(|| self.damaged(&name, &format!("is missing ({of})")))?;
-        part.open(&contents)
+        let contents = match self.key() {
+            Some(key) => key.decrypt(&name, contents),
+            None => Some(contents),
+        };
+        contents
+            .and_then(|contents| part.open(&contents, self.key()))
             .ok_or_else(|| self.damaged(&name, &format!("does not match its checksum ({of})")))
     }
 }

@@ -138,6 +138,7 @@ impl Cluster {
             groups: each.iter().map(|one| one.groups).sum(),
             knows_share_groups,
             knows_registry,
+            knows_closed_topics: each.iter().all(|one| one.knows_closed_topics),
             ..status
         })
     }

@@ -64,6 +64,7 @@ pub async fn create(
     let (catalog, _) = cluster.ask(&PLAIN_CATALOG, Bytes::new()).await?;
     let run = Run { cluster: &cluster, cluster_id: catalog.cluster_id, archive, progress };
     let (mut copies, mut cuts) = (Copies::new(), 0);
+    archive.check_key().await?;
     let earlier = prune::known_backups(archive).await?;
     loop {
         for _ in 0..PASSES_MAX {
@@ -196,7 +197,7 @@ async fn ends(cluster: &Cluster) -> Result<(bool, BTreeMap<PartitionKey, LogEnd>
 }
 
 /// The time in UTC, and a random number. Ids sort by their time.
-fn new_id(time_ms: i64, random: u64) -> String {
+pub(crate) fn new_id(time_ms: i64, random: u64) -> String {
     let time = DateTime::from_timestamp_millis(time_ms).unwrap_or_default();
     let date = format!("{:04}{:02}{:02}", time.year(), time.month(), time.day());
     let clock = format!("{:02}{:02}{:02}", time.hour(), time.minute(), time.second());

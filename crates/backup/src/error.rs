@@ -17,6 +17,12 @@ pub enum Error {
     /// A broker would drop a part of the backup.
     #[error("the backup has {0}, which a broker does not know; upgrade all brokers first")]
     OlderBroker(&'static str),
+    /// A broker would serve a topic that is half restored.
+    #[error("a broker can't restore single topics; upgrade all brokers first")]
+    NoTopicRestore,
+    /// The choice of topics contradicts itself, or is too large.
+    #[error("{0}")]
+    BadChoice(String),
     /// A broker refuses a call.
     #[error("{message} (broker {broker})")]
     Refused {
@@ -44,9 +50,35 @@ pub enum Error {
         /// What is wrong.
         why: String,
     },
+    /// The key does not fit a backup.
+    #[error("{location}: backup {id} {mismatch}")]
+    Key {
+        /// The archive.
+        location: String,
+        /// The backup.
+        id: String,
+        /// How the key differs from the backup's.
+        mismatch: KeyMismatch,
+    },
     /// Files of the archive are missing, or do not match their checksums. Each line names one.
     #[error("the backup is damaged:\n{}", .0.join("\n"))]
     Damaged(Vec<String>),
+}
+
+/// How the key of a command differs from that of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum KeyMismatch {
+    /// The backup is encrypted, and the command has no key.
+    #[error("is encrypted; name its key with --encryption-key-file")]
+    Missing,
+    /// The backup has another key.
+    #[error("is encrypted with another key; each key needs a location of its own")]
+    Other,
+    /// The backup is not encrypted, so the key can't vouch for it.
+    #[error(
+        "is not encrypted; leave out --encryption-key-file, or keep encrypted backups at a location of their own"
+    )]
+    Unencrypted,
 }
 
 impl Error {

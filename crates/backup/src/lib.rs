@@ -5,12 +5,13 @@
 //! [`prune()`] deletes, so any number of runs may use it at once. Each may be killed.
 //! Memory holds the metadata, the schemas and a few parts.
 //!
-//! Code map: [`create()`], [`verify()`] and [`restore()`] are the procedures. `archive` reads and writes the formats `manifest`
-//! and `part`. `cluster` calls brokers, and `tables` finds SQL's files.
+//! Code map: [`create()`], [`verify()`], [`restore()`] and [`restore_topics()`] are the procedures. `archive` reads and writes the formats `manifest`
+//! and `part`, within `encryption`. `cluster` calls brokers, and `tables` finds SQL's files.
 
 mod archive;
 mod cluster;
 mod create;
+mod encryption;
 mod error;
 mod manifest;
 mod part;
@@ -24,12 +25,16 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 pub use archive::Archive;
 pub use create::create;
-pub use error::{Error, Result};
+pub use encryption::{BadKey, EncryptionKey};
+pub use error::{Error, KeyMismatch, Result};
 pub use klamm_backup_api::{CheckPage, check_page};
 pub use manifest::Summary;
 pub use progress::Progress;
 pub use prune::{PrunePolicy, Pruned, prune};
-pub use restore::{RestoreOptions, restore};
+pub use restore::{
+    RestoreOptions, restore,
+    topics::{TopicChoice, TopicsOptions, restore_topics},
+};
 pub use verify::verify;
 
 /// How many partitions or files are worked on at a time. Each holds at most two parts in memory.

@@ -8,11 +8,15 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use klamm_backup_api::{Catalog, Group, LogEnd, PartitionKey};
 use prost::Message;
 use serde::Serialize;
 
-use crate::part::{Part, hash};
+use crate::{
+    EncryptionKey, KeyMismatch,
+    part::{Part, hash},
+};
 
 const MAGIC: &[u8] = b"KLAMMBAK";
 /// A version is added with anything that a restore must not ignore. A manifest has the lowest one that holds its contents.
@@ -21,6 +25,8 @@ const FIRST_VERSION: u32 = 1;
 const GROUPS_VERSION: u32 = 2;
 /// The schema registry.
 const REGISTRY_VERSION: u32 = 3;
+/// In place of a manifest, the frame has the fingerprint of a key, and an encrypted frame of another version.
+const ENCRYPTED_VERSION: u32 = 4;
 
 /// One backup.
 #[derive(Clone, PartialEq, Message)]
@@ -127,6 +133,7 @@ pub struct Summary {
 pub(crate) enum Unreadable {
     Damaged,
     Newer(u32),
+    Key(KeyMismatch),
 }
 
 /// The archive's folder for the parts of a partition.
@@ -157,6 +164,20 @@ fn frame(version: u32, message: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// The version and the message of a frame.
+fn unframe(bytes: &[u8]) -> Result<(u32, &[u8]), Unreadable> {
+    let (rest, checksum) = bytes.split_last_chunk::<8>().ok_or(Unreadable::Damaged)?;
+    let rest = rest.strip_prefix(MAGIC).filter(|_| hash(rest) == u64::from_be_bytes(*checksum));
+    let (version, message) =
+        rest.and_then(|rest| rest.split_first_chunk::<4>()).ok_or(Unreadable::Damaged)?;
+    Ok((u32::from_be_bytes(*version), message))
+}
+
+/// The file of a manifest that `key` has encrypted.
+pub(crate) fn frame_encrypted(key: &EncryptionKey, encrypted: &[Bytes]) -> Vec<u8> {
+    frame(ENCRYPTED_VERSION, &[&key.fingerprint()[..], &encrypted.concat()].concat())
+}
+
 impl Manifest {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let version = match self.registry {
@@ -180,15 +201,29 @@ impl Manifest {
         self.has_share_groups() || !self.catalog.group_configs.is_empty()
     }
 
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, Unreadable> {
-        let (rest, checksum) = bytes.split_last_chunk::<8>().ok_or(Unreadable::Damaged)?;
-        let rest = rest.strip_prefix(MAGIC).filter(|_| hash(rest) == u64::from_be_bytes(*checksum));
-        let (version, message) =
-            rest.and_then(|rest| rest.split_first_chunk::<4>()).ok_or(Unreadable::Damaged)?;
-        match u32::from_be_bytes(*version) {
-            FIRST_VERSION..=REGISTRY_VERSION => Self::decode(message).map_err(|_| Unreadable::Damaged),
-            version => Err(Unreadable::Newer(version)),
+    fn from_bytes(bytes: &[u8]) -> Result<Self, Unreadable> {
+        match unframe(bytes)? {
+            (FIRST_VERSION..=REGISTRY_VERSION, message) => {
+                Self::decode(message).map_err(|_| Unreadable::Damaged)
+            }
+            (ENCRYPTED_VERSION, _) => Err(Unreadable::Key(KeyMismatch::Missing)),
+            (version, _) => Err(Unreadable::Newer(version)),
         }
+    }
+
+    /// Reads a manifest's file. With a key, it must have been encrypted under `name`.
+    pub(crate) fn from_file(
+        bytes: &[u8],
+        key: Option<&EncryptionKey>,
+        name: &str,
+    ) -> Result<Self, Unreadable> {
+        let Some(key) = key else { return Self::from_bytes(bytes) };
+        let (ENCRYPTED_VERSION, message) = unframe(bytes)? else {
+            return Self::from_bytes(bytes).and(Err(Unreadable::Key(KeyMismatch::Unencrypted)));
+        };
+        let encrypted =
+            message.strip_prefix(&key.fingerprint()).ok_or(Unreadable::Key(KeyMismatch::Other))?;
+        Self::from_bytes(&key.decrypt(name, Bytes::copy_from_slice(encrypted)).ok_or(Unreadable::Damaged)?)
     }
 
     /// Says what the backup does not hold.
@@ -258,7 +293,7 @@ mod tests {
         let bytes = manifest.to_bytes();
         assert_eq!(bytes[..bytes.len() - 8], *b"KLAMMBAK\0\0\0\x01\x0a\x03one\x10\x05\x1a\0");
         assert_eq!(Manifest::from_bytes(&bytes), Ok(manifest));
-        assert_eq!(Manifest::from_bytes(&frame(4, b"anything")), Err(Unreadable::Newer(4)));
+        assert_eq!(Manifest::from_bytes(&frame(5, b"anything")), Err(Unreadable::Newer(5)));
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[at] ^= 2;

@@ -13,6 +13,8 @@ use klamm_backup_api::Aborted;
 use prost::Message;
 use twox_hash::XxHash3_64;
 
+use crate::EncryptionKey;
+
 /// What the name of a part says.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Part {
@@ -28,7 +30,7 @@ pub(crate) struct Part {
     /// A hash of its last batch's header, which has the batch's offset, leader epoch and CRC.
     #[prost(fixed64, tag = "4")]
     pub(crate) last_batch: u64,
-    /// Its size.
+    /// Its size before any encryption.
     #[prost(uint64, tag = "5")]
     pub(crate) bytes: u64,
     /// XXH3 of its contents and its place.
@@ -51,11 +53,21 @@ pub(crate) fn hash(bytes: &[u8]) -> u64 {
     XxHash3_64::oneshot(bytes)
 }
 
+/// A hash as the name of a part has it. In an encrypted archive it must not help to guess the contents.
+pub(crate) fn blind(key: Option<&EncryptionKey>, hash: u64) -> u64 {
+    key.map_or(hash, |key| key.blind(hash))
+}
+
 impl Part {
     /// The part with its size and its checksum, and its contents.
-    pub(crate) fn seal(mut self, body: Bytes, aborted: Vec<Aborted>) -> (Self, Vec<Bytes>) {
+    pub(crate) fn seal(
+        mut self,
+        body: Bytes,
+        aborted: Vec<Aborted>,
+        key: Option<&EncryptionKey>,
+    ) -> (Self, Vec<Bytes>) {
         let mut trailer = Trailer { aborted }.encode_to_vec();
-        self.checksum = self.checksum_of(&body, &trailer);
+        self.checksum = blind(key, self.checksum_of(&body, &trailer));
         let length = trailer.len() as u32;
         trailer.extend(length.to_be_bytes());
         self.bytes = (body.len() + trailer.len()) as u64;
@@ -63,10 +75,15 @@ impl Part {
     }
 
     /// The body and the aborted transactions; None unless these are the part's contents.
-    pub(crate) fn open(&self, contents: &Bytes) -> Option<(Bytes, Vec<Aborted>)> {
+    pub(crate) fn open(
+        &self,
+        contents: &Bytes,
+        key: Option<&EncryptionKey>,
+    ) -> Option<(Bytes, Vec<Aborted>)> {
         let (rest, length) = contents.split_last_chunk::<4>()?;
         let (body, trailer) = rest.split_at(rest.len().checked_sub(u32::from_be_bytes(*length) as usize)?);
-        if contents.len() as u64 != self.bytes || self.checksum_of(body, trailer) != self.checksum {
+        if contents.len() as u64 != self.bytes || blind(key, self.checksum_of(body, trailer)) != self.checksum
+        {
             return None;
         }
         Some((contents.slice(..body.len()), Trailer::decode(trailer).ok()?.aborted))
@@ -112,18 +129,21 @@ mod tests {
     #[test]
     fn every_change_of_a_part_is_detected() {
         let aborted = vec![Aborted { producer_id: 7, first_offset: 10, last_offset: 12 }];
-        let (part, pieces) = Part { from: 10, end: 13, parent: 99, ..Part::default() }
-            .seal(Bytes::from_static(b"batches"), aborted.clone());
+        let (part, pieces) = Part { from: 10, end: 13, parent: 99, ..Part::default() }.seal(
+            Bytes::from_static(b"batches"),
+            aborted.clone(),
+            None,
+        );
         let contents = Bytes::from(pieces.concat());
-        assert_eq!(part.open(&contents), Some((Bytes::from_static(b"batches"), aborted)));
+        assert_eq!(part.open(&contents, None), Some((Bytes::from_static(b"batches"), aborted)));
         assert_eq!(Part::named(&part.name()), Some(part));
         assert_eq!(Part::named(&format!("{}#1", part.name())), None);
-        assert_eq!(Part { parent: 98, ..part }.open(&contents), None);
+        assert_eq!(Part { parent: 98, ..part }.open(&contents, None), None);
         for at in 0..contents.len() {
             let mut changed = contents.to_vec();
             changed[at] ^= 1;
-            assert_eq!(part.open(&Bytes::from(changed)), None, "byte {at}");
-            assert_eq!(part.open(&contents.slice(..at)), None, "cut at {at}");
+            assert_eq!(part.open(&Bytes::from(changed), None), None, "byte {at}");
+            assert_eq!(part.open(&contents.slice(..at), None), None, "cut at {at}");
         }
     }
 }

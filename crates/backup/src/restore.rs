@@ -4,6 +4,8 @@
 //! Invariant: every step may be repeated, and the cluster itself knows how far it is. So a restore that was killed is run again.
 
 mod log;
+pub(crate) mod topics;
+mod until;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +14,7 @@ use klamm_backup_api::{Begin, CommitGroups, CreateTopic, Finish, Group, ImportRe
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 
+use self::log::Target;
 use crate::{
     Archive, Error, Progress, Result, Summary,
     cluster::Cluster,
@@ -152,7 +155,11 @@ impl Run<'_> {
         let names = topic_names(&manifest.catalog);
         let logs = manifest.logs.iter().map(|one| {
             let topic = names.get(one.offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
-            log::import(self, topic, one)
+            log::import(
+                self,
+                one,
+                Target { restore: &manifest.id, topic, id: &one.offsets.partition.topic_id },
+            )
         });
         concurrently(logs).await?;
         concurrently(manifest.groups.chunks(GROUPS_AT_ONCE).map(|groups| self.groups(groups))).await?;

@@ -4,7 +4,7 @@
 //! Contract: every call needs ClusterAction or Alter on the cluster, and those of a restore need Alter. Records, offsets,
 //! tables and exported subjects also need the rights of their topic or group. Quotas do not apply.
 //!
-//! Code map: `catalog`, `cut` and `read` serve a backup; `restore` and `import` a restore; `registry`, `share_groups` and `tables` both.
+//! Code map: `catalog`, `cut` and `read` serve a backup; `restore`, `topics` and `import` a restore; `registry`, `share_groups` and `tables` both.
 //! `check` serves `klamm cluster check`.
 
 mod catalog;
@@ -16,6 +16,7 @@ mod registry;
 mod restore;
 mod share_groups;
 pub(crate) mod tables;
+mod topics;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -93,6 +94,8 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
         api::Begin::METHOD => reply(&restore::begin(caller, request(message)?).await?),
         api::ImportRegistry::METHOD => reply(&registry::import(caller, request(message)?, payload).await?),
         api::CreateTopic::METHOD => reply(&restore::create_topic(caller, request(message)?).await?),
+        api::CreateClosedTopic::METHOD => reply(&topics::create(caller, request(message)?).await?),
+        api::OpenTopics::METHOD => reply(&topics::open(caller, request(message)?).await?),
         api::Import::METHOD => reply(&import::batches(caller, request(message)?, payload).await?),
         api::CommitGroups::METHOD => reply(&import::groups(caller, request(message)?).await?),
         api::WriteFile::METHOD => reply(&tables::write(caller, request(message)?, payload).await?),

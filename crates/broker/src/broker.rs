@@ -298,6 +298,10 @@ impl Broker {
         }
         let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
         let shard_id = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.shard;
+        // Clients retry until the restore has ended.
+        if self.parts.image.load().restoring_topic(topic.id).is_some() {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
         let shard = self.parts.shard(shard_id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         Ok(Located { id: PartitionId { topic: topic.id, index }, shard_id, shard })
     }

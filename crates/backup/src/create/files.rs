@@ -8,7 +8,7 @@ use super::Run;
 use crate::{
     Result, concurrently,
     manifest::{TableFile, table_folder},
-    part::{Part, hash},
+    part::{Part, blind, hash},
     tables,
 };
 
@@ -26,6 +26,7 @@ pub(super) async fn copy(run: &Run<'_>, table: &str, files: &[File]) -> Result<V
 
 async fn copy_file(run: &Run<'_>, folder: &str, stored: &Stored, file: &File) -> Result<TableFile> {
     let identity = hash(format!("{} {} {}", file.bytes, file.modified_ms, file.path).as_bytes());
+    let identity = blind(run.archive.key(), identity);
     let (mut chunks, mut from) = (Vec::<Part>::new(), 0_i64);
     while chunks.is_empty() || from.cast_unsigned() < file.bytes {
         let part = match stored.get(&(identity, from)) {
@@ -33,7 +34,7 @@ async fn copy_file(run: &Run<'_>, folder: &str, stored: &Stored, file: &File) ->
             None => {
                 let body = tables::read(run.cluster, file, from.cast_unsigned()).await?;
                 let part = Part { from, end: from + body.len() as i64, parent: identity, ..Part::default() };
-                let (part, contents) = part.seal(body, Vec::new());
+                let (part, contents) = part.seal(body, Vec::new(), run.archive.key());
                 run.archive.put_part(folder, &part, contents).await?;
                 run.progress.add(part.bytes);
                 part

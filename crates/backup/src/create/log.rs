@@ -14,7 +14,7 @@ use super::{Run, chain::chains};
 use crate::{
     Error, Result,
     manifest::log_folder,
-    part::{Part, hash},
+    part::{Part, blind, hash},
 };
 
 /// How often a partition is copied from its start again before the backup fails.
@@ -175,9 +175,10 @@ impl LogCopy {
                 copied = Copied::Thinned;
             }
             let parent = self.parts.last().map_or(0, |last| last.checksum);
+            let last_batch = blind(run.archive.key(), last_batch);
             let part =
                 Part { from, end, parent, last_batch, is_provisional: end > read.stable, ..Part::default() };
-            let (part, contents) = part.seal(body, read.aborted);
+            let (part, contents) = part.seal(body, read.aborted, run.archive.key());
             self.parts.push(part);
             unwritten = Some((part, contents));
         }
@@ -211,7 +212,9 @@ async fn stored_chain(run: &Run<'_>, topic: &str, offsets: &LogEnd) -> Result<Ve
     for chain in chains(stored, offsets.start, offsets.stable) {
         let Some(&last) = chain.last() else { continue };
         let (_, body) = read(run, topic, offsets, last.end - 1, STABLE, 1).await?;
-        if scan(&body, last.end - 1)?.is_some_and(|found| found.last_batch == last.last_batch) {
+        if scan(&body, last.end - 1)?
+            .is_some_and(|found| blind(run.archive.key(), found.last_batch) == last.last_batch)
+        {
             return Ok(chain);
         }
     }

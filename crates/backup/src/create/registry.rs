@@ -50,7 +50,9 @@ fn split(mut payload: Bytes, lengths: &[u64]) -> Option<Vec<Bytes>> {
 }
 
 async fn store(run: &Run<'_>, folder: &str, pieces: Vec<Bytes>) -> Result<Vec<Part>> {
-    let seal = |piece: Bytes| Part { end: piece.len() as i64, ..Part::default() }.seal(piece, Vec::new());
+    let seal = |piece: Bytes| {
+        Part { end: piece.len() as i64, ..Part::default() }.seal(piece, Vec::new(), run.archive.key())
+    };
     let mut sealed: Vec<(Part, Vec<Bytes>)> = pieces.into_iter().map(seal).collect();
     let parts = sealed.iter().map(|(part, _)| *part).collect();
     let mut stored: BTreeSet<String> = run.archive.parts(folder).await?.iter().map(Part::name).collect();

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{Aborted, Import, LogEnd, Position, Seal};
+use klamm_backup_api::{Aborted, Import, LogEnd, PartitionKey, Position, Seal};
 use klamm_records::{EndTxnMarker, PatchedHead, batches};
 
-use super::Run;
+use super::{Run, until::up_to};
 use crate::{
     Error, Result,
     manifest::{Log, log_folder},
@@ -17,19 +17,28 @@ pub(super) fn end(offsets: &LogEnd) -> i64 {
     offsets.end + offsets.open.len() as i64
 }
 
+/// The topic that gets a log.
+#[derive(Clone, Copy)]
+pub(super) struct Target<'a> {
+    /// The restore that the cluster or the topic is marked with.
+    pub(super) restore: &'a str,
+    pub(super) topic: &'a str,
+    pub(super) id: &'a [u8],
+}
+
 struct Importer<'a> {
     run: &'a Run<'a>,
-    topic: &'a str,
+    target: Target<'a>,
     offsets: &'a LogEnd,
     folder: String,
     /// The partition's name, for errors.
     of: String,
 }
 
-pub(super) async fn import(run: &Run<'_>, topic: &str, log: &Log) -> Result<()> {
-    let (offsets, key) = (&log.offsets, &log.offsets.partition);
+pub(super) async fn import(run: &Run<'_>, log: &Log, target: Target<'_>) -> Result<()> {
+    let (offsets, key, topic) = (&log.offsets, &log.offsets.partition, target.topic);
     let (folder, of) = (log_folder(&run.manifest.catalog.cluster_id, key), format!("{topic}[{}]", key.index));
-    let importer = Importer { run, topic, offsets, folder, of };
+    let importer = Importer { run, target, offsets, folder, of };
     let position = importer.send(0, Bytes::new(), None).await?;
     if position.is_sealed {
         run.progress.add(log.parts.iter().map(|part| part.bytes).sum());
@@ -43,7 +52,10 @@ pub(super) async fn import(run: &Run<'_>, topic: &str, log: &Log) -> Result<()> 
         aborted.extend(found.into_iter().filter(|one| one.last_offset < offsets.end));
         let body =
             if part.end > position.next_offset { from_offset(body, offsets.start) } else { Bytes::new() };
-        next = try_join(importer.append(after, body, part.end), importer.read(parts.next())).await?.1;
+        let body = if part.end > offsets.end { up_to(body, offsets.end)? } else { body };
+        next = try_join(importer.append(after, body, part.end.min(offsets.end)), importer.read(parts.next()))
+            .await?
+            .1;
         run.progress.add(part.bytes);
         after = part.end;
     }
@@ -74,9 +86,10 @@ impl Importer<'_> {
         let offsets = self.offsets;
         // The first batch may begin before the log's start. The seal moves the start to its place.
         let start = if offsets.start < offsets.end { 0 } else { offsets.end };
-        let (backup, partition) = (self.run.manifest.id.clone(), offsets.partition.clone());
+        let partition = PartitionKey { topic_id: self.target.id.to_vec(), index: offsets.partition.index };
+        let backup = self.target.restore.to_owned();
         let request = Import { backup, partition, start, after, seal };
-        Ok(self.run.cluster.ask_leader((self.topic, offsets.partition.index), &request, body).await?.0)
+        Ok(self.run.cluster.ask_leader((self.target.topic, offsets.partition.index), &request, body).await?.0)
     }
 
     fn lost(&self) -> Error {

@@ -22,6 +22,8 @@ pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
         has_table_store: broker.table_store()?.is_some(),
         knows_share_groups: true,
         knows_registry: true,
+        knows_closed_topics: true,
+        cluster_id: cluster_id(&image),
     })
 }
 
@@ -46,6 +48,10 @@ pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Resu
     };
     for topic in image.topics() {
         caller.require(Operation::Read, Resource::Topic(topic.name.as_str()))?;
+        if image.restoring_topic(topic.id).is_some() {
+            catalog.omitted.push(format!("topic {}, whose restore is unfinished", topic.name));
+            continue;
+        }
         catalog.topics.push(api::Topic {
             name: topic.name.as_str().to_owned(),
             id: topic.id.0.to_vec(),

@@ -26,10 +26,13 @@ pub(super) async fn batches(
     request: api::Import,
     payload: Bytes,
 ) -> Result<api::Position, Failure> {
-    caller.require_restoring(&request.backup)?;
     let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
+    caller.require(Operation::Alter, Resource::Cluster)?;
     let image = broker.parts.image.load();
     let (topic, place) = image.topic(id.topic).zip(image.partition(id)).ok_or_else(not_leader)?;
+    if image.restoring_topic(id.topic) != Some(request.backup.as_str()) {
+        caller.require_restoring(&request.backup)?;
+    }
     caller.require(Operation::Write, Resource::Topic(topic.name.as_str()))?;
     let shard = broker.parts.shard(place.shard).ok_or_else(not_leader)?;
     let mut batches =
@@ -68,7 +71,12 @@ pub(super) async fn batches(
     }
     let aborted =
         seal.aborted.iter().map(|one| (one.producer_id, one.first_offset, one.last_offset)).collect();
-    let from = Standing::restored(seal.start..seal.end, aborted, seal.next_producer_id);
+    // The producers of a running cluster go on with their sequence numbers.
+    let forgotten_below = match image.restoring() {
+        Some(_) => seal.next_producer_id,
+        None => image.next_producer_id(),
+    };
+    let from = Standing::restored(seal.start..seal.end, aborted, forgotten_below);
     let step = Step::Serve { from, reserved_end: place.reserved_end };
     Ok(position(&submit(&shard, vec![Move { partition: id, number: IMPORT, step }]).await?))
 }

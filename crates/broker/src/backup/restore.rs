@@ -9,7 +9,7 @@ use klamm_cluster::{
     SecurityChange,
     topic_config::{Configs, STORAGE_CLASS},
 };
-use klamm_model::{PartitionId, ProducerId, StorageClass};
+use klamm_model::{PartitionId, ProducerId, StorageClass, TopicId};
 use klamm_protocol::ErrorCode;
 use klamm_shard::Ack;
 
@@ -93,10 +93,7 @@ fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> 
     if request.catalog.next_producer_id > PRODUCER_ID_MAX {
         return Err(Failure::fatal("the backup's producer ids are out of range"));
     }
-    let needed = request.part_bytes_max.saturating_add(1 << 20).max(2 * api::PAYLOAD_BYTES_MAX as u64);
-    if (broker.config.request_bytes_max as u64) < needed {
-        return Err(Failure::fatal(format!("a restore needs socket.request.max.bytes of {needed} or more")));
-    }
+    check_part_size(broker, request.part_bytes_max)?;
     if request.has_share_groups {
         share_groups::check_level(broker)?;
     }
@@ -107,6 +104,14 @@ fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> 
         plan(broker, topic)?;
     }
     security(&request.catalog.security).map(drop)
+}
+
+pub(super) fn check_part_size(broker: &Broker, part_bytes_max: u64) -> Result<(), Failure> {
+    let needed = part_bytes_max.saturating_add(1 << 20).max(2 * api::PAYLOAD_BYTES_MAX as u64);
+    if (broker.config.request_bytes_max as u64) < needed {
+        return Err(Failure::fatal(format!("a restore needs socket.request.max.bytes of {needed} or more")));
+    }
+    Ok(())
 }
 
 fn check_empty(image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
@@ -215,9 +220,14 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
         Err((ErrorCode::REQUEST_TIMED_OUT, why)) => return Err(Failure::retriable(why)),
         Err((_, why)) => return Err(Failure::fatal(why)),
     }
-    // Only a partition in memory has a limit to its offsets.
+    reserve_offsets(broker, id, &request.ends).await?;
+    Ok(api::Notes { notes })
+}
+
+/// Lets partitions reach these ends. Only a partition in memory has a limit to its offsets.
+pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) -> Result<(), Failure> {
     let (image, mut reserve) = (broker.parts.image.load(), Vec::new());
-    for (index, end) in (0..).zip(&request.ends) {
+    for (index, end) in (0..).zip(ends) {
         let (partition, end) = (PartitionId { topic: id, index }, end.saturating_add(OFFSETS_RESERVED));
         if image.partition(partition).is_some_and(|place| place.reserved_end < end) {
             reserve.push(Command::ReserveOffsets { partition, end });
@@ -226,11 +236,11 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
     if !reserve.is_empty() {
         submit(broker, reserve).await?;
     }
-    Ok(api::Notes { notes })
+    Ok(())
 }
 
 /// A topic as this cluster can have it, and notes about what differs.
-fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec<String>), Failure> {
+pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec<String>), Failure> {
     let (name, default) = (&topic.name, broker.config.storage_class);
     let (image, mut configs, mut notes) = (broker.parts.image.load(), topic.configs.clone(), Vec::new());
     let has_class =
@@ -308,7 +318,7 @@ fn security(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, Failure> {
 }
 
 /// Changes shard 0, and waits until the other brokers know.
-async fn submit(broker: &Broker, commands: Vec<Command>) -> Result<(), Failure> {
+pub(super) async fn submit(broker: &Broker, commands: Vec<Command>) -> Result<(), Failure> {
     let cluster = broker.parts.cluster().map_err(Failure::retriable)?;
     for reply in cluster.submit(commands, Ack::Durable).await.map_err(Failure::retriable)? {
         match reply {

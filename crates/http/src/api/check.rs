@@ -8,7 +8,7 @@ use utoipa::IntoParams;
 use super::Query;
 use crate::{caller::Caller, problem::Problem};
 
-/// What to check.
+/// The parameters of a check.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -29,6 +29,9 @@ pub(super) async fn check_records(
         Ok(page) => Ok(Json(page)),
         Err(CheckError::Client(error)) => Err(error.into()),
         Err(CheckError::Refused(why)) => Err(Problem::new(StatusCode::FORBIDDEN, why)),
+        Err(error @ (CheckError::Unsupported(_) | CheckError::Malformed(_))) => {
+            Err(Problem::new(StatusCode::BAD_GATEWAY, error.to_string()))
+        }
         Err(error @ CheckError::BadCursor) => Err(Problem::bad(error.to_string())),
     }
 }

@@ -1,28 +1,36 @@
 //! `klamm backup create|list|verify|prune` and `klamm restore`. `klamm-backup` does the work.
 
 use std::{
-    io::{IsTerminal as _, Write as _},
+    fmt::Display,
+    fs::File,
+    io::{IsTerminal as _, Read as _, Write as _},
+    path::PathBuf,
     pin::pin,
     time::Duration,
 };
 
 use clap::{ArgGroup, Args, Subcommand};
 use klamm::{Env, config::Kind};
-use klamm_backup::{Archive, Progress, PrunePolicy, RestoreOptions, Summary};
+use klamm_backup::{
+    Archive, BadKey, EncryptionKey, Progress, PrunePolicy, RestoreOptions, Summary, TopicChoice,
+    TopicsOptions,
+};
 use rustix::{fs::Mode, process::umask};
 use serde_json::{Value, json};
 
 use super::{
-    Remote, Stop,
+    Remote, Stop, datetime,
     listing::{ListArgs, Listing, Shape, print, print_json},
     say::{plural, say},
-    units,
+    text, units,
 };
 
 /// How often notes and progress are looked at.
 const TICK: Duration = Duration::from_secs(1);
 /// A log gets a line of progress after so many ticks; a terminal after each.
 const TICKS_PER_LOG_LINE: u64 = 10;
+/// A longer file has no key.
+const KEY_FILE_BYTES_MAX: u64 = 4096;
 
 /// What to do with backups.
 #[derive(Debug, Subcommand)]
@@ -35,15 +43,15 @@ Examples:
   klamm backup create s3://bucket/prefix         into an object store
 
 A backup holds records, committed offsets, schemas, configurations, users, ACLs, quotas, and SQL's tables and views.
-It has the users' salted passwords, and is not encrypted.")]
+It has the users' salted passwords, and is encrypted only with --encryption-key-file.")]
     Create(ArchiveArgs),
     /// List the backups at a location
     #[command(after_help = "\
 Examples:
   klamm backup list backups")]
     List {
-        /// A directory, or a URL such as s3://BUCKET/PREFIX
-        location: String,
+        #[command(flatten)]
+        location: Location,
         #[command(flatten)]
         list: ListArgs,
     },
@@ -72,8 +80,8 @@ Examples:
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("keep").required(true).multiple(true)))]
 pub(crate) struct PruneArgs {
-    /// A directory, or a URL such as s3://BUCKET/PREFIX
-    location: String,
+    #[command(flatten)]
+    location: Location,
     /// Keep so many of the newest backups of each cluster
     #[arg(long, value_name = "COUNT", group = "keep", value_parser = clap::value_parser!(u32).range(1..))]
     keep_last: Option<u32>,
@@ -96,11 +104,45 @@ fn age(text: &str) -> Result<Duration, String> {
     })
 }
 
+/// Where the backups are, and their key.
+#[derive(Debug, Args)]
+pub(crate) struct Location {
+    /// A directory, or a URL such as s3://BUCKET/PREFIX
+    location: String,
+    /// A file with the key of encrypted backups, from `openssl rand -hex 32`
+    #[arg(long, value_name = "FILE")]
+    encryption_key_file: Option<PathBuf>,
+}
+
+impl Location {
+    async fn open(&self, env: &Env) -> Result<Archive, Stop> {
+        let key = self.key()?;
+        Ok(Archive::open(env, &self.location).await.map_err(Stop::failed)?.with_key(key))
+    }
+
+    async fn open_or_create(&self, env: &Env) -> Result<Archive, Stop> {
+        let key = self.key()?;
+        Ok(Archive::open_or_create(env, &self.location).await.map_err(Stop::failed)?.with_key(key))
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the file may be a pipe, and only its beginning is read")]
+    fn key(&self) -> Result<Option<EncryptionKey>, Stop> {
+        let Some(path) = &self.encryption_key_file else { return Ok(None) };
+        let failed = |why: &dyn Display| Stop::failed(format!("{}: {why}", path.display()));
+        let mut bytes = Vec::new();
+        let read =
+            File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        let is_short = read.map_err(|error| failed(&error))? as u64 <= KEY_FILE_BYTES_MAX;
+        let text = text::decode(&bytes).ok().filter(|_| is_short).ok_or(BadKey);
+        text.and_then(|text| text.parse()).map(Some).map_err(|error| failed(&error))
+    }
+}
+
 /// Where the backups are, and what is printed.
 #[derive(Debug, Args)]
 pub(crate) struct ArchiveArgs {
-    /// A directory, or a URL such as s3://BUCKET/PREFIX
-    location: String,
+    #[command(flatten)]
+    location: Location,
     /// Do not print progress on standard error
     #[arg(short, long)]
     quiet: bool,
@@ -115,15 +157,23 @@ Examples:
   klamm restore backups                          the newest backup in a directory
   klamm restore backups --no-retention           an old one, whose records retention would delete
   klamm restore s3://bucket/prefix
+  klamm restore backups --topic orders=orders-old --until 2026-11-21T10:00
 
-The cluster must be new; its stores and its number of brokers may differ from the original's.
-It serves no clients until the restore is complete. If the command is interrupted, run it again.")]
+Without --topic, the cluster must be new; its stores and its number of brokers may differ from the original's.
+It serves no clients until the restore is complete. With --topic, only those topics wait.
+If the command is interrupted, run it again.")]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     archive: ArchiveArgs,
     /// The backup [default: the newest]
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
+    /// Restore only this topic, into a running cluster, under its own name or a new one; repeatable
+    #[arg(long, value_name = "NAME[=NEW]", value_parser = topic_choice)]
+    topic: Vec<TopicChoice>,
+    /// Restore only the records before this time, such as 2026-11-21T10:00; UTC unless it has a zone
+    #[arg(long, value_name = "TIME", requires = "topic", value_parser = until)]
+    until: Option<i64>,
     /// Leave out SQL's tables and views
     #[arg(long)]
     without_sql: bool,
@@ -135,6 +185,18 @@ pub(crate) struct RestoreArgs {
     no_verify: bool,
 }
 
+fn topic_choice(text: &str) -> Result<TopicChoice, &'static str> {
+    let (source, target) = text.split_once('=').unwrap_or((text, text));
+    if source.is_empty() || target.is_empty() {
+        return Err("expected the name of a topic, or NAME=NEW");
+    }
+    Ok(TopicChoice { source: source.to_owned(), target: target.to_owned() })
+}
+
+fn until(text: &str) -> Result<i64, &'static str> {
+    datetime::parse(text).ok_or("expected a time such as 2026-11-21T10:00 or 2026-11-21T10:00:30.250+02:00")
+}
+
 /// Runs `klamm backup`.
 pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), Stop> {
     let (env, progress) = (Env::os(), Progress::default());
@@ -143,19 +205,17 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), S
             let (options, token) = remote.settings().await?;
             // The archive has salted passwords.
             umask(Mode::RWXG | Mode::RWXO);
-            let archive = Archive::open_or_create(&env, &args.location).await.map_err(Stop::failed)?;
+            let archive = args.location.open_or_create(&env).await?;
             let work = Box::pin(klamm_backup::create(env, options, token, &archive, &progress));
             let summary = watch(work, &progress, args.quiet).await?;
             let line =
                 format!("created {}, of which {} were copied", describe(&summary), mib(summary.copied_bytes));
             report(&line, &summary, &progress, &args.list)
         }
-        BackupCommand::List { location, list: args } => {
-            list(&Archive::open(&env, &location).await.map_err(Stop::failed)?, &args).await
-        }
+        BackupCommand::List { location, list: args } => list(&location.open(&env).await?, &args).await,
         BackupCommand::Prune(args) => Box::pin(prune(&env, args)).await,
         BackupCommand::Verify { archive: args, backup } => {
-            let archive = Archive::open(&env, &args.location).await.map_err(Stop::failed)?;
+            let archive = args.location.open(&env).await?;
             let work = Box::pin(klamm_backup::verify(&archive, backup.as_deref(), &progress));
             let summary = watch(work, &progress, args.quiet).await?;
             report(&format!("verified {}", describe(&summary)), &summary, &progress, &args.list)
@@ -165,7 +225,7 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), S
 
 async fn prune(env: &Env, args: PruneArgs) -> Result<(), Stop> {
     let PruneArgs { location, keep_last, keep_within, dry_run, list } = args;
-    let archive = Archive::open(env, &location).await.map_err(Stop::failed)?;
+    let archive = location.open(env).await?;
     let policy = PrunePolicy { keep_last: keep_last.unwrap_or(1) as usize, keep_within, dry_run };
     // Manifests are written again, and they have salted passwords.
     umask(Mode::RWXG | Mode::RWXO);
@@ -183,13 +243,20 @@ async fn prune(env: &Env, args: PruneArgs) -> Result<(), Stop> {
 
 /// Runs `klamm restore`.
 pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), Stop> {
-    let RestoreArgs { archive: args, backup, without_sql, no_retention, no_verify } = args;
+    let RestoreArgs { archive: args, backup, topic: topics, until, without_sql, no_retention, no_verify } =
+        args;
     let how = RestoreOptions { backup, without_sql, no_retention, no_verify };
     let (env, progress) = (Env::os(), Progress::default());
     let (options, token) = remote.settings().await?;
-    let archive = Archive::open(&env, &args.location).await.map_err(Stop::failed)?;
-    let work = Box::pin(klamm_backup::restore(env, options, token, &archive, &how, &progress));
-    let summary = watch(work, &progress, args.quiet).await?;
+    let archive = args.location.open(&env).await?;
+    let summary = if topics.is_empty() {
+        let work = Box::pin(klamm_backup::restore(env, options, token, &archive, &how, &progress));
+        watch(work, &progress, args.quiet).await?
+    } else {
+        let how = TopicsOptions { topics, until_ms: until, common: how };
+        let work = Box::pin(klamm_backup::restore_topics(env, options, token, &archive, &how, &progress));
+        watch(work, &progress, args.quiet).await?
+    };
     report(&format!("restored {}", describe(&summary)), &summary, &progress, &args.list)
 }
 

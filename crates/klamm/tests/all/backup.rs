@@ -1,6 +1,7 @@
 //! `klamm backup` and `klamm restore` with real brokers. Here are the helpers.
 
 mod contents;
+mod encryption;
 mod faults;
 mod groups;
 mod incremental;
@@ -8,6 +9,7 @@ mod keeping;
 mod page;
 mod refusals;
 mod registry;
+mod topics;
 mod transactions;
 
 use std::{

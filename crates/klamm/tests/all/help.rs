@@ -160,6 +160,7 @@ const FIXTURES: &[Fixture] = &[
     ("backup", "s3://", ORDERS, ""),
     ("backup", "", ORDERS, "klamm backup create backups"),
     ("restore", "s3://", Servers::BackedUp("\"$BUCKET\""), ""),
+    ("restore", "--topic", ORDERS, "klamm backup create backups"),
     ("restore", "--no-retention", Servers::BackedUp("backups"), ""),
     ("restore", "", Servers::BackedUp("backups"), ""),
     ("storage salvage", "", Servers::Stopped("--data \"$HOME/data\""), "rm -r data/shard-0003"),

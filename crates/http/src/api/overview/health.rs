@@ -37,7 +37,7 @@ pub(super) fn assess(
     ClusterHealth { status, reasons }
 }
 
-/// What a broker reports of full disks and lost records.
+/// A broker's report of full disks and lost records.
 pub(super) fn of_storage(id: i32, snapshot: &Snapshot) -> Vec<HealthReason> {
     let reason = |kind, message| HealthReason { kind, broker: Some(id), message };
     let full = snapshot

@@ -16,7 +16,7 @@ use crate::cli::{
 /// The time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What to check.
+/// The arguments of `klamm cluster check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
     /// Check only this topic

@@ -68,6 +68,16 @@ fn rights_are_needed_and_passwords_survive() {
     assert!(site.files("manifests").is_empty());
     as_admin("klamm acl deny mover alter cluster");
     source.run(&create);
+    let restore = format!("klamm restore {} --topic orders=copy --as keeper:k", site.archive);
+    for (lacks, grant) in [
+        ("Alter on cluster", "alter cluster"),
+        ("Write on topic:copy", "write topic:copy"),
+        ("Create on topic:copy", "create topic:copy"),
+    ] {
+        fails(&source, &restore, &[lacks]);
+        as_admin(&format!("klamm acl allow keeper {grant}"));
+    }
+    source.run(&restore);
 
     let target = site.broker("target", &format!("{SASL}:new"));
     let as_admin = |line: &str| target.run(&format!("set -e; export KLAMM_USER=admin:new; {line}"));
