@@ -46,6 +46,8 @@ pub(crate) struct Driver<S> {
     // The order of the fields is the order in which they are dropped: calls, session, socket, then the place.
     calls: Calls,
     held: HeldBytes,
+    /// When the frame under way got a large buffer.
+    reserved_since: Option<Duration>,
     session: S,
     stream: Box<dyn Connection>,
     framer: Framer,
@@ -84,6 +86,7 @@ impl<S: Session> Driver<S> {
         Self {
             calls: Calls::default(),
             held: admitted.shared.memory.hold(),
+            reserved_since: None,
             session,
             stream,
             framer: Framer::default(),

@@ -80,6 +80,11 @@ impl Framer {
         self.body.as_ref().map_or(0, |body| body.bytes.len())
     }
 
+    /// The size of the buffer of the frame under way.
+    pub(crate) fn reserved(&self) -> usize {
+        self.body.as_ref().map_or(0, |body| body.bytes.capacity())
+    }
+
     /// Whether a complete frame waits.
     pub(crate) fn frame_waits(&self) -> bool {
         let length = self.waiting.first_chunk().map(|head| i32::from_be_bytes(*head));

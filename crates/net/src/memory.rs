@@ -8,12 +8,17 @@ use std::{
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     task::Waker,
+    time::Duration,
 };
 
 use klamm_env::{MemoryLease, MemoryPool};
 
 /// A frame up to this size never waits for memory, and a connection that holds no more is not counted.
 pub(crate) const SMALL_FRAME_BYTES: usize = 8 << 10;
+
+/// A frame that is being read counts for this long. Otherwise all waiting connections would start one at the same release. A peer
+/// that stops within a frame holds the others up no longer.
+pub(crate) const PARTIAL_FRAME_COUNTS: Duration = Duration::from_secs(1);
 
 /// The pool, and the connections that wait for it.
 pub(crate) struct RequestMemory {

@@ -28,7 +28,7 @@ impl<S: Session> Driver<S> {
         loop {
             let answer = match self.calls.pop(cx) {
                 Ok(None) => {
-                    self.held.set(self.calls.frame_bytes());
+                    self.count_memory();
                     return progress;
                 }
                 Ok(Some(answer)) => answer,

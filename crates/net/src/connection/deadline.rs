@@ -62,6 +62,7 @@ impl<S: Session> Driver<S> {
             if at <= self.now {
                 return Poll::Ready(self.close_reason.take().unwrap_or(why));
             }
+            let at = self.count_memory().map_or(at, |until| until.min(at));
             if self.timer.poll(self.now, at, cx).is_pending() {
                 return Poll::Pending;
             }

@@ -5,6 +5,7 @@ use std::{
     mem::MaybeUninit,
     pin::{Pin, pin},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use crate::{
     counters::add,
     framer::{PIECE_BYTES, Room},
     limits::{DRAIN_MAX, OUTGOING_BYTES_MAX, OUTGOING_SEGMENTS_MAX},
-    memory::SMALL_FRAME_BYTES,
+    memory::{PARTIAL_FRAME_COUNTS, SMALL_FRAME_BYTES},
     service::Session,
 };
 
@@ -39,6 +40,16 @@ impl<S: Session> Driver<S> {
         let bytes = if self.shared().memory.is_exhausted() { bytes.min(SMALL_FRAME_BYTES) } else { bytes };
         let frame_bytes_max = limits.frame_bytes_max.min(self.session.frame_bytes_max());
         Room { open, bytes, frame_bytes_max }
+    }
+
+    /// Reports the memory of the calls and of the frame under way. Returns when that frame stops counting, if it does count.
+    pub(super) fn count_memory(&mut self) -> Option<Duration> {
+        let reserved = self.framer.reserved();
+        self.reserved_since = (reserved > SMALL_FRAME_BYTES).then(|| self.reserved_since.unwrap_or(self.now));
+        let until =
+            self.reserved_since.map(|since| since + PARTIAL_FRAME_COUNTS).filter(|until| self.now < *until);
+        self.held.set(self.calls.frame_bytes() + until.map_or(0, |_| reserved));
+        until
     }
 
     /// Arranges a wake-up if a large frame waits, for the time when other connections have freed memory.
@@ -163,6 +174,7 @@ impl<S: Session> Driver<S> {
         }
         self.had_frame = true;
         self.frame_since = None;
+        self.reserved_since = None;
         add(&self.shared().counters.frames, 1);
         let bytes = frame.len();
         match guard(|| self.session.call(frame)) {

@@ -181,3 +181,15 @@ async fn large_frames_wait_for_the_memory_of_other_connections_and_small_ones_pa
     setup.log.add("go");
     assert_eq!(second.answer().await.unwrap()[3..], [b'b'; 60_000]);
 }
+
+#[tokio::test]
+async fn a_partial_frame_counts_and_then_holds_nobody_up() {
+    let setup = Setup::new(Limits { requests_bytes_max: 50_000, ..Limits::default() }).await;
+    let (mut stalled, mut other) = (setup.client().await, setup.client().await);
+    stalled.send(&frame(b'o', 0, &[b'a'; 60_000])[..30_000]).await;
+    while setup.server.request_memory().used() < 50_000 {
+        sleep(Duration::from_millis(1)).await;
+    }
+    other.send(&frame(b'o', 0, &[b'b'; 60_000])).await;
+    assert_eq!(other.answer().await.unwrap()[3..], [b'b'; 60_000]);
+}

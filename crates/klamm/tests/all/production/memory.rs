@@ -1,6 +1,13 @@
 //! Buffers and metrics keep to their limits.
 
-use klamm_testing::TempDir;
+use std::{fs, io::Write as _, net::TcpStream, time::Duration};
+
+use klamm::protocol::{
+    ProduceRequest, encode_request_frame,
+    produce::{PartitionProduceData, TopicProduceData},
+};
+use klamm_records::{BatchBuilder, Compression};
+use klamm_testing::{TempDir, not_run, servers::Server};
 
 use super::{Node, produce};
 use crate::common::stores::{Broker, eventually};
@@ -12,13 +19,13 @@ fn value(broker: &Broker, series: &str) -> u64 {
 }
 
 #[test]
-fn shards_and_replicas_share_the_budget() {
+fn the_shards_and_replicas_of_32_cores_share_the_budget() {
     let folder = TempDir::new();
     let peer = format!("peer.listen=127.0.0.1:{}", super::free_port());
-    let flags =
-        format!("--bootstrap-expect 1 -c {peer} -c klamm.memory.bytes=128MiB -c klamm.shards.per.broker=4");
-    let broker = Node::new(folder.file("data"), folder.file("log"), &flags).start();
-    broker.run("klamm topic create wide -p 8");
+    let flags = format!("--bootstrap-expect 1 -c {peer} -c klamm.memory.bytes=256MiB");
+    let node = Node::new(folder.file("data"), folder.file("log"), &flags);
+    let broker = Node { wrapper: &["env", "TOKIO_WORKER_THREADS=32"], ..node }.start();
+    broker.run("klamm topic create wide -p 48");
     broker.run(&produce("wide").replace("750000", "60000000").replace("timeout 3", ""));
     for component in ["records", "replica_entries"] {
         let [used, limit] =
@@ -31,6 +38,51 @@ fn shards_and_replicas_share_the_budget() {
         });
     }
     assert_eq!(broker.count("wide"), 8000);
+}
+
+/// The highest resident memory so far.
+fn peak_bytes(broker: &Broker) -> usize {
+    let status = fs::read_to_string(format!("/proc/{}/status", broker.process.id())).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
+    peak.unwrap().parse::<usize>().unwrap() << 10
+}
+
+#[test]
+fn retries_do_not_pile_up_behind_a_stalled_store() {
+    const RETRIES: usize = 400;
+    let store = match Server::redis(&[]) {
+        Ok(store) => store,
+        Err(why) => return not_run(&why),
+    };
+    let folder = TempDir::new();
+    let flags = format!("--store {} -c klamm.memory.bytes=128MiB", store.url());
+    let broker = Node::new(folder.file("data"), folder.file("log"), &flags).start();
+    broker.run(&produce("orders").replace("timeout 3", ""));
+    let mut batch = BatchBuilder::new(Compression::default());
+    batch.push(-1, None, Some(&[7; 900_000]), &[]);
+    let partition_data =
+        vec![PartitionProduceData { index: 0, records: Some(batch.build().unwrap().into()) }];
+    let topic_data = vec![TopicProduceData { name: "orders".into(), partition_data, ..Default::default() }];
+    let request = ProduceRequest { acks: -1, timeout_ms: 600_000, topic_data, ..Default::default() };
+    let frame = encode_request_frame(9, 1, None, &request).unwrap().concat();
+
+    let before = peak_bytes(&broker);
+    store.freeze();
+    for _ in 0..RETRIES {
+        // The client gives up on each try, also on one that the broker does not read.
+        let mut stream = TcpStream::connect(&broker.address).unwrap();
+        stream.set_write_timeout(Some(Duration::from_millis(10))).unwrap();
+        let _ = stream.write_all(&frame);
+    }
+    let [used, limit] =
+        ["used", "limit"].map(|kind| format!("klamm_memory_{kind}_bytes{{component=\"requests\"}}"));
+    eventually(|| {
+        (value(&broker, &used) > value(&broker, &limit) / 2)
+            .then_some(())
+            .ok_or("no request waits".to_owned())
+    });
+    let grown = peak_bytes(&broker) - before;
+    assert!(grown < RETRIES * frame.len() / 2, "the broker grew by {grown} bytes");
 }
 
 #[test]
