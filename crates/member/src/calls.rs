@@ -80,7 +80,7 @@ pub(crate) struct HeartbeatFields {
     pub(crate) reads_fields: bool,
 }
 
-/// What follows a [`Heard`] if the heartbeat asked for it.
+/// The fields that follow a [`Heard`] if the heartbeat asked for it.
 #[derive(PartialEq, Eq, Message)]
 struct ResponseFields {
     /// The wall time that most brokers have, in milliseconds.

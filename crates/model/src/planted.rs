@@ -93,6 +93,12 @@ pub enum Bug {
     ForgetAcceptance,
     /// A share group never delivers a record again that was released, or whose lock ran out.
     ReleaseDropsRecord,
+    /// A shard takes records until no byte of the disk is left.
+    IgnoreFreeSpace,
+    /// A replica copies a value without verifying it.
+    CopyUnverified,
+    /// Retention goes by the system's wall clock.
+    TrustWallClock,
 }
 
 impl Bug {
@@ -164,6 +170,9 @@ impl Bug {
     /// Those of share groups (KIP-932).
     pub const SHARE_GROUPS: [Self; 2] = [Self::ForgetAcceptance, Self::ReleaseDropsRecord];
 
+    /// Those that need full disks, damaged files and wrong clocks, in this order.
+    pub const MACHINES: [Self; 3] = [Self::IgnoreFreeSpace, Self::CopyUnverified, Self::TrustWallClock];
+
     /// The bug of that name; the error says which there are.
     pub fn named(name: &str) -> Result<Self, String> {
         let all = [
@@ -174,6 +183,7 @@ impl Bug {
             &Self::TRANSACTIONS,
             &Self::CONSUMER_GROUPS,
             &Self::SHARE_GROUPS,
+            &Self::MACHINES,
         ]
         .concat();
         let found = all.iter().find(|bug| format!("{bug:?}") == name).copied();

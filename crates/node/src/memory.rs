@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use klamm_env::MemoryPool;
 use klamm_shard::RecordsMemory;
+use tokio::sync::Semaphore;
 
 use crate::Config;
 
@@ -11,8 +12,10 @@ use crate::Config;
 const EMBEDDED_BYTES: u64 = 1 << 30;
 /// No smaller budget is divided.
 const BUDGET_BYTES_MIN: u64 = 128 << 20;
+/// No more segments are merged at a time, and no more are copied.
+const SEGMENTS_MAX: u64 = 1024;
 
-/// The parts of the budget. About a third of it is left for metadata, responses and the allocator.
+/// The parts of the budget. The rest is for metadata, responses and the allocator.
 pub(crate) struct MemoryBudget {
     /// The tails and the unsealed entries of all shards.
     pub(crate) records: RecordsMemory,
@@ -22,6 +25,8 @@ pub(crate) struct MemoryBudget {
     pub(crate) requests_bytes: usize,
     /// The read cache for remote stores.
     pub(crate) cache_bytes: u64,
+    /// How many segments the replicas may hold at a time while they copy or verify them.
+    pub(crate) copies_max: usize,
     /// The keys during a compaction.
     pub(crate) compaction_bytes: usize,
 }
@@ -43,9 +48,12 @@ impl MemoryBudget {
             config.klamm_cache_bytes as usize,
             default.klamm_cache_bytes as usize,
         );
+        let segments_max =
+            (sixteenths(2) as u64 / config.klamm_journal_file_bytes.max(1)).clamp(1, SEGMENTS_MAX) as usize;
         Self {
             records: RecordsMemory {
                 pool: MemoryPool::new(sixteenths(4)),
+                merges: Arc::new(Semaphore::new(segments_max)),
                 limits_tails: is_default(
                     "klamm.tail.bytes",
                     config.klamm_tail_bytes == default.klamm_tail_bytes,
@@ -57,6 +65,7 @@ impl MemoryBudget {
             },
             replica_entries: MemoryPool::new(sixteenths(2)),
             requests_bytes: sixteenths(3),
+            copies_max: segments_max,
             cache_bytes: cache_bytes as u64,
             compaction_bytes: at_most_an_eighth(
                 "log.cleaner.dedupe.buffer.size",
@@ -73,6 +82,11 @@ fn a_small_budget_shrinks_only_the_sizes_that_are_not_configured() {
     let budget = MemoryBudget::of(&small);
     assert_eq!((budget.cache_bytes, budget.records.pool.limit()), (32 << 20, 64 << 20));
     assert!(budget.records.limits_tails && budget.records.limits_segments);
+    assert_eq!((budget.records.merges.available_permits(), budget.copies_max), (1, 1));
+    assert_eq!(
+        MemoryBudget::of(&Config { klamm_memory_bytes: Some(4 << 30), ..Config::default() }).copies_max,
+        8
+    );
     let budget =
         MemoryBudget::of(&Config { klamm_cache_bytes: 100 << 20, klamm_tail_bytes: 90 << 20, ..small });
     assert_eq!((budget.cache_bytes, budget.records.limits_tails), (100 << 20, false));

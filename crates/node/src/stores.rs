@@ -233,6 +233,7 @@ async fn replicas(
         scrub_interval: Duration::from_millis(config.klamm_scrub_interval_ms),
         scrub_rate: config.klamm_scrub_bytes_per_second,
         entries_memory: Arc::clone(&memory.replica_entries),
+        copies_max: memory.copies_max,
         ended: Box::new({
             let ended = fatal(failure);
             move |why| ended(why)

@@ -4,12 +4,15 @@
 
 use std::{future::pending, sync::Arc, time::Duration};
 
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{
+    FutureExt as _,
+    future::{BoxFuture, OptionFuture},
+};
 use klamm_env::LogLimit;
 use klamm_machine::Machine;
 use klamm_model::{ShardId, Slot};
 use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::{Progress, View};
 
@@ -105,8 +108,11 @@ impl Cleaner {
             progress.checkpoint_requests.lock().push(request);
             self.work = Some(done.map(|_| Cleaned::Rested).boxed());
         } else if let Some(merge) = view.plan_merge(trimmed, file_bytes) {
+            // A local store streams the result to its file.
+            let permits = view.merge_permits().filter(|_| self.checkpoints.is_some());
             self.work = Some(
                 async move {
+                    let _permit = OptionFuture::from(permits.map(Semaphore::acquire_owned)).await;
                     let result = segments.merge(&merge).await;
                     Cleaned::Merged(merge, result)
                 }

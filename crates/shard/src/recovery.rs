@@ -34,6 +34,8 @@ pub(crate) struct Loaded<M> {
     pub(crate) trimmed: Slot,
     /// How many entries of the journal were replayed.
     pub(crate) replayed: u64,
+    /// The wall time of the last of them that is no Takeover, in milliseconds.
+    pub(crate) last_time_ms: i64,
 }
 
 /// Why a shard could not be loaded.
@@ -160,6 +162,7 @@ async fn load<M: Machine, V: View<M>>(
         above.iter().map(|info| info.slots.end).chain(ends.keys().copied()).collect();
     let file_start = file_starts.iter().copied().max().unwrap_or(slot);
     let (mut boundaries, mut states, mut replayed, mut newer) = (Vec::new(), BTreeMap::new(), 0, None);
+    let mut last_time_ms = i64::MIN;
     while slot <= ownership.takeover {
         let entries = store.journal.read(slot, READ_BYTES).await?;
         if entries.is_empty() {
@@ -177,6 +180,9 @@ async fn load<M: Machine, V: View<M>>(
             }
             slot = entry.header.key.slot.next();
             replayed += 1;
+            if entry.header.kind != EntryKind::Takeover {
+                last_time_ms = entry.header.time_ms;
+            }
             if let Some(checkpoint) = replay(entry, &mut machine, view, &states)? {
                 named.extend(checkpoint.names());
                 if checkpoint.slot > trimmed && !checkpoint.segments.is_empty() {
@@ -191,7 +197,16 @@ async fn load<M: Machine, V: View<M>>(
     above.iter().for_each(|info| view.sealed(&info.decompress()));
     view.loaded();
     let (ownership, named) = (ownership.clone(), BTreeSet::new());
-    Ok(Pass::Loaded(Loaded { machine, ownership, boundaries, file_start, named, trimmed, replayed }))
+    Ok(Pass::Loaded(Loaded {
+        machine,
+        ownership,
+        boundaries,
+        file_start,
+        named,
+        trimmed,
+        replayed,
+        last_time_ms,
+    }))
 }
 
 /// Whether the segments are those of the head that was loaded from, and of the journal up to the own Takeover. If not,

@@ -4,6 +4,7 @@
 
 mod appending;
 mod background;
+mod backlog;
 mod gathering;
 mod group_commit;
 
@@ -22,6 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 pub use self::gathering::RecentWrites;
 use self::{
     background::{Done, sweep},
+    backlog::Backlog,
     gathering::Gathering,
     group_commit::GroupCommit,
 };
@@ -247,8 +249,11 @@ struct Owner<'a, M: Machine, V> {
     file_start: Slot,
     /// When the active file got its first records.
     file_began: Option<Duration>,
+    backlog: Backlog,
     gathering: Gathering,
     group_commit: GroupCommit,
+    /// The wall time of the last entry of an earlier owner, in milliseconds.
+    inherited_time_ms: i64,
     trimmed: Slot,
     /// The newest one of this owner.
     checkpoint: Option<Checkpoint>,
@@ -263,7 +268,8 @@ struct Owner<'a, M: Machine, V> {
 
 impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
     fn new(context: &'a Context, loaded: Loaded<M>, view: &'a mut V) -> Self {
-        let Loaded { machine, ownership, boundaries, file_start, named, trimmed, replayed: _ } = loaded;
+        let Loaded { machine, ownership, boundaries, file_start, named, trimmed, replayed: _, last_time_ms } =
+            loaded;
         let sweep = sweep(context.config.shard, ownership.epoch, named, context.store.clone());
         Self {
             context,
@@ -282,6 +288,8 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             file_began: Some(context.env.clock.monotonic()),
             gathering: Gathering::new(context.store.pace, context.config.recent_writes.clone()),
             group_commit: GroupCommit::default(),
+            backlog: Backlog::default(),
+            inherited_time_ms: last_time_ms,
             trimmed,
             checkpoint: None,
             chunk_hashes: ChunkHashes::default(),
@@ -291,6 +299,14 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             checkpoint_lines: LogLimit::each_minute(),
             seal_lines: LogLimit::each_minute(),
         }
+    }
+
+    /// The wall time for a new entry. A clock that nobody has confirmed may be far behind, and what it stamps would then expire as soon
+    /// as the clock is corrected. So it does not take the journal back in time.
+    fn entry_time_ms(&self) -> i64 {
+        let clock = &self.context.env.clock;
+        let now_ms = clock.steady_ms();
+        if now_ms < self.inherited_time_ms && !clock.may_expire() { self.inherited_time_ms } else { now_ms }
     }
 
     async fn serve(
@@ -313,8 +329,13 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                 return Exit::Stopped;
             }
             let has_room = self.in_flight.len() < pace.in_flight_max;
-            let takes_more = !stop && has_room && !self.gathering.is_full() && drained.len() < GATHERED_MAX;
             let now = self.now();
+            let delay = self.backlog.delay(now, self.unsealed_excess_bytes());
+            let takes_more = !stop
+                && has_room
+                && !self.gathering.is_full()
+                && drained.len() < GATHERED_MAX
+                && delay.is_zero();
             let is_idle = self.in_flight.is_empty();
             let wait = if stop { Duration::ZERO } else { self.gathering.wait(now, is_idle) };
             let is_held = takes_more
@@ -350,6 +371,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                         return Exit::Failed(error);
                     }
                 }
+                () = until(delay), if !delay.is_zero() => {}
                 count = requests.recv_many(drained, DRAIN_MAX), if takes_more => {
                     stop = count == 0;
                     let new = &drained[drained.len() - count..];
@@ -379,11 +401,13 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         self.group_commit.written(began, self.in_flight.is_empty());
         self.roll_if_due().await?;
         let entry_bytes = self.context.store.pace.entry_bytes;
-        let now = Now { epoch: self.epoch, wall_ms: self.context.env.clock.steady_ms() };
+        let now = Now { epoch: self.epoch, wall_ms: self.entry_time_ms() };
         let can_be_replaced = self.context.store.is_shared && !planted(Bug::JudgeOnOldState);
         let segments = &*self.context.store.segments;
         drained.iter_mut().for_each(Request::claim);
-        let is_full = M::STORES_RECORDS && segments.pressure().is_some_and(|pressure| pressure.is_full);
+        let is_full = M::STORES_RECORDS
+            && !planted(Bug::IgnoreFreeSpace)
+            && segments.pressure().is_some_and(|pressure| pressure.is_full);
         let commands = drained.iter().flat_map(|request| &request.commands).filter(|_| !is_full);
         // What finds no space after it was decided costs the shard its state.
         if let Some(made) = segments.make_room(commands.filter_map(M::space_bytes).map(room::estimate).sum())

@@ -1,11 +1,12 @@
 //! What readers see of a shard: the records of durable entries, in order, and where batches lie.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use klamm_machine::{At, Machine};
 use klamm_model::{PartitionId, Slot};
 use klamm_store::{BatchAt, CompressedSegment, Key, Merge, SegmentId, SegmentInfo, SpacePressure};
+use tokio::sync::Semaphore;
 
 /// The bytes of a record that readers are served from, in at most two shared pieces.
 #[derive(Debug, Clone, Default)]
@@ -59,6 +60,11 @@ pub trait View<M: Machine>: Send + 'static {
     /// The bytes of unsealed entries that a remote journal may keep in memory.
     fn unsealed_bytes_max(&self) -> u64 {
         u64::MAX
+    }
+
+    /// Limits how many shards of the broker merge segments in memory at a time.
+    fn merge_permits(&self) -> Option<Arc<Semaphore>> {
+        None
     }
 
     /// Adapts to the free disk space and the free memory. It is called before each round of cleaning.

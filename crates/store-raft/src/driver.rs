@@ -78,7 +78,7 @@ impl Driver for RaftDriver {
             match group.find(&name) {
                 Some(stored) if stored.bytes() > bytes_max as u64 => return Ok(Small::Larger),
                 Some(_) => {
-                    if let Ok(Some(value)) = group.read(&name, 0..u64::MAX).await {
+                    if let Ok(Some(value)) = group.read_or_repair(&name, 0..u64::MAX).await {
                         shard.origins.lock().add(&name, &value);
                         return Ok(Small::Value(Some(value)));
                     }

@@ -2,19 +2,44 @@
 
 use std::{
     collections::BTreeSet,
-    io,
+    io::{self, IoSlice},
     ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use bytes::Bytes;
-use klamm_env::{Env, OpenMode};
+use klamm_env::{Env, File, OpenMode, busy};
 
 /// The folder of these files.
 pub(crate) struct Files {
     env: Env,
     folder: PathBuf,
+}
+
+/// A value that is being written.
+pub(crate) struct ValueWriter<'a> {
+    files: &'a Files,
+    file: Arc<dyn File>,
+    number: u64,
+    position: u64,
+}
+
+impl ValueWriter<'_> {
+    /// Appends bytes. After an error the file is deleted, because the disk may need its space.
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let written = busy(|| self.file.write_at(self.position, &mut [IoSlice::new(bytes)]));
+        if written.is_err() {
+            self.files.env.disk.remove(&self.files.folder.join(name(self.number))).await?;
+        }
+        self.position += bytes.len() as u64;
+        written
+    }
+
+    /// Makes the value durable, and gives its number.
+    pub(crate) async fn finish(self) -> io::Result<u64> {
+        self.file.sync_data().await.map(|()| self.number)
+    }
 }
 
 fn name(number: u64) -> String {
@@ -28,7 +53,7 @@ fn number(name: &str) -> Option<u64> {
 impl Files {
     pub(crate) async fn open(env: &Env, folder: &Path) -> io::Result<Arc<Self>> {
         env.disk.create_folder(folder).await?;
-        // What a crash broke off. Other names may be a later release's.
+        // Earlier releases leave these after a crash. Other names may be a later release's.
         for file in env.disk.list(folder).await?.into_iter().filter(|file| file.ends_with(".tmp")) {
             env.disk.remove(&folder.join(file)).await?;
         }
@@ -42,9 +67,16 @@ impl Files {
 
     /// Writes a value, and gives its number. Durable when it returns.
     pub(crate) async fn put(&self, value: &[u8]) -> io::Result<u64> {
+        let mut writer = self.create().await?;
+        writer.write(value).await?;
+        writer.finish().await
+    }
+
+    /// Begins a value. Nothing refers to an unfinished one, so [`Self::keep_only`] deletes it.
+    pub(crate) async fn create(&self) -> io::Result<ValueWriter<'_>> {
         let number = self.env.entropy.u64();
-        self.env.disk.replace(&self.folder.join(name(number)), value).await?;
-        Ok(number)
+        let file = self.env.disk.open(&self.folder.join(name(number)), OpenMode::Create).await?;
+        Ok(ValueWriter { files: self, file, number, position: 0 })
     }
 
     pub(crate) async fn read(&self, number: u64, range: Range<u64>) -> io::Result<Bytes> {

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use klamm_machine::PayloadReader;
 use klamm_model::ShardId;
 use klamm_store::flatten;
@@ -25,6 +26,12 @@ use crate::{
 const TURN: Duration = Duration::from_secs(1);
 /// The metadata's group has the first members of each other group under this prefix.
 pub(crate) const FOUNDERS: &str = "founders/";
+
+/// Whether a value has the form of a list of founders. It has no checksum.
+pub(crate) fn are_founders(value: &Bytes) -> bool {
+    let mut input = PayloadReader::new(value.clone());
+    decode_nodes(&mut input).is_ok_and(|nodes| !nodes.is_empty()) && input.finish().is_ok()
+}
 
 impl Group {
     /// Begins a group that nobody used yet. If several brokers do that, they do the same. Whoever needs the group first leads it first;

@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use klamm_env::MemoryLease;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{Bug, Slot, planted};
@@ -200,6 +201,12 @@ impl Index {
     /// The index of the last entry that is not purged.
     pub(crate) fn last_index(&self) -> Option<u64> {
         self.entries.last_key_value().map(|(index, _)| *index)
+    }
+
+    /// The size of the entries after an index; None if some of them are purged, so that a follower needs a snapshot.
+    pub(crate) fn bytes_after(&self, index: u64) -> Option<usize> {
+        let sizes = self.entries.range(index + 1..).map(|(_, located)| located.end - located.start);
+        self.purged.is_none_or(|purged| purged.index() <= index).then(|| sizes.sum())
     }
 
     /// The entries from an index on; None for each that is not in memory.
@@ -486,6 +493,20 @@ impl RaftLogReader<Types> for GroupLog {
         self.located(range, usize::MAX).await
     }
 
+    /// Reads a few entries at a time. After a start, hundreds of megabytes may wait to be applied.
+    async fn entries_stream<R>(&mut self, range: R) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    where
+        R: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (log, end) = (&*self, range.end_bound().cloned());
+        let chunks = stream::try_unfold(range.start_bound().cloned(), move |start| async move {
+            let entries = log.located((start, end), MESSAGE_BYTES).await?;
+            let next = entries.last().map(|last| Bound::Excluded(last.log_id.index()));
+            io::Result::Ok(next.map(|next| (stream::iter(entries.into_iter().map(Ok)), next)))
+        });
+        chunks.try_flatten().boxed()
+    }
+
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         self.located(start..end, MESSAGE_BYTES).await
     }
@@ -589,4 +610,20 @@ impl RaftLogStorage<Types> for GroupLog {
         index.recount();
         Ok(())
     }
+}
+
+#[test]
+fn a_follower_lacks_the_bytes_after_its_last_entry_or_a_snapshot() {
+    let mut index = Index::default();
+    for number in 1..=4 {
+        index.keep(Located {
+            log_id: LogId::new_term_index(1, number),
+            slot: Slot(number),
+            start: 10,
+            end: 110,
+            entry: None,
+        });
+    }
+    index.purge(Some(LogId::new_term_index(1, 2)));
+    assert_eq!([1, 2, 3, 4].map(|matched| index.bytes_after(matched)), [None, Some(200), Some(100), Some(0)]);
 }

@@ -17,7 +17,7 @@
 //! values, pieces    the map of values with its counts of live bytes; the pieces of one value
 //! piece_table       the pieces of a large value on the disk, read on demand
 //! reader            the bytes of a value, from wherever its pieces are
-//! repair, scrub     verifies values, and replaces damaged ones from other replicas
+//! repair, scrub     verifies values, and replaces damaged ones from other replicas; verification: before a disk is retired
 //! pressure          which disks are short of space
 //! relocation        other places for values in files that leave
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
@@ -82,6 +82,7 @@ mod tests;
 mod timing;
 mod types;
 mod values;
+mod verification;
 mod watching;
 mod wire;
 
@@ -109,9 +110,10 @@ use crate::{
     shard::Shards,
 };
 
-pub use operator::{Operator, Seated, Settlement};
+pub use operator::{Operator, Seated, Settlement, VerifyError};
 pub use seed::Seed;
 pub use survivor::{Forced, LocalReplica, LogFiles, RaftLogs, Survivor};
+pub use verification::Verification;
 
 const REPLACE: &str =
     "; start with an empty data folder and run `klamm cluster replace-disk`, or see docs/recovery.md";
@@ -148,6 +150,8 @@ pub struct Settings {
     pub scrub_rate: u64,
     /// The memory that all groups share for their newest entries.
     pub entries_memory: Arc<MemoryPool>,
+    /// How many large values are in memory at a time while they are copied or verified.
+    pub copies_max: usize,
     /// Told when this broker can't be in the cluster any more, and why.
     pub ended: Box<dyn Fn(String) + Send + Sync>,
 }

@@ -16,7 +16,10 @@ use klamm_model::{BrokerId, ShardId};
 use klamm_peer::{PeerError, Peers};
 use klamm_store_remote::Failure;
 use parking_lot::Mutex;
-use tokio::{sync::OnceCell, time::timeout};
+use tokio::{
+    sync::{OnceCell, Semaphore},
+    time::timeout,
+};
 
 use crate::{
     Settings,
@@ -27,6 +30,7 @@ use crate::{
     placement::{NO_BROKER_ID, NodeInfo, place},
     pressure::PressureReports,
     rpc::{GET, PROPOSE, SNAPSHOT, VALUE, VALUES, at, member},
+    verification::Verifications,
 };
 
 /// How long a stop waits for other brokers to lead.
@@ -70,6 +74,9 @@ pub(crate) struct Node {
     pub(crate) pressure_reports: PressureReports,
     /// While disks are short of space, this broker puts one large blob at a time.
     pub(crate) large_put: tokio::sync::Mutex<()>,
+    /// Whoever holds a large value in memory, to copy or verify it, takes a permit.
+    pub(crate) large_values: Semaphore,
+    pub(crate) verifications: Verifications,
     /// Votes and heartbeats do not wait behind entries.
     pub(crate) control: Peers,
     pub(crate) bulk: Peers,
@@ -109,6 +116,8 @@ impl Node {
             holders: Mutex::default(),
             pressure_reports: PressureReports::default(),
             large_put: tokio::sync::Mutex::default(),
+            large_values: Semaphore::new(settings.copies_max),
+            verifications: Verifications::default(),
             control,
             bulk,
             groups: Mutex::default(),

@@ -1,24 +1,45 @@
 //! Changes a cluster from outside, through any of its brokers.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_env::Env;
-use klamm_machine::PayloadReader;
+use klamm_machine::{Corrupt, PayloadReader};
 use klamm_model::BrokerId;
-use klamm_peer::Peers;
+use klamm_peer::{PeerError, Peers};
 
 use crate::{
     cluster::{Cluster, Introduction, NO_DISK, PeerStatus, newest},
     placement::NodeInfo,
-    rpc::{EXPECT, RETIRE, SETTLED, WHO, at, member},
+    rpc::{EXPECT, RETIRE, SETTLED, VERIFY, WHO, at, member},
+    verification::Verification,
     wire::bytes,
 };
 
 const CALL_MAX: Duration = Duration::from_secs(2);
 /// How long a broker may take to change the cluster.
 const CHANGE_MAX: Duration = Duration::from_secs(20);
+
+/// How long a step of a verification may take. It may have to repair a large value.
+const VERIFY_MAX: Duration = Duration::from_secs(120);
+
+/// Why the replicas were not verified.
+#[derive(Debug, thiserror::Error)]
+pub enum VerifyError {
+    /// No broker responds.
+    #[error("{0}")]
+    Unreachable(String),
+    /// A broker stopped responding.
+    #[error("broker {0} did not finish verifying its replicas: {1}")]
+    Call(BrokerId, PeerError),
+    /// A response makes no sense.
+    #[error("the response of broker {0} is malformed: {1}")]
+    Malformed(BrokerId, Corrupt),
+}
 
 /// A disk of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,7 +52,7 @@ pub struct Seated {
     pub address: String,
 }
 
-/// What a change of the cluster's disks still waits for.
+/// The progress of a change of the cluster's disks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settlement {
     /// How many shards the brokers know.
@@ -142,6 +163,54 @@ impl Operator {
         }
     }
 
+    /// Has the other brokers verify and repair the replicas that they share with a disk, before [`Self::retire`] with the same
+    /// arguments. Also returns the brokers that can't do so, such as those of an earlier release.
+    ///
+    /// # Errors
+    /// See [`VerifyError`].
+    pub async fn verify_without(
+        &self,
+        disk: u64,
+        is_lost: bool,
+        mut report: impl FnMut(&Verification),
+    ) -> Result<(Verification, Vec<BrokerId>), VerifyError> {
+        let reported = self.ask_all().await.map_err(VerifyError::Unreachable)?;
+        let responds = |disk: u64| reported.iter().any(|status| status.by.disk == disk);
+        let nodes = newest(&reported).map(|cluster| cluster.nodes.clone()).unwrap_or_default();
+        // Otherwise `retire` refuses, or changes nothing.
+        let is_due = nodes.get(&disk).is_some_and(|info| !info.is_leaving) && !(is_lost && responds(disk));
+        let mut pending =
+            Vec::from_iter(nodes.iter().filter(|(other, _)| is_due && **other != disk && responds(**other)));
+        let (mut progress, mut unable) = (BTreeMap::<u64, Verification>::new(), Vec::new());
+        let (body, mut total) = (bytes(|out| out.u64(disk)), Verification::default());
+        while !pending.is_empty() {
+            let step = async |info: &NodeInfo| {
+                self.peers.call(&at(&info.address), VERIFY, body.clone(), VERIFY_MAX).await
+            };
+            let responses = join_all(pending.iter().map(|(_, info)| step(info))).await;
+            for ((other, info), response) in pending.iter().zip(responses) {
+                let verification = match response {
+                    Ok(response) => Verification::decode(response)
+                        .map_err(|corrupt| VerifyError::Malformed(info.broker, corrupt))?,
+                    Err(PeerError::Refused(_)) if !progress.contains_key(other) => {
+                        unable.push(info.broker);
+                        Verification::default()
+                    }
+                    Err(error) => return Err(VerifyError::Call(info.broker, error)),
+                };
+                progress.insert(**other, verification);
+            }
+            pending.retain(|(other, _)| progress[*other].pending_replicas > 0);
+            total = Verification {
+                bytes: progress.values().map(|one| one.bytes).sum(),
+                pending_replicas: progress.values().map(|one| one.pending_replicas).sum(),
+                damaged_shards: progress.values().flat_map(|one| &one.damaged_shards).copied().collect(),
+            };
+            report(&total);
+        }
+        Ok((total, unable))
+    }
+
     /// Lets a disk go; others get its replicas. May be repeated. `is_lost`: it must not be there any more.
     ///
     /// # Errors
@@ -155,7 +224,7 @@ impl Operator {
         for (_, info) in self.cluster().await?.nodes.iter().filter(|(other, _)| **other != disk) {
             match self.peers.call(&at(&info.address), RETIRE, body.clone(), CHANGE_MAX).await {
                 Ok(Bytes { .. }) => return Ok(()),
-                Err(error @ klamm_peer::PeerError::Refused(_)) => return Err(error.to_string()),
+                Err(error @ PeerError::Refused(_)) => return Err(error.to_string()),
                 Err(error) => last = error.to_string(),
             }
         }

@@ -17,7 +17,7 @@ use crate::{
     state::State,
 };
 
-/// Entries of the shared log that take values over have about so many bytes.
+/// About so many bytes are moved at a time.
 const MOVED_BYTES: usize = 4 << 20;
 /// Without piece tables, values of smaller pieces are written again as a whole.
 const KEPT_PIECE_BYTES_MIN: u64 = 16 << 10;
@@ -120,8 +120,12 @@ impl Machine {
         if rest.bytes() == 0 {
             return Ok(Stored::new(kept.iter().flatten().copied()));
         }
-        let value = flatten(self.disk.read(&rest).await?);
-        let number = self.disk.files.put(&value).await?;
+        let mut writer = self.disk.files.create().await?;
+        for start in (0..rest.bytes()).step_by(MOVED_BYTES) {
+            let slice = rest.slice(start..start + MOVED_BYTES as u64);
+            writer.write(&flatten(self.disk.read(&slice).await?)).await?;
+        }
+        let number = writer.finish().await?;
         let (mut now, mut at) = (Vec::with_capacity(pieces.len()), 0);
         for (piece, kept) in pieces.iter().zip(kept) {
             now.push(kept.unwrap_or(Piece { place: Place::File { number, at }, bytes: piece.bytes }));

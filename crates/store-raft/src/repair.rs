@@ -1,39 +1,48 @@
 //! Verifies values, and replaces damaged ones with another replica's (`docs/adr/0053`).
 //!
-//! Invariant: a damaged value is copied only if no replica has an intact one, and never replaces bytes that this disk can read.
+//! Invariant: a damaged value is copied only if no replica that responds has an intact one, and never replaces bytes that this disk can read.
 
 use std::{collections::BTreeSet, ops::Range};
 
 use bytes::{Bytes, BytesMut};
 use klamm_env::busy;
-use klamm_model::ShardId;
+use klamm_model::{Bug, ShardId, planted};
 use klamm_peer::PeerError;
 use klamm_store::{Entry, Head, Name, Value, flatten};
-use klamm_store_remote::DEADLINE;
+use klamm_store_remote::{DEADLINE, Failure};
 
 use crate::{
     command::ValueName,
     error::{ReplicaError, SnapshotError},
+    founding::{FOUNDERS, are_founders},
     group::Group,
     node::Node,
     pieces::{Piece, Place, Stored},
     placement::place,
-    router::RemoteGroup,
     rpc::{PART_BYTES, VALUE, group_body},
 };
 
-/// The best copy of a value that the replicas have.
-pub(crate) enum BestCopy {
-    Intact(Bytes),
-    Damaged(Bytes),
+/// No more is reserved for a value on the word of another broker.
+const RESERVED_BYTES_MAX: u64 = 1 << 30;
+
+/// No replica that responds has a value intact.
+pub(crate) struct NoIntactCopy {
+    /// The first copy that could be read.
+    pub(crate) damaged: Option<Bytes>,
+    /// The disks that did not respond, and may yet.
+    pub(crate) silent: Vec<u64>,
+    /// The last failure of a call.
+    pub(crate) error: ReplicaError,
 }
 
 impl Node {
     /// Whether a value matches the checksums in it.
     pub(crate) fn is_intact(&self, name: &ValueName, value: &Bytes) -> bool {
         let check = || match name {
+            _ if planted(Bug::CopyUnverified) => true,
             ValueName::Journal(Name::Entry(_)) => Entry::decode(std::slice::from_ref(value)).is_ok(),
             ValueName::Journal(Name::Head(_)) => Head::decode(value).is_some(),
+            ValueName::Blob(name) if name.starts_with(FOUNDERS) => are_founders(value),
             // A piece of a blob that is being put has no checksum of its own.
             ValueName::Blob(name) => name.contains('#') || (self.settings.verify)(name, value),
         };
@@ -60,20 +69,19 @@ impl Group {
             .collect()
     }
 
-    /// Copies a value of `bytes` from the first of `sources` that has it intact. Fails rather than settle for a damaged copy while
-    /// a replica that may have a better one does not respond.
-    pub(crate) async fn fetch_best(
+    /// Copies a value of `bytes` from the first of `sources` that has it intact.
+    pub(crate) async fn fetch_intact(
         &self,
         node: &Node,
         sources: &[u64],
         name: &ValueName,
         bytes: u64,
-    ) -> Result<BestCopy, ReplicaError> {
-        let (mut damaged, mut refusal, mut silence) = (None, None, None);
+    ) -> Result<Bytes, NoIntactCopy> {
+        let mut failure = NoIntactCopy { damaged: None, silent: Vec::new(), error: ReplicaError::ValueGone };
         for &disk in sources {
             let info = node.known_cluster().and_then(|cluster| cluster.nodes.get(&disk).cloned());
             match self.fetch_from(node, disk, name, bytes).await {
-                Ok(value) if node.is_intact(name, &value) => return Ok(BestCopy::Intact(value)),
+                Ok(value) if node.is_intact(name, &value) => return Ok(value),
                 Ok(value) => {
                     let broker = info.map(|info| info.broker);
                     tracing::warn!(
@@ -82,21 +90,22 @@ impl Group {
                         broker,
                         "a broker's copy of a value is damaged; trying the other replicas"
                     );
-                    damaged.get_or_insert(value);
+                    failure.damaged.get_or_insert(value);
                 }
-                Err(error @ (ReplicaError::Peer(PeerError::Refused(_)) | ReplicaError::Snapshot(_))) => {
-                    refusal = Some(error)
+                Err(error) => {
+                    let has_responded = matches!(
+                        error,
+                        ReplicaError::Peer(PeerError::Refused(_)) | ReplicaError::Snapshot(_)
+                    );
+                    // A lost disk never responds again.
+                    if !has_responded && (disk == sources[0] || info.is_none_or(|info| !info.is_leaving)) {
+                        failure.silent.push(disk);
+                    }
+                    failure.error = error;
                 }
-                // A lost disk never responds again.
-                Err(error) if info.is_some_and(|info| info.is_leaving) => refusal = Some(error),
-                Err(error) => silence = Some(error),
             }
         }
-        match (silence, damaged) {
-            (Some(error), _) => Err(error),
-            (None, Some(value)) => Ok(BestCopy::Damaged(value)),
-            (None, None) => Err(refusal.unwrap_or(ReplicaError::ValueGone)),
-        }
+        Err(failure)
     }
 
     async fn fetch_from(
@@ -106,7 +115,7 @@ impl Group {
         name: &ValueName,
         bytes: u64,
     ) -> Result<Bytes, ReplicaError> {
-        let mut value = BytesMut::new();
+        let mut value = BytesMut::with_capacity(bytes.min(RESERVED_BYTES_MAX) as usize);
         while (value.len() as u64) < bytes {
             let at = value.len() as u64;
             let body = group_body(self.id, disk, |out| {
@@ -125,6 +134,26 @@ impl Group {
         Ok(value.freeze())
     }
 
+    /// [`Group::read`], with another replica's copy if this disk can't read its own. A whole value is verified, too. The reader
+    /// of a range verifies that itself.
+    pub(crate) async fn read_or_repair(
+        &self,
+        name: &ValueName,
+        range: Range<u64>,
+    ) -> Result<Option<Value>, Failure> {
+        match self.read(name, range.clone()).await {
+            Ok(Some(value)) if range == (0..u64::MAX) => {
+                let whole = flatten(value);
+                if self.node.get()?.is_intact(name, &whole) {
+                    return Ok(Some(vec![whole]));
+                }
+                Ok(self.read_repair(name, range).await.or(Some(vec![whole])))
+            }
+            Err(failure) => self.read_repair(name, range).await.ok_or(failure).map(Some),
+            read => read,
+        }
+    }
+
     /// Bytes of a value that this disk can't read, or has damaged, from another one. The value gets a new place here.
     pub(crate) async fn read_repair(&self, name: &ValueName, range: Range<u64>) -> Option<Value> {
         let before = self.find(name);
@@ -132,20 +161,14 @@ impl Group {
         if self.find(name) != before {
             return self.read(name, range).await.ok()?; // somebody else needed it, too
         }
-        let node = self.node.get().ok()?;
-        let cluster = node
-            .known_cluster()
-            .filter(|cluster| cluster.nodes.len() > 1 && !ShardId(self.id).is_single())?;
-        let remote = RemoteGroup::new(&node, self.id, cluster).without(*self.raft.node_id());
-        let mut whole = flatten(remote.read(name, 0..u64::MAX).await.ok()??);
-        if !node.is_intact(name, &whole) {
-            let sources = self.sources(&node, None, self.members().voter_ids());
-            match self.fetch_best(&node, &sources, name, whole.len() as u64).await {
-                Ok(BestCopy::Intact(value)) => whole = value,
-                _ if self.read(name, 0..u64::MAX).await.is_ok() => return None,
-                _ => {}
-            }
-        }
+        let (node, bytes) =
+            (self.node.get().ok()?, before.filter(|_| !ShardId(self.id).is_single())?.bytes());
+        let sources = self.sources(&node, None, self.members().voter_ids());
+        let whole = match self.fetch_intact(&node, &sources, name, bytes).await {
+            Ok(value) => value,
+            Err(_) if self.read(name, 0..u64::MAX).await.is_ok() => return None,
+            Err(failure) => failure.damaged?,
+        };
         tracing::warn!(
             shard = self.id,
             ?name,

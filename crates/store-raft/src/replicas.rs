@@ -23,6 +23,8 @@ use crate::{
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Nor does one that lacks more entries.
 const LAG_MAX: u64 = 1000;
+/// Nor does one that lacks more bytes. A shard that moves to its broker takes no records until it has them.
+const LAG_BYTES_MAX: usize = 128 << 20;
 /// A leader waits this long for its followers; then the caller checks who leads.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 /// The pause between two such waits.
@@ -87,8 +89,7 @@ impl Group {
         if !self.is_leader() {
             return None;
         }
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         let (replication, heartbeat) = (metrics.replication.as_ref()?, metrics.heartbeat.as_ref()?);
         let last = metrics.last_log_index.unwrap_or_default();
         let members = metrics.membership_config.membership();
@@ -97,7 +98,10 @@ impl Group {
             let matched = replication.get(&disk).copied().flatten().map_or(0, |matched| matched.index());
             let is_heard =
                 heartbeat.get(&disk).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < SILENCE_MAX);
-            let keeps_up = is_heard && matched + LAG_MAX >= last;
+            let lag_bytes = || self.machine.log.index.lock().bytes_after(matched);
+            let keeps_up = is_heard
+                && matched + LAG_MAX >= last
+                && lag_bytes().is_some_and(|bytes| bytes <= LAG_BYTES_MAX);
             (disk, Replica { broker: info.broker, is_in_sync: disk == metrics.id || keeps_up })
         };
         Some(voters.map(replica).collect())

@@ -64,11 +64,7 @@ impl Route {
     /// These bytes of a value; None if there is no such value.
     pub(crate) async fn read(&self, name: &ValueName, range: Range<u64>) -> Result<Option<Value>, Failure> {
         match self {
-            Self::Local(group) => match group.read(name, range.clone()).await {
-                // This disk has lost it, or part of it.
-                Err(failure) => group.read_repair(name, range).await.ok_or(failure).map(Some),
-                read => read,
-            },
+            Self::Local(group) => group.read_or_repair(name, range).await,
             Self::Remote(remote) => remote.read(name, range).await,
         }
     }

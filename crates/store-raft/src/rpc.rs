@@ -21,6 +21,8 @@ pub(crate) const HOLDS: u16 = 4;
 pub(crate) const SETTLED: u16 = 5;
 /// The caller's disk is short of space, or no longer is.
 pub(crate) const PRESSURE: u16 = 6;
+/// Verify the next values of the groups that you share with a disk. An earlier release refuses it.
+pub(crate) const VERIFY: u16 = 7;
 
 /// Calls from here on are about a group, and for one disk. First come those that only replicas make.
 pub(crate) const APPEND: u16 = 16;

@@ -3,16 +3,26 @@
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 
+use bytes::BytesMut;
+use futures_util::future::OptionFuture;
 use klamm_env::Throttle;
-use klamm_store::flatten;
 use tokio::time::sleep;
 
-use crate::{command::ValueName, group::Group, node::Node};
+use crate::{command::ValueName, group::Group, node::Node, rpc::PART_BYTES};
 
 /// The first pass comes this soon, or a broker that restarts within each interval would never scrub.
 const FIRST_PASS_MAX: Duration = Duration::from_secs(3600);
 /// A value counts as at least so many bytes, because each one costs a seek.
 const VALUE_BYTES_MIN: u64 = 16 << 10;
+
+/// The state of a value after a scrub.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Scrubbed {
+    Intact,
+    Repaired,
+    /// No replica that responds has it intact.
+    Damaged,
+}
 
 /// The counts of one pass.
 #[derive(Default)]
@@ -52,34 +62,50 @@ impl Node {
         while let Some((name, bytes)) = group.last_value(end) {
             throttle.pass(bytes.max(VALUE_BYTES_MIN) as usize).await;
             pass.bytes += bytes;
-            if self.is_damaged(group, &name).await {
-                group.read_repair(&name, 0..0).await;
-                if self.is_damaged(group, &name).await {
-                    pass.damaged += 1;
-                    tracing::error!(
-                        shard = group.id,
-                        ?name,
-                        "a value is damaged, and no other replica had an intact copy"
-                    );
-                } else {
-                    pass.repaired += 1;
-                }
+            match self.scrub_value(group, &name, bytes).await {
+                Scrubbed::Intact => {}
+                Scrubbed::Repaired => pass.repaired += 1,
+                Scrubbed::Damaged => pass.damaged += 1,
             }
             end = Bound::Excluded(name);
         }
     }
 
-    async fn is_damaged(&self, group: &Group, name: &ValueName) -> bool {
-        match group.read(name, 0..u64::MAX).await {
-            Ok(value) => value.is_some_and(|value| !self.is_intact(name, &flatten(value))),
-            Err(_) => true,
+    /// Verifies a value of `bytes`, and repairs it if another replica has it intact.
+    pub(crate) async fn scrub_value(&self, group: &Group, name: &ValueName, bytes: u64) -> Scrubbed {
+        if !self.is_damaged(group, name, bytes).await {
+            return Scrubbed::Intact;
         }
+        group.read_repair(name, 0..0).await;
+        if !self.is_damaged(group, name, bytes).await {
+            return Scrubbed::Repaired;
+        }
+        tracing::error!(
+            shard = group.id,
+            ?name,
+            "a value is damaged, and no other replica had an intact copy"
+        );
+        Scrubbed::Damaged
+    }
+
+    async fn is_damaged(&self, group: &Group, name: &ValueName, bytes: u64) -> bool {
+        let _permit = OptionFuture::from((bytes > PART_BYTES).then(|| self.large_values.acquire())).await;
+        let mut value = BytesMut::with_capacity(bytes as usize);
+        for start in (0..bytes).step_by(PART_BYTES as usize) {
+            match group.read(name, start..start + PART_BYTES).await {
+                Ok(Some(pieces)) => pieces.iter().for_each(|piece| value.extend_from_slice(piece)),
+                // It was deleted meanwhile.
+                Ok(None) => return false,
+                Err(_) => return true,
+            }
+        }
+        !self.is_intact(name, &value.freeze())
     }
 }
 
 impl Group {
     /// The last name up to `end`, and the size of its value.
-    fn last_value(&self, end: Bound<ValueName>) -> Option<(ValueName, u64)> {
+    pub(crate) fn last_value(&self, end: Bound<ValueName>) -> Option<(ValueName, u64)> {
         let applied = self.machine.applied.lock();
         let (name, stored) = applied.state.values.range((Bound::Unbounded, end)).next_back()?;
         Some((name.clone(), stored.bytes()))

@@ -3,7 +3,10 @@
 //! The other replica goes on meanwhile, and deletes values that its snapshot names. Then the copy fails, and Raft begins again with a
 //! newer snapshot. What was copied stays for that, so that each try has less to copy.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use bytes::{Bytes, BytesMut};
 use klamm_machine::PayloadReader;
@@ -17,7 +20,7 @@ use crate::{
     error::{ReplicaError, SnapshotError},
     group::Group,
     pieces::{Piece, Place, Stored},
-    repair::BestCopy,
+    repair::NoIntactCopy,
     rpc::{PART_BYTES, VALUES, group_body},
     state::State,
     types::Snapshot,
@@ -28,6 +31,8 @@ use crate::{
 /// So many values of at most so many bytes are copied together.
 const FETCHED_AT_ONCE: usize = 1000;
 const SMALL_BYTES: u64 = 1 << 20;
+/// A replica waits so long for an intact copy of a value. The group may have no quorum meanwhile.
+const INTACT_COPY_WAIT: Duration = Duration::from_secs(15);
 
 /// What a replica copied for a snapshot that it does not have yet.
 #[derive(Debug, Default)]
@@ -37,11 +42,20 @@ pub(crate) struct StagedSnapshot {
     state: Mutex<State>,
     /// The last entry of the snapshot.
     last: AtomicU64,
+    /// The value at which the last try failed, and when a try first did so, by the monotonic clock.
+    awaited: Mutex<Option<(ValueName, Duration)>>,
 }
 
 impl StagedSnapshot {
     fn keep(&self, values: impl IntoIterator<Item = (ValueName, Stored)>) {
         self.state.lock().values.extend(values);
+    }
+
+    /// Notes that a value has no intact copy. Returns for how long that has been so.
+    fn await_value(&self, name: &ValueName, now: Duration) -> Duration {
+        let mut awaited = self.awaited.lock();
+        awaited.take_if(|(other, _)| other != name);
+        now - awaited.get_or_insert_with(|| (name.clone(), now)).1
     }
 
     /// A value that was copied.
@@ -85,8 +99,9 @@ impl Group {
             "a replica that is far behind takes a snapshot in"
         );
         let members = meta.last_membership.membership().nodes().map(|(disk, _)| *disk);
-        let sources = self.sources(&*self.node.get()?, Some(vote.leader_id.voted_for), members);
-        self.fetch_all(&sources, missing).await?;
+        let mut sources = self.sources(&*self.node.get()?, Some(vote.leader_id.voted_for), members);
+        self.fetch_all(&mut sources, missing).await?;
+        *self.staged.awaited.lock() = None;
         let state = self.assemble(&manifest).await?;
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: state }).await;
         let response = installed.map_err(ReplicaError::raft)?;
@@ -118,10 +133,16 @@ impl Group {
     }
 
     /// Copies values from the leader, which is the first of `sources`. The others stand in for what it has lost or damaged.
-    async fn fetch_all(&self, sources: &[u64], values: Vec<&(ValueName, u64)>) -> Result<(), ReplicaError> {
+    async fn fetch_all(
+        &self,
+        sources: &mut Vec<u64>,
+        values: Vec<&(ValueName, u64)>,
+    ) -> Result<(), ReplicaError> {
+        let node = self.node.get()?;
         let (mut small, mut small_bytes) = (Vec::new(), 0);
         for (name, bytes) in values {
             if *bytes > SMALL_BYTES {
+                let _permit = node.large_values.acquire().await;
                 let mut value = self.fetch(sources, name, *bytes).await?;
                 if planted(Bug::LoseTail) {
                     let mut changed = value.to_vec();
@@ -142,7 +163,11 @@ impl Group {
     }
 
     /// Copies small values. They get a file together.
-    async fn fetch_small(&self, sources: &[u64], values: Vec<(ValueName, u64)>) -> Result<(), ReplicaError> {
+    async fn fetch_small(
+        &self,
+        sources: &mut Vec<u64>,
+        values: Vec<(ValueName, u64)>,
+    ) -> Result<(), ReplicaError> {
         let (node, leader) = (self.node.get()?, sources[0]);
         let body = group_body(self.id, leader, |out| {
             out.u32(values.len() as u32);
@@ -175,20 +200,33 @@ impl Group {
         self.store(&gathered, copied).await
     }
 
-    /// The best copy of a value. If all are damaged, waiting would only leave the group with a replica less.
-    async fn fetch(&self, sources: &[u64], name: &ValueName, bytes: u64) -> Result<Bytes, ReplicaError> {
+    /// The best copy of a value; zeros if no replica can read it. Waiting for good would leave the group with a replica less. A read
+    /// or a scrub repairs the value once a disk with an intact copy is back. Sources that have been silent for too long are removed.
+    async fn fetch(
+        &self,
+        sources: &mut Vec<u64>,
+        name: &ValueName,
+        bytes: u64,
+    ) -> Result<Bytes, ReplicaError> {
         let node = self.node.get()?;
-        match self.fetch_best(&node, sources, name, bytes).await? {
-            BestCopy::Intact(value) => Ok(value),
-            BestCopy::Damaged(value) => {
-                tracing::error!(
-                    shard = self.id,
-                    ?name,
-                    "a value is damaged, and no other replica had an intact copy"
-                );
-                Ok(value)
-            }
+        let NoIntactCopy { damaged, silent, error } =
+            match self.fetch_intact(&node, sources, name, bytes).await {
+                Ok(value) => return Ok(value),
+                Err(failure) => failure,
+            };
+        let may_improve = damaged.is_none() || !silent.is_empty();
+        if silent.contains(&sources[0])
+            || may_improve && self.staged.await_value(name, node.env.clock.monotonic()) < INTACT_COPY_WAIT
+        {
+            return Err(error);
         }
+        sources.retain(|disk| !silent.contains(disk));
+        tracing::error!(
+            shard = self.id,
+            ?name,
+            "a value is damaged, and no other replica had an intact copy"
+        );
+        Ok(damaged.unwrap_or_else(|| vec![0; bytes as usize].into()))
     }
 
     /// Writes values into a file; each has a position and a length there.

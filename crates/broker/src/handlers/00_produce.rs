@@ -485,7 +485,8 @@ fn admit(
         partition: located.id,
         batch,
         append_time: log.timestamp_type == TimestampType::LogAppendTime,
-        producer_expiration_ms: tunables.producer_expiration_ms,
+        // A producer that is forgotten too early has its retries appended again.
+        producer_expiration_ms: if clock.may_expire() { tunables.producer_expiration_ms } else { i64::MAX },
         foreign_producer,
         transaction: None,
     });

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use klamm_cluster::{Cluster, Topic};
-use klamm_model::{PartitionId, ShardId};
+use klamm_model::{Bug, PartitionId, ShardId, planted};
 use klamm_partition::{Command, Reply};
 use klamm_shard::{Ack, Image, Keep, Partitions};
 use tokio::task::JoinHandle;
@@ -46,7 +46,7 @@ impl Drop for Retention {
     }
 }
 
-/// What a topic keeps, if anything of it may go. Without a time, only its size counts.
+/// The limits of a topic, if it has any. Without a time, only its size counts.
 fn keep(log: &LogConfig, now_ms: Option<i64>) -> Option<Keep> {
     let since_ms = now_ms.zip(log.retention_ms).map(|(now_ms, age)| now_ms.saturating_sub(age));
     let keep = Keep { since_ms, bytes: log.retention_bytes };
@@ -81,7 +81,10 @@ impl Broker {
                 continue;
             }
             let (clock, tunables) = (&self.env.clock, self.tunables());
-            let now_ms = clock.may_expire().then(|| clock.steady_ms());
+            let now_ms = match planted(Bug::TrustWallClock) {
+                true => Some(clock.wall_ms()),
+                false => clock.may_expire().then(|| clock.steady_ms()),
+            };
             let Some(keep) = keep(&tunables.log.with(&topic.configs), now_ms) else { continue };
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let Some(shard) = shards.get(&partition.shard) else { continue };

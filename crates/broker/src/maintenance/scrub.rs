@@ -1,5 +1,5 @@
 //! Checks the partitions on the brokers' own disks in the background, so that damage which nothing can repair shows in the cluster's
-//! health (`docs/adr/0053`). Remote stores are left out, because they charge for reads.
+//! health (`docs/adr/0053`). That includes their object tier. Other remote stores are left out, because they charge for reads.
 
 use std::{sync::Arc, time::Duration};
 
@@ -49,7 +49,8 @@ impl Broker {
         let (mut offset, mut end) = (0, i64::MAX);
         while let Ok(located) = self.locate(Arc::clone(topic), index)
             && let Ok((view, _)) = located.leading_view(-1)
-            && let Some(StorageClass::Disk | StorageClass::Replicated) = self.class_of(located.shard_id)
+            && let Some(StorageClass::Disk | StorageClass::Replicated | StorageClass::Tiered) =
+                self.class_of(located.shard_id)
         {
             let marks = view.watermarks();
             (offset, end) = (offset.max(marks.log_start), end.min(marks.high_watermark));

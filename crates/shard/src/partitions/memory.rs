@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use klamm_env::{MemoryLease, MemoryPool};
+use tokio::sync::Semaphore;
 
 /// No share makes a tail smaller.
 const TAIL_BYTES_MIN: usize = 2 << 20;
@@ -15,9 +16,11 @@ const SEGMENT_BYTES_MIN: usize = 12 << 20;
 pub struct RecordsMemory {
     /// Counts the tails of all shards.
     pub pool: Arc<MemoryPool>,
+    /// A merge on a remote store takes a permit, because it holds its result in memory.
+    pub merges: Arc<Semaphore>,
     /// Whether a tail shrinks to its shard's share.
     pub limits_tails: bool,
-    /// Whether a remote journal is sealed when it reaches its shard's share.
+    /// Whether a remote journal is sealed when it reaches half of its shard's share.
     pub limits_segments: bool,
 }
 
@@ -26,7 +29,8 @@ impl RecordsMemory {
         if self.limits_tails { lease.share().max(TAIL_BYTES_MIN) } else { usize::MAX }
     }
 
+    /// The limit of one file. Another one fills while it is sealed.
     pub(super) fn unsealed_bytes_max(&self, lease: &MemoryLease) -> u64 {
-        if self.limits_segments { lease.share().max(SEGMENT_BYTES_MIN) as u64 } else { u64::MAX }
+        if self.limits_segments { (lease.share() / 2).max(SEGMENT_BYTES_MIN) as u64 } else { u64::MAX }
     }
 }

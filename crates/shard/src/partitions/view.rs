@@ -409,6 +409,10 @@ impl View<Machine> for PartitionsView {
         self.memory.as_ref().map_or(u64::MAX, |(memory, lease)| memory.unsealed_bytes_max(lease))
     }
 
+    fn merge_permits(&self) -> Option<Arc<tokio::sync::Semaphore>> {
+        self.memory.as_ref().map(|(memory, _)| Arc::clone(&memory.merges))
+    }
+
     fn adapt(&mut self, pressure: Option<SpacePressure>) {
         // The share of an idle shard shrinks when others become busy.
         self.evict();

@@ -58,6 +58,15 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         bytes >= file_bytes && (bytes >= self.view.grown_file_bytes(file_bytes) || !may_grow())
     }
 
+    /// By how much the active file of a remote journal exceeds its share of the memory while the file before it is being sealed.
+    pub(super) fn unsealed_excess_bytes(&self) -> Option<u64> {
+        let store = &self.context.store;
+        if !store.is_shared || self.boundaries.is_empty() {
+            return None;
+        }
+        store.segments.active_bytes().checked_sub(self.view.unsealed_bytes_max())
+    }
+
     /// How long the active file may still grow before it is sealed for its age.
     pub(super) fn file_ages_in(&self, now: Duration) -> Option<Duration> {
         let age_max = self.context.store.pace.file_age_max?;
@@ -100,7 +109,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     }
 
     async fn append_empty(&mut self) {
-        let time_ms = self.context.env.clock.steady_ms();
+        let time_ms = self.entry_time_ms();
         self.append(EntryKind::Records, Vec::new(), Content::Records(Vec::new()), Vec::new(), time_ms).await;
     }
 
@@ -206,7 +215,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         match done {
             Ok(Done::Sealed(info, checkpoint)) => {
                 info.iter().for_each(|info| self.view.sealed(info));
-                let time_ms = self.context.env.clock.steady_ms();
+                let time_ms = self.entry_time_ms();
                 let payload = vec![checkpoint.encode()];
                 self.append(
                     EntryKind::Checkpoint,

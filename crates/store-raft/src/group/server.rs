@@ -134,8 +134,9 @@ impl Group {
                 let name = ValueName::decode(input)?;
                 let (at, bytes) = (input.u64()?, input.u64()?);
                 self.ensure_linearizable().await?;
-                let range = at..at.saturating_add(bytes.min(PART_BYTES));
-                let value = self.read(&name, range).await?;
+                let end = at.saturating_add(bytes.min(PART_BYTES));
+                let is_whole = at == 0 && self.find(&name).is_some_and(|stored| stored.bytes() <= end);
+                let value = self.read_or_repair(&name, if is_whole { 0..u64::MAX } else { at..end }).await?;
                 Ok(write_routed(Routed::Done(value), |out, value| {
                     out.u8(value.is_some().into());
                     value.iter().flatten().for_each(|piece| out.shared(piece));

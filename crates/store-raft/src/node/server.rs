@@ -11,7 +11,7 @@ use super::{JoinState, Node};
 use crate::{
     cluster::Introduction,
     error::ReplicaError,
-    rpc::{APPEND, EXPECT, HOLDS, PRESSURE, PROMISE, PROPOSE, RETIRE, SETTLED, WHO, redirect},
+    rpc::{APPEND, EXPECT, HOLDS, PRESSURE, PROMISE, PROPOSE, RETIRE, SETTLED, VERIFY, WHO, redirect},
     wire::{bytes, read_append},
 };
 
@@ -64,6 +64,7 @@ impl RpcHandler {
                 let (disk, is_lost) = (input.u64()?, input.u8()? != 0);
                 return node.retire(disk, is_lost).await.map(|()| Bytes::new());
             }
+            VERIFY => return node.verify_step(input.u64()?).await,
             HOLDS => {
                 let disk = input.u64()?;
                 return Ok(bytes(|out| out.u8(node.holds(disk).into())));

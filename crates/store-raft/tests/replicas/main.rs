@@ -110,6 +110,7 @@ impl Three {
             scrub_interval: Duration::ZERO,
             scrub_rate: u64::MAX,
             entries_memory: klamm_env::MemoryPool::new(usize::MAX),
+            copies_max: 1,
             ended: Box::new(move |why| ended.lock().push(why)),
         };
         let log = Arc::clone(&opened.store.journal);

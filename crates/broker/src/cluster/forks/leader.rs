@@ -143,7 +143,10 @@ impl Broker {
             partition,
             batch,
             append_time: false,
-            producer_expiration_ms: self.tunables().producer_expiration_ms,
+            producer_expiration_ms: match self.env.clock.may_expire() {
+                true => self.tunables().producer_expiration_ms,
+                false => i64::MAX,
+            },
             foreign_producer: false,
             transaction: None,
         });

@@ -1,5 +1,8 @@
 //! The errors of a partition's move.
 
+use std::ops::Range;
+
+use klamm_model::Offset;
 use klamm_peer::PeerError;
 use klamm_shard::ShardError;
 
@@ -18,6 +21,9 @@ pub(crate) enum MoveError {
     Full,
     #[error("the other store does not respond")]
     Late,
+    /// The new shard would take the gap for one that compaction has made.
+    #[error("it has lost the offsets {} to {}; put the missing segment back, or delete the records up to there", .0.start, .0.end - 1)]
+    Lost(Range<Offset>),
     #[error("its records can't be read: {0}")]
     Read(#[from] klamm_shard::ReadError),
     #[error(transparent)]

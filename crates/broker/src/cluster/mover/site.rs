@@ -216,6 +216,9 @@ impl Parts {
         let marks = view.watermarks();
         // The log may start within the batch that is asked for.
         let from = from.unwrap_or(marks.log_start).max(marks.log_start);
+        if let Some(lost) = view.lost_offsets(from) {
+            return Err(MoveError::Lost(lost));
+        }
         let fetched = shard.view.read(&view, from, bytes_max, true).await?;
         let batches = valid(&Bytes::from(fetched.pieces.concat()))?;
         Ok(Piece { log_start: marks.log_start, high_watermark: view.watermarks().high_watermark, batches })

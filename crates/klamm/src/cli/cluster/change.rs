@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
-use klamm_store_raft::{Operator, Seated, Settlement};
+use klamm_store_raft::{Operator, Seated, Settlement, Verification};
 use tokio::time::sleep;
 
 use crate::cli::{
     ServeArgs, Stop,
     listing::print,
     recovery::{self, RepairArgs},
-    say::say,
+    say::{plural, say},
 };
 
 /// Between two looks at what has happened.
@@ -75,6 +75,9 @@ Examples:
     Remove {
         /// The broker's id
         broker: i32,
+        /// Do not verify first that the other brokers have intact copies
+        #[arg(long)]
+        no_verify: bool,
         #[command(flatten)]
         at: Where,
     },
@@ -90,6 +93,9 @@ Examples:
         /// Do not wait until the new disk has all its replicas
         #[arg(long)]
         no_wait: bool,
+        /// Do not verify first that the other brokers have intact copies
+        #[arg(long)]
+        no_verify: bool,
         #[command(flatten)]
         at: Where,
     },
@@ -141,9 +147,13 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
                 sleep(LOOK).await;
             }
         }
-        Change::Remove { broker, at } => {
+        Change::Remove { broker, no_verify, at } => {
             let operator = operator(at).await?;
             let last = disk_of(&operator, broker).await?;
+            if !no_verify {
+                verify(&operator, &last, false).await?;
+            }
+            let last = last.disk;
             operator.retire(last, false).await.map_err(Stop::failed)?;
             say(format!(
                 "copying the replicas of broker {broker} to others; this continues if the command exits"
@@ -157,9 +167,9 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             }
             print(&format!("broker {broker} has left the cluster\n"))
         }
-        Change::ReplaceDisk { broker, no_wait, at } => {
+        Change::ReplaceDisk { broker, no_wait, no_verify, at } => {
             let operator = operator(at).await?;
-            let lost = retire_lost(&operator, broker).await?;
+            let lost = retire_lost(&operator, broker, no_verify).await?;
             say(format!(
                 "broker {broker} can rejoin with an empty data directory; its replicas will be restored"
             ));
@@ -206,12 +216,41 @@ fn waiting_for(Settlement { shards, pending_shards, silent_brokers }: &Settlemen
     format!("{} of {shards} shards have their replicas; waiting for {awaited}", shards - pending_shards.len())
 }
 
+/// Refuses to give up a disk that may have the last intact copy of some data.
+async fn verify(operator: &Operator, leaving: &Seated, is_lost: bool) -> Result<(), Stop> {
+    let mut progress = Progress::default();
+    let report = |done: &Verification| {
+        let (mib, left) = (done.bytes >> 20, plural(done.pending_replicas as usize, "replica"));
+        progress.report(|| format!("the other brokers have verified {mib} MiB; {left} left"));
+    };
+    let (result, unable) =
+        operator.verify_without(leaving.disk, is_lost, report).await.map_err(Stop::failed)?;
+    for broker in unable {
+        say(format!(
+            "note: broker {broker} has not verified its replicas; it is starting, or runs an earlier release"
+        ));
+    }
+    let shards =
+        Vec::from_iter(result.damaged_shards.iter().map(|shard| format!("shard {shard}"))).join(", ");
+    if shards.is_empty() {
+        return Ok(());
+    }
+    Err(Stop::failed(format!(
+        "no running broker has an intact copy of some data in {shards}, so broker {} stays in the cluster. Start all brokers whose \
+         disks can be read, and try again. `klamm cluster check` names the records, and --no-verify gives them up",
+        leaving.broker
+    )))
+}
+
 /// Retires the disks of a broker that do not answer. It has two if its new disk has joined before the old one has left.
-async fn retire_lost(operator: &Operator, broker: i32) -> Result<Vec<u64>, Stop> {
+async fn retire_lost(operator: &Operator, broker: i32, no_verify: bool) -> Result<Vec<u64>, Stop> {
     let (mut lost, mut refusal) = (Vec::new(), format!("the cluster has no broker {broker}"));
     let mut disks = operator.disks().await.map_err(Stop::failed)?;
     disks.retain(|one| one.broker == broker);
     for one in disks {
+        if !no_verify {
+            verify(operator, &one, true).await?;
+        }
         match operator.retire(one.disk, true).await {
             Ok(()) => lost.push(one.disk),
             Err(why) => refusal = why,
@@ -220,10 +259,10 @@ async fn retire_lost(operator: &Operator, broker: i32) -> Result<Vec<u64>, Stop>
     if lost.is_empty() { Err(Stop::failed(refusal)) } else { Ok(lost) }
 }
 
-async fn disk_of(operator: &Operator, broker: i32) -> Result<u64, Stop> {
+async fn disk_of(operator: &Operator, broker: i32) -> Result<Seated, Stop> {
     let disks = operator.disks().await.map_err(Stop::failed)?;
-    let known = disks.iter().find(|one| one.broker == broker);
-    known.map(|one| one.disk).ok_or_else(|| Stop::failed(format!("the cluster has no broker {broker}")))
+    let known = disks.into_iter().find(|one| one.broker == broker);
+    known.ok_or_else(|| Stop::failed(format!("the cluster has no broker {broker}")))
 }
 
 async fn operator(Where { seeds, config }: Where) -> Result<Operator, Stop> {

@@ -112,6 +112,8 @@ fn a_lost_segment_fails_the_backup_and_degrades_health() {
     let create = format!("klamm backup create {}", site.archive);
     fails(&source, &create, &["filler[0] has lost the offsets", "salvage"]);
     assert_eq!(site.files("manifests").len(), 0);
+    // A move would hide the gap.
+    fails(&source, "timeout 2 klamm topic move filler --class memory", &[]);
     fails(&source, "klamm cluster check", &["filler", "lost", "1 finding"]);
     let overview = || source.run(&format!("curl -s --noproxy '*' {http}/api/v1/overview"));
     assert!(overview().contains("degraded") && overview().contains("filler[0] has lost"), "{}", overview());

@@ -67,6 +67,25 @@ fn replacing_disks_does_not_spread_the_leaders_damage() {
 }
 
 #[test]
+fn the_last_intact_copy_is_not_given_up() {
+    let folder = TempDir::new();
+    let (nodes, peers, mut brokers) = cluster(&folder, SMALL_FILES);
+    for node in &nodes[..2] {
+        await_trim(node);
+        assert!(damage(&node.data, "<000020>") > 0);
+    }
+    brokers.pop();
+    for command in ["replace-disk", "remove"] {
+        let said = brokers[0].run(&format!("! timeout 120 klamm cluster {command} 3 --seeds {peers} 2>&1"));
+        assert!(said.contains("no running broker has an intact copy"), "{said}");
+    }
+    let last = nodes[2].start();
+    brokers[0].run(&format!("timeout 120 klamm cluster remove 3 --seeds {peers}"));
+    drop(last);
+    assert!(brokers[0].run("klamm cluster check").contains("all records are intact"));
+}
+
+#[test]
 fn the_scrub_repairs_records_that_nobody_reads() {
     let folder = TempDir::new();
     let flags = format!("{SMALL_FILES} -c klamm.scrub.interval.ms=500 -c klamm.scrub.bytes.per.second=1GiB");

@@ -1,0 +1,43 @@
+//! Slows a remote shard down while its sealing lags, because unsealed entries stay in memory (`docs/adr/0052`). It never stops
+//! the shard: the store of the segments may be down while that of the journal works. Pure.
+
+use std::time::Duration;
+
+/// The rate at which a shard takes records beyond its share of the memory.
+const BYTES_PER_MS: u64 = 8 << 10;
+/// No request waits longer for the bytes before it.
+const DELAY_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    /// The excess that has been seen, and until when it delays the shard, by the monotonic clock.
+    seen: Option<(u64, Duration)>,
+}
+
+impl Backlog {
+    /// How long the shard takes no further request. `excess_bytes` is None while sealing keeps up.
+    pub(super) fn delay(&mut self, now: Duration, excess_bytes: Option<u64>) -> Duration {
+        self.seen = excess_bytes.map(|excess| {
+            let (seen, until) = self.seen.unwrap_or((0, now));
+            let millis = excess.saturating_sub(seen) / BYTES_PER_MS;
+            let until = (until.max(now) + Duration::from_millis(millis)).min(now + DELAY_MAX);
+            (seen + millis * BYTES_PER_MS, until)
+        });
+        self.seen.map_or(Duration::ZERO, |(_, until)| until - now)
+    }
+}
+
+#[test]
+fn new_bytes_delay_the_shard_until_sealing_has_caught_up() {
+    let mut backlog = Backlog::default();
+    let mut delay_ms =
+        |(now_ms, excess_bytes)| backlog.delay(Duration::from_millis(now_ms), excess_bytes).as_millis();
+    let steps = [
+        (0, Some(1 << 20)),
+        (100, Some(1 << 20)),
+        (200, Some((1 << 20) + 100)),
+        (300, Some(1 << 30)),
+        (400, None),
+    ];
+    assert_eq!(steps.map(&mut delay_ms), [128, 28, 0, 1000, 0]);
+}
