@@ -1,5 +1,5 @@
-//! `sim objects`, `sim cluster`, `sim disks`, `sim factors`, `sim upgrades`, `sim consumer-groups`, `sim share-groups` and `sim registry`:
-//! seeds of several brokers.
+//! `sim objects`, `sim cluster`, `sim disks`, `sim factors`, `sim machines`, `sim upgrades`, `sim consumer-groups`, `sim share-groups`
+//! and `sim registry`: seeds of several brokers.
 
 use std::ops::Range;
 
@@ -23,6 +23,8 @@ pub(crate) enum World {
     Disks,
     /// The same, with topics of other replication factors.
     Factors,
+    /// Whole brokers with full disks, damaged files or a wrong clock.
+    Machines,
     /// Whole brokers of mixed format levels.
     Upgrades,
     /// Whole brokers with a consumer group of KIP-848.
@@ -41,6 +43,7 @@ impl World {
             Self::Cluster => "cluster",
             Self::Disks => "disks",
             Self::Factors => "factors",
+            Self::Machines => "machines",
             Self::Upgrades => "upgrades",
             Self::ConsumerGroups => "consumer-groups",
             Self::ShareGroups => "share-groups",
@@ -54,6 +57,7 @@ impl World {
             Self::Cluster => cluster::run(seed, Kept::InOneStore),
             Self::Disks => cluster::run(seed, Kept::OnTheirDisks),
             Self::Factors => cluster::run_factors(seed),
+            Self::Machines => cluster::run_machines(seed),
             Self::Upgrades => cluster::run_upgrades(seed),
             Self::ConsumerGroups => match seed % 3 {
                 0 => run_consumer_groups(seed),

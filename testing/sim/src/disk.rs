@@ -24,7 +24,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_env::{Disk, File, FolderLock, OpenMode};
+use klamm_env::{Disk, File, FolderLock, OpenMode, Space};
 use parking_lot::Mutex;
 
 pub use self::state::{AT_A_FILE, CHECKPOINTS, Crash, Damage, MERGED, Op, SEALED, Trap};
@@ -98,6 +98,13 @@ impl SimDisk {
         state.begin_spell(bytes.is_some());
     }
 
+    /// Gives the disk a size, and lets its broker see how much of it is free.
+    pub fn set_capacity(&self, bytes: u64) {
+        let mut state = self.0.lock();
+        (state.bytes_max, state.reports_space) = (Some(bytes), true);
+        state.begin_spell(true);
+    }
+
     /// Lets the sync after so many fail.
     pub fn fail_sync(&self, after: u64) {
         self.0.lock().sync_fails_after = Some(after);
@@ -109,6 +116,16 @@ impl SimDisk {
         state.rotten = true;
         state.hurt(true);
         state.files[path].lock().flip(position, bit);
+    }
+
+    /// Overwrites bytes of a file, for good. Unlike a flipped bit, this is no excuse for the broker to end.
+    pub fn overwrite(&self, path: &Path, position: usize, bytes: &[u8]) {
+        let state = self.0.lock();
+        let mut content = state.files[path].lock();
+        for (at, byte) in (position..).zip(bytes) {
+            let changed = content.bytes()[at] ^ byte;
+            (0..8).filter(|bit| changed >> bit & 1 == 1).for_each(|bit| content.flip(at, bit));
+        }
     }
 
     /// Shows all files, as a reader sees them.
@@ -277,6 +294,12 @@ impl Disk for Mount {
         };
         let (disk, generation) = (self.disk.clone(), self.generation);
         Ok(Arc::new(Handle { disk, generation, path: path.to_owned(), content }))
+    }
+
+    async fn space(&self, _: &Path) -> io::Result<Space> {
+        let state = self.disk.0.lock();
+        let total = state.bytes_max.filter(|_| state.reports_space).ok_or(io::ErrorKind::Unsupported)?;
+        Ok(Space { total, usable: if state.full { 0 } else { total.saturating_sub(state.bytes()) } })
     }
 
     async fn lock(&self, folder: &Path) -> io::Result<Box<dyn FolderLock>> {

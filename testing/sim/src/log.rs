@@ -48,6 +48,11 @@ impl Time {
         skew
     }
 
+    /// Sets how far the wall clock is off, in milliseconds.
+    pub(crate) fn set_skew(&self, skew_ms: i64) {
+        self.1.store(skew_ms, Ordering::Relaxed);
+    }
+
     /// The same time by the clock of another machine, which jumps by itself.
     pub(crate) fn elsewhere(&self) -> Self {
         Self(Arc::clone(&self.0), Arc::default())
@@ -178,6 +183,11 @@ const LEADS: &str = "this broker is the controller now";
 /// How the count of that is called.
 pub(crate) const CONTROLLERS: &str = "work: changes of the controller";
 
+/// A broker logs this when it settles for a damaged value.
+const NO_INTACT_COPY: &str = "no other replica had an intact copy";
+/// The name of the count of that.
+pub(crate) const DAMAGED_COPIES: &str = "damaged value without another copy";
+
 /// Whether a line reports a fetch that the object store failed. It does so at any time, and readers must get the records later.
 fn is_failed_get(line: &str) -> bool {
     line.contains("stored records can't be read") && line.contains("error=the store did not respond: shard-")
@@ -247,6 +257,9 @@ impl Subscriber for Tracing {
         }
         if text.0.contains(LEADS) {
             self.log.count(CONTROLLERS, 1);
+        }
+        if text.0.contains(NO_INTACT_COPY) {
+            self.log.count(DAMAGED_COPIES, 1);
         }
         if text.0.contains(RELIEVED) {
             self.log.count("work: shards moved for load", 1);

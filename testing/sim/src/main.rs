@@ -92,6 +92,8 @@ enum Command {
     Disks(compete::Seeds),
     /// Runs `disks` with topics of one, three and five replicas, while factors change, brokers are removed and disks are replaced.
     Factors(compete::Seeds),
+    /// Runs three brokers whose machines fail them. Seeds take turns: all disks are full, one damages files, one clock is far off.
+    Machines(compete::Seeds),
     /// Runs several whole brokers that are upgraded and rolled back under faults, while a client tries to raise the format level.
     Upgrades(compete::Seeds),
     /// Runs a consumer group of KIP-848 under faults. Seeds take turns: one broker, a cluster over an object store, one on disks.
@@ -139,6 +141,7 @@ fn main() -> ExitCode {
         (Some(Command::Cluster(seeds)), _) => seeds.run(World::Cluster),
         (Some(Command::Disks(seeds)), _) => seeds.run(World::Disks),
         (Some(Command::Factors(seeds)), _) => seeds.run(World::Factors),
+        (Some(Command::Machines(seeds)), _) => seeds.run(World::Machines),
         (Some(Command::Upgrades(seeds)), _) => seeds.run(World::Upgrades),
         (Some(Command::ConsumerGroups(seeds)), _) => seeds.run(World::ConsumerGroups),
         (Some(Command::ShareGroups(seeds)), _) => seeds.run(World::ShareGroups),

@@ -13,8 +13,13 @@ use crate::{
 const OBJECTS: [&str; 1] = [World::Objects.command()];
 const CLUSTER: [&str; 1] = [World::Cluster.command()];
 const DISKS: [&str; 1] = [World::Disks.command()];
+const MACHINES: [&str; 1] = [World::Machines.command()];
 const CONSUMER_GROUPS: [&str; 1] = [World::ConsumerGroups.command()];
 const SHARE_GROUPS: [&str; 1] = [World::ShareGroups.command()];
+
+fn is_of_cluster(command: &[&str]) -> bool {
+    command == CLUSTER || command == DISKS || command == MACHINES
+}
 
 /// Plants a bug in this process, by its name.
 pub(crate) fn plant(name: &str) {
@@ -33,16 +38,17 @@ pub(crate) fn find(
     }
     let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, NonZero::get)).max(1) as u64;
     let mut missed = Vec::new();
-    let worlds: [(&[&str], &[Bug]); 7] = [
+    let worlds: [(&[&str], &[Bug]); 8] = [
         (&[], &Bug::ALL),
         (&OBJECTS, &Bug::OBJECTS),
         (&CLUSTER, &Bug::CLUSTER),
         (&CLUSTER, &Bug::TRANSACTIONS),
         (&DISKS, &Bug::DISKS),
+        (&MACHINES, &Bug::MACHINES),
         (&CONSUMER_GROUPS, &Bug::CONSUMER_GROUPS),
         (&SHARE_GROUPS, &Bug::SHARE_GROUPS),
     ];
-    let is_of_cluster = |command: &[&str]| command == CLUSTER || command == DISKS;
+
     let names: Vec<(&[&str], String)> = worlds
         .into_iter()
         .filter(|(command, _)| only.is_some() || is_of_cluster(command) == of_clusters)
@@ -77,7 +83,7 @@ fn catch(command: &[&str], name: &str, seeds_max: u64, jobs: u64) -> Result<Opti
             let told = String::from_utf8_lossy(&output.stderr);
             let is_sure =
                 !String::from_utf8_lossy(&output.stdout).lines().any(|line| line.starts_with(UNSURE))
-                    || (command == CLUSTER || command == DISKS) && told.contains(NOT_CONVERGED);
+                    || is_of_cluster(command) && told.contains(NOT_CONVERGED);
             if output.status.code() == Some(1) && is_sure && caught.is_none() {
                 let how = told.lines().next().unwrap_or_default().chars().take(160).collect();
                 caught = Some((seed, how));

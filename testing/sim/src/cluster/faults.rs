@@ -52,6 +52,17 @@ impl Host {
         Self { name, control, clock, store, cut_until: None, back_at: None, full_until: None }
     }
 
+    pub(super) fn disk(&self) -> Option<SimDisk> {
+        match &self.store {
+            Store::Disk(disk) => Some(disk.clone()),
+            Store::Shared(_) => None,
+        }
+    }
+
+    pub(super) fn clock(&self) -> Time {
+        self.clock.clone()
+    }
+
     /// Ends it at once. If it has a disk, the power may be cut, too.
     fn crash(&self, sim: &mut turmoil::Sim<'_>, log: &Log, dice: &mut Dice) {
         if let Store::Disk(disk) = &self.store {

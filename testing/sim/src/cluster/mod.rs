@@ -7,14 +7,17 @@
 //!   and `forker` compares forks with their source. `transactor` writes in transactions, and `auditor` checks what became of them.
 //!   `keeper` has a compacted topic. `operator` gives brokers other disks, and `upgrader` other releases.
 //! - Only the runs of `sim factors` have `factors`, which changes replication factors, and `single`, whose partitions may be lost with a disk.
+//! - Only the runs of `sim machines` have `filler`, which fills all disks, or a `defect` of one machine.
 
 mod admin;
 mod auditor;
 mod committer;
+mod defect;
 #[cfg(test)]
 mod distance;
 mod factors;
 mod faults;
+mod filler;
 mod forker;
 mod keeper;
 mod onlooker;
@@ -30,4 +33,6 @@ mod upgrader;
 mod world;
 mod writer;
 
-pub use world::{Kept, run, run_consumer_groups, run_factors, run_registry, run_share_groups, run_upgrades};
+pub use world::{
+    Kept, run, run_consumer_groups, run_factors, run_machines, run_registry, run_share_groups, run_upgrades,
+};

@@ -107,7 +107,11 @@ impl TopicChurn {
     }
 }
 
-async fn try_to_create(client: &mut Client, name: &str, partitions: i32) -> Result<(ErrorCode, Uuid), Lost> {
+pub(super) async fn try_to_create(
+    client: &mut Client,
+    name: &str,
+    partitions: i32,
+) -> Result<(ErrorCode, Uuid), Lost> {
     let topic = CreatableTopic {
         name: name.to_owned().into(),
         num_partitions: partitions,
@@ -121,7 +125,7 @@ async fn try_to_create(client: &mut Client, name: &str, partitions: i32) -> Resu
     Ok((result.error_code, result.topic_id))
 }
 
-async fn try_to_delete(client: &mut Client, topic_id: Uuid) -> Result<ErrorCode, Lost> {
+pub(super) async fn try_to_delete(client: &mut Client, topic_id: Uuid) -> Result<ErrorCode, Lost> {
     let topics = vec![DeleteTopicState { name: None, topic_id }];
     let request = DeleteTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
     let answer = client.ask(6, &request).await?;

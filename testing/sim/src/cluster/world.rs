@@ -9,8 +9,10 @@ use super::{
     admin,
     auditor::Auditor,
     committer::Committer,
+    defect::Defect,
     factors::FactorChanger,
     faults::{self, Faults},
+    filler::{self, Filler},
     forker::Forker,
     keeper::{Keeper, KeptReader, Table},
     onlooker::Onlooker,
@@ -29,6 +31,7 @@ use crate::{
     env::SimNet,
     guide::{self, Guide},
     host::{Control, Host},
+    log::DAMAGED_COPIES,
     member::{Kind, Member, Place, Way},
     model::{Life, Model, Phase, Shared},
     promises::NOT_CONVERGED,
@@ -62,6 +65,12 @@ enum Scenario {
     ShareGroups,
     Registry,
     Factors,
+    FullDisks,
+    /// With other faults, a lost disk may take the only intact copy of what a lagging replica lacks. The run ends there.
+    Damage {
+        has_other_faults: bool,
+    },
+    WrongClock,
 }
 
 /// Runs a seed.
@@ -97,6 +106,19 @@ pub fn run_factors(seed: u64) -> Outcome {
     run_with(seed, Kept::OnTheirDisks, Scenario::Factors)
 }
 
+/// Runs a seed of three brokers whose machines fail them. Seeds take turns: all disks fill up at once; one disk damages its files
+/// while disks are replaced; one clock is off by up to a year, on disks and over a shared store.
+pub fn run_machines(seed: u64) -> Outcome {
+    match seed % 6 {
+        0 | 3 => run_with(seed, Kept::OnTheirDisks, Scenario::FullDisks),
+        turn @ (1 | 4) => {
+            run_with(seed, Kept::OnTheirDisks, Scenario::Damage { has_other_faults: turn == 4 })
+        }
+        2 => run_with(seed, Kept::OnTheirDisks, Scenario::WrongClock),
+        _ => run_with(seed, Kept::InOneStore, Scenario::WrongClock),
+    }
+}
+
 fn run_with(seed: u64, kept: Kept, scenario: Scenario) -> Outcome {
     let time = Time::default();
     let log = Log::new(time.clone());
@@ -118,6 +140,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Registry => brokers.max(2),
         Scenario::Factors if seed % 4 == 3 => 3,
         Scenario::Factors => 5,
+        Scenario::FullDisks | Scenario::Damage { .. } | Scenario::WrongClock => 3,
         Scenario::Usual | Scenario::ConsumerGroups | Scenario::ShareGroups => brokers,
     };
     let calm_at = dice.within(10_000..40_000);
@@ -137,6 +160,14 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         host.releases.clone_from(&releases);
         match scenario {
             Scenario::Usual | Scenario::Upgrades | Scenario::Factors | Scenario::Registry => {}
+            // As in Kafka, a broker that believes a wrong clock refuses timestamps that seem to be in the future.
+            Scenario::WrongClock => host.config.log_message_timestamp_after_max_ms = i64::MAX,
+            Scenario::FullDisks => {
+                host.config.klamm_disk_min_free_bytes = Some(filler::THRESHOLD_BYTES.cast_signed());
+                host.disk.set_capacity(filler::CAPACITY_BYTES);
+            }
+            // Erasure moves values into files of their own, and has new disks begin with a snapshot.
+            Scenario::Damage { .. } => host.config.klamm_erase_interval_ms = 2500,
             Scenario::ConsumerGroups => consumer_group::configure(&mut host.config),
             Scenario::ShareGroups => share_group::configure(&mut host.config),
         }
@@ -148,22 +179,41 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     let has_factors = scenario == Scenario::Factors;
     let (history, loses_disks) = (SharedHistory::default(), !has_factors || !seed.is_multiple_of(3));
     let names = match scenario {
-        Scenario::Usual | Scenario::Upgrades => clients.start(&mut dice, &mut sim),
+        Scenario::Usual
+        | Scenario::Upgrades
+        | Scenario::FullDisks
+        | Scenario::Damage { .. }
+        | Scenario::WrongClock => clients.start(&mut dice, &mut sim),
         Scenario::ConsumerGroups => clients.start_consumer_group(&mut dice, &mut sim),
         Scenario::ShareGroups => clients.start_share_group(&mut sim),
         Scenario::Registry => clients.start_registry(&mut sim),
         Scenario::Factors => clients.start_with_factors(&mut dice, &mut sim, &history, loses_disks),
     };
     let model = clients.model.clone();
-    let wipe = Wipe::default();
-    if let Some(releases) = releases.clone() {
+    let (wipe, disks) = (Wipe::default(), Vec::from_iter(hosts.iter().filter_map(faults::Host::disk)));
+    let defect = match scenario {
+        Scenario::Damage { .. } => Some(Defect::Disk(disks.clone())),
+        Scenario::WrongClock => Some(Defect::Clock(hosts[0].clock())),
+        _ => None,
+    };
+    if scenario == Scenario::FullDisks {
+        let filler =
+            Filler { guide: clients.guide("filler".to_owned()), model: model.clone(), disks, calm_at };
+        sim.client("filler", async move {
+            filler.run().await;
+            Ok(())
+        });
+    } else if let Some(releases) = releases.clone() {
         let guide = clients.guide("upgrader".to_owned());
         let upgrader = Upgrader { guide, releases, hosts: controls, until_ms: calm_at };
         sim.client("upgrader", async move {
             upgrader.run().await;
             Ok(())
         });
-    } else if kept == Kept::OnTheirDisks && brokers > 2 && (has_factors || dice.one_in(2)) {
+    } else if kept == Kept::OnTheirDisks
+        && brokers > 2
+        && (has_factors || matches!(scenario, Scenario::Damage { .. }) || dice.one_in(2))
+    {
         let net = SimNet::new(Dice::new(seed, "operator's net"), log.clone());
         let (dice, log, wipe) = (Dice::new(seed, "operator"), log.clone(), wipe.clone());
         let changes = Changes { brokers, until_ms: calm_at, log, dice, net, wipe, loses_disks, history };
@@ -173,7 +223,13 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             Ok(())
         });
     }
-    let mut faults = Faults::new(Dice::new(seed, "faults"), log.clone(), hosts, names, wipe);
+    let mut faults = Faults::new(Dice::new(seed, "faults"), log.clone(), hosts, names, wipe.clone());
+
+    if scenario == (Scenario::Damage { has_other_faults: false }) {
+        faults.calm_down(&sim, 0);
+    }
+    let has_lost_last_copy =
+        || scenario == (Scenario::Damage { has_other_faults: true }) && log.counted(DAMAGED_COPIES) > 0;
 
     let mut problems = Vec::new();
     let is_wrong = |model: &Shared| log.first_fault().is_some() || !model.borrow().checker.found().is_empty();
@@ -189,6 +245,12 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         };
         if let Some(violation) = releases.as_ref().and_then(Releases::violation) {
             problems.push(violation);
+            break;
+        }
+        if (wipe.get().is_some() || is_done)
+            && let Some(spread) = defect.as_ref().and_then(|defect| defect.spread(log))
+        {
+            problems.push(spread);
             break;
         }
         if is_done && faults.may_end(now) {
@@ -210,7 +272,10 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             faults.crash(&mut sim, step);
         }
         faults.step(&mut sim, now);
-        if is_wrong(&model) {
+        if let Some(defect) = defect.as_ref().filter(|_| now < calm_at) {
+            defect.step(&mut dice, log);
+        }
+        if is_wrong(&model) || has_lost_last_copy() {
             break;
         }
         if !is_done && now > calm_at + CONVERGES_MS {
@@ -219,7 +284,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             break;
         }
     }
-    let is_whole = problems.is_empty() && !is_wrong(&model);
+    let is_whole = problems.is_empty() && !is_wrong(&model) && !has_lost_last_copy();
     log.note("world", format_args!("ends with {} events", model.borrow().checker.events()));
     judge(&model, is_whole, &mut problems);
     let (millis, model) = (log.millis(), model.borrow());

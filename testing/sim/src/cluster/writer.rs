@@ -133,7 +133,7 @@ impl Writer {
     }
 }
 
-async fn answer(client: &mut Client) -> Result<(ErrorCode, i64), Lost> {
+pub(super) async fn answer(client: &mut Client) -> Result<(ErrorCode, i64), Lost> {
     let answer = client.receive().await?;
     let response = answer.decode::<ProduceRequest<'_>>()?;
     let told = response.responses.first().and_then(|topic| topic.partition_responses.first());

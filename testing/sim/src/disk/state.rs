@@ -101,6 +101,8 @@ pub(super) struct State {
     pub(super) full: bool,
     /// Files may have so many bytes in all.
     pub(super) bytes_max: Option<u64>,
+    /// Whether the broker can learn how much space is left.
+    pub(super) reports_space: bool,
     /// The sync after so many fails.
     pub(super) sync_fails_after: Option<u64>,
     /// The broker on it.
@@ -133,6 +135,7 @@ impl State {
             log,
             full: false,
             bytes_max: None,
+            reports_space: false,
             sync_fails_after: None,
             host: String::new(),
             is_hurt: false,
