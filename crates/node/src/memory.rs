@@ -52,7 +52,7 @@ impl MemoryBudget {
             (sixteenths(2) as u64 / config.klamm_journal_file_bytes.max(1)).clamp(1, SEGMENTS_MAX) as usize;
         Self {
             records: RecordsMemory {
-                pool: MemoryPool::new(sixteenths(4)),
+                pool: MemoryPool::new(sixteenths(3)),
                 merges: Arc::new(Semaphore::new(segments_max)),
                 limits_tails: is_default(
                     "klamm.tail.bytes",
@@ -63,8 +63,8 @@ impl MemoryBudget {
                     config.klamm_journal_file_bytes == default.klamm_journal_file_bytes,
                 ),
             },
-            replica_entries: MemoryPool::new(sixteenths(2)),
-            requests_bytes: sixteenths(3),
+            replica_entries: MemoryPool::new(sixteenths(1)),
+            requests_bytes: sixteenths(2),
             copies_max: segments_max,
             cache_bytes: cache_bytes as u64,
             compaction_bytes: at_most_an_eighth(
@@ -80,7 +80,7 @@ impl MemoryBudget {
 fn a_small_budget_shrinks_only_the_sizes_that_are_not_configured() {
     let small = Config { klamm_memory_bytes: Some(256 << 20), ..Config::default() };
     let budget = MemoryBudget::of(&small);
-    assert_eq!((budget.cache_bytes, budget.records.pool.limit()), (32 << 20, 64 << 20));
+    assert_eq!((budget.cache_bytes, budget.records.pool.limit()), (32 << 20, 48 << 20));
     assert!(budget.records.limits_tails && budget.records.limits_segments);
     assert_eq!((budget.records.merges.available_permits(), budget.copies_max), (1, 1));
     assert_eq!(

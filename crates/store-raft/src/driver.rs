@@ -112,6 +112,11 @@ impl Driver for RaftDriver {
         if names.is_empty() {
             return Ok(());
         }
+        let slots =
+            names.iter().filter_map(|name| if let Name::Entry(key) = name { Some(key.slot) } else { None });
+        if let Some(slot) = slots.max() {
+            self.1.origins.lock().remove_through(slot);
+        }
         let names: Vec<_> = names.iter().copied().map(ValueName::Journal).collect();
         self.1.origins.lock().remove(&names);
         self.0.route(self.1.id).await?.propose(Command::Delete { names }).await?;

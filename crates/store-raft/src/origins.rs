@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use klamm_model::Slot;
+use klamm_store::Name;
 
 use crate::command::{Part, ValueName};
 
@@ -49,6 +51,13 @@ impl Origins {
         }
     }
 
+    /// Forgets the journal's entries up to a slot. An earlier owner may have deleted some of them after this one read them.
+    pub(crate) fn remove_through(&mut self, slot: Slot) {
+        let is_trimmed =
+            |name: &&ValueName| matches!(name, ValueName::Journal(Name::Entry(key)) if key.slot <= slot);
+        self.remove(&Vec::from_iter(self.values.keys().filter(is_trimmed).cloned()));
+    }
+
     /// The value that bytes are a part of.
     pub(crate) fn find(&self, bytes: &Bytes) -> Option<Part> {
         let address = bytes.as_ptr() as usize;
@@ -80,4 +89,15 @@ fn parts_of_known_buffers_are_recognized() {
     origins.add(&a, &large[..1]);
     origins.add(&ValueName::Blob("c".into()), &large[1..]);
     assert_eq!((origins.find(&large[1]), origins.bytes), (None, BYTES_MAX), "the oldest is kept");
+}
+
+#[test]
+fn a_trim_frees_the_entries_that_others_have_deleted() {
+    let mut origins = Origins::default();
+    for slot in 0..4 {
+        let key = klamm_store::Key { epoch: klamm_model::Epoch(1), slot: Slot(slot) };
+        origins.add(&ValueName::Journal(Name::Entry(key)), &[Bytes::from(vec![1; 10])]);
+    }
+    origins.remove_through(Slot(2));
+    assert_eq!(origins.bytes, 10);
 }

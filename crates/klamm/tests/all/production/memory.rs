@@ -22,7 +22,7 @@ fn value(broker: &Broker, series: &str) -> u64 {
 fn the_shards_and_replicas_of_32_cores_share_the_budget() {
     let folder = TempDir::new();
     let peer = format!("peer.listen=127.0.0.1:{}", super::free_port());
-    let flags = format!("--bootstrap-expect 1 -c {peer} -c klamm.memory.bytes=256MiB");
+    let flags = format!("--bootstrap-expect 1 -c {peer} -c klamm.memory.bytes=320MiB");
     let node = Node::new(folder.file("data"), folder.file("log"), &flags);
     let broker = Node { wrapper: &["env", "TOKIO_WORKER_THREADS=32"], ..node }.start();
     broker.run("klamm topic create wide -p 48");
