@@ -89,6 +89,9 @@ pub(crate) fn run(bench: &mut Bench, gigabytes: u32, is_s3: bool, counts: &mut C
             long_pauses: Vec::new(),
         };
         while soak.watch()? {
+            if is_s3 {
+                empty_trash(&store);
+            }
             soak.disturb(bench)?;
         }
         soak.finish()
@@ -207,6 +210,14 @@ fn resident_mib(pid: u32) -> Result<u64, Stop> {
         .lines()
         .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok());
     kib.map(|kib| kib >> 10).ok_or_else(|| Stop::wrong(format!("{path} has no VmRSS")))
+}
+
+/// MinIO frees deleted objects more slowly than the soak deletes them. What MinIO removes meanwhile is no error.
+fn empty_trash(bucket: &Path) {
+    for entry in fs::read_dir(bucket.with_file_name(".minio.sys/tmp/.trash")).into_iter().flatten().flatten()
+    {
+        let _ = fs::remove_dir_all(entry.path());
+    }
 }
 
 /// Files that are deleted during the walk do not count.
