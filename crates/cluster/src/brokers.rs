@@ -202,10 +202,10 @@ impl Cluster {
         self.broker(owner).filter(|broker| broker.is_live()).map(|_| (owner, shard.epoch))
     }
 
-    /// The brokers that should own a replicated shard: those with an in-sync replica, and its owner if that has any replica. None of
-    /// them is leaving. If there are none, any broker will do.
+    /// The brokers that should own a replicated shard: those with an in-sync replica, and its owner if that has any replica and serves
+    /// it. An owner that lags can't load the shard until it has caught up. None of them is leaving. If there are none, any broker will do.
     pub fn eligible_owners(&self, shard: ShardId) -> Vec<BrokerId> {
-        let owner = self.shards.get(&shard).and_then(|shard| shard.owner);
+        let owner = self.owner(shard).map(|(owner, _)| owner);
         let ready =
             self.replicas(shard).iter().filter(|replica| replica.is_in_sync || Some(replica.broker) == owner);
         ready.map(|replica| replica.broker).filter(|id| self.takes_shards(*id)).collect()

@@ -81,6 +81,9 @@ impl Cleaner {
         }
         let pressure = self.segments.pressure();
         view.adapt(pressure);
+        // A local store streams the result of a merge to its file. Others hold it in memory.
+        let is_in_memory = self.checkpoints.is_some();
+        let merged_bytes = if is_in_memory { file_bytes.min(view.unsealed_bytes_max()) } else { file_bytes };
         self.doomed.extend(view.take_dead(trimmed));
         if std::mem::take(&mut self.any_replaced) {
             self.doomed.extend(self.segments.replaced());
@@ -107,9 +110,8 @@ impl Cleaner {
             let (request, done) = oneshot::channel();
             progress.checkpoint_requests.lock().push(request);
             self.work = Some(done.map(|_| Cleaned::Rested).boxed());
-        } else if let Some(merge) = view.plan_merge(trimmed, file_bytes) {
-            // A local store streams the result to its file.
-            let permits = view.merge_permits().filter(|_| self.checkpoints.is_some());
+        } else if let Some(merge) = view.plan_merge(trimmed, merged_bytes) {
+            let permits = view.merge_permits().filter(|_| is_in_memory);
             self.work = Some(
                 async move {
                     let _permit = OptionFuture::from(permits.map(Semaphore::acquire_owned)).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use klamm_machine::Machine;
-use klamm_model::{BrokerId, PartitionId, Replica, ShardId, StorageClass, TopicId};
+use klamm_model::{BrokerId, Epoch, PartitionId, Replica, ShardId, StorageClass, TopicId};
 
 use super::Story;
 use crate::{Cluster, Command, Standing};
@@ -37,6 +37,19 @@ fn whole_shards_are_transferred() {
     story.tell(Command::SetReplicas(vec![(ShardId(1), replicas.to_vec())]));
     assert_eq!(transfers(&story, &[(0, 2), (3, 2)]), [], "a replica that is behind");
     assert_eq!(transfers(&story, &[(0, 3), (3, 3)]), [(1, 3)]);
+}
+
+#[test]
+fn an_owner_that_lags_keeps_a_shard_only_once_it_serves_it() {
+    let (mut story, shard) = (spread(), ShardId(1));
+    let replicas =
+        [(1, true), (2, false), (3, true)].map(|(broker, is_in_sync)| Replica { broker, is_in_sync });
+    story.tell(Command::SetReplicas(vec![(shard, replicas.to_vec())]));
+    story.tell(Command::Assign(vec![(shard, 2)]));
+    assert_eq!(story.0.eligible_owners(shard), [1, 3]);
+    let handovers = story.0.shards[&shard].handovers;
+    story.tell(Command::Serving { shard, owner: 2, epoch: Epoch(9), handovers });
+    assert_eq!(story.0.eligible_owners(shard), [1, 2, 3]);
 }
 
 #[test]
