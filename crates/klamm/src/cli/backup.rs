@@ -2,9 +2,8 @@
 
 use std::{
     fmt::Display,
-    fs::File,
-    io::{IsTerminal as _, Read as _, Write as _},
-    path::PathBuf,
+    io::{self, IsTerminal as _, Write as _},
+    path::{Path, PathBuf},
     pin::pin,
     time::Duration,
 };
@@ -15,6 +14,7 @@ use klamm_backup::{
     Archive, BadKey, EncryptionKey, Progress, PrunePolicy, RestoreOptions, Summary, TopicChoice,
     TopicsOptions,
 };
+use klamm_env::OpenMode;
 use rustix::{fs::Mode, process::umask};
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ const TICK: Duration = Duration::from_secs(1);
 /// A log gets a line of progress after so many ticks; a terminal after each.
 const TICKS_PER_LOG_LINE: u64 = 10;
 /// A longer file has no key.
-const KEY_FILE_BYTES_MAX: u64 = 4096;
+const KEY_FILE_BYTES_MAX: usize = 4096;
 
 /// What to do with backups.
 #[derive(Debug, Subcommand)]
@@ -116,25 +116,29 @@ pub(crate) struct Location {
 
 impl Location {
     async fn open(&self, env: &Env) -> Result<Archive, Stop> {
-        let key = self.key()?;
+        let key = self.key(env).await?;
         Ok(Archive::open(env, &self.location).await.map_err(Stop::failed)?.with_key(key))
     }
 
     async fn open_or_create(&self, env: &Env) -> Result<Archive, Stop> {
-        let key = self.key()?;
+        let key = self.key(env).await?;
         Ok(Archive::open_or_create(env, &self.location).await.map_err(Stop::failed)?.with_key(key))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "the file may be a pipe, and only its beginning is read")]
-    fn key(&self) -> Result<Option<EncryptionKey>, Stop> {
+    async fn key(&self, env: &Env) -> Result<Option<EncryptionKey>, Stop> {
         let Some(path) = &self.encryption_key_file else { return Ok(None) };
         let failed = |why: &dyn Display| Stop::failed(format!("{}: {why}", path.display()));
-        let mut bytes = Vec::new();
-        let read =
-            File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-        let is_short = read.map_err(|error| failed(&error))? as u64 <= KEY_FILE_BYTES_MAX;
-        let text = text::decode(&bytes).ok().filter(|_| is_short).ok_or(BadKey);
+        let bytes = read_key_file(env, path).await.map_err(|error| failed(&error))?;
+        let text = text::decode(&bytes).ok().filter(|_| bytes.len() <= KEY_FILE_BYTES_MAX).ok_or(BadKey);
         text.and_then(|text| text.parse()).map(Some).map_err(|error| failed(&error))
+    }
+}
+
+/// The beginning of a file, or all of a pipe such as `<(pass show backups)`.
+async fn read_key_file(env: &Env, path: &Path) -> io::Result<Vec<u8>> {
+    match env.disk.open(path, OpenMode::Read).await?.read_at(0, KEY_FILE_BYTES_MAX + 1).await {
+        Err(error) if error.kind() == io::ErrorKind::NotSeekable => env.disk.read(path).await,
+        bytes => Ok(bytes?.to_vec()),
     }
 }
 
