@@ -5,6 +5,7 @@ use std::{
     io,
     pin::pin,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use klamm_env::Blocks;
@@ -13,11 +14,14 @@ use klamm_store::Written;
 use tokio::time::sleep;
 
 use crate::{
-    error::is_full,
+    error::{is_full, is_scarce},
     load::{Load, WINDOW},
     shared::Shared,
     staged::{self, Staged},
 };
+
+/// The pause before a write that waits for space is retried.
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Runs until an error or until it is aborted.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -43,18 +47,51 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             }
             load.record(staged.bytes);
             shared.options.consumed(staged.bytes);
-            match flush(&shared, &mut end, &mut staged, &load).await {
-                Ok(()) => release(&shared, staged.ticket),
-                Err(error) if is_full(&error) && shared.take_back(&staged, &error) => {
-                    shared.options.measure_soon()
-                }
-                Err(error) => {
-                    let path = shared.path(staged.first);
-                    shared.die(format!("cannot make {} durable: {error}", path.display()));
-                    return;
-                }
+            if let Err(error) = flush_with_retries(&shared, &mut end, &mut staged, &load).await {
+                let path = shared.path(staged.first);
+                shared.die(format!("cannot make {} durable: {error}", path.display()));
+                return;
             }
         }
+    }
+}
+
+/// Makes staged entries durable, or refuses them if the disk is full. The first write of a file can't be refused, nor can the last
+/// writes of the file before it, so these wait for space. An error is fatal.
+async fn flush_with_retries(
+    shared: &Shared,
+    end: &mut Option<(Slot, Blocks)>,
+    staged: &mut Staged,
+    load: &Load,
+) -> io::Result<()> {
+    let (mut monitor, mut has_warned) = (shared.options.space.as_ref(), false);
+    loop {
+        let error = match flush(shared, end, staged, load).await {
+            Ok(()) => {
+                release(shared, staged.ticket);
+                return Ok(());
+            }
+            Err(error) if is_full(&error) || (is_scarce(&error) && staged.rename.is_some()) => error,
+            Err(error) => return Err(error),
+        };
+        // Another program may have filled the disk since the last measurement.
+        if let Some(monitor) = monitor.take() {
+            monitor.measure().await;
+            continue;
+        }
+        shared.options.measure_soon();
+        if shared.take_back(staged, &error) {
+            return Ok(());
+        }
+        if !std::mem::replace(&mut has_warned, true) {
+            let path = shared.path(staged.first);
+            tracing::warn!(
+                shard = shared.shard.0,
+                "cannot write {}: {error}; retrying once a second",
+                path.display()
+            );
+        }
+        sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -72,7 +109,8 @@ async fn flush(
     assert_eq!(blocks.end(), staged.position, "entries lie back to back");
     // Zeros are written ahead only into the space that is reported here.
     blocks.reserved(if load.is_heavy() { staged.end() } else { staged.allocated });
-    let pieces = std::mem::take(&mut staged.pieces);
+    // A retry needs the pieces again.
+    let pieces = staged.pieces.clone();
     // Those who only wait for the write are told before the sync; where there are none, both are one call.
     let at_once = !planted(Bug::SkipSync) && !staged.written.iter().any(Written::is_wanted);
     let blocks = staged.file.append(blocks, pieces, at_once).await?;

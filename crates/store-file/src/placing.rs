@@ -189,8 +189,8 @@ impl Shared {
     /// Refuses what was to be written, and everything after it, because the disk was full. This can happen although
     /// the disk had promised the space: some file systems can't keep that promise.
     ///
-    /// Returns false if this was the file's first write, or if another file was begun meanwhile. Then the shard can't
-    /// go on: the next entries would lie in a file without a header, or without a durable name.
+    /// Returns false if this was the file's first write, or if another file was begun meanwhile. Then the write must
+    /// be retried: the next entries would lie in a file without a header, or without a durable name.
     pub(crate) fn take_back(&self, failed: &Staged, error: &io::Error) -> bool {
         let mut writer = self.writer.lock();
         if failed.first != writer.first || failed.rename.is_some() {

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_env::{Env, OpenMode, Space};
+use klamm_env::{Env, OpenMode, Space, watch};
 use klamm_store::SpacePressure;
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 
@@ -29,6 +29,8 @@ const INTERVALS: [Duration; 3] =
     [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(10)];
 /// Space that was released stays free for at least this long.
 const RESERVE_BACKOFF: Duration = Duration::from_secs(5);
+/// A writer waits at most so long for a measurement. The monitor may be writing the reserve.
+const MEASUREMENT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The reserve is written in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -39,6 +41,10 @@ pub struct DiskSpace {
     /// The bytes that may be written before the disk is measured again.
     credit_bytes: AtomicI64,
     stale: Notify,
+    /// Counts the calls of [`Self::measure`].
+    requested: AtomicU64,
+    /// The value that `requested` had when the last complete measurement began.
+    measured: watch::Sender<u64>,
 }
 
 impl DiskSpace {
@@ -62,6 +68,14 @@ impl DiskSpace {
 
     pub(crate) fn measure_soon(&self) {
         self.stale.notify_one();
+    }
+
+    /// Waits for a new measurement, which releases the reserve if the disk is full.
+    pub(crate) async fn measure(&self) {
+        let request = self.requested.fetch_add(1, Relaxed) + 1;
+        self.measure_soon();
+        let mut measured = self.measured.subscribe();
+        let _ = timeout(MEASUREMENT_WAIT_MAX, measured.wait_for(|measured| *measured >= request)).await;
     }
 }
 
@@ -87,6 +101,8 @@ impl SpaceMonitor {
             threshold_bytes: AtomicU64::new(0),
             credit_bytes: AtomicI64::new(i64::MAX),
             stale: Notify::new(),
+            requested: AtomicU64::new(0),
+            measured: watch::Sender::new(0),
         });
         let mut task = Task {
             env: env.clone(),
@@ -176,6 +192,7 @@ impl Task {
 
     /// Publishes the available bytes and the threshold, and returns both. Deletes the reserve file if its space is needed.
     async fn measure(&mut self) -> io::Result<(u64, u64)> {
+        let requested = self.space.requested.load(Relaxed);
         let Space { total, usable } = self.env.disk.space(&self.folder).await?;
         let (path, data) = (self.folder.join(RESERVE_FILE), self.folder.display());
         let mut reserve = match self.reserve_bytes {
@@ -206,6 +223,7 @@ impl Task {
         self.space.threshold_bytes.store(threshold, Relaxed);
         let credit = self.space.headroom_bytes().max(threshold / 64).clamp(64 << 10, 256 << 20);
         self.space.credit_bytes.store(credit.cast_signed(), Relaxed);
+        self.space.measured.send_replace(requested);
         match (was_full, available < threshold) {
             (false, true) => tracing::warn!(%data, available_bytes = available, min_free_bytes = threshold,
                 "the disk is full, so it takes no more records; delete a topic, shorten a retention, or add space"),

@@ -49,9 +49,26 @@ async fn a_new_file_whose_name_is_not_known_to_be_durable_ends_everything() {
 }
 
 #[tokio::test]
-async fn a_new_file_whose_header_has_no_space_ends_everything() {
-    for bytes in [1, 32, 100] {
-        first_write_fails(|faults| faults.write_full_after.store(bytes, Ordering::Relaxed)).await;
+async fn the_writes_around_a_roll_wait_for_space() {
+    for (bytes, is_before_roll) in [(1, false), (32, false), (100, false), (100, true)] {
+        let temp = Temp::new();
+        let (opened, faults, messages) = open(&temp).await;
+        let store = &opened.files;
+        spare(&faults).await;
+        faults.write_full_after.store(bytes, Ordering::Relaxed);
+        let (first, second) = (entry(1, 1, &[7; 500]), entry(1, 2, &[8; 500]));
+        let mut first = Box::pin(put(store, &first));
+        if is_before_roll {
+            assert!(start(&mut first).await.is_none());
+        }
+        store.roll(Slot(1 + u64::from(is_before_roll))).await.expect("there was a spare");
+        first.await.expect("the write is retried");
+        put(store, &second).await.unwrap();
+        assert_eq!(*messages.lock(), [""; 0]);
+        opened.files.close().await;
+        let opened = temp.open().await;
+        assert_eq!((keys(&opened.files).await, opened.report.torn_bytes), (vec![(1, 0), (1, 1), (1, 2)], 0));
+        opened.files.close().await;
     }
 }
 

@@ -112,8 +112,6 @@ fn another_program_fills_a_disk_that_reserves_nothing() {
     create_topics(&brokers[0]);
     (0..20).for_each(|_| drop(brokers[0].run(&produce("junk").replace("timeout 3", ""))));
     disk.fill();
-    // The broker releases its reserve at its next measurement. A write before that is not covered: see docs/skipped.md.
-    eventually(|| is_refusing(&brokers).then_some(()).ok_or("the broker has not noticed".to_owned()));
     fill(&brokers);
     check_recovery(&brokers, "klamm topic delete junk");
 }
