@@ -1,5 +1,5 @@
-//! Fetches bytes: entries with read-ahead, the batches of a file with one call, index blocks through a cache. Only the
-//! read itself copies bytes.
+//! Fetches bytes: entries with read-ahead, the batches of a file with one call, index blocks through a cache. Only
+//! entries that were read ahead are copied.
 
 use std::{
     collections::{VecDeque, hash_map::DefaultHasher},
@@ -140,7 +140,8 @@ impl FileStore {
         Ok(file)
     }
 
-    /// The bytes of an entry of a file whose entries end at `end`.
+    /// The bytes of an entry of a file whose entries end at `end`. Callers may keep an entry for long, so it does not share the
+    /// buffer of the read-ahead.
     pub(crate) async fn entry(
         &self,
         first: Slot,
@@ -153,7 +154,7 @@ impl FileStore {
             && let Some(from) = position.checked_sub(ahead.position)
             && from + bytes <= ahead.bytes.len() as u64
         {
-            return Ok(ahead.bytes.slice(from as usize..(from + bytes) as usize));
+            return Ok(Bytes::copy_from_slice(&ahead.bytes[from as usize..(from + bytes) as usize]));
         }
         let file = self.handle(SegmentId::sealed(first)).await?;
         let want = if bytes > AHEAD_BYTES / 2 { bytes } else { AHEAD_BYTES.min(end - position) };
@@ -164,10 +165,11 @@ impl FileStore {
                 self.shared.path(first).display()
             ))
         })?;
-        let entry = read.slice(..read.len().min(bytes as usize));
-        if want > bytes {
-            *self.reader.ahead.lock() = Some(Ahead { first, position, bytes: read });
+        if want <= bytes {
+            return Ok(read);
         }
+        let entry = Bytes::copy_from_slice(&read[..read.len().min(bytes as usize)]);
+        *self.reader.ahead.lock() = Some(Ahead { first, position, bytes: read });
         Ok(entry)
     }
 

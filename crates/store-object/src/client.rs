@@ -4,6 +4,7 @@
 
 use std::{future::Future, ops::Range, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use klamm_env::Clock;
 use klamm_store::{Small, Value, value_bytes};
@@ -21,6 +22,8 @@ use crate::{
 
 /// How long a call may take, apart from the time that its bytes need.
 pub const DEADLINE: Duration = Duration::from_secs(10);
+/// A body up to this size is copied.
+const COPIED_BYTES_MAX: usize = 64 << 10;
 /// The slowest transfer that is waited for: 4 MiB/s.
 const BYTES_PER_MS_MIN: u64 = 4 << 10;
 /// How often a call that may be repeated is made before its failure counts: a scan makes thousands of them, and one that fails
@@ -268,6 +271,10 @@ impl Client {
             return Ok(Small::Larger);
         }
         match self.within("get", bytes, object.bytes()).await? {
+            // A short body is a slice of the connection's buffer, and would pin all of that.
+            Ok(bytes) if bytes.len() <= COPIED_BYTES_MAX => {
+                Ok(Small::Value(Some(vec![Bytes::copy_from_slice(&bytes)])))
+            }
             Ok(bytes) => Ok(Small::Value(Some(vec![bytes]))),
             Err(error) if absent(&error) => Ok(Small::Value(None)),
             Err(error) => Err(failed("get")(error)),

@@ -65,7 +65,12 @@ impl Disk {
                 };
                 payloads.extend(read);
             }
-            *bytes = payloads[&slot].slice(at as usize..(at + piece.bytes) as usize);
+            let payload = &payloads[&slot];
+            *bytes = payload.slice(at as usize..(at + piece.bytes) as usize);
+            if bytes.len() < payload.len() / 2 {
+                // A slice would pin the other entries of the payload.
+                *bytes = Bytes::copy_from_slice(bytes);
+            }
         }
         if value_bytes(&value) as u64 != stored.bytes() {
             return Err(too_short());

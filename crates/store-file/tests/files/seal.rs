@@ -337,3 +337,15 @@ async fn snapshots_come_back_or_are_said_to_be_damaged() {
     assert!(error.to_string().contains("checksum"), "{error}");
     opened.files.close().await;
 }
+
+#[tokio::test]
+async fn an_entry_does_not_pin_the_read_ahead() {
+    let temp = Temp::new();
+    let opened = temp.open().await;
+    fill(&opened.files, 0..3).await;
+    for slot in 0..3 {
+        let value = klamm_store::Driver::get(&*opened.files, klamm_store::Name::Entry(key(1, slot))).await;
+        assert!(flatten(value.unwrap().unwrap()).is_unique(), "slot {slot}");
+    }
+    opened.files.close().await;
+}
