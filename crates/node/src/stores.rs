@@ -230,6 +230,7 @@ async fn replicas(
         file_bytes: config.klamm_journal_file_bytes,
         copy_rate: config.follower_replication_throttled_rate,
         verify: verify::is_blob_intact,
+        index_name: verify::index_name,
         scrub_interval: Duration::from_millis(config.klamm_scrub_interval_ms),
         scrub_rate: config.klamm_scrub_bytes_per_second,
         entries_memory: Arc::clone(&memory.replica_entries),

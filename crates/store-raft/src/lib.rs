@@ -142,8 +142,10 @@ pub struct Settings {
     pub file_bytes: u64,
     /// How many bytes a second this broker copies at most for replicas that it gets.
     pub copy_rate: u64,
-    /// Whether the blob of this name matches the checksums in it.
-    pub verify: fn(&str, &Bytes) -> bool,
+    /// Whether the blob of this name matches the checksums in it, and its index if that is given.
+    pub verify: fn(&str, &Bytes, Option<&Bytes>) -> bool,
+    /// The name of a blob's index, if it can have one.
+    pub index_name: fn(&str) -> Option<String>,
     /// The pause between two scrubs; zero for none.
     pub scrub_interval: Duration,
     /// How many bytes a second a scrub reads.

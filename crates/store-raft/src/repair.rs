@@ -36,21 +36,35 @@ pub(crate) struct NoIntactCopy {
 }
 
 impl Node {
-    /// Whether a value matches the checksums in it.
-    pub(crate) fn is_intact(&self, name: &ValueName, value: &Bytes) -> bool {
+    /// The name of the value that indexes this one.
+    pub(crate) fn index_name(&self, name: &ValueName) -> Option<ValueName> {
+        let ValueName::Blob(name) = name else { return None };
+        (self.settings.index_name)(name).map(|index| ValueName::Blob(index.into()))
+    }
+}
+
+impl Group {
+    /// Whether a value matches the checksums in it, and its index if this replica has that.
+    pub(crate) async fn is_intact(&self, node: &Node, name: &ValueName, value: &Bytes) -> bool {
+        let index =
+            node.index_name(name).and_then(|index| self.find(&index).or_else(|| self.staged.find(&index)));
+        let index = match index {
+            Some(stored) => self.machine.disk.read(&stored).await.ok().map(flatten),
+            None => None,
+        };
         let check = || match name {
             _ if planted(Bug::CopyUnverified) => true,
             ValueName::Journal(Name::Entry(_)) => Entry::decode(std::slice::from_ref(value)).is_ok(),
             ValueName::Journal(Name::Head(_)) => Head::decode(value).is_some(),
             ValueName::Blob(name) if name.starts_with(FOUNDERS) => are_founders(value),
             // A piece of a blob that is being put has no checksum of its own.
-            ValueName::Blob(name) => name.contains('#') || (self.settings.verify)(name, value),
+            ValueName::Blob(name) => {
+                name.contains('#') || (node.settings.verify)(name, value, index.as_ref())
+            }
         };
         if value.len() as u64 > PART_BYTES { busy(check) } else { check() }
     }
-}
 
-impl Group {
     /// The other disks that may have this group's values: `members`, and those where the group belongs. `first` comes first.
     pub(crate) fn sources(
         &self,
@@ -81,7 +95,7 @@ impl Group {
         for &disk in sources {
             let info = node.known_cluster().and_then(|cluster| cluster.nodes.get(&disk).cloned());
             match self.fetch_from(node, disk, name, bytes).await {
-                Ok(value) if node.is_intact(name, &value) => return Ok(value),
+                Ok(value) if self.is_intact(node, name, &value).await => return Ok(value),
                 Ok(value) => {
                     let broker = info.map(|info| info.broker);
                     tracing::warn!(
@@ -144,7 +158,7 @@ impl Group {
         match self.read(name, range.clone()).await {
             Ok(Some(value)) if range == (0..u64::MAX) => {
                 let whole = flatten(value);
-                if self.node.get()?.is_intact(name, &whole) {
+                if self.is_intact(&*self.node.get()?, name, &whole).await {
                     return Ok(Some(vec![whole]));
                 }
                 Ok(self.read_repair(name, range).await.or(Some(vec![whole])))

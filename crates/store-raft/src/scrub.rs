@@ -99,7 +99,7 @@ impl Node {
                 Err(_) => return true,
             }
         }
-        !self.is_intact(name, &value.freeze())
+        !group.is_intact(self, name, &value.freeze()).await
     }
 }
 

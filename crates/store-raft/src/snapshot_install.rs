@@ -59,7 +59,7 @@ impl StagedSnapshot {
     }
 
     /// A value that was copied.
-    fn find(&self, name: &ValueName) -> Option<Stored> {
+    pub(crate) fn find(&self, name: &ValueName) -> Option<Stored> {
         self.state.lock().values.get(name).cloned()
     }
 
@@ -99,8 +99,12 @@ impl Group {
             "a replica that is far behind takes a snapshot in"
         );
         let members = meta.last_membership.membership().nodes().map(|(disk, _)| *disk);
-        let mut sources = self.sources(&*self.node.get()?, Some(vote.leader_id.voted_for), members);
-        self.fetch_all(&mut sources, missing).await?;
+        let node = self.node.get()?;
+        let mut sources = self.sources(&node, Some(vote.leader_id.voted_for), members);
+        // A value is verified against its index, so indexes are copied first.
+        let (indexed, others) = missing.into_iter().partition(|(name, _)| node.index_name(name).is_some());
+        self.fetch_all(&mut sources, others).await?;
+        self.fetch_all(&mut sources, indexed).await?;
         *self.staged.awaited.lock() = None;
         let state = self.assemble(&manifest).await?;
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: state }).await;
@@ -188,7 +192,7 @@ impl Group {
                 .map_err(ReplicaError::BadResponse)?
             {
                 Some(value) if value.len() as u64 != bytes => return Err(SnapshotError::SizeMismatch.into()),
-                Some(value) if node.is_intact(&name, &value) => value,
+                Some(value) if self.is_intact(&node, &name, &value).await => value,
                 _ => self.fetch(sources, &name, bytes).await?,
             };
             if planted(Bug::LoseTail) {

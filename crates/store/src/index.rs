@@ -5,7 +5,7 @@
 //! a magic number of its own, lacks the time that the age of an extent counts from.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use klamm_model::PartitionId;
+use klamm_model::{Offset, PartitionId, Slot};
 
 use crate::{BatchAt, BatchTime, Extent, Place, SegmentId, entry::crc32c, extents};
 
@@ -97,21 +97,39 @@ pub fn check_block(extent: &Extent, block: &[u8], directory_at: u64) -> Result<(
     Ok(())
 }
 
-/// Whether these bytes are whole blocks that match their checksums.
-pub fn are_blocks_intact(mut blocks: &[u8]) -> bool {
-    while !blocks.is_empty() {
-        let Some(count) = blocks.get(4 + PartitionId::BYTES..).and_then(|rest| rest.first_chunk()) else {
-            return false;
-        };
+/// Splits bytes into blocks; None unless all are whole and match their checksums.
+fn split_blocks(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut blocks = Vec::new();
+    while !rest.is_empty() {
+        let count = rest.get(4 + PartitionId::BYTES..)?.first_chunk()?;
         let bytes = BLOCK_FRAME_BYTES + u64::from(u32::from_be_bytes(*count)) * BATCH_BYTES as u64;
-        let Some((block, rest)) = blocks.split_at_checked(bytes as usize) else { return false };
+        let block;
+        (block, rest) = rest.split_at_checked(bytes as usize)?;
         let (body, crc) = block.split_at(block.len() - 4);
         if crc != crc32c([body]).to_be_bytes() {
-            return false;
+            return None;
         }
-        blocks = rest;
+        blocks.push(block);
     }
-    true
+    Some(blocks)
+}
+
+/// Whether these bytes are whole blocks that match their checksums.
+pub fn are_blocks_intact(blocks: &[u8]) -> bool {
+    split_blocks(blocks).is_some()
+}
+
+/// The position and the base offset of each batch in these blocks; None if they are damaged.
+pub fn base_offsets(blocks: &Bytes) -> Option<Vec<(u64, Offset)>> {
+    let any_segment = SegmentId::sealed(Slot(0));
+    let batches = split_blocks(blocks)?
+        .into_iter()
+        .flat_map(|block| decode_block(any_segment, &blocks.slice_ref(block)));
+    let placed = batches.filter_map(|batch| match batch.place {
+        Place::Segment { position, .. } => Some((position, batch.base_offset)),
+        _ => None,
+    });
+    Some(placed.collect())
 }
 
 /// The batches of a checked block.

@@ -1,13 +1,26 @@
-//! Verifies a blob of a remote shard by the checksums in it. Pure.
+//! Verifies a blob of a remote shard by the checksums in it, and a segment by its index. Pure. `klamm-store-blobs` gives the names.
 
 use bytes::Bytes;
 use klamm_shard::{are_batches_intact, is_chunk_intact};
-use klamm_store::index::are_blocks_intact;
+use klamm_store::index::{are_blocks_intact, base_offsets};
 
-/// Whether a blob is as it was written. `klamm-store-blobs` gives the names.
-pub(super) fn is_blob_intact(name: &str, blob: &Bytes) -> bool {
+/// The name of a segment's index. A part of a multipart segment has none.
+pub(super) fn index_name(name: &str) -> Option<String> {
+    let (shard, segment) = name.split_once("/segments/")?;
+    Some(format!("{shard}/indexes/{segment}"))
+}
+
+/// Whether a blob is as it was written. A damaged `index` is disregarded.
+pub(super) fn is_blob_intact(name: &str, blob: &Bytes, index: Option<&Bytes>) -> bool {
     match name.split('/').nth(1) {
-        Some("segments") => are_batches_intact(blob),
+        Some("segments") => {
+            // A batch's checksum does not cover its base offset, which is its first field.
+            let is_at = |(position, offset): &(u64, i64)| {
+                blob.get(*position as usize..).is_some_and(|batch| batch.starts_with(&offset.to_be_bytes()))
+            };
+            are_batches_intact(blob)
+                && index.and_then(base_offsets).is_none_or(|offsets| offsets.iter().all(is_at))
+        }
         Some("indexes") => are_blocks_intact(blob),
         Some("snapshots") => is_chunk_intact(name, blob),
         _ => true,

@@ -19,13 +19,20 @@ fn cluster(folder: &TempDir, flags: &str) -> (Vec<Node>, String, Vec<Broker>) {
 
 /// Changes a byte of a record in each file below `folder` that has it. Returns their count.
 fn damage(folder: &Path, record: &str) -> usize {
+    damage_at(folder, record, 100)
+}
+
+/// The same for the byte at a distance from the record's value.
+fn damage_at(folder: &Path, record: &str, distance: i64) -> usize {
     let mut count = 0;
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
-            count += damage(&path, record);
+            count += damage_at(&path, record, distance);
         } else if let Some(at) = String::from_utf8_lossy(&ascii(&path)).find(record) {
             let file = fs::OpenOptions::new().write(true).open(&path);
-            count += usize::from(file.and_then(|file| file.write_all_at(b"!", at as u64 + 100)).is_ok());
+            count += usize::from(
+                file.and_then(|file| file.write_all_at(b"!", (at as i64 + distance) as u64)).is_ok(),
+            );
         }
     }
     count
@@ -47,13 +54,23 @@ fn await_trim(node: &Node) {
 
 #[test]
 fn replacing_disks_does_not_spread_the_leaders_damage() {
+    replace_disks_after_damage("<000020>", 100);
+}
+
+#[test]
+fn replacing_disks_does_not_spread_a_wrong_base_offset() {
+    // The first record's value follows a batch header of 61 bytes and 10 bytes of its own.
+    replace_disks_after_damage("<000001>", -67);
+}
+
+fn replace_disks_after_damage(record: &str, distance: i64) {
     let folder = TempDir::new();
     let (nodes, peers, mut brokers) = cluster(&folder, SMALL_FILES);
     let topics: serde_json::Value =
         serde_json::from_str(&brokers[0].run("klamm topic describe ledger -o json")).unwrap();
     let leader = topics[0]["partitions"][0]["leader"].as_u64().unwrap() as usize - 1;
     nodes.iter().for_each(await_trim);
-    assert!(damage(&nodes[leader].data, "<000020>") > 0);
+    assert!(damage_at(&nodes[leader].data, record, distance) > 0);
     for index in (0..3).filter(|index| *index != leader) {
         drop(brokers.remove(index));
         fs::remove_dir_all(&nodes[index].data).unwrap();
