@@ -231,6 +231,10 @@ async fn replicas(
         copy_rate: config.follower_replication_throttled_rate,
         verify: verify::is_blob_intact,
         index_name: verify::index_name,
+        on_copied: Box::new({
+            let space = monitor.space();
+            move |bytes| space.consumed(bytes)
+        }),
         scrub_interval: Duration::from_millis(config.klamm_scrub_interval_ms),
         scrub_rate: config.klamm_scrub_bytes_per_second,
         entries_memory: Arc::clone(&memory.replica_entries),

@@ -59,7 +59,7 @@ impl DiskSpace {
     }
 
     /// Counts bytes that were written or allocated.
-    pub(crate) fn consumed(&self, bytes: u64) {
+    pub fn consumed(&self, bytes: u64) {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         if self.credit_bytes.fetch_sub(bytes, Relaxed) <= bytes {
             self.measure_soon();

@@ -63,6 +63,8 @@ pub(crate) enum SnapshotError {
     SizeMismatch,
     #[error("a value ended before its end")]
     Truncated,
+    #[error("the disk has no space for the values")]
+    DiskFull,
 }
 
 /// Why a disk may not join or leave a cluster.

@@ -110,6 +110,7 @@ impl Node {
         loop {
             sleep(if self.is_disk_full() { FULL_DISK_INTERVAL } else { GC_INTERVAL }).await;
             if self.is_disk_full() {
+                self.free_paused_replicas().await;
                 self.roll_if_wasteful(&mut rolled_at).await;
             }
             let durable = self.storage.log.durable();

@@ -57,7 +57,7 @@ const RECENT_BYTES: usize = 16 << 20;
 /// A group keeps at least so many, however small its share of the broker's memory is.
 const RECENT_BYTES_MIN: usize = 2 << 20;
 /// One message to a replica has about so many bytes at most.
-const MESSAGE_BYTES: usize = 4 << 20;
+pub(crate) const MESSAGE_BYTES: usize = 4 << 20;
 /// A record with several entries, or with part of a snapshot, has about so many bytes at most.
 const RECORD_BYTES: usize = 8 << 20;
 
@@ -108,6 +108,8 @@ pub(crate) struct Index {
     pub(crate) forgotten_end: Option<LogId>,
     /// What follows from the time that the last vote took to save.
     pub(crate) pace: ElectionPace,
+    /// A lower limit than [`MESSAGE_BYTES`], while a replica's disk is short of space.
+    pub(crate) message_bytes_max: Option<usize>,
     /// Notified after entries were appended.
     pub(crate) appended: Arc<tokio::sync::Notify>,
     /// Signalled when the next put under their key is written. Each belongs to a put in flight, which removes it when it ends.
@@ -508,7 +510,8 @@ impl RaftLogReader<Types> for GroupLog {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.located(start..end, MESSAGE_BYTES).await
+        let bytes_max = self.index.lock().message_bytes_max.unwrap_or(MESSAGE_BYTES);
+        self.located(start..end, bytes_max).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

@@ -18,7 +18,7 @@
 //! piece_table       the pieces of a large value on the disk, read on demand
 //! reader            the bytes of a value, from wherever its pieces are
 //! repair, scrub     verifies values, and replaces damaged ones from other replicas; verification: before a disk is retired
-//! pressure          which disks are short of space
+//! pressure          which disks are short of space; full_replica: pauses a replica on such a disk
 //! relocation        other places for values in files that leave
 //! group_log, log    Raft's log of each group; all of them in one journal, so that one sync serves all
 //! files, gc         large values that stay for long; garbage collection of the shared log
@@ -45,6 +45,7 @@ mod error;
 mod files;
 mod follower;
 mod founding;
+mod full_replica;
 mod gc;
 mod group;
 mod group_log;
@@ -146,6 +147,8 @@ pub struct Settings {
     pub verify: fn(&str, &Bytes, Option<&Bytes>) -> bool,
     /// The name of a blob's index, if it can have one.
     pub index_name: fn(&str) -> Option<String>,
+    /// Told of bytes that were copied to this disk besides the log, so that its free space is measured in time.
+    pub on_copied: Box<dyn Fn(u64) + Send + Sync>,
     /// The pause between two scrubs; zero for none.
     pub scrub_interval: Duration,
     /// How many bytes a second a scrub reads.

@@ -80,6 +80,14 @@ impl RaftNetworkFactory<Types> for Network {
 }
 
 impl RaftClient {
+    /// Raft backs off from a replica that is unreachable.
+    fn check_not_paused(&self) -> Result<(), RPCError<Types>> {
+        if self.node.upgrade().is_some_and(|node| node.is_paused(self.group, self.to)) {
+            return Err(Unreachable::from_string("the replica's disk is full").into());
+        }
+        Ok(())
+    }
+
     async fn ask_for_vote(
         &self,
         kind: u16,
@@ -127,12 +135,14 @@ struct AppendCall {
     node: Weak<Node>,
     to: u64,
     address: String,
+    /// Whether no other request may be in flight with it.
+    is_alone: bool,
 }
 
 #[async_trait]
 impl Call for AppendCall {
     fn is_ordered(&self) -> bool {
-        self.call.is_ordered()
+        self.call.is_ordered() && !self.is_alone
     }
 
     async fn response(&mut self) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
@@ -153,12 +163,23 @@ impl Transport for RaftClient {
         within: Duration,
     ) -> Result<Box<dyn Call>, RPCError<Types>> {
         let (node, to) = (self.node.upgrade().ok_or_else(ended)?, self.to);
+        let bytes_max = node.pressure_reports.message_bytes_max(node.env.clock.monotonic());
+        if !request.entries.is_empty() {
+            self.index.lock().message_bytes_max = bytes_max;
+            self.check_not_paused()?;
+        }
         let address = node.address(to, Some(&self.info)).map_err(rpc_error)?;
         let body = group_body_in_pieces(self.group, to, |out| wire::write_append(out, request));
         let peers = if self.is_for_heartbeats { &node.control } else { &node.bulk };
         let sent = peers.send(&at(&address), APPEND, body, within).await;
         let call = sent.inspect_err(|error| node.call_failed(to, &address, error)).map_err(rpc_error)?;
-        let call: Box<dyn Call> = Box::new(AppendCall { call, node: self.node.clone(), to, address });
+        let call: Box<dyn Call> = Box::new(AppendCall {
+            call,
+            node: self.node.clone(),
+            to,
+            address,
+            is_alone: bytes_max.is_some(),
+        });
         Ok(call)
     }
 
@@ -227,6 +248,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        self.check_not_paused()?;
         let manifest =
             snapshot.snapshot.values.iter().map(|(name, stored)| (name.clone(), stored.bytes())).collect();
         let body = group_body(self.group, self.to, |out| {

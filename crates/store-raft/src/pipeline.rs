@@ -55,7 +55,7 @@ pub(crate) trait Transport: Send + Sync {
 /// A request in flight.
 #[async_trait]
 pub(crate) trait Call: Send {
-    /// Whether the follower takes the requests of this connection in order.
+    /// Whether the follower takes further requests of this connection meanwhile, and in order.
     fn is_ordered(&self) -> bool;
     /// Cancel safe.
     async fn response(&mut self) -> Response;

@@ -9,9 +9,12 @@ use futures_util::future::join_all;
 use klamm_machine::{Corrupt, PayloadReader};
 use klamm_store::SpacePressure;
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
 
-use crate::{node::Node, placement::place, rpc::PRESSURE, wire::bytes};
+use crate::{group_log::MESSAGE_BYTES, node::Node, placement::place, rpc::PRESSURE, wire::bytes};
 
 /// How often a pressure is reported. A change between full and not full is reported at once.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -19,22 +22,41 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 /// The pause between two looks at this disk while its log is written to.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// A message to a replica takes at most this part of its disk's available space.
+const MESSAGE_PARTS: u64 = 32;
+/// Messages stay small for this long after a report. The disk's replicas catch up in that time.
+const SMALL_MESSAGES_TIME: Duration = Duration::from_secs(30);
 
-/// The last report of each other disk, and when it came.
+/// What the other disks have reported.
 #[derive(Default)]
-pub(crate) struct PressureReports(Mutex<BTreeMap<u64, (SpacePressure, Duration)>>);
+pub(crate) struct PressureReports {
+    /// The last report of each disk, and when it came.
+    by_disk: Mutex<BTreeMap<u64, (SpacePressure, Duration)>>,
+    /// The size of messages for the last disk that had no space for usual ones, and when it reported that.
+    small_messages: Mutex<Option<(usize, Duration)>>,
+}
 
 impl PressureReports {
     /// Handles [`PRESSURE`].
     pub(crate) fn receive(&self, input: &mut PayloadReader, now: Duration) -> Result<(), Corrupt> {
         let disk = input.u64()?;
         if input.remaining() == 0 {
-            self.0.lock().remove(&disk);
+            self.by_disk.lock().remove(&disk);
         } else {
             let pressure = SpacePressure::new(input.u8()? != 0, input.u64()?);
-            self.0.lock().insert(disk, (pressure, now));
+            self.by_disk.lock().insert(disk, (pressure, now));
+            if pressure.available_bytes / MESSAGE_PARTS < MESSAGE_BYTES as u64 {
+                *self.small_messages.lock() =
+                    Some(((pressure.available_bytes / MESSAGE_PARTS) as usize, now));
+            }
         }
         Ok(())
+    }
+
+    /// The size of messages with entries, if a disk has so little space that the usual ones in flight could take all of it.
+    pub(crate) fn message_bytes_max(&self, now: Duration) -> Option<usize> {
+        let (bytes, received) = (*self.small_messages.lock())?;
+        (now < received + SMALL_MESSAGES_TIME).then_some(bytes)
     }
 }
 
@@ -45,10 +67,19 @@ fn of_quorum(mut disks: Vec<Option<SpacePressure>>, voters: usize) -> Option<Spa
 }
 
 impl Node {
+    /// The pressure of this disk, or the one that another has reported lately.
+    pub(crate) fn pressure_of_disk(&self, disk: u64) -> Option<SpacePressure> {
+        if disk == self.disk {
+            return self.storage.log.pressure();
+        }
+        let (pressure, received) = *self.pressure_reports.by_disk.lock().get(&disk)?;
+        (self.env.clock.monotonic() < received + REPORT_LIFETIME).then_some(pressure)
+    }
+
     /// The pressure that a group's writes meet.
     pub(crate) fn pressure_of(&self, id: u32) -> Option<SpacePressure> {
         let own = self.storage.log.pressure();
-        let mut reports = self.pressure_reports.0.lock();
+        let mut reports = self.pressure_reports.by_disk.lock();
         reports.retain(|_, (_, received)| self.env.clock.monotonic() < *received + REPORT_LIFETIME);
         if own.is_none() && reports.is_empty() {
             return None;
@@ -63,13 +94,22 @@ impl Node {
         };
         let of_disk = |disk: u64| if disk == self.disk { own } else { Some(others.get(&disk)?.0) };
         let in_sync = voters.iter().filter(|(_, is_in_sync)| *is_in_sync);
-        of_quorum(in_sync.map(|(disk, _)| of_disk(*disk)).collect(), voters.len())
+        let pressure = of_quorum(in_sync.map(|(disk, _)| of_disk(*disk)).collect(), voters.len());
+        // A paused replica can only free what the group has deleted, so the shard must delete eagerly.
+        let has_full_disk =
+            voters.iter().any(|(disk, _)| of_disk(*disk).is_some_and(|pressure| pressure.is_full));
+        let mut pressure = pressure.or(has_full_disk.then(|| SpacePressure::new(false, u64::MAX)))?;
+        // A leader writes each entry, whichever disks form the quorum.
+        if let Some(own) = own.filter(|_| self.running(id).is_some_and(|group| group.is_leader())) {
+            pressure.available_bytes = pressure.available_bytes.min(own.available_bytes);
+        }
+        Some(pressure)
     }
 
     /// Reports this disk's pressure for as long as the node lives. An idle broker with enough space does not wake up for it.
     pub(crate) async fn report_pressure(self: Arc<Self>) {
         let (log, clock) = (&self.storage.log, &self.env.clock);
-        let (mut was_full, mut reported_at) = (None, clock.monotonic());
+        let (mut was_full, mut reported_at, mut handover) = (None, clock.monotonic(), None);
         loop {
             let (durable, pressure) = (log.durable(), log.pressure());
             let is_full = pressure.map(|pressure| pressure.is_full);
@@ -78,6 +118,9 @@ impl Node {
                 (was_full, reported_at) = (is_full, clock.monotonic());
                 // A broker that does not respond must not delay the next report.
                 tokio::spawn(Arc::clone(&self).broadcast(pressure));
+            }
+            if is_full == Some(true) && handover.as_ref().is_none_or(JoinHandle::is_finished) {
+                handover = Some(tokio::spawn(Arc::clone(&self).hand_over_paused_replicas()));
             }
             let written = log.wait_durable(durable);
             let waited = match pressure {

@@ -53,7 +53,11 @@ impl RaftReplication {
 #[async_trait]
 impl Replication for RaftReplication {
     fn replicas(&self) -> Option<Vec<Replica>> {
-        let mut replicas: Vec<_> = self.group()?.voters()?.into_iter().map(|(_, replica)| replica).collect();
+        let with_pause = |(disk, replica): (u64, Replica)| Replica {
+            is_in_sync: replica.is_in_sync && (disk == self.0.disk || !self.0.is_paused(self.1, disk)),
+            ..replica
+        };
+        let mut replicas: Vec<_> = self.group()?.voters()?.into_iter().map(with_pause).collect();
         replicas.sort_unstable();
         Some(replicas)
     }

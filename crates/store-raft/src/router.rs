@@ -36,10 +36,13 @@ pub(crate) struct RemoteGroup {
 impl Node {
     /// A group, for who wants to use it.
     pub(crate) async fn route(self: &Arc<Self>, id: u32) -> Result<Route, Failure> {
-        if let Some(group) = self.local_group(id).await? {
-            return Ok(Route::Local(group));
+        match self.local_group(id).await? {
+            Some(group) if group.is_leader() || !self.is_paused(id, self.disk) => Ok(Route::Local(group)),
+            Some(_) => {
+                Ok(Route::Remote(RemoteGroup::new(self, id, self.cluster().await?).without(self.disk)))
+            }
+            None => Ok(Route::Remote(RemoteGroup::new(self, id, self.cluster().await?))),
         }
-        Ok(Route::Remote(RemoteGroup::new(self, id, self.cluster().await?)))
     }
 }
 
@@ -167,7 +170,7 @@ impl RemoteGroup {
         }
     }
 
-    async fn list(&self, range: Range<ValueName>) -> Result<Vec<(ValueName, u64)>, Failure> {
+    pub(crate) async fn list(&self, range: Range<ValueName>) -> Result<Vec<(ValueName, u64)>, Failure> {
         let write = |out: &mut PayloadWriter| {
             range.start.encode(out);
             range.end.encode(out);

@@ -63,6 +63,19 @@ impl StagedSnapshot {
         self.state.lock().values.get(name).cloned()
     }
 
+    /// The names of the values that were copied.
+    pub(crate) fn names(&self) -> Vec<ValueName> {
+        self.state.lock().values.keys().cloned().collect()
+    }
+
+    /// Forgets values that were copied, unless a snapshot is being taken in.
+    pub(crate) fn discard<'a>(&self, names: impl Iterator<Item = &'a ValueName>) {
+        if let Ok(_turn) = self.turn.try_lock() {
+            let mut state = self.state.lock();
+            names.for_each(|name| state.values.remove(name));
+        }
+    }
+
     /// The first slot of the shared log that it needs.
     pub(crate) fn needs(&self) -> Option<Slot> {
         self.state.lock().needs()
@@ -144,7 +157,15 @@ impl Group {
     ) -> Result<(), ReplicaError> {
         let node = self.node.get()?;
         let (mut small, mut small_bytes) = (Vec::new(), 0);
+        let mut missing_bytes: u64 = values.iter().map(|(_, bytes)| bytes).sum();
         for (name, bytes) in values {
+            if node.is_paused(self.id, node.disk)
+                && missing_bytes
+                    > node.storage.log.pressure().map_or(0, |pressure| pressure.rewrite_bytes_max())
+            {
+                return Err(SnapshotError::DiskFull.into());
+            }
+            missing_bytes -= bytes;
             if *bytes > SMALL_BYTES {
                 let _permit = node.large_values.acquire().await;
                 let mut value = self.fetch(sources, name, *bytes).await?;
@@ -237,6 +258,7 @@ impl Group {
     async fn store(&self, file: &[u8], values: Vec<(ValueName, u64, u64)>) -> Result<(), ReplicaError> {
         let _places = self.machine.disk.deleting.read().await;
         let number = self.machine.disk.files.put(file).await?;
+        (self.node.get()?.settings.on_copied)(file.len() as u64);
         let stored =
             |(name, at, bytes)| (name, Stored::new([Piece { place: Place::File { number, at }, bytes }]));
         self.staged.keep(values.into_iter().map(stored));

@@ -92,7 +92,7 @@ enum Command {
     Disks(compete::Seeds),
     /// Runs `disks` with topics of one, three and five replicas, while factors change, brokers are removed and disks are replaced.
     Factors(compete::Seeds),
-    /// Runs three brokers whose machines fail them. Seeds take turns: all disks are full, one damages files, one clock is far off.
+    /// Runs three brokers whose machines fail them. Seeds take turns: all disks or one are full, one damages files, one clock is far off.
     Machines(compete::Seeds),
     /// Runs several whole brokers that are upgraded and rolled back under faults, while a client tries to raise the format level.
     Upgrades(compete::Seeds),

@@ -1,6 +1,6 @@
 //! `klamm serve`: runs a broker, says when it is ready, stops on SIGTERM and SIGINT.
 
-use std::{ffi::OsString, fmt::Write as _, io::Write as _, path::PathBuf};
+use std::{ffi::OsString, fmt::Write as _, io::Write as _, path::PathBuf, time::Duration};
 
 use clap::Args;
 use klamm::{
@@ -13,6 +13,9 @@ use super::{
     Stop, assignment, container, log,
     signals::{HANG_UP, Signals},
 };
+
+/// A stop that takes longer is given up. A write can wait for disk space without end.
+const STOP_MAX: Duration = Duration::from_secs(60);
 
 /// What a broker is told.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
@@ -283,6 +286,7 @@ async fn live(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<()
         } => signal,
     };
     tracing::info!(signal, "broker stops; requests under way are answered first");
-    klamm.stop().await;
-    Ok(())
+    tokio::time::timeout(STOP_MAX, klamm.stop()).await.map_err(|_| {
+        Stop::failed(format!("the broker ends without finishing its writes, which have waited for {STOP_MAX:?}; its disk may be full or stalled"))
+    })
 }

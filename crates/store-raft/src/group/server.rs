@@ -67,7 +67,15 @@ impl Group {
             READ => Ok(write_routed(self.read_index().await?, |out, index| out.u64(index))),
             REQUEST_LEADERSHIP => {
                 let to = input.u64()?;
-                self.raft.trigger().transfer_leader(to).await.map_err(ReplicaError::raft)?;
+                // A group takes no writes until the new leader has caught up.
+                if !self
+                    .voters()
+                    .into_iter()
+                    .flatten()
+                    .any(|(disk, replica)| disk == to && !replica.is_in_sync)
+                {
+                    self.raft.trigger().transfer_leader(to).await.map_err(ReplicaError::raft)?;
+                }
                 Ok(Bytes::new())
             }
             VALUE => {

@@ -108,6 +108,7 @@ impl Three {
             copy_rate: u64::MAX,
             verify: |_, _, _| true,
             index_name: |_| None,
+            on_copied: Box::new(drop),
             scrub_interval: Duration::ZERO,
             scrub_rate: u64::MAX,
             entries_memory: klamm_env::MemoryPool::new(usize::MAX),

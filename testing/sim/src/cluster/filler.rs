@@ -1,4 +1,5 @@
-//! Fills all disks of a cluster at once. Records must then be refused, and taken again after a topic is deleted.
+//! Fills all disks of a cluster at once, or one of them. With all, records must be refused, and taken again after a topic is deleted.
+//! With one, records must be taken all along, and that disk must have space again after the deletion.
 
 use bytes::Bytes;
 use klamm_protocol::{
@@ -17,6 +18,7 @@ pub(super) const CAPACITY_BYTES: u64 = 1 << 30;
 const RECORD_BYTES: usize = 256 << 10;
 /// The deletion of so many records frees much more than the threshold.
 const BALLAST_RECORDS: usize = 96;
+
 const BALLAST: &str = "ballast";
 const PROBE: &str = "probe";
 
@@ -26,6 +28,24 @@ pub(super) struct Filler {
     pub(super) disks: Vec<SimDisk>,
     /// When the other faults end.
     pub(super) calm_at: u64,
+    pub(super) is_one_disk: bool,
+}
+
+/// Without the broker's reserve.
+fn used_bytes(disk: &SimDisk) -> u64 {
+    let mut used = 0;
+    disk.each_file(|path, bytes| used += if path.ends_with("reserve") { 0 } else { bytes.len() as u64 });
+    used
+}
+
+/// An estimate: the ballast's records consist of ones.
+fn ballast_bytes(disk: &SimDisk) -> usize {
+    const BLOCK_BYTES: usize = 4096;
+    let mut blocks = 0;
+    disk.each_file(|_, bytes| {
+        blocks += bytes.chunks(BLOCK_BYTES).filter(|block| block.starts_with(&[1; 64])).count()
+    });
+    blocks * BLOCK_BYTES
 }
 
 impl Filler {
@@ -35,12 +55,16 @@ impl Filler {
         for _ in 0..BALLAST_RECORDS {
             while self.produce(BALLAST).await != ErrorCode::NONE {}
         }
-        self.shrink_disks();
-        // Before the other faults end, a disk may refuse for a moment only.
-        while self.produce(BALLAST).await != ErrorCode::KAFKA_STORAGE_ERROR
-            || self.guide.log.millis() < self.calm_at
-        {}
-        self.guide.log.count("all disks full", 1);
+        if self.is_one_disk {
+            self.overfill_one_disk().await;
+        } else {
+            self.shrink_disks();
+            // Before the other faults end, a disk may refuse for a moment only.
+            while self.produce(BALLAST).await != ErrorCode::KAFKA_STORAGE_ERROR
+                || self.guide.log.millis() < self.calm_at
+            {}
+            self.guide.log.count("all disks full", 1);
+        }
         let id = self.guide.topic_id(BALLAST).await;
         loop {
             match topic_churn::try_to_delete(&mut self.guide.any().await, id).await {
@@ -51,19 +75,26 @@ impl Filler {
         self.guide.log.note("filler", format_args!("the ballast is deleted"));
         while self.produce(PROBE).await != ErrorCode::NONE {}
         self.guide.log.note("filler", format_args!("records are taken again"));
+        while self.is_one_disk && ballast_bytes(&self.disks[0]) > BALLAST_RECORDS * RECORD_BYTES / 2 {
+            self.guide.pause(500).await;
+        }
+    }
+
+    /// Writes more than one disk can take.
+    async fn overfill_one_disk(&mut self) {
+        let index = self.guide.dice.within(0..self.disks.len() as u64) as usize;
+        self.disks = vec![self.disks.swap_remove(index)];
+        self.shrink_disks();
+        for _ in 0..BALLAST_RECORDS {
+            while self.produce(BALLAST).await != ErrorCode::NONE {}
+        }
+        self.guide.log.count("one disk full", 1);
     }
 
     /// Another program takes all of each disk but the broker's reserve, or leaves room for some more records.
     fn shrink_disks(&mut self) {
-        let used = |disk: &SimDisk| {
-            let mut used = 0;
-            disk.each_file(|path, bytes| {
-                used += if path.ends_with("reserve") { 0 } else { bytes.len() as u64 }
-            });
-            used
-        };
         let free = *self.guide.dice.pick(&[THRESHOLD_BYTES / 2, THRESHOLD_BYTES * 3 / 2]);
-        let capacity = self.disks.iter().map(used).max().unwrap_or(0) + free;
+        let capacity = self.disks.iter().map(used_bytes).max().unwrap_or(0) + free;
         self.guide
             .log
             .note("filler", format_args!("each disk has {capacity} bytes, and at least {free} are free"));

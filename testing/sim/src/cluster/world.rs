@@ -66,6 +66,8 @@ enum Scenario {
     Registry,
     Factors,
     FullDisks,
+    /// There are no other faults, because each of them would make the full disk needed for a quorum.
+    OneFullDisk,
     /// With other faults, a lost disk may take the only intact copy of what a lagging replica lacks. The run ends there.
     Damage {
         has_other_faults: bool,
@@ -106,10 +108,11 @@ pub fn run_factors(seed: u64) -> Outcome {
     run_with(seed, Kept::OnTheirDisks, Scenario::Factors)
 }
 
-/// Runs a seed of three brokers whose machines fail them. Seeds take turns: all disks fill up at once; one disk damages its files
+/// Runs a seed of three brokers whose machines fail them. Seeds take turns: all disks fill up at once, or one does; one disk damages its files
 /// while disks are replaced; one clock is off by up to a year, on disks and over a shared store.
 pub fn run_machines(seed: u64) -> Outcome {
     match seed % 6 {
+        3 if seed % 12 == 3 => run_with(seed, Kept::OnTheirDisks, Scenario::OneFullDisk),
         0 | 3 => run_with(seed, Kept::OnTheirDisks, Scenario::FullDisks),
         turn @ (1 | 4) => {
             run_with(seed, Kept::OnTheirDisks, Scenario::Damage { has_other_faults: turn == 4 })
@@ -140,7 +143,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Registry => brokers.max(2),
         Scenario::Factors if seed % 4 == 3 => 3,
         Scenario::Factors => 5,
-        Scenario::FullDisks | Scenario::Damage { .. } | Scenario::WrongClock => 3,
+        Scenario::OneFullDisk | Scenario::FullDisks | Scenario::Damage { .. } | Scenario::WrongClock => 3,
         Scenario::Usual | Scenario::ConsumerGroups | Scenario::ShareGroups => brokers,
     };
     let calm_at = dice.within(10_000..40_000);
@@ -162,7 +165,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
             Scenario::Usual | Scenario::Upgrades | Scenario::Factors | Scenario::Registry => {}
             // As in Kafka, a broker that believes a wrong clock refuses timestamps that seem to be in the future.
             Scenario::WrongClock => host.config.log_message_timestamp_after_max_ms = i64::MAX,
-            Scenario::FullDisks => {
+            Scenario::OneFullDisk | Scenario::FullDisks => {
                 host.config.klamm_disk_min_free_bytes = Some(filler::THRESHOLD_BYTES.cast_signed());
                 host.disk.set_capacity(filler::CAPACITY_BYTES);
             }
@@ -182,6 +185,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::Usual
         | Scenario::Upgrades
         | Scenario::FullDisks
+        | Scenario::OneFullDisk
         | Scenario::Damage { .. }
         | Scenario::WrongClock => clients.start(&mut dice, &mut sim),
         Scenario::ConsumerGroups => clients.start_consumer_group(&mut dice, &mut sim),
@@ -196,9 +200,14 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         Scenario::WrongClock => Some(Defect::Clock(hosts[0].clock())),
         _ => None,
     };
-    if scenario == Scenario::FullDisks {
-        let filler =
-            Filler { guide: clients.guide("filler".to_owned()), model: model.clone(), disks, calm_at };
+    if matches!(scenario, Scenario::FullDisks | Scenario::OneFullDisk) {
+        let filler = Filler {
+            guide: clients.guide("filler".to_owned()),
+            model: model.clone(),
+            disks,
+            calm_at,
+            is_one_disk: scenario == Scenario::OneFullDisk,
+        };
         sim.client("filler", async move {
             filler.run().await;
             Ok(())
@@ -212,6 +221,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
         });
     } else if kept == Kept::OnTheirDisks
         && brokers > 2
+        && scenario != Scenario::OneFullDisk
         && (has_factors || matches!(scenario, Scenario::Damage { .. }) || dice.one_in(2))
     {
         let net = SimNet::new(Dice::new(seed, "operator's net"), log.clone());
@@ -225,7 +235,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     }
     let mut faults = Faults::new(Dice::new(seed, "faults"), log.clone(), hosts, names, wipe.clone());
 
-    if scenario == (Scenario::Damage { has_other_faults: false }) {
+    if matches!(scenario, Scenario::Damage { has_other_faults: false } | Scenario::OneFullDisk) {
         faults.calm_down(&sim, 0);
     }
     let has_lost_last_copy =

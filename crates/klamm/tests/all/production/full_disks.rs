@@ -140,3 +140,36 @@ fn three_full_disks_allow_a_restart_and_a_deletion() {
         check_recovery(&brokers, "klamm topic delete junk");
     }
 }
+
+#[test]
+fn one_full_disk_of_three_stops_no_producer_and_catches_up_after_a_deletion() {
+    for is_foreign in [false, true] {
+        let folder = TempDir::new();
+        let Some(disk) = SmallDisk::mount(&folder, "c") else { return };
+        let (nodes, _) =
+            Node::three([folder.file("a"), folder.file("b"), disk.data()], folder.path(), SMALL_FILES);
+        let mut brokers = start_all(&nodes);
+        create_topics(&brokers[0]);
+        for round in 0..60 {
+            brokers[0].run(&produce("junk").replace("timeout 3", "timeout 60"));
+            if is_foreign && round == 25 {
+                disk.fill();
+            }
+        }
+        assert!(nodes[2].log().contains("the disk is full"));
+        brokers[0].run("seq 100 | klamm produce keep -q");
+        assert_eq!(brokers[2].count("keep"), 200);
+
+        brokers[0].run("klamm topic delete junk");
+        eventually(|| {
+            let topics: serde_json::Value =
+                serde_json::from_str(&brokers[0].run("klamm topic describe keep -o json")).unwrap();
+            let is_in_sync = |partition: &serde_json::Value| partition["isr"].as_array().unwrap().len() == 3;
+            let has_caught_up = topics[0]["partitions"].as_array().unwrap().iter().all(is_in_sync);
+            has_caught_up.then_some(()).ok_or_else(|| format!("{topics}\n{}", nodes[2].log()))
+        });
+        drop(brokers.remove(0));
+        brokers[0].run("seq 100 | timeout 60 klamm produce keep -q");
+        assert_eq!(brokers[1].count("keep"), 300);
+    }
+}

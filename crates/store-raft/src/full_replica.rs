@@ -1,0 +1,88 @@
+//! A replica on a full disk is *paused* while the others form a quorum without it (`docs/adr/0050`). The leader sends it no entries, so
+//! its disk keeps the space that is needed to delete. It drops the blobs that the group has deleted, and catches up once it has space.
+//!
+//! Invariant: a paused replica drops only blobs whose deletion is committed, and from which no command composes a value. So its state
+//! is the same as the others' once it has applied that deletion.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use klamm_model::ShardId;
+use klamm_store_remote::Failure;
+use tokio::time::timeout;
+
+use crate::{command::ValueName, group::Group, node::Node, router::RemoteGroup};
+
+/// How long one step for a paused replica may take.
+const STEP_MAX: Duration = Duration::from_secs(3);
+
+impl Node {
+    /// Whether the replica of a group on this disk, which may be another broker's, should get no entries. All brokers need the metadata.
+    pub(crate) fn is_paused(&self, id: u32, disk: u64) -> bool {
+        let is_full = |disk: u64| self.pressure_of_disk(disk).is_some_and(|pressure| pressure.is_full);
+        if id == ShardId::CLUSTER.0 || !is_full(disk) {
+            return false;
+        }
+        let Some(group) = self.running(id) else { return false };
+        let members = group.members();
+        // A joint membership has two quorums.
+        let [voters] = &members.get_joint_config()[..] else { return false };
+        let lagging: Vec<_> =
+            group.voters().into_iter().flatten().filter(|(_, replica)| !replica.is_in_sync).collect();
+        let can_write = |voter: &&u64| !is_full(**voter) && lagging.iter().all(|(other, _)| other != *voter);
+        2 * voters.iter().filter(can_write).count() > voters.len()
+    }
+
+    fn paused_replicas(&self) -> impl Iterator<Item = Arc<Group>> {
+        self.started().into_iter().filter(|group| self.is_paused(group.id, self.disk))
+    }
+
+    /// Has others lead the groups whose replicas on this disk are paused: a leader writes each entry.
+    pub(crate) async fn hand_over_paused_replicas(self: Arc<Self>) {
+        let led: Vec<_> = self.paused_replicas().filter(|group| group.is_leader()).collect();
+        // The caller repeats it while the disk is full.
+        let _ = timeout(STEP_MAX, join_all(led.iter().map(|group| group.transfer_leadership()))).await;
+    }
+
+    /// Frees what the groups of this disk's paused replicas have deleted.
+    pub(crate) async fn free_paused_replicas(self: &Arc<Self>) {
+        let Some(cluster) = self.known_cluster() else { return };
+        for group in self.paused_replicas().filter(|group| !group.is_leader()).collect::<Vec<_>>() {
+            let others = RemoteGroup::new(self, group.id, Arc::clone(&cluster)).without(self.disk);
+            // The next pass repeats a step that fails.
+            let _ = timeout(STEP_MAX, group.drop_deleted_blobs(&others)).await;
+        }
+    }
+}
+
+impl Group {
+    async fn drop_deleted_blobs(&self, others: &RemoteGroup) -> Result<(), Failure> {
+        let (applied_before, staged_before) = (self.last_applied(), self.staged.names());
+        let all_blobs = ValueName::Blob("".into())..ValueName::Blob(char::MAX.to_string().into());
+        let live: BTreeSet<_> = others.list(all_blobs).await?.into_iter().map(|(name, _)| name).collect();
+        // A name with '#' is a piece of a blob that is being composed.
+        let is_deleted = |name: &ValueName| matches!(name, ValueName::Blob(text) if !text.contains('#') && !live.contains(name));
+        self.staged.discard(staged_before.iter().filter(|name| is_deleted(name)));
+        let dropped = {
+            let mut applied = self.machine.applied.lock();
+            if applied.last.map_or(0, |last| last.index()) != applied_before {
+                // The replica may have blobs that are newer than the list.
+                return Ok(());
+            }
+            let deleted: Vec<_> =
+                applied.state.values.keys().filter(|name| is_deleted(name)).cloned().collect();
+            deleted.iter().for_each(|name| applied.state.values.remove(name));
+            deleted.len()
+        };
+        if dropped > 0 {
+            tracing::info!(
+                shard = self.id,
+                blobs = dropped,
+                "a replica on a full disk drops what its group has deleted"
+            );
+            // The last snapshot still needs their files.
+            self.trigger_snapshot().await;
+        }
+        Ok(())
+    }
+}
