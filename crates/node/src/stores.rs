@@ -11,7 +11,7 @@ mod verify;
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -23,7 +23,9 @@ use klamm_env::Env;
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::{Backend, Blobs, ConnectError, ShardStore, Usage, memory::MemoryStore};
 use klamm_store_blobs::{BlobSnapshots, BlockCache};
-use klamm_store_file::{DataFolder, Fatal, FileStore, FolderError, OpenError, Options, SpaceMonitor};
+use klamm_store_file::{
+    DataFolder, DiskSpace, Fatal, FileStore, FolderError, OpenError, Options, SpaceMonitor,
+};
 use klamm_store_raft::Replicas;
 pub(crate) use klamm_store_raft::Seed;
 use tokio::{sync::watch, time::timeout};
@@ -452,6 +454,11 @@ impl Stores {
 
     fn shard_folders(&self) -> MutexGuard<'_, ShardFolders> {
         self.shard_folders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The measurements of a data folder's disk.
+    pub(crate) fn disk_space(&self, folder: &Path) -> Option<Arc<DiskSpace>> {
+        self.monitors.get(folder).map(SpaceMonitor::space)
     }
 
     /// The folder of each shard of the storage class `disk`, as [`Plan::log_dirs`] names it.

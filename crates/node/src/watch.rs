@@ -2,16 +2,19 @@
 //! many messages the log left out.
 
 use std::{
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     sync::{Arc, Weak},
     time::Duration,
 };
 
-use klamm_broker::{Broker, TopicFigures};
+use klamm_broker::{Broker, INSIDE, Principal, TopicFigures};
+use klamm_client::{Client, Options};
 use klamm_env::{CLOCK_SKEW_MAX_MS, Clock, Env, LogLimit, Space};
 use klamm_net::Server;
+use klamm_store_file::DiskSpace;
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
+use tokio::{task::JoinHandle, time::timeout};
 use tracing::{info, warn};
 
 /// Between two looks.
@@ -27,6 +30,8 @@ const TREND_WINDOW: Duration = Duration::from_secs(600);
 const TIME_LEFT_MIN: Duration = Duration::from_secs(2 * 3600);
 /// A warning names so many topics.
 const LARGEST_TOPICS: usize = 3;
+/// How long a warning waits for the other brokers to report the sizes of topics.
+const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The space of the data folder's disk, as of the last look; of several, that with the least left.
 pub(crate) type Seen = Arc<Mutex<Option<Space>>>;
@@ -38,7 +43,7 @@ impl Watch {
     /// Starts the task; it looks at once.
     pub(crate) fn start(
         Env { clock, disk, .. }: Env,
-        folders: Vec<PathBuf>,
+        folders: Vec<(Option<Arc<DiskSpace>>, PathBuf)>,
         server: Weak<Server>,
         broker: Weak<Broker>,
         seen: Seen,
@@ -54,10 +59,15 @@ impl Watch {
                 log_clock(&*clock, &clock_lines, &mut could_expire);
                 // There are places without a size, and a look that failed is made up for by the next.
                 let mut least = None::<Space>;
-                for (folder, fullness, trend) in &mut folders {
+                for ((monitored, folder), fullness, trend) in &mut folders {
                     let Ok(space) = disk.space(folder).await else { continue };
-                    let is_imminent = trend.observe(clock.monotonic(), space.usable);
-                    fullness.log(folder, space, trend.time_left(space.usable), is_imminent, &broker);
+                    // For producers, the disk is full at its threshold.
+                    let usable =
+                        monitored.as_ref().and_then(|disk| disk.bytes_for_records()).unwrap_or(space.usable);
+                    let is_imminent = trend.observe(clock.monotonic(), usable);
+                    fullness
+                        .log(folder, Space { usable, ..space }, trend.time_left(usable), is_imminent, &broker)
+                        .await;
                     least = least.filter(|least| least.usable <= space.usable).or(Some(space));
                 }
                 drop(broker);
@@ -100,15 +110,30 @@ fn log_clock(clock: &dyn Clock, lines: &LogLimit, could_expire: &mut bool) {
     }
 }
 
-/// The topics whose partitions on this broker are largest, with their sizes.
-fn largest_topics(broker: &Broker) -> String {
-    let (mut topics, mut largest) = (broker.topic_figures(), Vec::new());
-    let bytes = |topic: &TopicFigures| topic.partitions.iter().map(|partition| partition.bytes).sum::<u64>();
+/// The cluster's largest topics with their sizes: a disk also has the replicas of partitions that other brokers lead. If those do not
+/// respond, only this broker's partitions count.
+#[klamm_env::boxed]
+async fn largest_topics(broker: &Arc<Broker>) -> String {
+    let options = Options {
+        bootstrap: vec![INSIDE.to_owned()],
+        client_id: "disk-watch".to_owned(),
+        ..Options::default()
+    };
+    let client = Client::new(broker.inside(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
+    let led_here = |topic: TopicFigures| {
+        (topic.name.to_string(), topic.partitions.iter().map(|partition| partition.bytes).sum())
+    };
+    let mut sizes = match timeout(SIZES_TIMEOUT, client.topic_sizes()).await {
+        Ok(Ok(sizes)) => sizes,
+        _ => broker.topic_figures().into_iter().map(led_here).collect(),
+    };
+    let mut largest = Vec::new();
     while largest.len() < LARGEST_TOPICS
-        && let Some(at) = (0..topics.len()).max_by_key(|at| bytes(&topics[*at]))
+        && let Some((name, bytes)) =
+            sizes.iter().max_by_key(|(_, bytes)| **bytes).map(|(name, bytes)| (name.clone(), *bytes))
     {
-        let topic = topics.swap_remove(at);
-        largest.push(format!("{} ({} MiB)", topic.name, bytes(&topic) >> 20));
+        sizes.remove(&name);
+        largest.push(format!("{name} ({} MiB)", bytes >> 20));
     }
     largest.join(", ")
 }
@@ -166,13 +191,13 @@ impl Fullness {
         }
     }
 
-    fn log(
+    async fn log(
         &mut self,
         folder: &Path,
         Space { total, usable: free_bytes }: Space,
         time_left: Option<Duration>,
         is_imminent: bool,
-        broker: &Broker,
+        broker: &Arc<Broker>,
     ) {
         let free_percent = u128::from(free_bytes) * 100 / u128::from(total.max(1));
         let used_percent = 100_u64.saturating_sub(free_percent as u64);
@@ -180,7 +205,7 @@ impl Fullness {
         match self.look(used_percent).or(is_imminent.then_some(Change::NearlyFull)) {
             Some(Change::NearlyFull) => {
                 let (minutes_left, largest_topics) =
-                    (time_left.map(|left| left.as_secs() / 60), largest_topics(broker));
+                    (time_left.map(|left| left.as_secs() / 60), largest_topics(broker).await);
                 warn!(%data, used_percent, free_bytes, minutes_left, largest_topics, "the disk is nearly full; add space, or let topics keep less");
             }
             Some(Change::SpaceAgain) => info!(%data, used_percent, free_bytes, "the disk has space again"),

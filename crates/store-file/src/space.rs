@@ -53,6 +53,12 @@ impl DiskSpace {
         (available / 2 < threshold).then(|| SpacePressure::new(available < threshold, available))
     }
 
+    /// How many more bytes the disk takes before records are refused; None if it is not measured.
+    pub fn bytes_for_records(&self) -> Option<u64> {
+        let available = self.available_bytes.load(Relaxed);
+        (available < u64::MAX).then(|| available.saturating_sub(self.threshold_bytes.load(Relaxed)))
+    }
+
     /// A part of the space above the threshold. A journal allocates no more than this ahead of its entries.
     pub(crate) fn headroom_bytes(&self) -> u64 {
         self.available_bytes.load(Relaxed).saturating_sub(self.threshold_bytes.load(Relaxed)) / 4

@@ -242,6 +242,7 @@ impl Klamm {
         }
         let (weak_server, weak_broker) = (Arc::downgrade(&server), Arc::downgrade(&broker));
         let folders = stores.plan.folder().into_iter().chain(stores.plan.log_folders().into_iter().skip(1));
+        let folders = folders.map(|folder| (stores.disk_space(&folder), folder));
         let watch = Watch::start(env.clone(), folders.collect(), weak_server, weak_broker, seen);
         let failure = stores.failure();
         Ok(Self {

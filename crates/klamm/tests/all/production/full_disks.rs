@@ -173,3 +173,22 @@ fn one_full_disk_of_three_stops_no_producer_and_catches_up_after_a_deletion() {
         assert_eq!(brokers[1].count("keep"), 300);
     }
 }
+
+#[test]
+fn each_broker_names_the_largest_topic_whoever_leads_it() {
+    let folder = TempDir::new();
+    let [Some(a), Some(b), Some(c)] = ["a", "b", "c"].map(|name| SmallDisk::mount(&folder, name)) else {
+        return;
+    };
+    let disks = [a, b, c];
+    let (nodes, _) = Node::three(disks.each_ref().map(SmallDisk::data), folder.path(), SMALL_FILES);
+    let brokers = start_all(&nodes);
+    create_topics(&brokers[0]);
+    brokers[0].run(&produce("bulk").replace("750000", "3500000").replace("timeout 3", ""));
+    disks.iter().for_each(SmallDisk::fill);
+    for node in &nodes {
+        eventually(|| {
+            node.log().contains("largest_topics=\"bulk (4 MiB)").then_some(()).ok_or_else(|| node.log())
+        });
+    }
+}
