@@ -77,6 +77,7 @@ finish_step() {
   # A step that failed without a failed test (it did not build, or took too long) is one failure.
   if ((status != 0 && status != not_run && fails == 0)); then fails=1; fi
   if [ -s "$skipped" ]; then
+    sort -u -o "$skipped" "$skipped" # a test that needs three disks reports each
     skips=$(wc -l < "$skipped")
     missing+=("$(sed "s/^not run: //; s/^/not run: $name: /" "$skipped")")
     passes=$((passes > skips ? passes - skips : 0))
