@@ -18,7 +18,7 @@ use std::{
 use bytes::Bytes;
 use klamm_backup_api::Aborted;
 use klamm_env::{Entropy, Env};
-use klamm_store::Blobs as _;
+use klamm_store::{Blobs as _, Small, flatten};
 use klamm_store_object::ObjectBlobs;
 use url::Url;
 
@@ -35,6 +35,8 @@ pub(crate) const MANIFESTS: &str = "manifests";
 pub(crate) const PRUNING: &str = "pruning";
 /// How long a call to the store may take. Several parts share the disk or the network.
 const DEADLINE: Duration = Duration::from_secs(120);
+/// The size of the largest manifest.
+const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 
 /// The backups at one location.
 pub struct Archive {
@@ -187,10 +189,18 @@ impl Archive {
         }
     }
 
+    /// Reads a file, which is damaged if it is missing or too large. `context` is appended to that message.
+    async fn get(&self, name: &str, bytes_max: u64, context: &str) -> Result<Bytes> {
+        match self.blobs.get_at_most(name, bytes_max).await.map_err(|error| self.failed(error))? {
+            Small::Value(Some(contents)) => Ok(flatten(contents)),
+            Small::Value(None) => Err(self.damaged(name, &format!("is missing{context}"))),
+            Small::Larger => Err(self.damaged(name, &format!("has more than {bytes_max} bytes{context}"))),
+        }
+    }
+
     pub(crate) async fn read_manifest(&self, folder: &str, cluster: &str, id: &str) -> Result<Manifest> {
         let name = format!("{folder}/{cluster}/{id}");
-        let bytes = self.blobs.get(&name).await.map_err(|error| self.failed(error))?;
-        let bytes = bytes.ok_or_else(|| self.damaged(&name, "is missing"))?;
+        let bytes = self.get(&name, MANIFEST_BYTES_MAX, "").await?;
         match Manifest::from_file(&bytes, self.key(), &format!("{cluster}/{id}")) {
             Err(Unreadable::Key(mismatch)) => {
                 Err(Error::Key { location: self.location.clone(), id: id.to_owned(), mismatch })
@@ -208,6 +218,9 @@ impl Archive {
             (format!("{}/{}", manifest.catalog.cluster_id, manifest.id), manifest.to_bytes());
         if let Some(key) = self.key() {
             file = frame_encrypted(key, &self.encrypt(key, &name, vec![file.into()]));
+        }
+        if file.len() as u64 > MANIFEST_BYTES_MAX {
+            return Err(self.failed(format!("the manifest would have more than {MANIFEST_BYTES_MAX} bytes")));
         }
         self.blobs
             .put(&format!("{folder}/{name}"), vec![file.into()])
@@ -242,8 +255,8 @@ impl Archive {
     /// The body of a part, and its aborted transactions. `of` says whose data it has.
     pub(crate) async fn part(&self, folder: &str, part: &Part, of: &str) -> Result<(Bytes, Vec<Aborted>)> {
         let name = format!("{folder}/{}", part.name());
-        let contents = self.blobs.get(&name).await.map_err(|error| self.failed(error))?;
-        let contents = contents.ok_or_else(|| self.damaged(&name, &format!("is missing ({of})")))?;
+        let contents =
+            self.get(&name, part.bytes.saturating_add(OVERHEAD_BYTES), &format!(" ({of})")).await?;
         let contents = match self.key() {
             Some(key) => key.decrypt(&name, contents),
             None => Some(contents),

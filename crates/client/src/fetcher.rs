@@ -354,10 +354,14 @@ impl Fetcher {
         let bytes = data.records.as_ref().map(|records| records.in_frame(answer.frame())).unwrap_or_default();
         let committed = self.isolation == Isolation::ReadCommitted;
         let aborted = data.aborted_transactions.as_deref().filter(|_| committed);
-        let decoded = decode::records(&bytes, position, aborted, self.filter.as_ref(), self.bytes_max)
-            .map_err(|error| {
-                Error::Other(format!("a batch of {of} after offset {position} is damaged: {error}"))
-            })?;
+        let filter = self.filter.as_ref();
+        let decode = || decode::records(&bytes, position, aborted, filter, self.bytes_max);
+        // This client also serves HTTP and gRPC, on a broker's I/O threads.
+        let is_long = filter.is_some_and(|filter| bytes.len() > filter.inline_bytes_max());
+        let decoded = if is_long { klamm_env::busy(decode) } else { decode() };
+        let decoded = decoded.map_err(|error| {
+            Error::Other(format!("a batch of {of} after offset {position} is damaged: {error}"))
+        })?;
         let stable = committed && data.last_stable_offset >= 0;
         let end = if stable { data.last_stable_offset } else { data.high_watermark };
         Ok(Fetched {

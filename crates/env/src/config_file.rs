@@ -1,8 +1,27 @@
-//! Configuration files of other tools, such as AWS profiles. They are not simulated.
+//! Files that users write, and configuration files of other tools, such as AWS profiles.
 
-use std::{fs, io, path::Path};
+use std::{
+    fs,
+    io::{self, Read as _},
+    path::Path,
+};
 
-/// Reads a small text file. It blocks, so it is for setting up a client and not for serving requests.
+use crate::disk::{INPUT_BYTES_MAX, check_input_size};
+
+/// Reads a small text file, which is not simulated. It blocks, so it is for setting up a client and not for serving requests.
 pub fn read_config_file(path: &Path) -> io::Result<String> {
-    fs::read_to_string(path)
+    String::from_utf8(read_input(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// Reads no more than the limit, so that an endless pipe or device is refused too.
+pub(crate) fn read_input(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    fs::File::open(path)?.take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    check_input_size(bytes)
+}
+
+#[cfg(test)]
+#[test]
+fn an_endless_file_is_refused() {
+    assert_eq!(read_input(Path::new("/dev/zero")).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
 }

@@ -16,6 +16,18 @@ use bytes::Bytes;
 
 use crate::{Blocks, Counted};
 
+/// The size of the largest file that [`Disk::read_input`] reads.
+pub const INPUT_BYTES_MAX: usize = 16 << 20;
+
+/// Refuses the contents of an input file that exceed the limit.
+pub(crate) fn check_input_size(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+    if bytes.len() > INPUT_BYTES_MAX {
+        let why = format!("the file is larger than the limit of {} MiB", INPUT_BYTES_MAX >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+    }
+    Ok(bytes)
+}
+
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
@@ -50,6 +62,18 @@ pub trait Disk: Send + Sync {
     async fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
     /// A whole small file.
     async fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
+    /// Reads a file or a pipe that a user has named; `FileTooLarge` above [`INPUT_BYTES_MAX`].
+    async fn read_input(&self, path: &Path) -> io::Result<Vec<u8>> {
+        check_input_size(self.read(path).await?)
+    }
+    /// Takes all rights on a folder from accounts other than its owner.
+    async fn make_private(&self, _folder: &Path) -> io::Result<()> {
+        Ok(())
+    }
+    /// Whether accounts outside the owner's group may enter a folder.
+    async fn is_public(&self, _folder: &Path) -> io::Result<bool> {
+        Ok(false)
+    }
     /// Replaces a small file as one step: afterwards, also after a power cut, it has the old or the new bytes.
     /// Durable when it returns.
     async fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()>;

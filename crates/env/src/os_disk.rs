@@ -4,7 +4,7 @@ use std::{
     fs, io,
     io::{IoSlice, Write as _},
     ops::Range,
-    os::unix::fs::{FileExt as _, OpenOptionsExt as _},
+    os::unix::fs::{FileExt as _, OpenOptionsExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
     time::Instant,
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
 
 use crate::{
-    Blocks, Counted, Disk, File, FolderLock, OpenMode, Space, Times, folders::Folders,
+    Blocks, Counted, Disk, File, FolderLock, OpenMode, Space, Times, config_file, folders::Folders,
     range_reader::RangeReader,
 };
 
@@ -131,6 +131,25 @@ impl Disk for OsDisk {
     async fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let path = path.to_owned();
         blocking(move || fs::read(path)).await
+    }
+
+    async fn read_input(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let path = path.to_owned();
+        blocking(move || config_file::read_input(&path)).await
+    }
+
+    async fn make_private(&self, folder: &Path) -> io::Result<()> {
+        let folder = folder.to_owned();
+        blocking(move || {
+            let mode = fs::metadata(&folder)?.permissions().mode();
+            fs::set_permissions(folder, fs::Permissions::from_mode(mode & !0o077))
+        })
+        .await
+    }
+
+    async fn is_public(&self, folder: &Path) -> io::Result<bool> {
+        let folder = folder.to_owned();
+        blocking(move || Ok(fs::metadata(folder)?.permissions().mode() & 0o001 != 0)).await
     }
 
     async fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -31,6 +31,14 @@ impl Condition {
         }
     }
 
+    pub(crate) fn comparisons(&self) -> usize {
+        match self {
+            Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::comparisons).sum(),
+            Self::Not(not) => not.comparisons(),
+            Self::Is(..) => 1,
+        }
+    }
+
     /// Whether it can be true of any record of an uncompressed payload, as far as that can be told without reading the records.
     pub(crate) fn may_hold_in(&self, payload: &[u8]) -> bool {
         match self {

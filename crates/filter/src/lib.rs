@@ -75,6 +75,13 @@ impl Filter {
         self.condition.holds(record) == Some(true)
     }
 
+    /// How many bytes of records this filter gets through in about a millisecond at worst. A task should not filter more between two
+    /// yields on a thread that does I/O.
+    pub fn inline_bytes_max(&self) -> usize {
+        // Each comparison reads a record once at most.
+        (256 << 10) / self.condition.comparisons().max(1)
+    }
+
     /// Picks the wanted records of a batch, at this offset and after it. `plain` is what follows its head, uncompressed.
     ///
     /// # Errors

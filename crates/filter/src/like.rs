@@ -1,102 +1,196 @@
-//! SQL's patterns on bytes: `%` is any text, `_` one character, and a backslash takes both by their word.
+//! SQL's patterns: `%` matches any text, `_` one character, and a backslash makes the next character literal.
 //!
-//! The time is bounded by the pattern's length for each byte, and patterns are short. The regex crate would need its largest features for as much.
+//! A pattern is a nondeterministic automaton whose states are bits (shift-and). So each character of a field costs the same, whatever the
+//! pattern is. The regex crate would need its largest features for this.
 
-/// The longest pattern, in parts.
+use std::{array, collections::BTreeMap};
+
+use memchr::memmem::Finder;
+
+/// The longest pattern, in bytes without its escaping backslashes.
 pub(crate) const PARTS_MAX: usize = 256;
 
-/// A pattern.
-#[derive(Debug, Clone)]
-#[cfg_attr(test, derive(PartialEq))]
-pub(crate) struct Like(Vec<Part>);
+const WORDS: usize = PARTS_MAX / 64 + 1;
 
-#[derive(Debug, Clone, Copy)]
-#[cfg_attr(test, derive(PartialEq))]
-enum Part {
-    Any,
-    One,
-    Byte(u8),
+/// A set of states. State N means that the pattern's first N characters have matched; `%` does not count.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+struct States([u64; WORDS]);
+
+/// A compiled pattern.
+#[derive(Debug, Clone)]
+pub(crate) struct Like {
+    /// For each class of characters, the states in which the pattern accepts it. Class 0 has all characters that the pattern does not name.
+    accepting: Vec<States>,
+    /// The class of each ASCII character.
+    ascii_classes: [u16; 128],
+    /// The classes of the pattern's other characters, sorted by their encoding.
+    other_classes: Vec<(String, u16)>,
+    /// The states that `%` follows.
+    looping: States,
+    /// The state in which the whole pattern has matched.
+    end: usize,
+    /// The longest text that each match contains.
+    literal: Finder<'static>,
+}
+
+impl States {
+    fn insert(&mut self, state: usize) {
+        self.0[state / 64] |= 1 << (state % 64);
+    }
+
+    fn contains(self, state: usize) -> bool {
+        self.0[state / 64] & (1 << (state % 64)) != 0
+    }
+
+    /// The states after a character: those that accept it advance, and those that loop stay.
+    fn step(self, accepting: Self, looping: Self) -> Self {
+        let advancing = |word: usize| self.0[word] & accepting.0[word];
+        Self(array::from_fn(|word| {
+            let carry = word.checked_sub(1).map_or(0, |lower| advancing(lower) >> 63);
+            (advancing(word) << 1) | carry | (self.0[word] & looping.0[word])
+        }))
+    }
 }
 
 impl Like {
-    /// None if it is too long. Also gives the longest text that each match contains.
-    pub(crate) fn new(pattern: &str) -> Option<(Self, Vec<u8>)> {
-        let (mut parts, mut literal, mut longest) = (Vec::new(), Vec::new(), Vec::new());
-        let mut bytes = pattern.bytes();
-        while let Some(byte) = bytes.next() {
-            let part = match byte {
-                b'%' => Part::Any,
-                b'_' => Part::One,
-                b'\\' => Part::Byte(bytes.next().unwrap_or(b'\\')),
-                byte => Part::Byte(byte),
-            };
-            match part {
-                Part::Byte(byte) => literal.push(byte),
-                _ => literal.clear(),
+    /// Compiles a pattern. None if it is too long.
+    pub(crate) fn new(pattern: &str) -> Option<Self> {
+        let (mut wildcards, mut looping, mut end) = (States::default(), States::default(), 0);
+        let mut named = BTreeMap::<char, States>::new();
+        let (mut literal, mut longest, mut bytes) = (String::new(), String::new(), 0);
+        let mut characters = pattern.chars();
+        while let Some(written) = characters.next() {
+            let character = if written == '\\' { characters.next().unwrap_or('\\') } else { written };
+            bytes += character.len_utf8();
+            if bytes > PARTS_MAX {
+                return None;
+            }
+            match written {
+                '%' => looping.insert(end),
+                '_' => wildcards.insert(end),
+                _ => named.entry(character).or_default().insert(end),
+            }
+            end += usize::from(written != '%');
+            match written {
+                '%' | '_' => literal.clear(),
+                _ => literal.push(character),
             }
             if literal.len() > longest.len() {
                 longest.clone_from(&literal);
             }
-            parts.push(part);
         }
-        (parts.len() <= PARTS_MAX).then_some((Self(parts), longest))
-    }
-
-    pub(crate) fn matches(&self, text: &[u8]) -> bool {
-        let (mut part, mut at) = (0, 0);
-        // The part after the last `%`, and where it was tried last.
-        let mut again = None;
-        loop {
-            let fits = match self.0.get(part) {
-                Some(Part::Any) => {
-                    again = Some((part + 1, at));
-                    Some(0)
-                }
-                Some(Part::One) if at < text.len() => Some(character_bytes(&text[at..])),
-                Some(Part::Byte(byte)) if text.get(at) == Some(byte) => Some(1),
-                None if at == text.len() => return true,
-                _ => None,
-            };
-            match (fits, again) {
-                (Some(bytes), _) => (part, at) = (part + 1, at + bytes),
-                (None, Some((after, tried))) if tried < text.len() => {
-                    (part, at) = (after, tried + character_bytes(&text[tried..]));
-                    again = Some((part, at));
-                }
-                _ => return false,
+        let (mut accepting, mut ascii_classes, mut other_classes) = (vec![wildcards], [0; 128], Vec::new());
+        for (class, (character, states)) in (1..).zip(named) {
+            accepting.push(States(array::from_fn(|word| states.0[word] | wildcards.0[word])));
+            match ascii_classes.get_mut(character as usize) {
+                Some(ascii) => *ascii = class,
+                None => other_classes.push((character.to_string(), class)),
             }
         }
+        let literal = Finder::new(&longest).into_owned();
+        Some(Self { accepting, ascii_classes, other_classes, looping, end, literal })
+    }
+
+    /// False if no part of these bytes matches. It is much faster than [`Self::matches`].
+    pub(crate) fn may_match_in(&self, bytes: &[u8]) -> bool {
+        self.literal.find(bytes).is_some()
+    }
+
+    pub(crate) fn matches(&self, mut text: &[u8]) -> bool {
+        if !self.may_match_in(text) {
+            return false;
+        }
+        let (mut states, ends_with_any) = (States::default(), self.looping.contains(self.end));
+        states.insert(0);
+        while !text.is_empty() && states != States::default() && !(ends_with_any && states.contains(self.end))
+        {
+            let (character, rest) = text.split_at(character_bytes(text));
+            states = states.step(self.accepting[usize::from(self.class(character))], self.looping);
+            text = rest;
+        }
+        states.contains(self.end)
+    }
+
+    fn class(&self, character: &[u8]) -> u16 {
+        if let Some(class) = self.ascii_classes.get(usize::from(character[0])) {
+            return *class;
+        }
+        let found = self.other_classes.binary_search_by(|(named, _)| named.as_bytes().cmp(character));
+        found.map_or(0, |index| self.other_classes[index].1)
     }
 }
 
-/// How many bytes the first character has. A byte that begins none counts as one.
+/// Tests compare parsed conditions. A `Finder` has no equality, and follows from the other fields.
+#[cfg(test)]
+impl PartialEq for Like {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.accepting, &self.ascii_classes, &self.other_classes, self.looping)
+            == (&other.accepting, &other.ascii_classes, &other.other_classes, other.looping)
+    }
+}
+
+/// The length of the first character of UTF-8. A byte that begins none counts as one.
 fn character_bytes(text: &[u8]) -> usize {
-    let continues = |byte: &&u8| **byte & 0b1100_0000 == 0b1000_0000;
-    let is_ascii = text[0] < 0x80;
-    if is_ascii { 1 } else { 1 + text[1..].iter().take(3).take_while(continues).count() }
+    let announced = text[0].leading_ones().clamp(1, 4) as usize;
+    1 + text[1..].iter().take(announced - 1).take_while(|byte| byte.leading_ones() == 1).count()
 }
 
 #[cfg(test)]
-#[test]
-fn patterns() {
-    let check = |pattern: &str, text: &str, expected: bool| {
-        let (like, literal) = Like::new(pattern).unwrap();
-        assert_eq!(like.matches(text.as_bytes()), expected, "{pattern} {text}");
-        let has_literal = memchr::memmem::find(text.as_bytes(), &literal).is_some();
-        assert!(has_literal || !expected, "{pattern} {text}");
-    };
-    check("", "", true);
-    check("", "a", false);
-    check("%", "", true);
-    check("a%", "ab", true);
-    check("%b", "abab", true);
-    check("%ab%c", "xabyabzc", true);
-    check("%ab%c", "xabyabz", false);
-    check("_", "ß", true);
-    check("__", "ß", false);
-    check("%_ß", "aßß", true);
-    check("a\\%", "a%", true);
-    check("a\\%", "ab", false);
-    check("%a_a%", "aab_aca", true);
-    assert!(Like::new(&"_".repeat(257)).is_none());
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn matches(pattern: &str, text: impl AsRef<[u8]>) -> bool {
+        Like::new(pattern).unwrap().matches(text.as_ref())
+    }
+
+    /// The definition of LIKE, without escapes.
+    fn by_backtracking(pattern: &[char], text: &[char]) -> bool {
+        match pattern {
+            [] => text.is_empty(),
+            ['%', rest @ ..] => (0..=text.len()).any(|skipped| by_backtracking(rest, &text[skipped..])),
+            [first, rest @ ..] => {
+                text.first().is_some_and(|found| *first == '_' || found == first)
+                    && by_backtracking(rest, &text[1..])
+            }
+        }
+    }
+
+    #[test]
+    fn patterns() {
+        for (pattern, text) in [
+            ("", ""),
+            ("%", ""),
+            ("a%", "ab"),
+            ("%b", "abab"),
+            ("%ab%c", "xabyabzc"),
+            ("_", "ß"),
+            ("%_ß", "aßß"),
+            ("a\\%", "a%"),
+            ("%a_a%", "aab_aca"),
+        ] {
+            assert!(matches(pattern, text), "{pattern} {text}");
+        }
+        for (pattern, text) in [("", "a"), ("%ab%c", "xabyabz"), ("__", "ß"), ("a\\%", "ab")] {
+            assert!(!matches(pattern, text), "{pattern} {text}");
+        }
+        assert!(matches("é__", b"\xc3\xa9\x80\xff"));
+    }
+
+    #[test]
+    fn the_longest_pattern_uses_all_states() {
+        let longest = "a_".repeat(PARTS_MAX / 2);
+        let results = [255, 256, 257].map(|length| matches(&longest, "a".repeat(length)));
+        assert_eq!(results, [false, true, false]);
+        assert!(Like::new(&"_".repeat(PARTS_MAX + 1)).is_none());
+    }
+
+    proptest! {
+        #[test]
+        fn agrees_with_backtracking(pattern in "[aß€%_]{0,6}", text in "[abß€]{0,8}") {
+            let characters = |text: &str| text.chars().collect::<Vec<_>>();
+            prop_assert_eq!(matches(&pattern, &text), by_backtracking(&characters(&pattern), &characters(&text)));
+        }
+    }
 }

@@ -12,8 +12,8 @@ pub(crate) enum Predicate {
     Null,
     /// One of these texts.
     OneOf(Vec<Exact>),
-    /// Of this pattern; and a text that each such field contains.
-    Like(Like, Box<Finder<'static>>),
+    /// Of this pattern.
+    Like(Box<Like>),
 }
 
 /// A text, and how a record with it looks in a payload.
@@ -42,8 +42,7 @@ impl Exact {
 impl Predicate {
     /// Of SQL's pattern. None if that is too long.
     pub(crate) fn like(pattern: &str) -> Option<Self> {
-        let (like, literal) = Like::new(pattern)?;
-        Some(Self::Like(like, Finder::new(&literal).into_owned().into()))
+        Some(Self::Like(Box::new(Like::new(pattern)?)))
     }
 
     /// Whether one of a record's fields passes; None if there is none.
@@ -53,7 +52,7 @@ impl Predicate {
             let passes = match self {
                 Self::Null => false,
                 Self::OneOf(texts) => texts.iter().any(|exact| exact.text == field),
-                Self::Like(like, _) => like.matches(field),
+                Self::Like(like) => like.matches(field),
             };
             answer = Some(passes);
             if passes {
@@ -68,7 +67,7 @@ impl Predicate {
         match self {
             Self::Null => true,
             Self::OneOf(texts) => texts.iter().any(|exact| exact.written.find(payload).is_some()),
-            Self::Like(_, literal) => literal.find(payload).is_some(),
+            Self::Like(like) => like.may_match_in(payload),
         }
     }
 }
@@ -82,7 +81,7 @@ impl PartialEq for Predicate {
             (Self::OneOf(left), Self::OneOf(right)) => {
                 left.iter().map(|exact| &exact.text).eq(right.iter().map(|exact| &exact.text))
             }
-            (Self::Like(left, _), Self::Like(right, _)) => left == right,
+            (Self::Like(left), Self::Like(right)) => left == right,
             _ => false,
         }
     }

@@ -152,7 +152,7 @@ async fn read_always(known: Arc<Known>, url: Url, refresh: Duration) {
 async fn fetch(env: &Env, url: &Url) -> io::Result<Bytes> {
     if url.scheme() == "file" {
         let path = url.to_file_path().map_err(|()| io::Error::other("not a valid file path"))?;
-        return env.disk.read(&path).await.map(Bytes::from);
+        return env.disk.read_input(&path).await.map(Bytes::from);
     }
     let mut url = url.clone();
     for _ in 0..=REDIRECTS_MAX {

@@ -64,8 +64,11 @@ pub(crate) async fn plain_users(
     };
     let mut sections = BTreeMap::new();
     if !path.is_empty() {
-        let bytes =
-            env.disk.read(Path::new(path)).await.map_err(|error| bad(format!("a JAAS file: {error}")))?;
+        let bytes = env
+            .disk
+            .read_input(Path::new(path))
+            .await
+            .map_err(|error| bad(format!("a JAAS file: {error}")))?;
         sections =
             jaas::sections(&String::from_utf8_lossy(&bytes)).map_err(|error| bad(error.to_string()))?;
     }

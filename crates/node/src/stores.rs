@@ -271,6 +271,7 @@ impl Stores {
         connect: &Connect<'_>,
     ) -> Result<Self, StoreError> {
         layout::check_folders(&*env.disk, &plan).await?;
+        layout::create_private(&*env.disk, &plan).await;
         layout::begin_first_start(&*env.disk, &plan).await?;
         let (file_bytes, memory) = (config.klamm_journal_file_bytes, MemoryBudget::of(config));
         let (mut folders, mut monitors, mut backends) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());

@@ -131,7 +131,7 @@ impl Submitted {
         let mut references = self.resolve(call, registry, names::split(subject).0, deleted)?;
         let imports = call.host.schemas().imports(registry, &references).map_err(invalid)?;
         let parse = |text: &str, imports: Vec<Import>| {
-            Schema::parse(schema_type(self.format), text, imports).map_err(|error| invalid(error.0))
+            Schema::parse_new(schema_type(self.format), text, imports).map_err(|error| invalid(error.0))
         };
         let own = [self.metadata.clone().flatten(), self.rule_set.clone().flatten()];
         let inherited = [

@@ -22,7 +22,10 @@ mod validation;
 pub(crate) use documents::Source;
 pub(crate) use goals::Policy;
 
-use crate::{InvalidSchema, Mismatch, Shape, limits::JSON_BYTES_MAX};
+use crate::{
+    InvalidSchema, Mismatch, Shape,
+    limits::{JSON_BYTES_MAX, Origin},
+};
 use documents::Documents;
 use model::Model;
 use subschemas::Subschemas;
@@ -38,12 +41,12 @@ pub(crate) struct Parsed {
 
 impl Parsed {
     /// `imports` are all schemas that `root` refers to, directly or not.
-    pub(crate) fn new(root: &Source, imports: &[Source]) -> Result<Self, InvalidSchema> {
+    pub(crate) fn new(root: &Source, imports: &[Source], origin: Origin) -> Result<Self, InvalidSchema> {
         let documents = Documents::read(root, imports)?;
         let registry = documents.registry()?;
         let subschemas = Subschemas::resolve(&documents, &registry)?;
         guard::check(&subschemas)?;
-        let patterns = patterns::Budget::of(&subschemas)?;
+        let patterns = patterns::Budget::of(&subschemas, origin)?;
         let root = documents.root();
         Ok(Self {
             validator: Validator::compile(root, &registry, patterns)?,

@@ -30,7 +30,15 @@ pub const JSON_DYNAMIC_ANCHORS_MAX: usize = 12;
 pub const JSON_POINTER_BYTES_MAX: usize = 64 << 20;
 /// In a JSON Schema with its references, the different regular expressions.
 pub const JSON_PATTERNS_MAX: usize = 1000;
-/// The memory that their automata share.
+/// In a schema that is being registered, the length of a regular expression.
+pub const JSON_PATTERN_BYTES_MAX: usize = 64 << 10;
+/// In a schema that is being registered, the named classes of one regular expression, such as `\w` and `\p{L}`.
+pub const JSON_PATTERN_CLASSES_MAX: usize = 1000;
+/// The sum of that number over its different regular expressions.
+pub const JSON_PATTERN_CLASSES_TOTAL_MAX: usize = 5000;
+/// In a schema that is being registered, the character classes in all regular expressions that ignore case.
+pub const JSON_FOLDED_CLASSES_MAX: usize = 100;
+/// The memory that the automata of a schema's regular expressions share.
 pub const JSON_PATTERN_MEMORY_BYTES_MAX: usize = 64 << 20;
 /// How often a pattern with lookaround or backreferences may backtrack in one string.
 pub const JSON_BACKTRACKS_MAX: usize = 10_000;
@@ -40,3 +48,10 @@ pub const JSON_STEPS_BASE: usize = 1_000_000;
 pub const JSON_STEPS_PER_BYTE: usize = 100;
 /// The steps of comparing two JSON Schemas. A pair of subschemas takes some tens.
 pub const JSON_COMPARISON_STEPS_MAX: usize = 5_000_000;
+
+/// Where a schema comes from. A registry may hold schemas that exceed the limits for new ones, and they must still parse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    New,
+    Registered,
+}

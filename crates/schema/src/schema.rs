@@ -6,7 +6,7 @@ use crate::{
     InvalidSchema, Mismatch, Shape, avro,
     closure::{Closure, Reference},
     json::{self, Policy, Source},
-    limits::{IMPORT_DEPTH_MAX, REASONS_MAX, SCHEMA_BYTES_MAX},
+    limits::{IMPORT_DEPTH_MAX, Origin, REASONS_MAX, SCHEMA_BYTES_MAX},
     protobuf,
 };
 
@@ -85,6 +85,23 @@ impl Schema {
     /// # Errors
     /// If it is malformed, refers to something that `imports` lack, or exceeds a limit.
     pub fn parse(kind: SchemaType, text: &str, imports: Vec<Import>) -> Result<Self, InvalidSchema> {
+        Self::parse_from(Origin::Registered, kind, text, imports)
+    }
+
+    /// [`Self::parse`] with the stricter limits for a schema that is being registered.
+    ///
+    /// # Errors
+    /// As that.
+    pub fn parse_new(kind: SchemaType, text: &str, imports: Vec<Import>) -> Result<Self, InvalidSchema> {
+        Self::parse_from(Origin::New, kind, text, imports)
+    }
+
+    fn parse_from(
+        origin: Origin,
+        kind: SchemaType,
+        text: &str,
+        imports: Vec<Import>,
+    ) -> Result<Self, InvalidSchema> {
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(InvalidSchema(format!(
                 "the schema has {} bytes, and the limit is {SCHEMA_BYTES_MAX}",
@@ -119,6 +136,7 @@ impl Schema {
                 Parsed::Json(json::Parsed::new(
                     &Source { name: "", text, imports: &closure.direct },
                     &sources,
+                    origin,
                 )?)
             }
         };

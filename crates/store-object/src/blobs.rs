@@ -37,6 +37,14 @@ impl ObjectBlobs {
         Self { client: self.client.with_clock(clock), ..self }
     }
 
+    /// Reads a value, unless it has more than `bytes_max` bytes.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn get_at_most(&self, name: &str, bytes_max: u64) -> Result<Small, BlobError> {
+        self.client.get(&self.path(name), None, bytes_max).await.map_err(error(name))
+    }
+
     fn path(&self, name: &str) -> Path {
         name.split('/').fold(self.prefix.clone(), |path, word| path.join(word))
     }

@@ -84,7 +84,7 @@ async fn fetch_both(
         None => racks::fetch(incoming, rack, &stored, &at_once).await,
     };
     let stored_bytes = of_stored.iter().flat_map(|outcome| &outcome.pieces).map(Bytes::len).sum();
-    outcomes.extend(read(incoming, &readers, bounds.bytes_max, stored_bytes));
+    outcomes.extend(read(incoming, &readers, bounds.bytes_max, stored_bytes).await);
     outcomes.extend(of_stored.into_iter().map(|outcome| Outcome { place: places[outcome.place], ..outcome }));
     outcomes.sort_unstable_by_key(|outcome| outcome.place);
     (outcomes, preferred.into_iter().map(|(place, broker)| (places[place], broker)).collect())
@@ -132,13 +132,18 @@ async fn await_records(readers: &[Reader], bytes_min: u64) {
 }
 
 /// Fills a response of at most `bytes_max` bytes, which has `stored_bytes` already.
-fn read(incoming: &Incoming, readers: &[Reader], bytes_max: usize, stored_bytes: usize) -> Vec<Outcome> {
+async fn read(
+    incoming: &Incoming,
+    readers: &[Reader],
+    bytes_max: usize,
+    stored_bytes: usize,
+) -> Vec<Outcome> {
     let selection = incoming.client.selection().ok().flatten();
     let (mut outcomes, mut bytes) = (Vec::with_capacity(readers.len()), stored_bytes);
     for reader in readers {
         let room = bytes_max.saturating_sub(bytes).min(reader.bytes_max as usize);
         let pieces = match (reader.log.read(reader.offset, room, bytes == 0), selection) {
-            (Some(batch), Some(selection)) => selection.of_batch(batch),
+            (Some(batch), Some(selection)) => selection.of_batch(batch).await,
             (batch, _) => batch.into_iter().collect(),
         };
         bytes += pieces.iter().map(Bytes::len).sum::<usize>();

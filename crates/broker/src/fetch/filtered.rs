@@ -5,6 +5,7 @@
 //! of nothing else for a mistake, and kafkajs goes on only behind a record.)
 
 use bytes::Bytes;
+use klamm_env::offload;
 use klamm_filter::{Filter, Picked};
 use klamm_model::Offset;
 use klamm_records::{
@@ -65,7 +66,7 @@ impl Selection {
     ) -> Result<Selected, ReadError> {
         let Range { from, known, room, at_least_one } = range;
         let mut selected = Fetched { end: from, ..Fetched::default() };
-        let (mut given, mut has_records) = (known, false);
+        let (mut given, mut has_records, mut unyielded_bytes) = (known, false, 0);
         while budget > 0 {
             let step = Room {
                 bytes: room.bytes.saturating_sub(selected.bytes).min(STEP_BYTES),
@@ -80,8 +81,13 @@ impl Selection {
             };
             for batch in batches(read.pieces) {
                 let Some(header) = batch.header() else { continue };
-                let (whole_bytes, picked) =
-                    (header.batch_bytes(), self.pick(&header, batch, known, &mut budget));
+                let (whole_bytes, before) = (header.batch_bytes(), budget);
+                let picked = self.pick(&header, batch, known, &mut budget).await;
+                unyielded_bytes += before - budget;
+                if unyielded_bytes > self.filter.inline_bytes_max() {
+                    unyielded_bytes = 0;
+                    tokio::task::yield_now().await;
+                }
                 selected.end = header.next_offset();
                 let bytes = picked.iter().map(Bytes::len).sum::<usize>();
                 if bytes > 0 {
@@ -112,10 +118,10 @@ impl Selection {
     }
 
     /// The pieces that the client gets of a batch that is not stored: its records, or a marker at its end.
-    pub(crate) fn of_batch(&self, batch: Bytes) -> Vec<Bytes> {
+    pub(crate) async fn of_batch(&self, batch: Bytes) -> Vec<Bytes> {
         let batch = Stored { first: batch, second: Bytes::new() };
         let Some(header) = batch.header() else { return Vec::new() };
-        let mut pieces = self.pick(&header, batch, header.base_offset, &mut 0);
+        let mut pieces = self.pick(&header, batch, header.base_offset, &mut 0).await;
         if pieces.is_empty() {
             pieces.push(nothing_in(
                 header.last_offset(),
@@ -126,8 +132,14 @@ impl Selection {
         pieces
     }
 
-    /// The pieces that the client gets of a batch, for records from `from` on.
-    fn pick(&self, header: &BatchHeader, batch: Stored, from: Offset, budget: &mut usize) -> Vec<Bytes> {
+    /// The pieces that the client gets of a batch, for records from `from` on. A large batch is filtered off the I/O threads.
+    async fn pick(
+        &self,
+        header: &BatchHeader,
+        batch: Stored,
+        from: Offset,
+        budget: &mut usize,
+    ) -> Vec<Bytes> {
         let payload = batch.payload();
         *budget = budget.saturating_sub(payload.len().max(1));
         if header.record_count == 0 {
@@ -142,20 +154,36 @@ impl Selection {
                 false => vec![],
             };
         }
-        let mut pick = || {
-            let plain = decompress(header.attributes.codec()?, &payload, DecompressCap::default())?;
-            *budget = budget.saturating_sub(plain.len() - plain.len().min(payload.len()));
-            match self.whole_batches {
-                true if self.filter.is_in(header, &plain, from)? => Ok(Picked::All),
-                true => Ok(Picked::Nothing),
-                false => self.filter.pick(header, &plain, from),
+        let Ok(codec) = header.attributes.codec() else { return batch.pieces() };
+        let inline_bytes_max = self.filter.inline_bytes_max();
+        let small = (payload.len() <= inline_bytes_max)
+            .then(|| decompress(codec, &payload, DecompressCap::of_bytes(inline_bytes_max)));
+        let (plain_bytes, picked) = match small {
+            Some(Ok(plain)) => (plain.len(), self.select(header, &plain, from)),
+            _ => {
+                let cap = DecompressCap::default();
+                offload(|| match decompress(codec, &payload, cap) {
+                    Ok(plain) => (plain.len(), self.select(header, &plain, from)),
+                    // It may have been decompressed up to the cap.
+                    Err(error) => (cap.limit_bytes(payload.len()), Err(error)),
+                })
+                .await
             }
         };
-        match pick() {
+        *budget = budget.saturating_sub(plain_bytes.saturating_sub(payload.len()));
+        match picked {
             Ok(Picked::Nothing) => vec![],
             Ok(Picked::Some(some)) => vec![some],
             // What can't be read here is the client's matter.
-            Ok(Picked::All) | Err::<_, BatchError>(_) => batch.pieces(),
+            Ok(Picked::All) | Err(_) => batch.pieces(),
+        }
+    }
+
+    fn select(&self, header: &BatchHeader, plain: &[u8], from: Offset) -> Result<Picked, BatchError> {
+        match self.whole_batches {
+            true if self.filter.is_in(header, plain, from)? => Ok(Picked::All),
+            true => Ok(Picked::Nothing),
+            false => self.filter.pick(header, plain, from),
         }
     }
 }

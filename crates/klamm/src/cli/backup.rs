@@ -137,7 +137,7 @@ impl Location {
 /// The beginning of a file, or all of a pipe such as `<(pass show backups)`.
 async fn read_key_file(env: &Env, path: &Path) -> io::Result<Vec<u8>> {
     match env.disk.open(path, OpenMode::Read).await?.read_at(0, KEY_FILE_BYTES_MAX + 1).await {
-        Err(error) if error.kind() == io::ErrorKind::NotSeekable => env.disk.read(path).await,
+        Err(error) if error.kind() == io::ErrorKind::NotSeekable => env.disk.read_input(path).await,
         bytes => Ok(bytes?.to_vec()),
     }
 }

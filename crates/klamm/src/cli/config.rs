@@ -126,8 +126,11 @@ pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), S
         }
         ConfigCommand::Check(CheckArgs { properties, mut serve }) => {
             if let Some(file) = &properties {
-                let bytes =
-                    Env::os().disk.read(file).await.map_err(|error| ConfigError::unreadable(file, error))?;
+                let bytes = Env::os()
+                    .disk
+                    .read_input(file)
+                    .await
+                    .map_err(|error| ConfigError::unreadable(file, error))?;
                 let text = decode(file, &bytes)?;
                 if Format::of(file, &text) == Format::Properties {
                     translate(&text)?;

@@ -54,7 +54,7 @@ async fn read(disk: &dyn Disk, inputs: &mut Inputs) -> Result<Option<Container>,
 /// The path and text of the first mounted file.
 async fn mounted(disk: &dyn Disk) -> Result<Option<(PathBuf, String)>, ConfigError> {
     for path in MOUNTED.map(Path::new) {
-        match disk.read(path).await {
+        match disk.read_input(path).await {
             Ok(bytes) => return Ok(Some((path.to_owned(), decode(path, &bytes)?))),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(ConfigError::unreadable(path, error)),

@@ -79,7 +79,7 @@ fn path() -> Result<PathBuf, Stop> {
 impl Contexts {
     async fn read(env: &Env) -> Result<Self, Stop> {
         let path = path()?;
-        let text = match env.disk.read(&path).await {
+        let text = match env.disk.read_input(&path).await {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(Stop::failed(format!("can't read {}: {error}", path.display()))),

@@ -185,6 +185,13 @@ async fn disk(env: &Env, folder: &Path) -> Vec<Finding> {
         tell("data in", State::Bad, format!("{error}; choose another folder with --data"));
         return findings;
     }
+    // The broker closes an empty directory when it starts.
+    let has_data =
+        env.disk.list(folder).await.is_ok_and(|names| names.iter().any(|name| name != "lost+found"));
+    if has_data && env.disk.is_public(folder).await.unwrap_or(false) {
+        let advice = "other accounts can read its records and secrets; close it with `chmod 700`";
+        tell("access to", State::Advice, advice.to_owned());
+    }
     if let Ok(space) = env.disk.space(folder).await {
         let free = format!("{:.0} GiB of {:.0} are free", ratio(space.usable), ratio(space.total));
         match space.usable < space.total / 10 || space.usable < GIB {

@@ -60,7 +60,7 @@ pub(super) async fn at_url(url: &str, ca: Option<PathBuf>) -> Result<RegistryCli
     let env = Env::os();
     let roots = match ca {
         Some(file) => {
-            let roots = env.disk.read(&file).await;
+            let roots = env.disk.read_input(&file).await;
             Some(roots.map_err(|error| Stop::failed(format!("can't read {}: {error}", file.display())))?)
         }
         None => None,

@@ -156,7 +156,7 @@ fn tokens_in(env: Env, file: PathBuf) -> TokenSource {
 }
 
 async fn read_token(env: Env, file: PathBuf) -> Result<String, String> {
-    let bytes = env.disk.read(&file).await.map_err(|error| format!("{}: {error}", file.display()))?;
+    let bytes = env.disk.read_input(&file).await.map_err(|error| format!("{}: {error}", file.display()))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 

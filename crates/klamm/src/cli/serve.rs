@@ -125,7 +125,8 @@ impl ServeArgs {
             || environment.iter().find(|(name, _)| name == "KLAMM_CONFIG").map(|(_, path)| path.into());
         let file = match self.config.clone().or_else(named) {
             Some(path) => {
-                let bytes = disk.read(&path).await.map_err(|error| ConfigError::unreadable(&path, error))?;
+                let bytes =
+                    disk.read_input(&path).await.map_err(|error| ConfigError::unreadable(&path, error))?;
                 let text = decode(&path, &bytes)?;
                 Some((path, text))
             }

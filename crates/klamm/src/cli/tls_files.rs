@@ -66,7 +66,7 @@ impl PasswordVariables {
 
 /// PEM that was saved with a byte order mark becomes plain UTF-8.
 async fn read(env: &Env, file: &Path) -> Result<Vec<u8>, Stop> {
-    let bytes = env.disk.read(file).await;
+    let bytes = env.disk.read_input(file).await;
     let bytes = bytes.map_err(|error| Stop::failed(format!("can't read {}: {error}", file.display())))?;
     match bytes[..] {
         [] => Err(Stop::failed(format!("{} is empty", file.display()))),

@@ -152,7 +152,7 @@ impl Origin {
         match self {
             Self::Nowhere => Ok(Vec::new()),
             Self::File(file) => {
-                let bytes = env.disk.read(Path::new(file)).await;
+                let bytes = env.disk.read_input(Path::new(file)).await;
                 bytes.map_err(|error| CertificateError(format!("can't read {file}: {error}")))
             }
             Self::Value { text, .. } => Ok(rewrap_pem(text)),

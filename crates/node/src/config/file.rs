@@ -13,6 +13,13 @@ use std::{collections::BTreeMap, path::Path};
 pub use self::format::{Format, decode};
 use super::{ConfigError, Key, Kind, Setting, Source, overrides};
 
+/// The size of the largest configuration file.
+const FILE_BYTES_MAX: usize = 4 << 20;
+/// The most settings in a file of TOML or properties.
+const SETTINGS_MAX: usize = 10_000;
+/// The length of the longest key, with the names of its tables.
+const KEY_BYTES_MAX: usize = 256;
+
 /// The keys of any text whose values are lists with commas.
 const TEXT_LISTS: &[&str] = &[
     "cluster.brokers",

@@ -13,7 +13,7 @@ mod sasl;
 mod security;
 mod summary;
 
-use std::{fmt, path::Path};
+use std::{collections::BTreeMap, fmt, path::Path};
 
 pub use client::ClientFile;
 pub use container::Container;
@@ -84,7 +84,9 @@ pub fn translate(text: &str) -> Vec<Translated> {
 
 /// `own` has the settings of Klamm's own layers.
 fn translate_settings(all: &[Setting], own: &[Setting]) -> Vec<(Translated, Source)> {
-    let get = |key: &str| all.iter().rfind(|one| one.key == key).map(|one| one.value.as_str());
+    let mut last = BTreeMap::new();
+    last.extend(all.iter().enumerate().map(|(index, one)| (one.key.as_str(), index)));
+    let get = |key: &str| last.get(key).map(|index| all[*index].value.as_str());
     let controllers = get("controller.listener.names").unwrap_or("CONTROLLER");
     let controllers: Vec<_> = controllers.split(',').map(|name| name.trim().to_ascii_lowercase()).collect();
     let mut of_cluster = cluster::fates(all, own);
@@ -96,7 +98,7 @@ fn translate_settings(all: &[Setting], own: &[Setting]) -> Vec<(Translated, Sour
     let sasl = sasl::Sasl::new(all);
     let mut translated = Vec::new();
     for (index, Setting { key, value, source }) in all.iter().enumerate() {
-        let is_overridden = all[index + 1..].iter().any(|later| later.key == *key)
+        let is_overridden = last[key.as_str()] != index
             || is_seed && key.starts_with("ssl.") && get(&format!("{of_seed}{key}")).is_some()
             || key == "log.dir" && get("log.dirs").is_some_and(|folders| !folders.is_empty());
         // What stands before the location of a key store or trust store that is PEM.

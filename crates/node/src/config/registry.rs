@@ -33,9 +33,12 @@ impl Config {
         }
         let roots = match self.registry_ca.as_str() {
             "" => None,
-            file => {
-                Some(env.disk.read(Path::new(file)).await.map_err(|error| self.bad_ca(&error.to_string()))?)
-            }
+            file => Some(
+                env.disk
+                    .read_input(Path::new(file))
+                    .await
+                    .map_err(|error| self.bad_ca(&error.to_string()))?,
+            ),
         };
         let client = RegistryClient::at_url_trusting(&self.registry_url, roots.as_deref(), env);
         client.map(Some).map_err(|error| self.bad_ca(&error.to_string()))

@@ -61,18 +61,23 @@ impl Config {
     /// The users that a cluster without any begins with.
     pub(crate) fn initial_users(&self) -> Result<Users, ConfigError> {
         let mut users = self.users("sasl.initial.users", &self.sasl_initial_users)?;
-        let first = self.sasl_first_user.split_once(':');
-        users.extend(first.map(|(name, password)| (name.to_owned(), password.to_owned())));
+        if !self.sasl_first_user.is_empty() {
+            let first = self.sasl_first_user.split_once(':');
+            let first = first.filter(|(name, password)| !name.is_empty() && !password.is_empty());
+            let (name, password) = first.ok_or_else(|| self.malformed("sasl.first.user", "NAME:PASSWORD"))?;
+            users.push((name.to_owned(), password.to_owned()));
+        }
         Ok(users)
     }
 
     fn users(&self, key: &'static str, text: &str) -> Result<Users, ConfigError> {
-        read(text).ok_or_else(|| ConfigError::BadValue {
-            key,
-            value: HIDDEN.to_owned(),
-            expected: r"NAME:PASSWORD,… or none; write \, for a comma and \\ for a backslash".to_owned(),
-            source: self.sources.of(key).clone(),
-        })
+        let expected = r"NAME:PASSWORD,… or none; write \, for a comma and \\ for a backslash";
+        read(text).ok_or_else(|| self.malformed(key, expected))
+    }
+
+    fn malformed(&self, key: &'static str, expected: &str) -> ConfigError {
+        let (value, expected) = (HIDDEN.to_owned(), expected.to_owned());
+        ConfigError::BadValue { key, value, expected, source: self.sources.of(key).clone() }
     }
 }
 
@@ -87,6 +92,17 @@ mod tests {
         assert_eq!(read("a:b:c, d:e").unwrap(), [("a".into(), "b:c".into()), ("d".into(), "e".into())]);
         for bad in ["a", "a:", ":b", "a:b,c", r"a:b\"] {
             assert_eq!(read(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_malformed_first_user_is_refused() {
+        let users =
+            |first: &str| Config { sasl_first_user: first.to_owned(), ..Config::default() }.initial_users();
+        assert_eq!(users("admin:a:b").unwrap(), [("admin".into(), "a:b".into())]);
+        for bad in ["admin", "admin:", ":hunter2"] {
+            let error = users(bad).unwrap_err().to_string();
+            assert!(error.contains("sasl.first.user") && !error.contains("hunter2"), "{error}");
         }
     }
 

@@ -103,13 +103,33 @@ impl From<LayoutError> for StoreError {
     }
 }
 
+/// The directories of this machine that a broker stores data in.
+fn data_directories(plan: &Plan) -> BTreeSet<&Path> {
+    let replicated = plan.cluster.as_ref().map(|cluster| cluster.folder.as_path());
+    let places = plan.logs.iter().chain([&plan.meta, &plan.index]);
+    places.filter_map(folder_of).chain(replicated).collect()
+}
+
+/// Creates the missing data directories, and closes them and the empty ones to other accounts.
+pub(super) async fn create_private(disk: &dyn Disk, plan: &Plan) {
+    for folder in data_directories(plan) {
+        // Opening the directory reports why it can't be created or listed.
+        let (Ok(()), Ok(names)) = (disk.create_folder(folder).await, disk.list(folder).await) else {
+            continue;
+        };
+        if names.iter().all(|name| name == "lost+found")
+            && let Err(error) = disk.make_private(folder).await
+            && disk.is_public(folder).await.unwrap_or(true)
+        {
+            tracing::warn!(folder = %folder.display(), %error, "other accounts can read the data directory");
+        }
+    }
+}
+
 /// Checks what can be known without the metadata. Call it before anything is created.
 pub(super) async fn check_folders(disk: &dyn Disk, plan: &Plan) -> Result<(), StoreError> {
     check_order(disk, plan).await?;
-    let replicated = plan.cluster.as_ref().map(|cluster| cluster.folder.as_path());
-    let places = plan.logs.iter().chain([&plan.meta, &plan.index]);
-    let folders: BTreeSet<&Path> = places.filter_map(folder_of).chain(replicated).collect();
-    for folder in folders {
+    for folder in data_directories(plan) {
         // Opening the folder creates it, or reports why it can't be listed.
         let Ok(names) = disk.list(folder).await else { continue };
         if let Some(command) = klamm_recovery::unfinished(&names) {

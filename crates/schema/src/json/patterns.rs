@@ -12,7 +12,10 @@ use super::{
 };
 use crate::{
     InvalidSchema,
-    limits::{JSON_BACKTRACKS_MAX, JSON_PATTERN_MEMORY_BYTES_MAX, JSON_PATTERNS_MAX},
+    limits::{
+        JSON_BACKTRACKS_MAX, JSON_FOLDED_CLASSES_MAX, JSON_PATTERN_BYTES_MAX, JSON_PATTERN_CLASSES_MAX,
+        JSON_PATTERN_CLASSES_TOTAL_MAX, JSON_PATTERN_MEMORY_BYTES_MAX, JSON_PATTERNS_MAX, Origin,
+    },
 };
 
 /// The memory of each automaton of a schema.
@@ -21,13 +24,66 @@ pub(super) struct Budget {
     bytes: usize,
 }
 
+/// An upper bound, from their text, on what parsing patterns costs. The limit on an automaton's size applies only after that work.
+#[derive(Default)]
+struct ParseCost {
+    /// A named class can expand to tens of kilobytes of ranges.
+    named_classes: usize,
+    /// Case folding visits each character of a class, which can take milliseconds.
+    folded_classes: usize,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Excess {
+    #[error("a pattern has more than {JSON_PATTERN_BYTES_MAX} bytes")]
+    Bytes,
+    #[error("a pattern has more than {JSON_PATTERN_CLASSES_MAX} named character classes; use a repetition")]
+    Classes,
+    #[error("the patterns have more than {JSON_PATTERN_CLASSES_TOTAL_MAX} named character classes")]
+    TotalClasses,
+    #[error("the patterns that ignore case have more than {JSON_FOLDED_CLASSES_MAX} character classes")]
+    FoldedClasses,
+}
+
+impl ParseCost {
+    fn add(&mut self, pattern: &str) -> Result<(), Excess> {
+        let pairs = || pattern.as_bytes().windows(2);
+        let named = pairs().filter(|pair| pair[0] == b'\\' && b"pPwWdDsS".contains(&pair[1])).count();
+        self.named_classes += named;
+        if may_ignore_case(pattern) {
+            // Both operands of a set operation are folded.
+            let operators = pairs().filter(|pair| pair[0] == pair[1] && b"&-~".contains(&pair[0])).count();
+            self.folded_classes += named + pattern.matches('[').count() + 2 * operators;
+        }
+        match () {
+            () if pattern.len() > JSON_PATTERN_BYTES_MAX => Err(Excess::Bytes),
+            () if named > JSON_PATTERN_CLASSES_MAX => Err(Excess::Classes),
+            () if self.named_classes > JSON_PATTERN_CLASSES_TOTAL_MAX => Err(Excess::TotalClasses),
+            () if self.folded_classes > JSON_FOLDED_CLASSES_MAX => Err(Excess::FoldedClasses),
+            () => Ok(()),
+        }
+    }
+}
+
+/// Whether a group of flags has `i`, or `x`, whose comments could hide it.
+fn may_ignore_case(pattern: &str) -> bool {
+    let has_flag = |group: &str| {
+        group.chars().take_while(|flag| !":)<=!>P".contains(*flag)).any(|flag| "ix".contains(flag))
+    };
+    pattern.split("(?").skip(1).any(has_flag)
+}
+
 impl Budget {
-    pub(super) fn of(subschemas: &Subschemas) -> Result<Self, InvalidSchema> {
-        let mut patterns = HashSet::new();
+    pub(super) fn of(subschemas: &Subschemas, origin: Origin) -> Result<Self, InvalidSchema> {
+        let (mut patterns, mut cost) = (HashSet::new(), ParseCost::default());
         for schema in &subschemas.all {
-            patterns.extend(schema.get("pattern").and_then(Value::as_str));
+            let own = schema.get("pattern").and_then(Value::as_str);
             let named = schema.get("patternProperties").and_then(Value::as_object);
-            patterns.extend(named.into_iter().flatten().map(|(pattern, _)| pattern.as_str()));
+            for pattern in named.into_iter().flatten().map(|(pattern, _)| pattern.as_str()).chain(own) {
+                if patterns.insert(pattern) && origin == Origin::New {
+                    cost.add(pattern).map_err(|excess| schema.invalid(format_args!("{excess}")))?;
+                }
+            }
             if patterns.len() > JSON_PATTERNS_MAX {
                 return Err(schema
                     .invalid(format_args!("there are more than {JSON_PATTERNS_MAX} different patterns")));

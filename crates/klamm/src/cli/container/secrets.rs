@@ -38,7 +38,7 @@ pub(super) async fn resolve(
             continue;
         }
         let path = Path::new(FOLDER).join(file);
-        let value = match disk.read(&path).await {
+        let value = match disk.read_input(&path).await {
             Ok(_) if name.ends_with("FILENAME") => path.display().to_string(),
             Ok(password) => escape(&String::from_utf8_lossy(&password)),
             // The name is not shown: it may be the password, put there by mistake.

@@ -71,7 +71,7 @@ async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, Stop>
 
 async fn bytes(env: &Env, path: &Path) -> Result<Vec<u8>, Stop> {
     let failed = |error| Stop::failed(printable(&format!("can't read {}: {error}", path.display())));
-    env.disk.read(path).await.map_err(failed)
+    env.disk.read_input(path).await.map_err(failed)
 }
 
 /// The settings for these trusted certificates, and this client certificate.

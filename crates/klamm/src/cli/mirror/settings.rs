@@ -208,7 +208,7 @@ fn variable(name: &str) -> Result<Option<String>, Stop> {
 
 async fn read(env: &Env, file: Option<&Path>) -> Result<Option<String>, Stop> {
     let Some(file) = file else { return Ok(None) };
-    let bytes = env.disk.read(file).await;
+    let bytes = env.disk.read_input(file).await;
     let bytes = bytes.map_err(|error| Stop::failed(format!("can't read {}: {error}", file.display())))?;
     match text::decode(&bytes) {
         Ok(text) if text.trim().is_empty() => Err(Stop::failed(format!("{} is empty", file.display()))),

@@ -85,7 +85,9 @@ impl SchemaFile {
         let disk = Env::os().disk;
         match disk.open(&self.file, OpenMode::Read).await?.read_at(0, FILE_BYTES_MAX + 1).await {
             // A pipe, such as `<(git show main:order.avsc)`.
-            Err(error) if error.kind() == std::io::ErrorKind::NotSeekable => disk.read(&self.file).await,
+            Err(error) if error.kind() == std::io::ErrorKind::NotSeekable => {
+                disk.read_input(&self.file).await
+            }
             bytes => Ok(bytes?.to_vec()),
         }
     }

@@ -53,6 +53,14 @@ fn damage_is_refused_by_name() {
     for command in ["backup list", "backup verify", "restore"] {
         fails(&target, &format!("klamm {command} {}", site.archive), &[name(&manifests[2]), "checksum"]);
     }
+    // The files are sparse, so they take no space.
+    for (file, command) in [
+        (&manifests[2], "backup list".to_owned()),
+        (&parts[1], format!("backup verify --backup {}", name(&manifests[1]))),
+    ] {
+        fs::OpenOptions::new().write(true).open(file).unwrap().set_len(1 << 36).unwrap();
+        fails(&target, &format!("klamm {command} {}", site.archive), &[name(file), "has more than"]);
+    }
     assert!(topic_count(&target) == 0 && is_open_to_clients(&target));
 }
 

@@ -4,7 +4,7 @@ use std::{ffi::OsStr, path::Path};
 
 use encoding_rs::{Encoding, UTF_8, mem::decode_latin1};
 
-use super::{key_of, source_at};
+use super::{FILE_BYTES_MAX, SETTINGS_MAX, key_of, source_at};
 use crate::config::{ConfigError, Setting, kafka::properties};
 
 /// The format of a configuration file.
@@ -65,8 +65,12 @@ fn is_own_toml(path: &Path, text: &str) -> bool {
 /// The text of a configuration file: UTF-8, or UTF-16 with a byte order mark. Properties that are neither are Latin-1, as for Kafka.
 ///
 /// # Errors
-/// If it is no such text, or if a security setting in properties would mean something else to Kafka.
+/// If it is no such text, if it exceeds 4 MiB or 10,000 properties, or if a security setting in properties would mean something else to Kafka.
 pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
+    if bytes.len() > FILE_BYTES_MAX {
+        let problem = format!("the file is larger than the limit of {} MiB", FILE_BYTES_MAX >> 20);
+        return Err(ConfigError::unreadable(path, problem));
+    }
     let (encoding, mark_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
     let bytes = &bytes[mark_bytes..];
     let refuse = |text: &[u8], at, problem: &str| ConfigError::Syntax {
@@ -81,8 +85,12 @@ pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
             "it has a zero byte: it is no text, or UTF-16 without a byte order mark",
         ));
     }
-    let is_for_kafka = encoding == UTF_8 && Format::of(path, &text) == Format::Properties;
-    match (is_for_kafka, is_damaged) {
+    let is_properties = Format::of(path, &text) == Format::Properties;
+    if is_properties && let Some(excess) = properties::read(path, &text).into_iter().nth(SETTINGS_MAX) {
+        let problem = format!("the file has more than {SETTINGS_MAX} settings");
+        return Err(ConfigError::Syntax { source: excess.source, problem });
+    }
+    match (is_properties && encoding == UTF_8, is_damaged) {
         (true, true) => return Ok(decode_latin1(bytes).into_owned()),
         (true, false) => {
             properties::check_utf8(path, &text)

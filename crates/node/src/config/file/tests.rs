@@ -175,3 +175,22 @@ fn refusals_name_line_and_cause_but_no_secret() {
         assert!(load(name, b"\n# \xe4").unwrap_err().contains("line 2: not valid UTF-8"));
     }
 }
+
+#[test]
+fn files_past_a_limit_are_refused() {
+    let error = |name: &str, text: String| {
+        let path = std::path::Path::new(name);
+        let loaded = super::decode(path, text.as_bytes()).and_then(|text| super::read(path, &text));
+        loaded.unwrap_err().to_string()
+    };
+    let many: String = (0..=super::SETTINGS_MAX).map(|number| format!("k{number}=1\n")).collect();
+    for (name, text, expected) in [
+        ("a.toml", many.clone(), "more than 10000 settings"),
+        ("a.properties", many, "more than 10000 settings"),
+        ("a.toml", format!("[{}]\nk=1", "x".repeat(300)), "more than 256 bytes"),
+        ("a.yaml", "#".repeat(super::FILE_BYTES_MAX + 1), "limit of 4 MiB"),
+    ] {
+        let error = error(name, text);
+        assert!(error.contains(expected), "{name}: {error}");
+    }
+}

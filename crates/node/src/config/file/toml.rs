@@ -4,11 +4,15 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::{join, source_at};
+use super::{KEY_BYTES_MAX, SETTINGS_MAX, join};
 use crate::config::{ConfigError, Setting, Source};
 
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
-    let source = |at: usize| source_at(path, text.as_bytes(), at);
+    let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
+    let source = |at: usize| Source::File {
+        path: path.to_owned(),
+        line: line_ends.partition_point(|end| *end < at) + 1,
+    };
     let table = DeTable::parse(text).map_err(|error| ConfigError::Syntax {
         source: source(error.span().map_or(0, |span| span.start)),
         problem: format!("not valid TOML: {}", explained(error.message())),
@@ -37,6 +41,14 @@ fn flatten(
     for (name, value) in table {
         let key = format!("{prefix}{}", name.get_ref());
         let source_here = source(name.span().start);
+        if key.len() > KEY_BYTES_MAX {
+            let problem = format!("a key has more than {KEY_BYTES_MAX} bytes");
+            return Err(ConfigError::Syntax { source: source_here, problem });
+        }
+        if settings.len() == SETTINGS_MAX {
+            let problem = format!("the file has more than {SETTINGS_MAX} settings");
+            return Err(ConfigError::Syntax { source: source_here, problem });
+        }
         let text = match value.get_ref() {
             DeValue::Table(table) => {
                 flatten(&format!("{key}."), table, source, settings)?;

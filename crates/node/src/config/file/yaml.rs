@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
-use super::{join, key_of};
+use super::{KEY_BYTES_MAX, join, key_of};
 use crate::config::{ConfigError, Kind, Setting, Source};
 
 const DEPTH_MAX: usize = 16;
@@ -14,7 +14,7 @@ const DEPTH_MAX: usize = 16;
 const WEIGHT_MAX: usize = 4 << 20;
 /// What a node weighs besides its text.
 const NODE_WEIGHT: usize = 256;
-const KEY_BYTES_MAX: usize = 256;
+
 const MERGE: &str = "<<";
 
 #[derive(Clone)]

@@ -1,6 +1,9 @@
 //! Schemas and records that would cost too much. Tests run on threads with 2 MiB of stack.
 
-use klamm_schema::limits::{DEPTH_MAX, JSON_CHAIN_MAX, JSON_PATTERNS_MAX};
+use klamm_schema::{
+    Schema, SchemaType,
+    limits::{DEPTH_MAX, JSON_CHAIN_MAX, JSON_PATTERNS_MAX},
+};
 use serde_json::{Value, json};
 
 use super::{DRAFT_2020, assert_refused, fits, ladder, schema};
@@ -102,6 +105,26 @@ fn patterns_are_bounded() {
     assert_refused(json!({"pattern": "((a{1000}b){1000}c){1000}"}), "too much memory");
     let many: Vec<_> = (0..=JSON_PATTERNS_MAX).map(|index| json!({"pattern": format!("a{index}")})).collect();
     assert_refused(json!({ "items": many }), "different patterns");
+}
+
+#[test]
+fn new_patterns_that_are_costly_to_parse_are_refused() {
+    let parse_new = |schema: &Value| Schema::parse_new(SchemaType::Json, &schema.to_string(), Vec::new());
+    let several: Vec<_> =
+        (0..6).map(|index| json!({"pattern": format!("{index}{}", r"\d".repeat(1000))})).collect();
+    for (costly, reason) in [
+        (json!({"pattern": r"\p{L}".repeat(100_000)}), "bytes"),
+        (json!({"patternProperties": {r"\p{L}".repeat(1001): {}}}), "use a repetition"),
+        (json!({ "items": several }), "the patterns have more than"),
+        (json!({"pattern": "(?i:[!-\u{10ffff}])".repeat(1000)}), "ignore case"),
+        (json!({"pattern": format!("(?si:[{}a])", "!-\u{10ffff}&&".repeat(100))}), "ignore case"),
+    ] {
+        let error = parse_new(&costly).unwrap_err().0;
+        assert!(error.contains(reason), "{error}");
+    }
+    assert!(parse_new(&json!({"pattern": r"^(?i:\p{L}[a-z]+)(?<id>\d{3})$"})).is_ok());
+    // A registered schema still parses.
+    assert!(fits(&schema(json!({"pattern": "(?i:[a])".repeat(101)})), json!("A".repeat(101)).to_string()));
 }
 
 #[test]

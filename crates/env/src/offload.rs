@@ -1,0 +1,72 @@
+//! Runs work whose cost a client chooses, away from the I/O threads and on a limited number of cores.
+
+use std::{
+    num::NonZero,
+    sync::{Arc, LazyLock},
+    thread,
+    time::Duration,
+};
+
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::{Semaphore, SemaphorePermit, oneshot},
+};
+
+/// Jobs use at most half of the cores, and leave most blocking threads to the disks.
+static JOBS: LazyLock<Semaphore> = LazyLock::new(|| {
+    Semaphore::new((thread::available_parallelism().map_or(1, NonZero::get) / 2).clamp(1, 16))
+});
+
+/// A waiter that is not polled within this time of its turn goes to the back of the queue.
+const CLAIM_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// [`crate::busy`] for only a few jobs at a time, in the order of their arrival. A caller should split long work into several jobs. A job
+/// that is dropped while it waits does not run.
+pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
+    // Simulations share the process, and must not depend on each other.
+    if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
+        return work();
+    }
+    let _permit = acquire(&JOBS).await;
+    tokio::task::block_in_place(work)
+}
+
+/// A semaphore assigns a permit to a waiter even if nothing polls it, such as a request on a connection whose client does not read. That
+/// client would block all others. So a task waits in the caller's place, and takes the permit back unless the caller claims it.
+async fn acquire(semaphore: &'static Semaphore) -> Arc<SemaphorePermit<'static>> {
+    if let Ok(permit) = semaphore.try_acquire() {
+        return Arc::new(permit);
+    }
+    loop {
+        let (mut offer, offered) = oneshot::channel();
+        tokio::spawn(async move {
+            let permit = tokio::select! { biased;
+                () = offer.closed() => return,
+                permit = semaphore.acquire() => Arc::new(permit.expect("the semaphore is never closed")),
+            };
+            let (claim, claimed) = oneshot::channel::<()>();
+            drop(offer.send((Arc::downgrade(&permit), claim)));
+            drop(tokio::time::timeout(CLAIM_TIMEOUT, claimed).await);
+        });
+        match offered.await {
+            Ok((permit, _claim)) if let Some(permit) = permit.upgrade() => return permit,
+            Ok(_) => {}
+            // The runtime is shutting down, and will drop this task too.
+            Err(_) => std::future::pending().await,
+        }
+    }
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_waiter_that_is_not_polled_loses_its_turn() {
+    static ONE: Semaphore = Semaphore::const_new(1);
+    let first = acquire(&ONE).await;
+    let mut stalled = Box::pin(acquire(&ONE));
+    assert!(tokio::time::timeout(Duration::from_millis(1), &mut stalled).await.is_err());
+    drop(first);
+    let overtaking = tokio::time::timeout(Duration::from_secs(60), acquire(&ONE)).await;
+    drop(overtaking.expect("the stalled waiter gives way"));
+    let _last = stalled.await;
+    assert_eq!(ONE.available_permits(), 0);
+}
