@@ -25,7 +25,10 @@ use klamm_backup_api::{self as api, Call, Envelope, Failure, PartitionKey};
 use klamm_model::{PartitionId, TopicId};
 use prost::Message;
 
-use crate::{Answer, Broker, Operation, Principal, Resource, observability::audit};
+use crate::{
+    Answer, Broker, Operation, Principal, Resource,
+    observability::{access_log::resource_name, audit},
+};
 
 /// Who calls.
 pub(crate) struct Caller {
@@ -140,13 +143,9 @@ impl Caller {
         if self.may(operation, resource) {
             return Ok(());
         }
-        let on = match resource {
-            Resource::Topic(name) => format!("topic:{name}"),
-            Resource::Group(name) => format!("group:{name}"),
-            _ => "cluster".to_owned(),
-        };
+        let on = resource_name(resource);
         let why = format!("{} lacks the right {} on {on}", self.principal, operation.name());
-        audit::backup_denied(&self.broker, &why, self.peer);
+        self.broker.log_backup_denial(&self.principal, self.peer, &why);
         Err(Failure::fatal(format!("{why}; `klamm acl allow` grants it")))
     }
 

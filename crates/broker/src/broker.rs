@@ -15,6 +15,7 @@ use klamm_partition::Phase;
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_registry_api::SchemaCache;
 use klamm_shard::{PartitionView, ShardError, ShardState};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
@@ -27,8 +28,8 @@ use crate::{
     groups::patterns::Patterns,
     mirror,
     observability::{
-        metrics::Requests, request_log::RequestLog, share_counts::ShareCounts, telemetry::Telemetry,
-        traffic::Traffic,
+        metrics::Requests, repeats::Repeats, request_log::RequestLog, share_counts::ShareCounts,
+        telemetry::Telemetry, traffic::Traffic,
     },
     offsets_topic::{self, partitions::DerivedLogs},
     produce::producer_ids::ProducerIds,
@@ -112,8 +113,10 @@ pub struct Broker {
     pub(crate) started: Duration,
     /// Asks the process around it.
     pub(crate) host: OnceLock<Box<dyn Fn() -> Host + Send + Sync>>,
-    /// Limits the log's lines about logins that failed.
-    pub(crate) login_lines: LogLimit,
+    /// Limits the log's lines about certificates that map to an empty name.
+    pub(crate) empty_name_lines: LogLimit,
+    /// The recent logins and denials.
+    pub(crate) audit_repeats: Mutex<Repeats>,
     /// Limits the log's lines about offsets of topics in memory that can't be reserved.
     pub(crate) unreserved_lines: LogLimit,
 }
@@ -167,7 +170,8 @@ impl Broker {
             followers: Followers::default(),
             freshness: Freshness::default(),
             departed: Departed::default(),
-            login_lines: LogLimit::of_clients(),
+            empty_name_lines: LogLimit::of_clients(),
+            audit_repeats: Mutex::default(),
             unreserved_lines: LogLimit::each_minute(),
         }
     }
@@ -237,6 +241,7 @@ impl Broker {
     /// Logs how many lines about requests were left out until now, if any. To be called now and then.
     pub fn log_left_out(&self, now: Duration) {
         self.request_log.log_left_out(now);
+        self.log_repeats(now);
     }
 
     /// The shard of a group.

@@ -1,8 +1,10 @@
 //! Metrics, the audit log, the request log, log levels and client telemetry.
 
+pub(crate) mod access_log;
 pub mod audit;
 pub(crate) mod loggers;
 pub(crate) mod metrics;
+pub(crate) mod repeats;
 pub(crate) mod request_log;
 pub(crate) mod share_counts;
 pub(crate) mod share_figures;

@@ -113,6 +113,11 @@ impl Caller {
         self.watched.broker.may(&self.identity.principal, self.identity.address.ip(), operation, resource)
     }
 
+    /// [`Self::may`] for an operation that the caller attempts. A denial gets an audit line.
+    pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.watched.broker.authorize(&self.identity.principal, self.identity.address, operation, resource)
+    }
+
     /// Acts for the caller at this broker, and through it at all others.
     pub(crate) fn client(&self) -> Client {
         let options = Options {
@@ -132,7 +137,7 @@ impl FromRequestParts<Watched> for Caller {
     async fn from_request_parts(parts: &mut Parts, watched: &Watched) -> Result<Self, Problem> {
         let identity = parts.extensions.get::<Identity>().expect("the request was admitted").clone();
         let caller = Self { identity, watched: watched.clone() };
-        if !caller.may(Operation::Describe, Resource::Cluster) {
+        if !caller.authorize(Operation::Describe, Resource::Cluster) {
             return Err(Problem::new(
                 StatusCode::UNAUTHORIZED,
                 "log in as a user who may describe the cluster",

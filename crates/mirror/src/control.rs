@@ -254,6 +254,7 @@ impl Control {
             .lock()
             .take_if(|(verification, _)| verification.lock().is_running || held.is_empty());
         self.restarted.notify_one();
+        self.host.erase_old_settings(&self.name).await;
         Ok(held)
     }
 

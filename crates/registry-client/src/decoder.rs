@@ -47,7 +47,7 @@ impl Decoder {
     /// Decodes a record.
     ///
     /// # Errors
-    /// If the registry fails or refuses. What is wrong with the record or with its schema is in [`Decoded::failures`].
+    /// If the registry fails, or refuses the login. What is wrong with the record or with its schema is in [`Decoded::failures`].
     pub async fn decode(&self, record: &Record) -> Result<Decoded, Error> {
         let mut result = Decoded { record: record.clone(), failures: Vec::new(), decoded: Vec::new() };
         for (side, subject) in &self.sides {
@@ -58,7 +58,8 @@ impl Decoder {
                     *bytes = json.into();
                     result.decoded.push(*side);
                 }
-                Err(error @ (Error::Record(_) | Error::Invalid(_))) => {
+                // Any producer can name a schema that this reader may not read.
+                Err(error @ (Error::Record(_) | Error::Invalid(_) | Error::Refused { code: 40301, .. })) => {
                     result.failures.push((*side, error.to_string()))
                 }
                 Err(error) => return Err(error),

@@ -12,7 +12,6 @@ use klamm_security::{Credential, Mechanism};
 use crate::{
     Broker, Principal, Sasl,
     auth::sasl::{FAILURE_DELAY, check_token, lifetime},
-    observability::audit,
 };
 
 /// The credentials of a caller that does not speak Kafka's protocol.
@@ -120,7 +119,7 @@ impl Broker {
         self.authenticate(proof, address).await
     }
 
-    /// Logs a caller in. Wrong credentials are logged, and answered after a delay.
+    /// Logs a caller in. The outcome gets an audit line, and wrong credentials are refused after a delay.
     ///
     /// # Errors
     /// If the credentials are refused, or missing where a listener authenticates clients.
@@ -128,11 +127,17 @@ impl Broker {
         let identity = self
             .verify_proof(proof)
             .and_then(|(principal, verified)| self.begin_login(principal, address, verified));
-        if let Err(error) = &identity
-            && *error != LoginError::Required
-        {
-            audit::login_failed(self, &error.to_string(), address);
-            tokio::time::sleep(FAILURE_DELAY).await;
+        let (mechanism, user) = match proof {
+            Proof::None => return identity,
+            Proof::Password { user, .. } => ("password", Some(user)),
+            Proof::Token(_) => ("token", None),
+        };
+        match &identity {
+            Ok(identity) => self.log_login(&identity.principal, address, mechanism),
+            Err(error) => {
+                self.log_failed_login(user, address, &error.to_string());
+                tokio::time::sleep(FAILURE_DELAY).await;
+            }
         }
         identity
     }

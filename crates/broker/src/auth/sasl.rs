@@ -1,6 +1,6 @@
 //! How the client of a connection logs in (SASL, KIP-43, KIP-152), and for how long that holds (KIP-368).
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use klamm_bearer::Bearer;
 use klamm_env::busy;
@@ -23,6 +23,8 @@ struct State {
     /// When it has to log in again.
     until: Option<Duration>,
     exchange: Exchange,
+    /// The mechanism of the last exchange, and the user that the client named in it.
+    attempt: (&'static str, Option<String>),
     /// The client library's name and version, as it says.
     software: (String, String),
     /// Its next frames are tokens without headers (SaslHandshake v0).
@@ -82,6 +84,7 @@ impl Login {
             principal,
             until: None,
             exchange,
+            attempt: Default::default(),
             software: Default::default(),
             is_raw: false,
         }))
@@ -147,22 +150,32 @@ impl Login {
             return Ok(false);
         };
         (state.exchange, state.is_raw) = (Exchange::Chosen(chosen), is_raw);
+        state.attempt = (chosen.name(), None);
         Ok(true)
     }
 
-    /// Takes a token.
-    pub(crate) fn step(&self, broker: &Broker, listener: &Listener, token: &[u8]) -> Result<Step, Refused> {
+    /// Takes a token. The end of an exchange gets an audit line.
+    pub(crate) fn step(
+        &self,
+        broker: &Broker,
+        listener: &Listener,
+        address: SocketAddr,
+        token: &[u8],
+    ) -> Result<Step, Refused> {
         let mut state = self.0.lock();
-        match state.advance(broker, listener, token) {
+        let advanced = state.advance(broker, listener, token).and_then(|(token, known)| {
+            match (&state.principal, known) {
+                (Some(before), Some(known)) if *before != known.principal => {
+                    Err(Refused::Failed("re-authentication can't change the connection's user".to_owned()))
+                }
+                (_, known) => Ok((token, known)),
+            }
+        });
+        match advanced {
             Ok((token, None)) => Ok(Step { token, lifetime_ms: 0 }),
             Ok((token, Some(known))) => {
                 let principal = known.principal;
-                if state.principal.as_ref().is_some_and(|known| *known != principal) {
-                    state.exchange = Exchange::Failed;
-                    return Err(Refused::Failed(
-                        "re-authentication can't change the connection's user".to_owned(),
-                    ));
-                }
+                broker.log_login(&principal, address, state.attempt.0);
                 let valid_for =
                     lifetime(listener.login_valid_for, known.until_ms, broker.env.clock.wall_ms());
                 state.until = valid_for.map(|valid_for| broker.env.clock.monotonic() + valid_for);
@@ -171,6 +184,9 @@ impl Login {
                 Ok(Step { token, lifetime_ms })
             }
             Err(refused) => {
+                if let Refused::Failed(why) = &refused {
+                    broker.log_failed_login(state.attempt.1.as_deref(), address, why);
+                }
                 state.exchange = Exchange::Failed;
                 Err(refused)
             }
@@ -196,6 +212,7 @@ impl State {
             Exchange::None | Exchange::Failed => Err(Refused::State("SaslAuthenticate is not expected now")),
             Exchange::Chosen(Sasl::Plain) => {
                 let login = plain::read(token).map_err(|why| Refused::Failed(why.to_owned()))?;
+                self.attempt.1 = Some(login.user.to_owned());
                 let is_right = match &listener.plain_users {
                     Some(users) => users.accepts(login.user, login.password),
                     None => broker.verify_password(login.user, login.password, &Mechanism::ALL).is_some(),
@@ -210,6 +227,7 @@ impl State {
             Exchange::Chosen(Sasl::Scram(mechanism)) => {
                 let first = scram::First::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
                 let (user, secret) = (first.user.clone(), image.secret().unwrap_or_default());
+                self.attempt.1 = Some(user.clone());
                 let token = image.token(&user).filter(|token| token.expires_ms > broker.env.clock.wall_ms());
                 let (known, credential) = match (first.is_token, token, image.credential(&user, mechanism)) {
                     (true, Some(token), _) => {

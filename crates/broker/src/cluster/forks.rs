@@ -33,7 +33,7 @@ enum Until {
 
 /// A topic to fork.
 pub(crate) struct Fork {
-    source: Arc<Topic>,
+    pub(crate) source: Arc<Topic>,
     until: Until,
 }
 

@@ -3,7 +3,9 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use klamm_cluster::{Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Standing, Topic};
+use klamm_cluster::{
+    Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Standing, Topic, topic_config::Configs,
+};
 use klamm_model::{BrokerId, TopicName};
 use klamm_protocol::{ErrorCode, Str, Uuid};
 
@@ -11,6 +13,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::mover,
     config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC},
+    config::group_keys::{DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC},
     observability::{audit, loggers, telemetry},
     request::{context::Incoming, errors, occurrences::Occurrences},
 };
@@ -97,7 +100,7 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
     let coded = |code: ErrorCode| Err((code, code.text().to_owned()));
     let broker = &incoming.broker;
     match kind {
-        TOPIC if !incoming.may(Operation::AlterConfigs, Resource::Topic(name)) => {
+        TOPIC if !incoming.authorize(Operation::AlterConfigs, Resource::Topic(name)) => {
             coded(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
         }
         TOPIC if name.is_empty() => {
@@ -109,7 +112,7 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
             let unknown = |code| (code, format!("The topic '{name}' does not exist."));
             broker.topic(name, Uuid::ZERO).map(Target::Topic).map_err(unknown)
         }
-        BROKER | BROKER_LOGGER if !incoming.may(Operation::AlterConfigs, Resource::Cluster) => {
+        BROKER | BROKER_LOGGER if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) => {
             coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
         }
         BROKER if name.is_empty() => Ok(Target::Owner(ConfigOwner::Brokers)),
@@ -122,14 +125,14 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
                     .map(|()| Target::Owner(ConfigOwner::Broker(broker.config.id))),
             }
         }
-        CLIENT_METRICS if !incoming.may(Operation::AlterConfigs, Resource::Cluster) => {
+        CLIENT_METRICS if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) => {
             coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
         }
         CLIENT_METRICS if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Subscription name can't be empty".to_owned()))
         }
         CLIENT_METRICS => Ok(Target::Owner(ConfigOwner::ClientMetrics(name.to_owned()))),
-        GROUP if !incoming.may(Operation::AlterConfigs, Resource::Group(name)) => {
+        GROUP if !incoming.authorize(Operation::AlterConfigs, Resource::Group(name)) => {
             coded(ErrorCode::GROUP_AUTHORIZATION_FAILED)
         }
         GROUP => Ok(Target::Group),
@@ -154,7 +157,37 @@ pub(crate) fn check_value(
 /// A change of a group's configuration, if its result is valid.
 pub(crate) fn of_group(incoming: &Incoming, group: &str, change: ConfigsChange) -> Result<Change, Refusal> {
     let change = incoming.broker.check_group_change(group, change)?;
-    Ok(Change::Owner(ConfigOwner::Group(group.to_owned()), change))
+    let owner = ConfigOwner::Group(group.to_owned());
+    let image = incoming.broker.parts.image.load();
+    let after = image.configs_after(&owner, &change).map_err(|why| (ErrorCode::INVALID_CONFIG, why))?;
+    authorize_dead_letters(incoming, group, &image.configs_of(&owner), &after)?;
+    Ok(Change::Owner(owner, change))
+}
+
+/// The broker writes dead letters on behalf of the user who configures them, so that user needs the rights for it.
+fn authorize_dead_letters(
+    incoming: &Incoming,
+    group: &str,
+    before: &Configs,
+    after: &Configs,
+) -> Result<(), Refusal> {
+    let Some(topic) = after.get(DEAD_LETTER_TOPIC.name).filter(|topic| !topic.is_empty()) else {
+        return Ok(());
+    };
+    let copies =
+        |configs: &Configs| configs.get(DEAD_LETTER_COPIES.name).is_some_and(|value| value == "true");
+    if before.get(DEAD_LETTER_TOPIC.name) == Some(topic) && (copies(before) || !copies(after)) {
+        return Ok(());
+    }
+    if !incoming.authorize(Operation::Write, Resource::Topic(topic)) {
+        let why = format!("Dead letters need the right Write on the topic '{}'.", topic.escape_debug());
+        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, why));
+    }
+    if copies(after) && !incoming.authorize(Operation::Read, Resource::Group(group)) {
+        let why = "Copying records into dead letters needs the right Read on the group.".to_owned();
+        return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, why));
+    }
+    Ok(())
 }
 
 /// The wish to drain a broker, or to have it back.
@@ -167,7 +200,7 @@ pub(crate) fn drain_asked(
     if kind != BROKER || incoming.broker.parts.others().is_none() {
         return None;
     }
-    if !incoming.may(Operation::AlterConfigs, Resource::Cluster) {
+    if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) {
         let code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Some(Err((code, code.text().to_owned())));
     }

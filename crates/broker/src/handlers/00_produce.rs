@@ -31,6 +31,7 @@ use klamm_protocol::{
     },
 };
 use klamm_records::{TimestampType, single};
+use klamm_registry::names;
 use klamm_security::Quota;
 use klamm_shard::{Ack, ShardError};
 use tokio::time::timeout;
@@ -44,6 +45,7 @@ use crate::{
         inflate_budget::InflateBudget, order::Sequenced, refusal::Refused, schemas::RegistryView,
         validation::Admission, window::InFlight,
     },
+    registry::topic_of,
     request::{
         context::{Incoming, Stop},
         errors,
@@ -82,8 +84,8 @@ pub(crate) async fn handle<'a>(
     let arrived = incoming.broker.env.clock.monotonic();
     let mut turn = incoming.turns.turn().await;
     wait_for_shards(incoming, &request, arrived).await;
-    let may_transact =
-        transactional_id.is_some_and(|id| incoming.may(Operation::Write, Resource::TransactionalId(id)));
+    let may_transact = transactional_id
+        .is_some_and(|id| incoming.authorize(Operation::Write, Resource::TransactionalId(id)));
     let refused = if !(-1..=1).contains(&acks) {
         Some(ErrorCode::INVALID_REQUIRED_ACKS)
     } else if !may_transact && has_transactional(incoming, &request) {
@@ -450,12 +452,15 @@ fn admit(
     let now_ms = broker.env.clock.wall_ms();
     let image = log.validates(SchemaValidation::Id).then(|| broker.parts.image.load());
     let (cache, clock) = (&broker.schemas, &*broker.env.clock);
+    let may_read =
+        |subject: &str| incoming.may(Operation::Describe, Resource::Topic(topic_of(names::split(subject).1)));
     let registry = image.as_ref().map(|image| RegistryView {
         registry: image.registry(),
         cache,
         is_current,
         clock,
         arrived,
+        may_read: &may_read,
     });
     let mut admission = Admission { log: &log, topic: topic.name.as_str(), index, now_ms, registry };
     let records = records.in_frame(&incoming.frame);

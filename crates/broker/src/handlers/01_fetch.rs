@@ -5,7 +5,7 @@
 //! Left out: replication by fetches (a replica id is refused), diverging epochs, and requests that name
 //! more than 10,000 unknown partitions.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use indexmap::IndexMap;
 use klamm_model::{Bug, planted};
@@ -52,7 +52,7 @@ pub(crate) async fn handle<'a>(
     let mut named = wanted(incoming, &request)?;
     let refuse = |error_code| Ok(refused(incoming.version, &request, error_code));
     let follower = request.replica_id >= 0 || request.replica_state.replica_id >= 0;
-    if follower && !incoming.may(Operation::ClusterAction, Resource::Cluster) {
+    if follower && !incoming.authorize(Operation::ClusterAction, Resource::Cluster) {
         return refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
     let quota_bytes = incoming.fetch_bytes_max();
@@ -200,12 +200,19 @@ fn change(partitions: &mut WantedPartitions, named: WantedPartitions, request: &
         let told = partitions.get(&key).and_then(|known| known.told);
         partitions.insert(key, Wanted { told, ..new });
     }
+    let mut forgotten = HashSet::new();
     for topic in &request.forgotten_topics_data {
         let name: Arc<str> = Arc::from(&*topic.topic);
         for index in &topic.partitions {
             let key = PartitionKey { name: Arc::clone(&name), id: topic.topic_id, index: *index };
-            partitions.shift_remove(&key);
+            if partitions.contains_key(&key) {
+                forgotten.insert(key);
+            }
         }
+    }
+    // Removing them one by one would shift the others each time.
+    if !forgotten.is_empty() {
+        partitions.retain(|key, _| !forgotten.contains(key));
     }
 }
 

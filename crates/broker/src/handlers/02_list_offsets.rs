@@ -51,7 +51,7 @@ pub(crate) async fn handle<'a>(
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut settled = BTreeSet::new();
     for asked in distinct(request.topics) {
-        let may = incoming.may(Operation::Describe, Resource::Topic(&asked.name));
+        let may = incoming.authorize(Operation::Describe, Resource::Topic(&asked.name));
         let topic = match incoming.broker.topic(&asked.name, Uuid::ZERO) {
             _ if !may => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
             found => found,

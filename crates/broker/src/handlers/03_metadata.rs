@@ -104,10 +104,10 @@ async fn find(
     }
     let Some(name) = wanted.name.as_deref().filter(|_| wanted.topic_id == Uuid::ZERO) else {
         let topic = broker.topic("", wanted.topic_id)?;
-        let may = incoming.may(Operation::Describe, Resource::Topic(topic.name.as_str()));
+        let may = incoming.authorize(Operation::Describe, Resource::Topic(topic.name.as_str()));
         return if may { Ok(topic) } else { Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) };
     };
-    if !incoming.may(Operation::Describe, Resource::Topic(name)) {
+    if !incoming.authorize(Operation::Describe, Resource::Topic(name)) {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
     match broker.topic(name, Uuid::ZERO) {

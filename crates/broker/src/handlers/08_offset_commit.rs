@@ -21,7 +21,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: OffsetCommitRequest<'a>,
 ) -> Result<OffsetCommitResponse<'a>, Stop> {
-    let may = incoming.may(Operation::Read, Resource::Group(&request.group_id));
+    let may = incoming.authorize(Operation::Read, Resource::Group(&request.group_id));
     let (mut topics, mut offsets, mut places) = (Vec::new(), IndexMap::new(), Vec::new());
     for asked in request.topics {
         // Kafka does not name a topic again of which no partition was named.

@@ -103,7 +103,7 @@ fn fetch<'a>(
     told: &mut Told,
     asked: OffsetFetchRequestGroup<'a>,
 ) -> Result<OffsetFetchResponseGroup<'a>, Stop> {
-    if !incoming.may(Operation::Describe, Resource::Group(&asked.group_id)) {
+    if !incoming.authorize(Operation::Describe, Resource::Group(&asked.group_id)) {
         let error_code = ErrorCode::GROUP_AUTHORIZATION_FAILED;
         return Ok(OffsetFetchResponseGroup { group_id: asked.group_id, topics: Vec::new(), error_code });
     }
@@ -159,7 +159,7 @@ fn wanted<'a>(
     let by_id = incoming.version >= TOPIC_IDS_SINCE_OFFSETS;
     let topic = match by_id {
         true => incoming.offset_topic(Operation::Describe, "", asked.topic_id).map(Some),
-        false if !incoming.may(Operation::Describe, Resource::Topic(&asked.name)) => {
+        false if !incoming.authorize(Operation::Describe, Resource::Topic(&asked.name)) => {
             Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
         }
         // Offsets outlive what this broker knows of a topic; those of an earlier topic of the name do not count.

@@ -54,11 +54,11 @@ fn said(error_code: ErrorCode) -> &'static str {
 
 fn find<'a>(incoming: &Incoming, key: Str<'a>, kind: i8) -> Coordinator<'a> {
     let error_code = match kind {
-        GROUP if !incoming.may(Operation::Describe, Resource::Group(&key)) => {
+        GROUP if !incoming.authorize(Operation::Describe, Resource::Group(&key)) => {
             ErrorCode::GROUP_AUTHORIZATION_FAILED
         }
         GROUP => ErrorCode::NONE,
-        TRANSACTION if !incoming.may(Operation::Describe, Resource::TransactionalId(&key)) => {
+        TRANSACTION if !incoming.authorize(Operation::Describe, Resource::TransactionalId(&key)) => {
             ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         }
         TRANSACTION => ErrorCode::NONE,

@@ -28,7 +28,7 @@ pub(crate) async fn handle<'a>(
             ..Default::default()
         })
     };
-    if !incoming.may(Operation::Read, Resource::Group(&request.group_id)) {
+    if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         return refuse(ErrorCode::GROUP_AUTHORIZATION_FAILED, String::new());
     }
     let protocol = |protocol: &klamm_protocol::join_group::JoinGroupRequestProtocol<'_>| Protocol {

@@ -14,7 +14,7 @@ pub(crate) async fn handle(
     request: HeartbeatRequest<'_>,
 ) -> Result<HeartbeatResponse, Stop> {
     let answer = |error_code| Ok(HeartbeatResponse { error_code, ..Default::default() });
-    if !incoming.may(Operation::Read, Resource::Group(&request.group_id)) {
+    if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         return answer(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
     let heartbeat = Heartbeat {

@@ -20,7 +20,7 @@ pub(crate) async fn handle<'a>(
     request: LeaveGroupRequest<'a>,
 ) -> Result<LeaveGroupResponse<'a>, Stop> {
     let refuse = |error_code| Ok(LeaveGroupResponse { error_code, ..Default::default() });
-    if !incoming.may(Operation::Read, Resource::Group(&request.group_id)) {
+    if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         return refuse(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
     let batched = incoming.version >= BATCHED_SINCE;

@@ -22,7 +22,7 @@ pub(crate) async fn handle<'a>(
     if incoming.version >= PROTOCOL_SINCE && !names_protocol {
         return refuse(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
     }
-    if !incoming.may(Operation::Read, Resource::Group(&request.group_id)) {
+    if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         return refuse(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
     let assignment = |given: &klamm_protocol::sync_group::SyncGroupRequestAssignment<'_>| {

@@ -42,7 +42,7 @@ pub(crate) async fn handle<'a>(
             ..Default::default()
         };
         let operations = operations(&group_id);
-        groups.push(if !incoming.may(Operation::Describe, Resource::Group(&group_id)) {
+        groups.push(if !incoming.authorize(Operation::Describe, Resource::Group(&group_id)) {
             refused(group_id, ErrorCode::GROUP_AUTHORIZATION_FAILED)
         } else {
             match &described[number] {

@@ -13,8 +13,15 @@ pub(crate) async fn handle<'a>(
     request: ListGroupsRequest<'a>,
 ) -> Result<ListGroupsResponse<'a>, Stop> {
     /// No filter is none at all; a filter of unknown names lets nothing pass.
-    fn filter<T>(names: &[Str<'_>], parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
-        (!names.is_empty()).then(|| names.iter().filter_map(|name| parse(name)).collect())
+    fn filter<T: PartialEq>(names: &[Str<'_>], parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
+        // The coordinator's task searches this list for each group, so it must not have the request's repeats.
+        let mut distinct = Vec::new();
+        for value in names.iter().filter_map(|name| parse(name)) {
+            if !distinct.contains(&value) {
+                distinct.push(value);
+            }
+        }
+        (!names.is_empty()).then_some(distinct)
     }
     let states = filter(&request.states_filter, GroupState::parse);
     let types = filter(&request.types_filter, GroupType::parse);

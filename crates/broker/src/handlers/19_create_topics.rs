@@ -102,6 +102,9 @@ async fn create(
         }
         incoming.charge(Quota::Mutations, plan.partitions.into());
         audit::topic_created(incoming, &plan);
+        if let Some(fork) = &fork {
+            audit::topic_forked(incoming, &fork.source, &plan);
+        }
     }
     // This answer repeats the values as the client wrote them, as Kafka's does. DescribeConfigs reports the canonical ones.
     Ok(NewTopic { configs, ..plan })

@@ -53,7 +53,7 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn delete(incoming: &Incoming, name: &str, index: i32, offset: i64) -> Result<i64, ErrorCode> {
-    if !incoming.may(Operation::Delete, Resource::Topic(name)) {
+    if !incoming.authorize(Operation::Delete, Resource::Topic(name)) {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }
     let topic = incoming.broker.topic(name, Uuid::ZERO)?;

@@ -38,7 +38,7 @@ pub(crate) async fn handle(
     }
     // Who may write somewhere may do so idempotently (KIP-679).
     let may = incoming.may(Operation::IdempotentWrite, Resource::Cluster)
-        || incoming.may(Operation::Write, Resource::AnyTopic);
+        || incoming.authorize(Operation::Write, Resource::AnyTopic);
     if !may {
         return refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
@@ -56,7 +56,7 @@ async fn begin(
     id: &str,
     request: &InitProducerIdRequest<'_>,
 ) -> Result<Producer, ErrorCode> {
-    if !incoming.may(Operation::Write, Resource::TransactionalId(id)) {
+    if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
         return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
     }
     let timeout_ms = request.transaction_timeout_ms;

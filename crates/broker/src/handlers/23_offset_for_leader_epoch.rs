@@ -60,8 +60,8 @@ async fn find(
     asked: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
     // Brokers ask, too.
-    let may = incoming.may(Operation::Describe, Resource::Topic(name))
-        || incoming.may(Operation::ClusterAction, Resource::Cluster);
+    let may = incoming.may(Operation::ClusterAction, Resource::Cluster)
+        || incoming.authorize(Operation::Describe, Resource::Topic(name));
     if !may {
         return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
     }

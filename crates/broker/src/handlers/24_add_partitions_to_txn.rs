@@ -44,7 +44,7 @@ pub(crate) async fn handle<'a>(
             ..Default::default()
         });
     }
-    if !incoming.may(Operation::ClusterAction, Resource::Cluster) {
+    if !incoming.authorize(Operation::ClusterAction, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(AddPartitionsToTxnResponse { error_code, ..Default::default() });
     }
@@ -65,7 +65,7 @@ async fn add<'a>(
     topics: Vec<AddPartitionsToTxnTopic<'a>>,
     adds: bool,
 ) -> Result<Vec<AddPartitionsToTxnTopicResult<'a>>, Stop> {
-    let may = incoming.may(Operation::Write, Resource::TransactionalId(id));
+    let may = incoming.authorize(Operation::Write, Resource::TransactionalId(id));
     let (mut partitions, mut unknown, mut results) = (BTreeSet::new(), Unknown::default(), Vec::new());
     for asked in topics {
         let topic = incoming.find(Operation::Write, &asked.name, Uuid::ZERO);

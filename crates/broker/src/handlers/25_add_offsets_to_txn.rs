@@ -19,9 +19,9 @@ pub(crate) async fn handle(
     request: AddOffsetsToTxnRequest<'_>,
 ) -> Result<AddOffsetsToTxnResponse, Stop> {
     let (id, group) = (&*request.transactional_id, &*request.group_id);
-    let error_code = if !incoming.may(Operation::Write, Resource::TransactionalId(id)) {
+    let error_code = if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
         ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-    } else if !incoming.may(Operation::Read, Resource::Group(group)) {
+    } else if !incoming.authorize(Operation::Read, Resource::Group(group)) {
         ErrorCode::GROUP_AUTHORIZATION_FAILED
     } else if id.is_empty() {
         ErrorCode::INVALID_REQUEST

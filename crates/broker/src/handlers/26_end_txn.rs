@@ -38,7 +38,7 @@ pub(crate) async fn handle(incoming: &Incoming, request: EndTxnRequest<'_>) -> R
 
 async fn end(incoming: &Incoming, request: &EndTxnRequest<'_>) -> Result<Producer, ErrorCode> {
     let id = &*request.transactional_id;
-    if !incoming.may(Operation::Write, Resource::TransactionalId(id)) {
+    if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
         return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
     }
     if id.is_empty() {

@@ -23,8 +23,8 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: WriteTxnMarkersRequest<'a>,
 ) -> Result<WriteTxnMarkersResponse<'a>, Stop> {
-    let may = incoming.may(Operation::Alter, Resource::Cluster)
-        || incoming.may(Operation::ClusterAction, Resource::Cluster);
+    let may = incoming.may(Operation::ClusterAction, Resource::Cluster)
+        || incoming.authorize(Operation::Alter, Resource::Cluster);
     let (mut markers, mut unknown) = (Vec::with_capacity(request.markers.len()), Unknown::default());
     for marker in request.markers {
         let ending = Ending {

@@ -29,9 +29,9 @@ pub(crate) async fn handle<'a>(
     request: TxnOffsetCommitRequest<'a>,
 ) -> Result<TxnOffsetCommitResponse<'a>, Stop> {
     let id = &*request.transactional_id;
-    let refused = if !incoming.may(Operation::Write, Resource::TransactionalId(id)) {
+    let refused = if !incoming.authorize(Operation::Write, Resource::TransactionalId(id)) {
         Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-    } else if !incoming.may(Operation::Read, Resource::Group(&request.group_id)) {
+    } else if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)
     } else {
         None

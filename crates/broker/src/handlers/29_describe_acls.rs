@@ -28,7 +28,7 @@ fn describe<'a>(
     incoming: &Incoming,
     request: &DescribeAclsRequest<'_>,
 ) -> Result<DescribeAclsResponse<'a>, Refusal> {
-    if !incoming.may(Operation::Describe, Resource::Cluster) {
+    if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         return Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
     if !incoming.broker.authorizer.has_acls() {

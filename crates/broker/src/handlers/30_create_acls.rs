@@ -17,7 +17,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: CreateAclsRequest<'a>,
 ) -> Result<CreateAclsResponse<'a>, Stop> {
-    let refused = match incoming.may(Operation::Alter, Resource::Cluster) {
+    let refused = match incoming.authorize(Operation::Alter, Resource::Cluster) {
         false => Some(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
         true => (!incoming.broker.authorizer.has_acls()).then(disabled),
     };

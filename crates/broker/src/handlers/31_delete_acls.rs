@@ -38,7 +38,7 @@ pub(crate) async fn handle<'a>(
 
 /// Deletes the rules that a filter chooses, and gives them.
 async fn delete(incoming: &Incoming, filter: &DeleteAclsFilter<'_>) -> Result<Vec<Acl>, Refusal> {
-    if !incoming.may(Operation::Alter, Resource::Cluster) {
+    if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         return Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
     if !incoming.broker.authorizer.has_acls() {

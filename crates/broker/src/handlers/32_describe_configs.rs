@@ -89,7 +89,7 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
     let coded = |code: ErrorCode| (code, code.text().to_owned());
     let name = &*resource.resource_name;
     match resource.resource_type {
-        TOPIC if !incoming.may(Operation::DescribeConfigs, Resource::Topic(name)) => {
+        TOPIC if !incoming.authorize(Operation::DescribeConfigs, Resource::Topic(name)) => {
             Err(coded(ErrorCode::TOPIC_AUTHORIZATION_FAILED))
         }
         TOPIC => {
@@ -102,7 +102,7 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
             rows.sort_by_key(|row| bucket(row.name, BUCKETS_TOPIC));
             Ok(rows)
         }
-        BROKER | BROKER_LOGGER if !incoming.may(Operation::DescribeConfigs, Resource::Cluster) => {
+        BROKER | BROKER_LOGGER if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) => {
             Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
         }
         BROKER if name.is_empty() => Ok(broker.rows_of_all()),
@@ -110,13 +110,13 @@ fn rows(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<V
             broker.check_id("Broker", name, " or empty string").map(|()| broker.rows(&incoming.endpoint))
         }
         BROKER_LOGGER => broker.check_id("Broker", name, "").map(|()| broker.loggers.rows()),
-        GROUP if !incoming.may(Operation::DescribeConfigs, Resource::Group(name)) => {
+        GROUP if !incoming.authorize(Operation::DescribeConfigs, Resource::Group(name)) => {
             Err(coded(ErrorCode::GROUP_AUTHORIZATION_FAILED))
         }
         GROUP if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Group name must not be empty".to_owned()))
         }
-        CLIENT_METRICS if !incoming.may(Operation::DescribeConfigs, Resource::Cluster) => {
+        CLIENT_METRICS if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) => {
             Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
         }
         CLIENT_METRICS if name.is_empty() => {

@@ -21,7 +21,7 @@ pub(crate) async fn handle<'a>(
     request: AlterReplicaLogDirsRequest<'a>,
 ) -> Result<AlterReplicaLogDirsResponse<'a>, Stop> {
     let broker = &incoming.broker;
-    let may = incoming.may(Operation::Alter, Resource::Cluster);
+    let may = incoming.authorize(Operation::Alter, Resource::Cluster);
     let mut topics = IndexMap::<Str<'a>, IndexMap<i32, ErrorCode>>::new();
     for dir in request.dirs {
         let known = broker.config.log_dirs.iter().find(|(_, name)| name.as_str() == &*dir.path);

@@ -27,7 +27,7 @@ pub(crate) async fn handle<'a>(
     request: DescribeLogDirsRequest<'a>,
 ) -> Result<DescribeLogDirsResponse<'a>, Stop> {
     let broker = &incoming.broker;
-    if !incoming.may(Operation::Describe, Resource::Cluster) {
+    if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeLogDirsResponse { error_code, ..Default::default() });
     }

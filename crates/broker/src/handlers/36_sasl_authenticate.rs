@@ -4,7 +4,6 @@ use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslAuthenticateRespons
 
 use crate::{
     auth::sasl::{FAILURE_DELAY, Refused},
-    observability::audit,
     request::context::{Incoming, Stop},
 };
 
@@ -12,21 +11,24 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: SaslAuthenticateRequest<'a>,
 ) -> Result<SaslAuthenticateResponse<'a>, Stop> {
-    let (error_code, why) =
-        match incoming.login.step(&incoming.broker, &incoming.endpoint.listener, &request.auth_bytes) {
-            Ok(step) => {
-                return Ok(SaslAuthenticateResponse {
-                    auth_bytes: step.token.into(),
-                    session_lifetime_ms: step.lifetime_ms,
-                    ..Default::default()
-                });
-            }
-            Err(Refused::State(why)) => (ErrorCode::ILLEGAL_SASL_STATE, why.to_owned()),
-            Err(Refused::Failed(why)) => {
-                audit::login_failed(&incoming.broker, &why, incoming.peer);
-                tokio::time::sleep(FAILURE_DELAY).await;
-                (ErrorCode::SASL_AUTHENTICATION_FAILED, why)
-            }
-        };
+    let (error_code, why) = match incoming.login.step(
+        &incoming.broker,
+        &incoming.endpoint.listener,
+        incoming.peer,
+        &request.auth_bytes,
+    ) {
+        Ok(step) => {
+            return Ok(SaslAuthenticateResponse {
+                auth_bytes: step.token.into(),
+                session_lifetime_ms: step.lifetime_ms,
+                ..Default::default()
+            });
+        }
+        Err(Refused::State(why)) => (ErrorCode::ILLEGAL_SASL_STATE, why.to_owned()),
+        Err(Refused::Failed(why)) => {
+            tokio::time::sleep(FAILURE_DELAY).await;
+            (ErrorCode::SASL_AUTHENTICATION_FAILED, why)
+        }
+    };
     Ok(SaslAuthenticateResponse { error_code, error_message: Some(why.into()), ..Default::default() })
 }

@@ -54,7 +54,7 @@ async fn grow(
     validate_only: bool,
 ) -> Result<(), TopicError> {
     let broker = &incoming.broker;
-    if !incoming.may(Operation::Alter, Resource::Topic(&asked.name)) {
+    if !incoming.authorize(Operation::Alter, Resource::Topic(&asked.name)) {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, "not authorized to alter the topic".to_owned()));
     }
     let unknown = |code: ErrorCode| (code, code.text().to_owned());

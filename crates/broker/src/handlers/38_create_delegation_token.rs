@@ -37,7 +37,7 @@ pub(crate) async fn handle<'a>(
         (Some(kind), Some(name)) => format!("{kind}:{name}"),
         _ => requester.clone(),
     };
-    let may = || owner == requester || incoming.may(Operation::CreateTokens, Resource::User(&owner));
+    let may = || owner == requester || incoming.authorize(Operation::CreateTokens, Resource::User(&owner));
     let are_users = || request.renewers.iter().all(|renewer| renewer.principal_type == "User");
     let refused = match () {
         () if !incoming.principal.may_have_tokens() => Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED),

@@ -32,7 +32,7 @@ pub(crate) async fn handle<'a>(
 }
 
 async fn delete(incoming: &Incoming, group: &str) -> Result<(), ErrorCode> {
-    if !incoming.may(Operation::Delete, Resource::Group(group)) {
+    if !incoming.authorize(Operation::Delete, Resource::Group(group)) {
         return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
     let id = GroupId::from(group);

@@ -24,7 +24,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ElectLeadersRequest<'a>,
 ) -> Result<ElectLeadersResponse<'a>, Stop> {
-    let may = incoming.may(Operation::Alter, Resource::Cluster);
+    let may = incoming.authorize(Operation::Alter, Resource::Cluster);
     let denied = || (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, None);
     let mut response = ElectLeadersResponse::default();
     if !may && incoming.version >= ERROR_SINCE {

@@ -36,7 +36,7 @@ pub(crate) async fn handle<'a>(
         error_message: None,
         ..Default::default()
     };
-    if !incoming.may(Operation::Alter, Resource::Cluster) {
+    if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         response.error_message = Some(response.error_code.text().into());
         return Ok(response);

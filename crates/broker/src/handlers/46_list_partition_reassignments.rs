@@ -16,7 +16,7 @@ pub(crate) async fn handle<'a>(
     request: ListPartitionReassignmentsRequest<'a>,
 ) -> Result<ListPartitionReassignmentsResponse<'a>, Stop> {
     let mut response = ListPartitionReassignmentsResponse { error_message: None, ..Default::default() };
-    if !incoming.may(Operation::Describe, Resource::Cluster) {
+    if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(response);
     }

@@ -18,7 +18,7 @@ pub(crate) async fn handle<'a>(
     request: OffsetDeleteRequest<'a>,
 ) -> Result<OffsetDeleteResponse<'a>, Stop> {
     let refuse = |error_code| Ok(OffsetDeleteResponse { error_code, ..Default::default() });
-    if !incoming.may(Operation::Delete, Resource::Group(&request.group_id)) {
+    if !incoming.authorize(Operation::Delete, Resource::Group(&request.group_id)) {
         return refuse(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
     if request.group_id.is_empty() {

@@ -25,7 +25,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeClientQuotasRequest<'a>,
 ) -> Result<DescribeClientQuotasResponse<'a>, Stop> {
-    if !incoming.may(Operation::DescribeConfigs, Resource::Cluster) {
+    if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeClientQuotasResponse { error_code, entries: None, ..Default::default() });
     }

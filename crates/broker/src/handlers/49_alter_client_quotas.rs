@@ -27,7 +27,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterClientQuotasRequest<'a>,
 ) -> Result<AlterClientQuotasResponse<'a>, Stop> {
-    let may = incoming.may(Operation::AlterConfigs, Resource::Cluster);
+    let may = incoming.authorize(Operation::AlterConfigs, Resource::Cluster);
     let mut entries = Vec::with_capacity(request.entries.len());
     for entry in request.entries {
         let changed = match changes(&entry) {

@@ -16,7 +16,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeUserScramCredentialsRequest<'a>,
 ) -> Result<DescribeUserScramCredentialsResponse<'a>, Stop> {
-    if !incoming.may(Operation::Describe, Resource::Cluster) {
+    if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         let refused = |user: UserName<'a>| DescribeUserScramCredentialsResult {
             user: user.name,

@@ -24,7 +24,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterUserScramCredentialsRequest<'a>,
 ) -> Result<AlterUserScramCredentialsResponse<'a>, Stop> {
-    let may = incoming.may(Operation::Alter, Resource::Cluster);
+    let may = incoming.authorize(Operation::Alter, Resource::Cluster);
     let image = incoming.broker.parts.image.load();
     let wanted = request.deletions.iter().map(|gone| (&gone.name, deletion(&image, gone)));
     let wanted = wanted.chain(request.upsertions.iter().map(|new| (&new.name, upsertion(new))));
@@ -45,10 +45,15 @@ pub(crate) async fn handle<'a>(
     }
     let changes = users.values().flatten().flatten().cloned().collect();
     let failed = incoming.broker.secure(changes).await.err();
+    let after = incoming.broker.parts.image.load();
     let result = |(user, changes): (&str, Result<_, Refusal>)| {
         let refusal = changes.err().or_else(|| failed.map(coded));
-        if refusal.is_none() {
-            audit::password_changed(incoming, user);
+        let has_password =
+            Mechanism::ALL.into_iter().any(|mechanism| after.credential(user, mechanism).is_some());
+        match refusal {
+            None if has_password => audit::password_changed(incoming, user),
+            None => audit::user_deleted(incoming, user),
+            Some(_) => {}
         }
         let (error_code, error_message) = match refusal {
             None => (ErrorCode::NONE, None),

@@ -30,7 +30,7 @@ pub(crate) async fn handle<'a>(
     request: DescribeQuorumRequest<'a>,
 ) -> Result<DescribeQuorumResponse<'a>, Stop> {
     let broker = &incoming.broker;
-    if !incoming.may(Operation::Describe, Resource::Cluster) {
+    if !incoming.authorize(Operation::Describe, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeQuorumResponse { error_code, ..Default::default() });
     }

@@ -35,7 +35,7 @@ pub(crate) async fn handle<'a>(
         error_message: Some(why.into()),
         ..Default::default()
     };
-    if !incoming.may(Operation::Alter, Resource::Cluster) {
+    if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         return Ok(told(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)));
     }
     let updates = request.feature_updates;

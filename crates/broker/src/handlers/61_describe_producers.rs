@@ -59,7 +59,7 @@ pub(crate) async fn handle<'a>(
 
 /// A topic, or Kafka's code and text.
 fn find<'a>(incoming: &Incoming, name: &str) -> Result<Arc<Topic>, (ErrorCode, Option<Str<'a>>)> {
-    if !incoming.may(Operation::Read, Resource::Topic(name)) {
+    if !incoming.authorize(Operation::Read, Resource::Topic(name)) {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
     }
     if let Err(error) = TopicName::parse(name) {

@@ -25,7 +25,7 @@ pub(crate) async fn handle<'a>(
 
 async fn unregister(incoming: &Incoming, id: i32) -> Result<(), (ErrorCode, String)> {
     let coded = |code: ErrorCode| (code, code.text().to_owned());
-    if !incoming.may(Operation::Alter, Resource::Cluster) {
+    if !incoming.authorize(Operation::Alter, Resource::Cluster) {
         return Err(coded(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
     let asked = async { incoming.broker.parts.cluster()?.ask(Command::Unregister(id)).await };

@@ -31,7 +31,7 @@ pub(crate) async fn handle<'a>(
 }
 
 fn describe<'a>(incoming: &Incoming, id: &str) -> Result<TransactionState<'a>, ErrorCode> {
-    if !incoming.may(Operation::Describe, Resource::TransactionalId(id)) {
+    if !incoming.authorize(Operation::Describe, Resource::TransactionalId(id)) {
         return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED);
     }
     if id.is_empty() {

@@ -1,16 +1,23 @@
 //! ListTransactions v0-2 (KIP-664): the transactional ids that this broker coordinates. v1: those that run for some time. v2: by a pattern
 //! (KIP-1152).
 
+use std::collections::BTreeSet;
+
 use klamm_protocol::{
     ErrorCode, ListTransactionsRequest, ListTransactionsResponse, list_transactions::TransactionState,
 };
 use klamm_transaction::{Stage, Transaction};
-use regex::Regex;
+use regex::RegexBuilder;
 
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::context::{Incoming, Stop},
 };
+
+/// The size of the largest compiled pattern.
+const COMPILED_BYTES_MAX: usize = 1 << 20;
+/// The length of the longest pattern.
+const PATTERN_BYTES_MAX: usize = 4096;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -20,9 +27,14 @@ pub(crate) async fn handle<'a>(
     if incoming.broker.parts.is_cut_off() {
         return refuse(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
+    let compile =
+        |pattern: &str| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(COMPILED_BYTES_MAX).build();
     let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
         None => None,
-        Some(pattern) => match Regex::new(&format!("^(?:{pattern})$")) {
+        Some(pattern) if pattern.len() > PATTERN_BYTES_MAX => {
+            return refuse(ErrorCode::INVALID_REGULAR_EXPRESSION);
+        }
+        Some(pattern) => match klamm_env::offload(|| compile(pattern)).await {
             Ok(pattern) => Some(pattern),
             Err(_) => return refuse(ErrorCode::INVALID_REGULAR_EXPRESSION),
         },
@@ -30,7 +42,9 @@ pub(crate) async fn handle<'a>(
     let stage = |name: &str| Stage::ALL.into_iter().find(|stage| stage.name() == name);
     let (known, unknown): (Vec<_>, Vec<_>) =
         request.state_filters.into_iter().partition(|name| stage(name).is_some());
-    let stages: Vec<_> = known.iter().filter_map(|name| stage(name)).collect();
+    let stages: Vec<_> =
+        Stage::ALL.into_iter().filter(|stage| known.iter().any(|name| **name == *stage.name())).collect();
+    let producer_ids: BTreeSet<_> = request.producer_id_filters.iter().copied().collect();
     // As Kafka: who names only states that are none gets nothing.
     let any_stage = stages.is_empty() && unknown.is_empty();
     let now_ms = incoming.broker.env.clock.steady_ms();
@@ -38,17 +52,15 @@ pub(crate) async fn handle<'a>(
         let age_ms = now_ms.saturating_sub(transaction.started_ms);
         let is_old = transaction.stage == Stage::Ongoing && age_ms > request.duration_filter;
         (any_stage || stages.contains(&transaction.stage))
-            && (request.producer_id_filters.is_empty()
-                || request.producer_id_filters.contains(&transaction.producer.id))
+            && (producer_ids.is_empty() || producer_ids.contains(&transaction.producer.id))
             && (request.duration_filter < 0 || is_old)
     };
     let mut transaction_states = Vec::new();
     for shard in incoming.broker.parts.groups().values() {
         for (id, transaction) in shard.image().transactions.iter() {
-            let fits = pattern.as_ref().is_none_or(|pattern| pattern.is_match(id.as_str()));
-            if fits
-                && is_wanted(transaction)
+            if is_wanted(transaction)
                 && incoming.may(Operation::Describe, Resource::TransactionalId(id.as_str()))
+                && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id.as_str()))
             {
                 transaction_states.push(TransactionState {
                     transactional_id: id.as_str().to_owned().into(),

@@ -110,11 +110,11 @@ pub(crate) fn check_enabled(incoming: &Incoming) -> Result<(), Refusal> {
 }
 
 fn authorize(incoming: &Incoming, request: &ConsumerGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
-    if !incoming.may(Operation::Read, Resource::Group(&request.group_id)) {
+    if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None));
     }
     let mut names = request.subscribed_topic_names.iter().flatten();
-    match names.all(|name| incoming.may(Operation::Describe, Resource::Topic(name))) {
+    match names.all(|name| incoming.authorize(Operation::Describe, Resource::Topic(name))) {
         true => Ok(()),
         false => Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None)),
     }

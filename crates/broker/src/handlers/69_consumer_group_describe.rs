@@ -45,7 +45,7 @@ pub(crate) async fn handle<'a>(
 
 fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (ErrorCode, Option<String>)> {
     check_enabled(incoming)?;
-    if !incoming.may(Operation::Describe, Resource::Group(id)) {
+    if !incoming.authorize(Operation::Describe, Resource::Group(id)) {
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None));
     }
     if id.is_empty() {
@@ -63,7 +63,7 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (Er
     if !members
         .iter()
         .flat_map(topics)
-        .all(|topic| incoming.may(Operation::Describe, Resource::Topic(&topic.topic_name)))
+        .all(|topic| incoming.authorize(Operation::Describe, Resource::Topic(&topic.topic_name)))
     {
         let why = "The group has described topic(s) that the client is not authorized to describe.";
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(why.to_owned())));

@@ -17,7 +17,7 @@ pub(crate) async fn handle<'a>(
     request: ListConfigResourcesRequest,
 ) -> Result<ListConfigResourcesResponse<'a>, Stop> {
     let broker = &incoming.broker;
-    if !incoming.may(Operation::DescribeConfigs, Resource::Cluster) {
+    if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) {
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(ListConfigResourcesResponse { error_code, ..Default::default() });
     }

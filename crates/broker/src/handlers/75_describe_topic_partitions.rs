@@ -51,7 +51,7 @@ pub(crate) async fn handle<'a>(
             next_cursor = Some(ResponseCursor { topic_name: name.clone().into(), partition_index: 0 });
             break;
         }
-        let may = incoming.may(Operation::Describe, Resource::Topic(name));
+        let may = incoming.authorize(Operation::Describe, Resource::Topic(name));
         let topic = match offsets_topic::topic_named(&image, name) {
             Some(topic) if may => topic,
             _ if all => continue,

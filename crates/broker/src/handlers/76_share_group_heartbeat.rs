@@ -34,7 +34,7 @@ async fn heartbeat<'a>(
         .subscribed_topic_names
         .iter()
         .flatten()
-        .all(|name| incoming.may(Operation::Describe, Resource::Topic(name)))
+        .all(|name| incoming.authorize(Operation::Describe, Resource::Topic(name)))
     {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
     }

@@ -51,8 +51,9 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, Ref
         return Err((ErrorCode::GROUP_ID_NOT_FOUND, Some(format!("Group {id} {what}."))));
     };
     let members: Vec<_> = group.members().map(|(id, known)| member(incoming, id, known)).collect();
-    let may_describe =
-        |topic: &TopicPartitions<'_>| incoming.may(Operation::Describe, Resource::Topic(&topic.topic_name));
+    let may_describe = |topic: &TopicPartitions<'_>| {
+        incoming.authorize(Operation::Describe, Resource::Topic(&topic.topic_name))
+    };
     if !members.iter().flat_map(|member| &member.assignment.topic_partitions).all(may_describe) {
         let why = "The group has described topic(s) that the client is not authorized to describe.";
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, Some(why.to_owned())));

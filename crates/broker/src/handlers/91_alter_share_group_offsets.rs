@@ -14,6 +14,7 @@ use klamm_protocol::{
 
 use crate::{
     auth::authorizer::Operation,
+    observability::audit,
     request::context::{Incoming, Stop},
     share::requests::{Refusal, admit, message},
 };
@@ -64,7 +65,9 @@ async fn alter<'a>(
             topic_name: asked.topic_name,
         });
     }
+    let partitions = offsets.len();
     let offsets = offsets.into_iter().map(|(id, start)| (id, start, Vec::new())).collect();
     incoming.broker.ask_share_group(&request.group_id, ShareOperation::SetOffsets(offsets)).await?;
+    audit::share_offsets_reset(incoming, &request.group_id, partitions);
     Ok(responses)
 }

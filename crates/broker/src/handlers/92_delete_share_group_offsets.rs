@@ -10,6 +10,7 @@ use klamm_protocol::{
 
 use crate::{
     auth::authorizer::Operation,
+    observability::audit,
     request::context::{Incoming, Stop},
     share::requests::{Refusal, admit, message},
 };
@@ -53,9 +54,13 @@ async fn delete<'a>(
             }
         });
     }
+    let topics = deleted.len();
     incoming
         .broker
         .ask_share_group(&request.group_id, ShareOperation::DeleteOffsets(deleted.into_iter().collect()))
         .await?;
+    if topics > 0 {
+        audit::share_offsets_deleted(incoming, &request.group_id, topics);
+    }
     Ok(responses)
 }

@@ -95,6 +95,20 @@ impl Host {
         self.submit(short.map(reserve).collect()).await
     }
 
+    /// Trims the metadata's journal, which still has the settings that were replaced or removed.
+    pub async fn erase_old_settings(&self, mirror: &str) {
+        let is_erased = match self.0.parts.cluster() {
+            Ok(cluster) => cluster.checkpoint().await,
+            Err(_) => false,
+        };
+        if !is_erased {
+            tracing::warn!(
+                mirror,
+                "the source's credentials stay in the metadata's journal until its next checkpoint"
+            );
+        }
+    }
+
     async fn submit(&self, mut commands: Vec<Command>) -> Result<(), String> {
         if commands.is_empty() {
             return Ok(());

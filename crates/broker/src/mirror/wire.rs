@@ -54,9 +54,10 @@ pub(crate) async fn respond(
         false => (Operation::Alter, MAY_NOT_CHANGE),
     };
     // Whoever may start a mirror has to see how it goes.
-    let may = |operation| broker.may(&principal, from.ip(), operation, Resource::Cluster);
+    let is_allowed = broker.may(&principal, from.ip(), Operation::Alter, Resource::Cluster)
+        || broker.authorize(&principal, from, operation, Resource::Cluster);
     let body = match broker.mirror_service() {
-        _ if !may(operation) && !may(Operation::Alter) => failure("denied", denial),
+        _ if !is_allowed => failure("denied", denial),
         _ if restoring::unfinished(&broker).is_some() => failure("conflict", "a restore is unfinished"),
         None => failure("unavailable", "the broker starts or stops"),
         Some(service) => {

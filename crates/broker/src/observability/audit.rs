@@ -12,10 +12,11 @@ use klamm_partition::Ending;
 use klamm_protocol::alter_client_quotas::{OpData, RequestEntityData, RequestEntryData};
 use klamm_security::{Acl, DelegationToken};
 
-use crate::{Broker, Identity, Principal, observability::loggers, request::context::Incoming};
-
-/// Users name it in `klamm.log`.
-const TARGET: &str = "klamm_broker::audit";
+use crate::{
+    Identity, Principal,
+    observability::{access_log::TARGET, loggers},
+    request::context::Incoming,
+};
 
 /// A line with who changed what: first the fields of the change, then those of the client.
 macro_rules! audit {
@@ -36,6 +37,11 @@ macro_rules! audit {
 pub(crate) fn topic_created(incoming: &Incoming, new: &NewTopic) {
     let configs = changes(&BTreeMap::new(), &new.configs);
     audit!(incoming, "topic created", topic = %new.name, partitions = new.partitions, configs);
+}
+
+/// A topic was created with the records of another.
+pub(crate) fn topic_forked(incoming: &Incoming, source: &Topic, new: &NewTopic) {
+    audit!(incoming, "topic forked", topic = %new.name, source = %source.name);
 }
 
 /// A topic and its records were deleted.
@@ -132,13 +138,6 @@ pub(crate) fn backup_step(principal: &Principal, address: SocketAddr, step: &str
     tracing::info!(target: TARGET, step, subject, %principal, %address, "backup or restore");
 }
 
-/// A call of a backup or of a restore lacked a right.
-pub(crate) fn backup_denied(broker: &Broker, why: &str, address: SocketAddr) {
-    if broker.login_lines.allows(broker.env.clock.monotonic()) {
-        tracing::warn!(target: TARGET, why, %address, "backup or restore denied");
-    }
-}
-
 /// A schema was registered or deleted, or a setting of the schema registry changed.
 pub(crate) fn registry_changed(
     principal: &Principal,
@@ -150,13 +149,6 @@ pub(crate) fn registry_changed(
     tracing::info!(target: TARGET, change, subject, %principal, client, %address, "schema registry changed");
 }
 
-/// A request to the schema registry lacked a right.
-pub(crate) fn registry_denied(broker: &Broker, why: &str, address: SocketAddr) {
-    if broker.login_lines.allows(broker.env.clock.monotonic()) {
-        tracing::warn!(target: TARGET, why, %address, "schema registry request denied");
-    }
-}
-
 /// A group and its offsets were deleted.
 pub(crate) fn group_deleted(incoming: &Incoming, group: &str) {
     audit!(incoming, "group deleted", group);
@@ -165,6 +157,16 @@ pub(crate) fn group_deleted(incoming: &Incoming, group: &str) {
 /// Offsets of a group were deleted.
 pub(crate) fn offsets_deleted(incoming: &Incoming, group: &str, partitions: usize) {
     audit!(incoming, "committed offsets deleted", group, partitions);
+}
+
+/// The start offsets of a share group were set.
+pub(crate) fn share_offsets_reset(incoming: &Incoming, group: &str, partitions: usize) {
+    audit!(incoming, "share group offsets reset", group, partitions);
+}
+
+/// A share group's offsets in some topics were deleted.
+pub(crate) fn share_offsets_deleted(incoming: &Incoming, group: &str, topics: usize) {
+    audit!(incoming, "share group offsets deleted", group, topics);
 }
 
 /// A delegation token was made, renewed, or is about to end.
@@ -191,7 +193,12 @@ pub(crate) fn acl_changed(incoming: &Incoming, change: &str, acl: &Acl) {
     );
 }
 
-/// A user has another password, or none any more.
+/// A user has no password any more.
+pub(crate) fn user_deleted(incoming: &Incoming, user: &str) {
+    audit!(incoming, "user deleted", user);
+}
+
+/// A user's password for some mechanism was set or deleted.
 pub(crate) fn password_changed(incoming: &Incoming, user: &str) {
     audit!(incoming, "password changed", user);
 }
@@ -208,13 +215,6 @@ pub(crate) fn quotas_changed(incoming: &Incoming, entry: &RequestEntryData<'_>) 
     };
     let quotas = entry.ops.iter().map(quota).collect::<Vec<_>>().join(",");
     audit!(incoming, "quotas changed", of, quotas);
-}
-
-/// A client could not prove who it is.
-pub(crate) fn login_failed(broker: &Broker, why: &str, address: SocketAddr) {
-    if broker.login_lines.allows(broker.env.clock.monotonic()) {
-        tracing::warn!(target: TARGET, why, %address, "login failed");
-    }
 }
 
 /// What differs, as in `retention.ms=1000, cleanup.policy=(default)`; None if nothing does.

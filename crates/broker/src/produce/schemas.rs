@@ -38,6 +38,8 @@ pub(crate) struct RegistryView<'a> {
     pub(crate) clock: &'a dyn Clock,
     /// When the request arrived, by the monotonic clock.
     pub(crate) arrived: Duration,
+    /// Whether the producer may read a subject.
+    pub(crate) may_read: &'a dyn Fn(&str) -> bool,
 }
 
 /// Why a key or value is refused.
@@ -48,6 +50,8 @@ enum Fault {
     Unregistered(SchemaId),
     /// It does not fit the schema.
     Misfit(SchemaId, Mismatch),
+    /// It does not fit a schema that the producer may not read.
+    HiddenMisfit(SchemaId),
     /// The stored schema can't be parsed.
     Unreadable(SchemaId, String),
 }
@@ -59,6 +63,8 @@ struct Registered {
     schema: Option<Arc<Schema>>,
     /// The Protobuf message that named the subject. A record with another message has another subject.
     message: Option<String>,
+    /// Whether the producer may read the schema, and so learn why a record does not fit it.
+    is_visible: bool,
 }
 
 /// The check of a batch's keys, or of its values.
@@ -120,12 +126,20 @@ impl<'a> SchemaCheck<'a> {
         }
         for (check, payload) in [(&mut self.keys, record.key), (&mut self.values, record.value)] {
             let (Some(check), Some(payload)) = (check, payload) else { continue };
-            if let Err(fault) = check.examine(record, payload) {
+            if let Err(fault) = check.examine(check.header(record), payload) {
                 self.may_lag = matches!(fault, Fault::Unregistered(_)) && !check.view.is_current;
                 self.bad.push((record.offset_delta, format!("{:.REASON_CHARS_MAX$}", check.reason(&fault))));
                 return;
             }
         }
+    }
+
+    /// Whether a record without headers passes.
+    pub(crate) fn accepts(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
+        [(&mut self.keys, key), (&mut self.values, value)].into_iter().all(|side| match side {
+            (Some(check), Some(payload)) => check.examine(None, payload).is_ok(),
+            _ => true,
+        })
     }
 
     /// Refuses the batch if a record is bad.
@@ -166,8 +180,8 @@ impl SideCheck<'_> {
         record.headers.filter(|(key, _)| *key == name).last()?.1
     }
 
-    fn examine(&mut self, record: &Record<'_>, payload: &[u8]) -> Result<(), Fault> {
-        let framed = Framed::parse(payload, self.header(record)).map_err(Fault::Unframed)?;
+    fn examine(&mut self, header: Option<&[u8]>, payload: &[u8]) -> Result<(), Fault> {
+        let framed = Framed::parse(payload, header).map_err(Fault::Unframed)?;
         let known = self.registered.iter().position(|known| known.covers(&framed));
         let at = match known {
             Some(at) => at,
@@ -179,8 +193,11 @@ impl SideCheck<'_> {
             }
         };
         match (&self.registered[at], self.rule.validation) {
-            (Registered { schema: Some(schema), .. }, SchemaValidation::Payload) => {
-                let misfit = |mismatch| Fault::Misfit(framed.id, mismatch);
+            (Registered { schema: Some(schema), is_visible, .. }, SchemaValidation::Payload) => {
+                let misfit = |mismatch| match *is_visible {
+                    true => Fault::Misfit(framed.id, mismatch),
+                    false => Fault::HiddenMisfit(framed.id),
+                };
                 framed.check_header(schema.kind() == SchemaType::Protobuf).map_err(misfit)?;
                 schema.validate(&framed.body()).map_err(misfit)?;
             }
@@ -203,14 +220,13 @@ impl SideCheck<'_> {
             let is_needed = self.rule.validation == SchemaValidation::Payload;
             let schema = is_needed.then(|| cache.get(registry, &by_topic, id)).transpose();
             let schema = schema.map_err(|why| Fault::Unreadable(id, why))?;
-            return Ok(Registered { id, schema, message: None });
+            // The right to write a topic includes the right to read its own subjects.
+            return Ok(Registered { id, schema, message: None, is_visible: true });
         }
         // The subject only says that the id is one of the default context.
         let schema = cache.get(registry, &by_topic, id).map_err(|_| Fault::Unregistered(id))?;
-        let Some(name) = schema.record_name(&framed.body()) else {
-            let why = "the record's type has no name, which the topic's subject strategy needs";
-            return Err(Fault::Misfit(id, Mismatch::new(why)));
-        };
+        // The id may be anyone's, so the error must not say whether its type has a name.
+        let name = schema.record_name(&framed.body()).ok_or(Fault::Unregistered(id))?;
         let subject = match self.rule.strategy {
             SubjectStrategy::TopicRecord => format!("{}-{name}", self.topic),
             _ => name.clone(),
@@ -219,7 +235,7 @@ impl SideCheck<'_> {
             return Err(Fault::Unregistered(id));
         }
         let message = (schema.kind() == SchemaType::Protobuf).then_some(name);
-        Ok(Registered { id, schema: Some(schema), message })
+        Ok(Registered { id, schema: Some(schema), message, is_visible: (self.view.may_read)(&subject) })
     }
 
     /// It does not name the type of an unregistered schema: the producer may have no right to read that.
@@ -236,6 +252,9 @@ impl SideCheck<'_> {
                 format!("the {side} has schema {id}, which is not registered under the subject {subject}")
             }
             Fault::Misfit(id, mismatch) => format!("the {side} does not fit schema {id}: {mismatch}"),
+            Fault::HiddenMisfit(id) => {
+                format!("the {side} does not fit schema {id}; the reason needs the right to read its subject")
+            }
             Fault::Unreadable(id, why) => format!("the {side} has schema {id}, which can't be parsed: {why}"),
         }
     }
@@ -279,7 +298,14 @@ mod tests {
         let (registry, cache) = (&Registry::default(), &SchemaCache::default());
         let codes = [CHECK_MAX, CHECK_MAX * 2].map(|now| {
             let clock = &Stopped(now);
-            let view = RegistryView { registry, cache, is_current: true, clock, arrived: Duration::ZERO };
+            let view = RegistryView {
+                registry,
+                cache,
+                is_current: true,
+                clock,
+                arrived: Duration::ZERO,
+                may_read: &|_| true,
+            };
             let mut check = SchemaCheck::new(view, "t", &log);
             RecordIter::new(&plain, 1).for_each(|record| check.add(&record.unwrap()));
             check.finish(&mut ExtraMemory::default().budget(0)).unwrap_err().code

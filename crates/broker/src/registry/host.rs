@@ -12,7 +12,7 @@ use klamm_registry_api::{Action, BODY_BYTES_MAX, Host, HostError, Request, Respo
 
 use crate::{
     Broker, Operation, Principal, Resource,
-    observability::audit,
+    observability::{access_log::resource_name, audit},
     request::{restoring, throttling},
 };
 
@@ -107,12 +107,9 @@ impl Host for Caller {
     fn deny(&self, action: Action, subject: Option<&str>) -> String {
         let (operation, resource) =
             right(action, subject).unwrap_or((Operation::Describe, Resource::Cluster));
-        let on = match resource {
-            Resource::Topic(name) => format!("topic:{name:.255}"),
-            _ => "cluster".to_owned(),
-        };
+        let on = resource_name(resource);
         let why = format!("{} lacks the right {} on {on}", self.principal, operation.name());
-        audit::registry_denied(&self.broker, &why, self.address);
+        self.broker.log_registry_denial(&self.principal, self.address, &why);
         format!("{why}; `klamm acl allow` grants it")
     }
 

@@ -22,6 +22,7 @@ use crate::{
         authorizer::{Operation, Resource},
         sasl::Login,
     },
+    observability::access_log::Requester,
     produce::inflate_budget::{ExtraMemory, InflateBudget},
     produce::order::ProduceOrder,
     request::{client_id::ClientId, listener::Endpoint, quotas::Muted},
@@ -132,7 +133,7 @@ impl Incoming {
 
     /// A topic by its id if it has one, else by its name. Of a name it is not told whether it is there, unless the principal may.
     pub(crate) fn find(&self, operation: Operation, name: &str, id: Uuid) -> Result<Arc<Topic>, ErrorCode> {
-        let may = |name: &str| match self.may(operation, Resource::Topic(name)) {
+        let may = |name: &str| match self.authorize(operation, Resource::Topic(name)) {
             true => Ok(()),
             false => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
         };
@@ -162,10 +163,22 @@ impl Incoming {
 
     /// Whether the principal may make a topic of this name.
     pub(crate) fn may_create(&self, name: &str) -> bool {
-        self.may(Operation::Create, Resource::Cluster) || self.may(Operation::Create, Resource::Topic(name))
+        self.may(Operation::Create, Resource::Cluster)
+            || self.authorize(Operation::Create, Resource::Topic(name))
     }
 
-    /// Whether the principal may.
+    /// Whether the principal may do what the request attempts. A denial gets an audit line.
+    pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        let is_allowed = self.may(operation, resource);
+        if !is_allowed {
+            let request = Some((&*self.client.name, self.api));
+            let requester = Requester { principal: &self.principal, address: self.peer, request };
+            self.broker.log_denial(&requester, operation, resource);
+        }
+        is_allowed
+    }
+
+    /// Whether the principal has a right, without an audit line: for filtering a listing, or where another right would do too.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.broker.authorizer.allows(&self.principal, self.peer.ip(), operation, resource)
     }

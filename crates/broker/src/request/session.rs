@@ -24,7 +24,6 @@ use crate::{
     backup,
     cluster::peer_rpc::Forwarded,
     handlers, mirror,
-    observability::audit,
     produce::{inflate_budget::ExtraMemory, order::ProduceOrder},
     registry::{self, wire},
     request::{
@@ -192,16 +191,18 @@ impl Session {
         let Some(name) = self.endpoint.listener.names.name(subject) else {
             let why =
                 format!("no rule of ssl.principal.mapping.rules applies to '{subject}'; add one, or DEFAULT");
-            audit::login_failed(&self.broker, &why, self.peer);
+            self.broker.log_failed_login(Some(subject), self.peer, &why);
             return self.login.refuse();
         };
-        if name.is_empty() && self.broker.login_lines.allows(self.broker.env.clock.monotonic()) {
+        if name.is_empty() && self.broker.empty_name_lines.allows(self.broker.env.clock.monotonic()) {
             tracing::warn!(
                 subject,
                 "all certificates that map to an empty name are one user; check the subject and ssl.principal.mapping.rules"
             );
         }
-        self.login.identify(Principal::user(&name));
+        let principal = Principal::user(&name);
+        self.broker.log_login(&principal, self.peer, "certificate");
+        self.login.identify(principal);
     }
 
     /// How large a request may be. Nobody gets much memory before it is known who that is.
@@ -300,7 +301,7 @@ impl Session {
         let why = match (principal, snapshot::wire::parse(frame)) {
             (Some(principal), Some(correlation_id)) => {
                 let broker = Arc::clone(&self.broker);
-                return snapshot::wire::respond(broker, principal, self.peer.ip(), correlation_id).boxed();
+                return snapshot::wire::respond(broker, principal, self.peer, correlation_id).boxed();
             }
             (None, _) => "a call for a snapshot came before the client logged in",
             (_, None) => "a malformed call for a snapshot",
@@ -328,16 +329,13 @@ impl Session {
 
     /// Answers a token that came without a header.
     fn take_token(&self, token: &[u8]) -> Answer {
-        match self.login.step(&self.broker, &self.endpoint.listener, token) {
+        match self.login.step(&self.broker, &self.endpoint.listener, self.peer, token) {
             Ok(Step { token, .. }) => {
                 let length = (token.len() as u32).to_be_bytes();
                 Answer::Frame(vec![Bytes::copy_from_slice(&length), token.into()])
             }
             Err(Refused::State(why)) => self.refuse(why.to_owned()),
-            Err(Refused::Failed(why)) => {
-                audit::login_failed(&self.broker, &why, self.peer);
-                Answer::Close(why)
-            }
+            Err(Refused::Failed(why)) => Answer::Close(why),
         }
     }
 

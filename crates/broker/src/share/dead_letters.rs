@@ -7,6 +7,7 @@ use std::{
 };
 
 use klamm_cluster::Topic;
+use klamm_env::offload;
 use klamm_group::{DeadLetterCause, DeadLetters, Delivery, GroupId, PartitionDelivery};
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Uuid};
@@ -21,6 +22,7 @@ use crate::{
     Broker,
     config::share_settings::DeadLetterTopic,
     fetch::filtered::{Stored, batches},
+    produce::schemas::{RegistryView, SchemaCheck},
     request::errors,
 };
 
@@ -132,7 +134,14 @@ async fn copy(
     let source = broker.topic("", Uuid(id.topic.0))?;
     let origin = [source.name.to_string(), id.index.to_string(), group.to_string()];
     let batch = BatchBuilder::new(Compression::default());
-    let mut letters = Letters { batch, origin, copies_records, wall_ms: broker.env.clock.wall_ms() };
+    let mut letters = Letters {
+        broker,
+        destination: topic,
+        batch,
+        origin,
+        copies_records,
+        wall_ms: broker.env.clock.wall_ms(),
+    };
     let mut archived = Vec::new();
     for waiting in waiting {
         let Range { start, end } = waiting.offsets;
@@ -146,7 +155,10 @@ async fn copy(
             let fetched =
                 leading.partitions.read(&leading.view, at, Room { end, ..Room::from(0) }, true).await;
             let first = batches(fetched.map_err(|error| errors::of_read(&error))?.pieces).next();
-            at = first.map_or(end, |stored| letters.add_batch(&stored, at..end, waiting));
+            at = match first {
+                Some(stored) => offload(|| letters.add_batch(&stored, at..end, waiting)).await,
+                None => end,
+            };
         }
         archived.extend((start < at).then_some(start..at));
     }
@@ -164,7 +176,9 @@ async fn copy(
 }
 
 /// A batch for the dead-letter topic.
-struct Letters {
+struct Letters<'a> {
+    broker: &'a Broker,
+    destination: &'a Topic,
     batch: BatchBuilder,
     /// Topic, partition and group.
     origin: [String; 3],
@@ -172,7 +186,7 @@ struct Letters {
     wall_ms: i64,
 }
 
-impl Letters {
+impl Letters<'_> {
     /// Adds a letter for each of these records that a stored batch has, until it is full. Returns how far it came.
     fn add_batch(&mut self, stored: &Stored, offsets: Range<Offset>, why: &DeadLetters) -> Offset {
         let Some(header) = stored.header() else { return offsets.end };
@@ -197,15 +211,25 @@ impl Letters {
         why: &DeadLetters,
     ) -> Result<(), BatchError> {
         let payload = decompress(header.attributes.codec()?, &stored.payload(), DecompressCap::default())?;
+        let Self { broker, destination, .. } = *self;
+        let (image, tunables) = (broker.parts.image.load(), broker.tunables());
+        let log = tunables.log.with(&destination.configs);
+        let view = RegistryView {
+            registry: image.registry(),
+            cache: &broker.schemas,
+            is_current: false,
+            clock: &*broker.env.clock,
+            arrived: broker.env.clock.monotonic(),
+            may_read: &|_| false,
+        };
+        let mut schemas = SchemaCheck::new(view, destination.name.as_str(), &log);
         for record in RecordIter::new(&payload, header.record_count) {
             let record = record?;
             let offset = record.offset(header);
             if (*at..end).contains(&offset) {
-                self.add(
-                    offset,
-                    if self.copies_records { (record.key, record.value) } else { (None, None) },
-                    why,
-                );
+                // The destination's schemas hold for dead letters too. A letter without contents passes them, and names its record.
+                let has_contents = self.copies_records && schemas.accepts(record.key, record.value);
+                self.add(offset, if has_contents { (record.key, record.value) } else { (None, None) }, why);
                 *at = offset + 1;
                 if self.batch.bytes() >= BATCH_BYTES {
                     return Ok(());

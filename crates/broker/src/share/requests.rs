@@ -35,7 +35,7 @@ pub(crate) fn admit(incoming: &Incoming, operation: Operation, group: &str) -> R
     if incoming.broker.share_version() == 0 {
         return Err(unsupported("a share group needs share.version 1".to_owned()));
     }
-    match incoming.may(operation, Resource::Group(group)) {
+    match incoming.authorize(operation, Resource::Group(group)) {
         true => Ok(()),
         false => Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None)),
     }

@@ -5,7 +5,7 @@
 //! | request | Kafka's request header of version 1 |
 //! | response | the correlation id; an error code in two bytes; without an error, a [`Snapshot`] |
 
-use std::{net::IpAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Buf as _;
 use klamm_protocol::ErrorCode;
@@ -34,11 +34,11 @@ pub(crate) fn parse(mut frame: &[u8]) -> Option<i32> {
 pub(crate) async fn respond(
     broker: Arc<Broker>,
     principal: Principal,
-    from: IpAddr,
+    from: SocketAddr,
     correlation_id: i32,
 ) -> Answer {
-    let (code, body) = match broker.may(&principal, from, Operation::Describe, Resource::Cluster) {
-        true => (ErrorCode::NONE, broker.snapshot(&principal, from).await.encode_to_vec()),
+    let (code, body) = match broker.authorize(&principal, from, Operation::Describe, Resource::Cluster) {
+        true => (ErrorCode::NONE, broker.snapshot(&principal, from.ip()).await.encode_to_vec()),
         false => (ErrorCode::CLUSTER_AUTHORIZATION_FAILED, Vec::new()),
     };
     let Ok(length) = i32::try_from(6 + body.len()) else {

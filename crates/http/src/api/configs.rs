@@ -91,7 +91,7 @@ pub(super) async fn alter_group_configs(
 #[utoipa::path(post, path = "/api/v1/reload", tag = "cluster",
     responses((status = 202, description = "Accepted; the broker logs the result"), Problem))]
 pub(super) async fn reload(State(watched): State<Watched>, caller: Caller) -> Result<StatusCode, Problem> {
-    if !caller.may(Operation::AlterConfigs, Resource::Cluster) {
+    if !caller.authorize(Operation::AlterConfigs, Resource::Cluster) {
         return Err(Problem::new(StatusCode::FORBIDDEN, "the user may not configure the cluster"));
     }
     audit::reload_requested(&caller.identity);

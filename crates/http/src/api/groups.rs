@@ -6,7 +6,7 @@ mod findings;
 mod summaries;
 
 use axum::{Extension, Json, http::StatusCode};
-use klamm_broker::audit;
+use klamm_broker::{Operation, Resource, audit};
 use klamm_client::{At, Client, GroupDetails, GroupOffset, GroupType, MemberDetails, TopicPartition};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -219,6 +219,8 @@ pub(super) async fn list(
             client.groups_of_type(group_type).await?
         }
     };
+    // Kafka's API lists all groups to a user who may describe the cluster.
+    all.retain(|group| caller.may(Operation::Describe, Resource::Group(&group.id)));
     if let Some(search) = search.map(|search| search.to_lowercase()) {
         all.retain(|group| group.id.to_lowercase().contains(&search));
     }

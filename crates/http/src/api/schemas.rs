@@ -63,7 +63,7 @@ impl Encode {
             // Another registry sees the broker's login, not the caller's.
             let owner = topic_of(&subject);
             if caller.watched.external_registry.is_some()
-                && !caller.may(Operation::Describe, Resource::Topic(owner))
+                && !caller.authorize(Operation::Describe, Resource::Topic(owner))
             {
                 let why = format!("subject {subject} needs the right to describe topic {owner}");
                 return Err(Problem::new(StatusCode::FORBIDDEN, why));

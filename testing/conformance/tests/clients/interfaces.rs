@@ -4,13 +4,14 @@ mod audit;
 mod browsers;
 mod logins;
 mod rights;
+mod tenants;
 mod wire;
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, thread};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use klamm_conformance::{Server, TempDir};
+use klamm_conformance::{Finished, Server, TempDir, run_klamm};
 use klamm_testing::Issuer;
 use serde_json::json;
 
@@ -90,6 +91,13 @@ impl Fixture {
 
     fn grpc(&self) -> Grpc {
         Grpc::connect(&self.address("grpc"))
+    }
+
+    /// Runs `klamm` as `admin`; the broker must be [`Self::secured`]. Words are separated by spaces.
+    fn cli(&self, line: &str) -> Finished {
+        let words: Vec<_> =
+            ["-b", self.server.addr(), "--as", "admin:secret"].into_iter().chain(line.split(' ')).collect();
+        run_klamm(&words, &[])
     }
 
     /// The topic `orders` with a record, and the group `billing` with an offset in it.

@@ -46,7 +46,7 @@ impl<'a> Summaries<'a> {
         topic: Option<&'a str>,
     ) -> Result<Self, Problem> {
         match topic {
-            Some(topic) if !caller.may(Operation::Describe, Resource::Topic(topic)) => {
+            Some(topic) if !caller.authorize(Operation::Describe, Resource::Topic(topic)) => {
                 Err(Problem::new(StatusCode::FORBIDDEN, format!("not authorized to describe topic {topic}")))
             }
             _ => Ok(Self { caller, client, topic, groups: BTreeMap::new() }),

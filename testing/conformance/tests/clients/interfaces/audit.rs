@@ -1,6 +1,6 @@
 //! Administrative changes leave audit lines that say who made them. Those of clusters are in `crates/klamm/tests/stores`.
 
-use klamm_conformance::Raw;
+use klamm_conformance::{Raw, run_klamm};
 use klamm_protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use klamm_protocol::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use klamm_protocol::update_features::FeatureUpdateKey;
@@ -9,8 +9,8 @@ use klamm_protocol::{
     DeleteRecordsRequest, IncrementalAlterConfigsRequest, UpdateFeaturesRequest, WriteTxnMarkersRequest,
 };
 
-use super::Fixture;
 use super::wire::{OK, field};
+use super::{Fixture, basic};
 
 const SAFE_DOWNGRADE: i8 = 2;
 const BROKER_LOGGER: i8 = 8;
@@ -58,4 +58,71 @@ fn changes_are_audited() {
     ];
     missing.retain(|line| !log.contains(&format!("klamm_broker::audit: {line}")));
     assert!(missing.is_empty(), "{missing:#?}");
+}
+
+/// Asserts that the log has exactly one audit line with each of these beginnings.
+fn assert_audited_once(broker: &Fixture, lines: &[&str]) {
+    let log = broker.server.whole_log();
+    for line in lines {
+        assert_eq!(log.matches(&format!("klamm_broker::audit: {line}")).count(), 1, "{line}\n{log}");
+    }
+}
+
+#[test]
+fn logins_and_denials_name_their_user() {
+    let broker = Fixture::secured(&[]).with_orders();
+    let alice = broker.token("alice");
+    broker.http(&alice, "GET /metrics");
+    broker.acls("alice", "allow", "describe:cluster");
+    for request in ["DELETE /api/v1/topics/orders", "POST /api/v1/reload", "DELETE /api/v1/mirrors/standby"] {
+        for _ in 0..2 {
+            assert_eq!(broker.http(&alice, request).0, 403, "{request}");
+        }
+    }
+    broker.http(&alice, "GET /api/v1/groups");
+    broker.http(&basic("mallory:guess"), "GET /api/v1/cluster");
+    run_klamm(&["topic", "list", "-b", broker.server.addr(), "--as", "eve:guess"], &[]);
+    broker.cli("topic list").expect_success("listing");
+    assert_audited_once(
+        &broker,
+        &[
+            "access denied operation=Describe resource=cluster principal=User:alice",
+            "access denied operation=Describe resource=topic:orders principal=User:alice client=http",
+            "access denied operation=AlterConfigs resource=cluster principal=User:alice",
+            "access denied operation=Alter resource=cluster principal=User:alice",
+            "login succeeded mechanism=token principal=User:alice",
+            "login succeeded mechanism=SCRAM-SHA-256 principal=User:admin",
+        ],
+    );
+    let log = broker.server.whole_log();
+    for user in ["user=mallory", "user=eve"] {
+        assert!(
+            log.lines().any(|line| line.contains("login failed") && line.contains(user)),
+            "{user}\n{log}"
+        );
+    }
+    assert!(!log.contains("guess") && !log.contains("resource=group:billing"), "{log}");
+}
+
+#[test]
+fn forks_share_groups_and_deleted_users_are_audited() {
+    let broker = Fixture::secured(&[]).with_orders();
+    broker.admin(r#"PUT /api/v1/users/bob {"password":"builder"}"#);
+    for line in [
+        "topic fork orders copy",
+        "group reset workers --share --topic orders --to earliest --execute",
+        "group delete-offsets workers --topic orders",
+        "user delete bob",
+    ] {
+        broker.cli(line).expect_success(line);
+    }
+    assert_audited_once(
+        &broker,
+        &[
+            "topic forked topic=copy source=orders principal=User:admin",
+            "share group offsets reset group=workers partitions=1 principal=User:admin",
+            "share group offsets deleted group=workers topics=1 principal=User:admin",
+            "user deleted user=bob principal=User:admin",
+        ],
+    );
 }

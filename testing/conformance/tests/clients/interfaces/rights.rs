@@ -48,8 +48,7 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     // There is no such transaction, which only a reader of the topic learns.
     ("POST /api/v1/transactions/abort", r#"{"topic":"orders","partition":0,"producer":1,"offset":0}"#, NO_TRANSACTION, "read:topic"),
     ("GET /api/v1/groups/{group}/diagnosis", "", r#""observed":true"#, "describe:group describe:topic"),
-    // As in Kafka, whoever may describe the cluster may list all groups.
-    ("GET /api/v1/groups", "", "billing", ""),
+    ("GET /api/v1/groups", "", "billing", "describe:group"),
     ("GET /api/v1/groups/{group}", "", "orders", "describe:group describe:topic"),
     ("GET /api/v1/groups/{group}/offsets", "", "orders", "describe:group describe:topic"),
     ("GET /api/v1/groups/{group}/configs", "", "consumer.session.timeout.ms", "describeconfigs:group"),

@@ -1,0 +1,118 @@
+//! The audit lines of logins and denials. Clients can cause them at will, so repeats are counted.
+
+use std::{net::SocketAddr, time::Duration};
+
+use klamm_protocol::ApiKey;
+use tracing::{info, warn};
+
+use crate::{Broker, Operation, Principal, Resource, observability::repeats::Count};
+
+/// The target of all audit lines. Users name it in `klamm.log`.
+pub(super) const TARGET: &str = "klamm_broker::audit";
+/// Longer names, which clients choose, are cut.
+const NAME_CHARS_MAX: usize = 255;
+
+/// Who was denied.
+pub(crate) struct Requester<'a> {
+    pub(crate) principal: &'a Principal,
+    pub(crate) address: SocketAddr,
+    /// The client id and the API of a request in Kafka's protocol.
+    pub(crate) request: Option<(&'a str, ApiKey)>,
+}
+
+fn cut(name: &str) -> &str {
+    name.char_indices().nth(NAME_CHARS_MAX).map_or(name, |(end, _)| &name[..end])
+}
+
+/// A resource as `klamm acl` names it.
+pub(crate) fn resource_name(resource: Resource<'_>) -> String {
+    let (kind, name) = match resource {
+        Resource::Cluster => return "cluster".to_owned(),
+        Resource::AnyTopic => ("topic", "*"),
+        Resource::Topic(name) => ("topic", name),
+        Resource::Group(name) => ("group", name),
+        Resource::TransactionalId(name) => ("transactionalid", name),
+        Resource::Token(name) => ("delegationtoken", name),
+        Resource::User(name) => ("user", name),
+    };
+    format!("{kind}:{}", cut(name))
+}
+
+impl Broker {
+    /// [`Self::may`] for an operation that the principal attempts. A denial gets an audit line.
+    pub fn authorize(
+        &self,
+        principal: &Principal,
+        address: SocketAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let is_allowed = self.may(principal, address.ip(), operation, resource);
+        if !is_allowed {
+            self.log_denial(&Requester { principal, address, request: None }, operation, resource);
+        }
+        is_allowed
+    }
+
+    pub(crate) fn log_denial(&self, requester: &Requester<'_>, operation: Operation, resource: Resource<'_>) {
+        let Requester { principal, address, request } = *requester;
+        let (operation, resource) = (operation.name(), resource_name(resource));
+        let (client, api) = request.map(|(client, api)| (cut(client), api.name())).unzip();
+        let through =
+            client.zip(api).map(|(client, api)| format!(" in {api} of client {client}")).unwrap_or_default();
+        let event = format!("{operation} on {resource} denied from {}{through}", address.ip());
+        if self.is_new_event(principal.as_str(), &event) {
+            info!(target: TARGET, operation, resource, %principal, client, %address, api, "access denied");
+        }
+    }
+
+    /// A call of a backup or of a restore lacked a right, which `why` names.
+    pub(crate) fn log_backup_denial(&self, principal: &Principal, address: SocketAddr, why: &str) {
+        if self.is_new_event(principal.as_str(), &format!("{why}, for a backup from {}", address.ip())) {
+            warn!(target: TARGET, why, %principal, %address, "backup or restore denied");
+        }
+    }
+
+    /// A request to the schema registry lacked a right, which `why` names.
+    pub(crate) fn log_registry_denial(&self, principal: &Principal, address: SocketAddr, why: &str) {
+        if self.is_new_event(principal.as_str(), &format!("{why}, for the registry from {}", address.ip())) {
+            warn!(target: TARGET, why, %principal, %address, "schema registry request denied");
+        }
+    }
+
+    pub(crate) fn log_login(&self, principal: &Principal, address: SocketAddr, mechanism: &str) {
+        if self.is_new_event(principal.as_str(), &format!("login by {mechanism} from {}", address.ip())) {
+            info!(target: TARGET, mechanism, %principal, %address, "login succeeded");
+        }
+    }
+
+    /// `user` is who the client claimed to be, if it got so far.
+    pub(crate) fn log_failed_login(&self, user: Option<&str>, address: SocketAddr, why: &str) {
+        let user = user.map(cut);
+        let event = format!("failed login of {}: {}", user.unwrap_or("an unnamed user"), cut(why));
+        if self.is_new_event(&address.ip().to_string(), &event) {
+            warn!(target: TARGET, why, user, %address, "login failed");
+        }
+    }
+
+    /// Logs the counts of a window that is over.
+    pub(crate) fn log_repeats(&self, now: Duration) {
+        let counts = self.audit_repeats.lock().expire(now);
+        for count in counts {
+            match count {
+                Count::Repeated { source, event, count } => {
+                    info!(target: TARGET, event, source, count, "audit event repeated");
+                }
+                Count::Omitted { source, count } => {
+                    warn!(target: TARGET, source, count, "audit events omitted")
+                }
+            }
+        }
+    }
+
+    fn is_new_event(&self, source: &str, event: &str) -> bool {
+        let now = self.env.clock.monotonic();
+        self.log_repeats(now);
+        self.audit_repeats.lock().admit(source, event, now)
+    }
+}

@@ -1,0 +1,132 @@
+//! The broker does nothing for a user, and tells a user nothing, beyond that user's rights.
+
+use std::{fs, os::unix::fs::PermissionsExt as _, path::Path};
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use klamm_conformance::{Server, run_klamm};
+use serde_json::json;
+
+use super::{Fixture, eventually};
+
+const VALIDATED: &str = "-c klamm.value.schema.validation=payload";
+
+fn allow(broker: &Fixture, rule: &str) {
+    broker.cli(&format!("acl allow alice {rule}")).expect_success(rule);
+}
+
+/// Registers the first schema, which has the id 1.
+fn register_bonus(broker: &Fixture, subject: &str) {
+    let schema = json!({"title": "hr.Bonus", "type": "object", "required": ["hidden_field"]}).to_string();
+    broker.admin(&format!(
+        "POST /subjects/{subject}/versions {}",
+        json!({"schemaType": "JSON", "schema": schema})
+    ));
+}
+
+/// The request that produces one record with the schema 1.
+fn produce_framed(topic: &str, json: &str) -> String {
+    let value = BASE64_STANDARD.encode([b"\0\0\0\0\x01", json.as_bytes()].concat());
+    format!("POST /api/v1/topics/{topic}/records {}", json!({"records": [{"value_base64": value}]}))
+}
+
+#[test]
+fn dead_letters_need_the_rights_of_their_configurer() {
+    let broker = Fixture::secured(&[]);
+    broker.acls("alice", "allow", "describe:cluster alterconfigs:group");
+    let set = |key: &str, value: &str| {
+        let change = json!({format!("errors.deadletterqueue.{key}"): value});
+        broker.http(&broker.token("alice"), &format!("PATCH /api/v1/groups/workers/configs {change}")).0
+    };
+    assert_eq!(set("topic.name", "dlq.jobs"), 403);
+    allow(&broker, "write topic:dlq.jobs");
+    assert_eq!(set("topic.name", "dlq.jobs"), 200);
+    assert_eq!(set("copy.record.enable", "true"), 403);
+    allow(&broker, "read group:workers");
+    assert_eq!(set("copy.record.enable", "true"), 200);
+    assert_eq!(set("topic.name", "dlq.other"), 403);
+    assert_eq!(set("topic.name", ""), 200);
+}
+
+#[test]
+fn dead_letters_obey_the_schema_of_their_topic() {
+    let broker = Fixture::secured(&[]);
+    let group = "share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true";
+    for line in [
+        &format!("topic create dlq.jobs {VALIDATED} -c errors.deadletterqueue.group.enable=true"),
+        &format!("group config set workers {group}"),
+        "topic create jobs",
+    ] {
+        broker.cli(line).expect_success(line);
+    }
+    broker.admin(r#"POST /api/v1/topics/jobs/records {"records":[{"value":"no schema"}]}"#);
+    // The consumer rejects a record that it can't decode.
+    broker.cli("consume jobs --share-group workers -c 1 --decode");
+    let letters = || broker.admin("GET /api/v1/topics/dlq.jobs/partitions/0/records");
+    eventually("the dead letter is written", || letters().contains("__dlq.errors.offset"));
+    assert!(!letters().contains("no schema"), "{}", letters());
+}
+
+#[test]
+fn a_refusal_shows_only_a_readable_schema() {
+    let broker = Fixture::secured(&[]);
+    register_bonus(&broker, "hr.Bonus");
+    broker
+        .cli(&format!("topic create mine {VALIDATED} -c klamm.value.subject.strategy=record"))
+        .expect_success("creating");
+    allow(&broker, "describe cluster");
+    allow(&broker, "all topic:mine");
+    let refusal = || broker.http(&broker.token("alice"), &produce_framed("mine", "{}")).1;
+    let hidden = refusal();
+    assert!(hidden.contains("does not fit schema 1") && !hidden.contains("hidden_field"), "{hidden}");
+    allow(&broker, "describe topic:hr.Bonus");
+    assert!(refusal().contains("hidden_field"));
+}
+
+#[test]
+fn a_record_with_an_unreadable_schema_spares_its_neighbours() {
+    let broker = Fixture::secured(&[]).with_orders();
+    register_bonus(&broker, "bonuses-value");
+    broker.admin(&produce_framed("orders", r#"{"hidden_field":1}"#));
+    allow(&broker, "describe cluster");
+    allow(&broker, "read topic:orders");
+    let (status, body) =
+        broker.http(&broker.token("alice"), "GET /api/v1/topics/orders/partitions/0/records/decoded");
+    assert!(status == 200 && body.contains("needs the right to read"), "{status} {body}");
+}
+
+fn has_text(path: &Path, text: &str) -> bool {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().any(|entry| has_text(&entry.path(), text)),
+        Err(_) => {
+            fs::read(path).is_ok_and(|bytes| bytes.windows(text.len()).any(|part| part == text.as_bytes()))
+        }
+    }
+}
+
+#[test]
+fn a_mirrors_password_is_private_and_gone_after_its_stop() {
+    const PASSWORD: &str = "password-of-the-source";
+    let source = Server::start_on(
+        "SASL_PLAINTEXT://127.0.0.1:0",
+        &["-c", &format!("sasl.first.user=admin:{PASSWORD}")],
+    );
+    let target = Server::start(&[]);
+    let start = ["mirror", "start", "-b", target.addr(), "--from", source.addr(), "--from-user", "admin"];
+    run_klamm(&start, &[("KLAMM_MIRROR_PASSWORD", PASSWORD)]).expect_success("starting the mirror");
+    assert!(has_text(&target.data(), PASSWORD));
+    assert_eq!(fs::metadata(target.data()).unwrap().permissions().mode() & 0o077, 0);
+    run_klamm(&["mirror", "stop", "-b", target.addr()], &[]).expect_success("stopping the mirror");
+    eventually("the password is gone", || !has_text(&target.data(), PASSWORD));
+}
+
+#[test]
+fn the_doctor_reports_a_public_data_directory() {
+    let server = Server::start(&[]);
+    for (mode, is_reported) in [(0o700, false), (0o755, true)] {
+        fs::set_permissions(server.data(), fs::Permissions::from_mode(mode)).unwrap();
+        let report =
+            run_klamm(&["doctor", "--data", server.data().to_str().unwrap(), "--listen", server.addr()], &[]);
+        let report = String::from_utf8(report.stdout).unwrap();
+        assert_eq!(report.contains("chmod 700"), is_reported, "{report}");
+    }
+}
