@@ -243,7 +243,7 @@ def test_a_user_without_rights_sees_why(secured, visit):
     allow("describe", "cluster")
     allow("describe", "group:gs-shown")
     console = visit(secured, "groups?search=gs-", user="gs-user")
-    eventually(lambda: [row[3:] for row in console.rows("Groups")], [["not allowed", "–"], ["0", "–"]])
+    eventually(lambda: [[row[0], *row[3:]] for row in console.rows("Groups")], [["gs-shown", "0", "–"]])
     assert secured.request("GET", "/api/v1/groups?topic=gs-orders", login=login)[0] == 403
     console.open("groups/gs-hidden")
     expect(console.page.get_by_role("alert")).to_contain_text("Not allowed")
