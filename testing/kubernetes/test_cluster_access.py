@@ -89,11 +89,11 @@ def test_scales_and_rolls_over_a_shared_store(ns):
     ns.wait("the stop of broker 3", lambda: not ns.find("StatefulSet", "demo-3"))
     crash(operator)
     cluster.ready()
-    assert cluster.status()["formatLevel"] == 1
+    ns.wait("two registered brokers", lambda: cluster.registered() == [1, 2])
+    assert cluster.ask("cluster", "upgrade", "--dry-run")["level"] == 1
     newest = cluster.ask("cluster", "upgrade", "--dry-run")["target_level"]
     cluster.change(formatLevel=newest)
     ns.wait("the raise", lambda: cluster.status()["formatLevel"] == newest)
-    ns.wait("two registered brokers", lambda: cluster.registered() == [1, 2])
     cluster.ready()
 
     old, since = cluster.pods(), len(ns.kubelet.journal)

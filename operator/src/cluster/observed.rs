@@ -98,7 +98,7 @@ pub struct Registered {
 #[derive(Clone, Copy, Deserialize)]
 pub struct Levels {
     pub level: i32,
-    /// Where a raise would go.
+    /// The newest level that the program or a broker supports.
     pub target_level: i32,
 }
 

@@ -35,8 +35,9 @@ pub enum Step {
     Drain(BrokerId),
     /// Takes a broker out of the cluster without its disk.
     Forget(BrokerId),
-    /// Unregisters the brokers of a shared store that are gone, and raises the format level as far as possible.
+    /// Unregisters the brokers of a shared store that are gone, and raises the format level to `level` if it is lower.
     Upgrade {
+        level: i32,
         unregister: Vec<BrokerId>,
     },
 }
@@ -368,17 +369,16 @@ impl Planner<'_> {
             .ids(|id, _| !self.has_disks() && !self.is_wanted(id) && self.registration(id) == Some("gone"));
         let target = levels.target_level;
         match self.spec.format_level.filter(|wanted| *wanted > levels.level) {
-            Some(wanted) if wanted == target => Some(Take(Step::Upgrade { unregister })),
+            Some(level) if level <= target => Some(Take(Step::Upgrade { level, unregister })),
             Some(wanted) => Some(Stall(
                 "FormatLevelUnsupported",
                 format!(
-                    "spec.formatLevel is {wanted}, the cluster is at {}, and a raise would go to {target}. Change spec.formatLevel, or the image",
+                    "spec.formatLevel is {wanted}, the cluster is at {}, and the newest level is {target}. Change spec.formatLevel, or the image",
                     levels.level
                 ),
             )),
-            // The command that unregisters also raises the level, so it waits while there is one to raise.
-            None => (!unregister.is_empty() && levels.level == target)
-                .then_some(Take(Step::Upgrade { unregister })),
+            None if unregister.is_empty() => None,
+            None => Some(Take(Step::Upgrade { level: levels.level, unregister })),
         }
     }
 

@@ -54,8 +54,8 @@ impl Program<'_> {
         serde_json::from_slice(&output.stdout).map_err(|_| failure("upgrade", &output))
     }
 
-    pub async fn upgrade(&self, unregister: &[BrokerId]) -> Result<(), ProgramError> {
-        let mut command = self.as_client(&[]);
+    pub async fn upgrade(&self, level: i32, unregister: &[BrokerId]) -> Result<(), ProgramError> {
+        let mut command = self.as_client(&["--level", &level.to_string()]);
         command.args(unregister.iter().map(|id| format!("--unregister={id}")));
         self.succeed("upgrade", command).await
     }

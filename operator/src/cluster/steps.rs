@@ -57,7 +57,7 @@ impl Executor<'_> {
                 program.remove(id).await.map_err(|error| draining(id, error))?;
                 objects.delete(found[&id].set.as_ref()).await?;
             }
-            Step::Upgrade { ref unregister } => program.upgrade(unregister).await?,
+            Step::Upgrade { level, ref unregister } => program.upgrade(level, unregister).await?,
         }
         Ok(())
     }
@@ -113,12 +113,12 @@ pub fn describe(step: &Step) -> (&'static str, String) {
             ("Drained", format!("broker {id} has left the cluster; the others have its replicas"))
         }
         Step::Forget(id) => ("Drained", format!("broker {id} has left the cluster without its disk")),
-        Step::Upgrade { unregister } if unregister.is_empty() => {
-            ("FormatLevelRaised", "the format level is raised".to_owned())
+        Step::Upgrade { level, unregister } if unregister.is_empty() => {
+            ("FormatLevelRaised", format!("the format level is raised to {level}"))
         }
-        Step::Upgrade { unregister } => (
+        Step::Upgrade { level, unregister } => (
             "Unregistered",
-            format!("brokers {unregister:?} are unregistered, and the format level is the newest"),
+            format!("brokers {unregister:?} are unregistered, and the format level is {level}"),
         ),
     }
 }

@@ -84,7 +84,7 @@ Examples:
     /// Raise the cluster's format level, once all brokers run a release that supports it
     #[command(after_help = "\
 Until then, brokers can go back to the earlier release. Afterwards they can't: the level is never lowered. The command fails, and
-names the brokers, if some don't support the newest level.
+names the brokers, if some don't support the level.
 
 Examples:
   klamm cluster upgrade --dry-run        only check whether the level can be raised

@@ -221,8 +221,8 @@ fn drains_before_it_scales_in() {
         ("3: ok, ok, ok, no-claim failing unregistered", "Forget(4)"),
         ("1 shared: ok, ok, ok", "DeleteSet(3)"),
         ("1 shared: ok, ok, no-set stopping", "wait ScalingIn"),
-        ("1 shared: ok, stopped, stopped", "Upgrade { unregister: [2, 3] }"),
-        ("1 shared level=1: ok, stopped", "done"),
+        ("1 shared: ok, stopped, stopped", "Upgrade { level: 2, unregister: [2, 3] }"),
+        ("1 shared target=3: ok, stopped", "Upgrade { level: 2, unregister: [2] }"),
     ]);
 }
 
@@ -244,12 +244,12 @@ fn replaces_one_lost_disk() {
 fn raises_the_format_level_only_as_asked() {
     check(&[
         ("1 level=1: ok", "done"),
-        ("1 level=1 want=2: ok", "Upgrade { unregister: [] }"),
+        ("1 level=1 want=2: ok", "Upgrade { level: 2, unregister: [] }"),
         ("2 level=1 want=2: old, ok", "UpdateSet(1)"),
         ("1 want=1: ok", "done"),
         ("1 want=3: ok", "stall FormatLevelUnsupported"),
-        ("1 level=1 want=2 target=3: ok", "stall FormatLevelUnsupported"),
-        ("1 shared level=1 want=2: ok, stopped", "Upgrade { unregister: [2] }"),
+        ("1 level=1 want=2 target=3: ok", "Upgrade { level: 2, unregister: [] }"),
+        ("1 shared level=1 want=2: ok, stopped", "Upgrade { level: 2, unregister: [2] }"),
     ]);
 }
 

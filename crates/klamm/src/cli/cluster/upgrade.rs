@@ -19,6 +19,9 @@ pub(crate) struct UpgradeArgs {
     /// Only check whether the level can be raised
     #[arg(long)]
     dry_run: bool,
+    /// Raise to this level instead of the newest
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(i16).range(1..))]
+    level: Option<i16>,
     /// First unregister these fenced brokers, which will not return
     #[arg(long, value_name = "ID,…", value_delimiter = ',', conflicts_with = "dry_run")]
     unregister: Vec<i32>,
@@ -41,12 +44,14 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Stop>
     let found = client.feature_levels(FormatLevel::FEATURE).await?;
     let before = found.finalized.unwrap_or(FormatLevel::FIRST.0);
     let highest = found.brokers.iter().filter_map(levels).map(|levels| *levels.end());
-    let target = highest.fold(before.max(FormatLevel::NEWEST.0), i16::max);
+    let newest = highest.fold(before.max(FormatLevel::NEWEST.0), i16::max);
+    let target = args.level.unwrap_or(newest);
     let refusal = if target == before { None } else { raise(client, &found, target, args.dry_run).await? };
     let (result, level, line) = if refusal.is_some() {
         ("refused", before, format!("the cluster stays at format level {before}"))
     } else if target == before {
-        ("unchanged", before, format!("the cluster is at format level {before}, the newest"))
+        let suffix = if before == newest { ", the newest" } else { "" };
+        ("unchanged", before, format!("the cluster is at format level {before}{suffix}"))
     } else if args.dry_run {
         ("possible", before, format!("the format level can be raised from {before} to {target}"))
     } else {
