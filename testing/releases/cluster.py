@@ -16,8 +16,8 @@ from processes import DEADLINE_S, PASSWORD, claim_port, run, spawn, wait_for, wa
 from servers import S3, S3_CREDENTIALS, Postgres, Redis, Server, temporary
 
 # The format level that a release writes, if it is not the newest. 0.1.0 has no transactions, compaction, forks, users, ACLs, quotas or SQL.
-LEVELS = {"4549bc0": 0, "d0f5763": 1}
-NEWEST_LEVEL = 2
+LEVELS = {"4549bc0": 0, "d0f5763": 1, "e625685": 2}
+NEWEST_LEVEL = 3
 # Members that have left stay in their groups for so long after each start.
 SESSION_TIMEOUT_MS = 1_800_000
 

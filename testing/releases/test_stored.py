@@ -197,6 +197,10 @@ def test_store_opens_whole(commit: str, backend: str, cluster: Cluster) -> None:
     cluster.kill()
     cluster.start(compacts=True)
     assert report(cluster, level) == before
+    if not cluster.backend.is_backup:
+        # Only an operator raises the format level.
+        upgrade = cluster.klamm("cluster", "upgrade", "--dry-run", "--level", str(cluster.level), "-o", "json")
+        assert json.loads(upgrade)["result"] == "unchanged"
     if level >= 1:
         check_transactions(cluster)
         compact_again(cluster)

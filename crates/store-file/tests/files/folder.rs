@@ -34,7 +34,7 @@ async fn an_older_format_is_raised() {
 #[tokio::test]
 async fn the_format_follows_the_level_and_never_falls() {
     let temp = Temp::new();
-    for (level, format) in [(1, 2), (2, 3), (1, 3)] {
+    for (level, format) in [(1, 2), (2, 3), (1, 3), (3, 4), (2, 4)] {
         let folder = DataFolder::open(&disk(), temp.path()).await.unwrap();
         folder.raise(&*disk(), klamm_model::FormatLevel(level)).await.unwrap();
         let written = std::fs::read_to_string(temp.path().join("format")).unwrap();
@@ -46,9 +46,9 @@ async fn the_format_follows_the_level_and_never_falls() {
 async fn other_formats_are_refused() {
     let temp = Temp::new();
     let open = async || DataFolder::open(&disk(), temp.path()).await.err().unwrap().to_string();
-    std::fs::write(temp.path().join("format"), "klamm data format 4\n").unwrap();
+    std::fs::write(temp.path().join("format"), "klamm data format 5\n").unwrap();
     let error = open().await;
-    assert!(error.contains("newer Klamm: it has format 4; this release reads formats up to 3"), "{error}");
+    assert!(error.contains("newer Klamm: it has format 5; this release reads formats up to 4"), "{error}");
     std::fs::write(temp.path().join("format"), "something else").unwrap();
     let error = open().await;
     assert!(error.contains("format is not a format file of Klamm"), "{error}");

@@ -29,10 +29,10 @@ fn a_new_cluster_begins_at_the_newest_level() {
     let site = Site::new("");
     let broker = site.start(1, "");
     let brokers =
-        json!([{"broker": 1, "address": broker.address, "state": "live", "min_level": 1, "max_level": 2}]);
-    let expected = json!({"result": "unchanged", "level": 2, "previous_level": 2, "target_level": 2, "brokers": brokers});
+        json!([{"broker": 1, "address": broker.address, "state": "live", "min_level": 1, "max_level": 3}]);
+    let expected = json!({"result": "unchanged", "level": 3, "previous_level": 3, "target_level": 3, "brokers": brokers});
     assert_eq!(upgrade(&broker, ""), expected);
-    assert_eq!(format(&site, 1), "klamm data format 3\n");
+    assert_eq!(format(&site, 1), "klamm data format 4\n");
     broker.run(CREATE_GATED);
 }
 
@@ -59,16 +59,48 @@ fn one_broker_can_go_back_until_the_level_is_raised() {
     drop(broker);
 
     let broker = site.start(1, "");
-    assert_eq!(outcome(&broker, ""), json!(["raised", 2]));
-    wait_for("feature changed feature=klamm.format.level version=2 principal=", || site.log(1));
-    wait_for("klamm data format 3", || format(&site, 1));
+    assert_eq!(outcome(&broker, ""), json!(["raised", 3]));
+    wait_for("feature changed feature=klamm.format.level version=3 principal=", || site.log(1));
+    wait_for("klamm data format 4", || format(&site, 1));
     broker.run(CREATE_GATED);
     drop(broker);
 
     site.check_refused_for_newer(1, OLD);
     let broker = site.start(1, AT_LEVEL_1);
-    assert_eq!(outcome(&broker, ""), json!(["unchanged", 2]));
+    assert_eq!(outcome(&broker, ""), json!(["unchanged", 3]));
     assert_eq!(all(&broker), [1, 2, 3]);
+}
+
+#[test]
+fn a_cluster_stays_at_level_2_until_it_is_raised_again() {
+    /// The broker registers as one of release 0.1.2 does.
+    const UP_TO_LEVEL_2: &str = "-c klamm.format.level.max=2";
+    const ADD_MEMBER: &str = "klamm role add billing User:alice";
+
+    let site = Site::new("-c authorization=acls -c super.users=User:ANONYMOUS");
+    let broker = site.start(1, AT_LEVEL_1);
+    assert_eq!(outcome(&broker, "--level 1"), json!(["unchanged", 1]));
+    assert_eq!(outcome(&broker, "--level 2"), json!(["raised", 2]));
+    wait_for("klamm data format 3", || format(&site, 1));
+    broker.run(CREATE_GATED);
+    let said = broker.run(&format!("! {ADD_MEMBER} 2>&1"));
+    assert!(said.contains("needs format level 3, and the cluster is at 2"), "{said}");
+    let said = broker.run("! klamm cluster upgrade --level 1 2>&1");
+    assert!(said.contains("can't be lowered"), "{said}");
+    drop(broker);
+
+    let broker = site.start(1, UP_TO_LEVEL_2);
+    let said = broker.run("! klamm cluster upgrade 2>&1");
+    assert!(said.contains("broker 1 supports up to level 2"), "{said}");
+    drop(broker);
+
+    let broker = site.start(1, "");
+    assert_eq!(format(&site, 1), "klamm data format 3\n");
+    assert_eq!(outcome(&broker, ""), json!(["raised", 3]));
+    wait_for("klamm data format 4", || format(&site, 1));
+    broker.run(ADD_MEMBER);
+    drop(broker);
+    site.check_refused_for_newer(1, UP_TO_LEVEL_2);
 }
 
 #[test]
@@ -85,10 +117,10 @@ fn an_old_broker_of_three_blocks_the_raise_also_while_it_is_down() {
     assert_eq!([1, 2, 3].map(|id| format(&site, id)), ["klamm data format 2\n"; 3]);
 
     let three = site.start(3, "");
-    wait_for("can be raised from 1 to 2", || two.run("klamm cluster upgrade --dry-run 2>&1 || true"));
-    wait_for("at format level 2", attempt);
+    wait_for("can be raised from 1 to 3", || two.run("klamm cluster upgrade --dry-run 2>&1 || true"));
+    wait_for("at format level 3", attempt);
     for id in 1..=3 {
-        wait_for("klamm data format 3", || format(&site, id));
+        wait_for("klamm data format 4", || format(&site, id));
     }
     stop(three);
     site.check_refused_for_newer(3, OLD);

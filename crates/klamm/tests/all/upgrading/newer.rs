@@ -63,7 +63,7 @@ fn check_folder(site: &Site, journal: &str) {
     broker.run("seq 1 3 | klamm produce numbers -q");
     stop(broker);
     let changes: [(&str, Change); 3] = [
-        ("format", |path| fs::write(path, "klamm data format 4\n").unwrap()),
+        ("format", |path| fs::write(path, "klamm data format 5\n").unwrap()),
         (journal, |path| drop(append(path, |last| with_header_byte(last, 4, 2)))),
         (journal, |path| drop(append(path, |last| with_header_byte(last, 5, 9)))),
     ];
@@ -131,7 +131,7 @@ fn in_an_object_store_where_a_follower_stops() {
     drop(site.start(2, OLD));
     wait_for("broker 2 is fenced", || controller.run("! klamm cluster upgrade 2>&1"));
     let said = controller.run("klamm cluster upgrade --unregister 2");
-    assert!(said.contains("raised from 1 to 2"), "{said}");
+    assert!(said.contains("raised from 1 to 3"), "{said}");
     site.check_refused_for_newer(2, OLD);
 
     let follower = site.start(3, "");
