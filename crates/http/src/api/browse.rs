@@ -21,7 +21,7 @@ use self::{
     scan::Scan,
 };
 use super::{Path, Query, page::limited, records::Read};
-use crate::{caller::Caller, problem::Problem};
+use crate::{caller::AnyCaller, problem::Problem};
 
 /// How long a tail waits for records.
 const TAIL_WAIT: Duration = Duration::from_secs(2);
@@ -74,7 +74,7 @@ pub(super) struct ScanStep {
 #[utoipa::path(get, path = "/api/v1/topics/{topic}/scan", tag = "records", operation_id = "scan_records",
     params(("topic" = String, Path), ScanQuery), responses((status = 200, body = ScanStep), Problem))]
 pub(super) async fn scan_records(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path(topic): Path<String>,
     Query(query): Query<ScanQuery>,
 ) -> Result<Json<ScanStep>, Problem> {
@@ -151,7 +151,7 @@ pub(super) struct TailStep {
 #[utoipa::path(get, path = "/api/v1/topics/{topic}/tail", tag = "records", operation_id = "tail_records",
     params(("topic" = String, Path), TailQuery), responses((status = 200, body = TailStep), Problem))]
 pub(super) async fn tail_records(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path(topic): Path<String>,
     Query(query): Query<TailQuery>,
 ) -> Result<Json<TailStep>, Problem> {
@@ -209,7 +209,7 @@ pub(super) struct RecordDetails {
     params(("topic" = String, Path), ("partition" = i32, Path), ("offset" = i64, Path), RecordQuery),
     responses((status = 200, body = RecordDetails), Problem))]
 pub(super) async fn show_record(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path((topic, partition, offset)): Path<(String, i32, i64)>,
     Query(RecordQuery { uncommitted }): Query<RecordQuery>,
 ) -> Result<Json<RecordDetails>, Problem> {

@@ -13,7 +13,7 @@ use super::{
     records::{self, BYTES_MAX, Page},
     schemas,
 };
-use crate::{caller::Caller, problem::Problem};
+use crate::{caller::AnyCaller, problem::Problem};
 
 /// Where to read, and what to decode.
 #[derive(Deserialize, IntoParams)]
@@ -94,7 +94,7 @@ struct DecodedRecord {
     params(("topic" = String, Path), ("partition" = i32, Path), Wanted),
     responses((status = 200, body = DecodedRecords), Problem))]
 pub(super) async fn read_decoded(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path((topic, partition)): Path<(String, i32)>,
     Query(wanted): Query<Wanted>,
 ) -> Result<Json<DecodedRecords>, Problem> {

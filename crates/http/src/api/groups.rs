@@ -12,7 +12,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::{Body, Path, Query, page::Page};
-use crate::{caller::Caller, console::read_only::Guard, problem::Problem};
+use crate::{
+    caller::{AnyCaller, Caller},
+    console::read_only::Guard,
+    problem::Problem,
+};
 
 /// Which groups, and which part of their list.
 #[derive(Deserialize, IntoParams)]
@@ -185,9 +189,14 @@ struct Moved {
     new: i64,
 }
 
-async fn known(client: &Client, name: &str) -> Result<GroupDetails, Problem> {
+/// Describes a group. Its members' assignments have only topics that the caller may describe, which DescribeGroups does not check.
+async fn known(caller: &Caller, client: &Client, name: &str) -> Result<GroupDetails, Problem> {
     let details = client.group_details(name).await?;
-    details.ok_or_else(|| Problem::missing(format!("there is no group {name}")))
+    let mut details = details.ok_or_else(|| Problem::missing(format!("there is no group {name}")))?;
+    for member in &mut details.members {
+        member.assigned.retain(|of| caller.may(Operation::Describe, Resource::Topic(&of.topic)));
+    }
+    Ok(details)
 }
 
 async fn offsets_of(client: &Client, name: &str) -> Result<Vec<Offset>, Problem> {
@@ -205,7 +214,7 @@ async fn offsets_of(client: &Client, name: &str) -> Result<Vec<Offset>, Problem>
 /// List groups
 #[utoipa::path(get, path = "/api/v1/groups", tag = "groups", params(Selection), responses((status = 200, body = Groups), Problem))]
 pub(super) async fn list(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Query(selection): Query<Selection>,
 ) -> Result<Json<Groups>, Problem> {
     let Selection { after, limit, kind, search, topic, details } = selection;
@@ -252,9 +261,12 @@ pub(super) async fn list(
 /// Show a group, its members and how far it is
 #[utoipa::path(get, path = "/api/v1/groups/{group}", tag = "groups", params(("group" = String, Path)),
     responses((status = 200, body = Group), Problem))]
-pub(super) async fn show(caller: Caller, Path(name): Path<String>) -> Result<Json<Group>, Problem> {
+pub(super) async fn show(
+    AnyCaller(caller): AnyCaller,
+    Path(name): Path<String>,
+) -> Result<Json<Group>, Problem> {
     let client = caller.client();
-    let details = known(&client, &name).await?;
+    let details = known(&caller, &client, &name).await?;
     let offsets = offsets_of(&client, &name).await?;
     let member = |member: MemberDetails| Member {
         id: member.id,
@@ -278,13 +290,13 @@ pub(super) async fn show(caller: Caller, Path(name): Path<String>) -> Result<Jso
 #[utoipa::path(get, path = "/api/v1/groups/{group}/offsets", tag = "groups", params(("group" = String, Path)),
     responses((status = 200, body = GroupOffsets), Problem))]
 pub(super) async fn show_offsets(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path(name): Path<String>,
 ) -> Result<Json<GroupOffsets>, Problem> {
     let client = caller.client();
     let offsets = offsets_of(&client, &name).await?;
     if offsets.is_empty() {
-        known(&client, &name).await?;
+        known(&caller, &client, &name).await?;
     }
     let lag = offsets.iter().filter_map(|one| one.lag).sum();
     Ok(Json(GroupOffsets { lag, offsets }))
@@ -295,13 +307,13 @@ pub(super) async fn show_offsets(
     params(("group" = String, Path), ("topic" = String, Path), Partitions),
     responses((status = 204, description = "Deleted"), Problem))]
 pub(super) async fn delete_offsets(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path((name, topic)): Path<(String, String)>,
     Query(which): Query<Partitions>,
 ) -> Result<StatusCode, Problem> {
     let client = caller.client();
     let partitions = client.partitions(&topic, which.partition).await?;
-    let group_type = known(&client, &name).await?.group_type;
+    let group_type = known(&caller, &client, &name).await?.group_type;
     match (group_type, which.partition) {
         (GroupType::Share, None) => client.delete_share_offsets(&name, &topic).await?,
         (GroupType::Share, Some(_)) => {
@@ -317,7 +329,10 @@ pub(super) async fn delete_offsets(
 /// Delete a group that has no members, with its offsets
 #[utoipa::path(delete, path = "/api/v1/groups/{group}", tag = "groups", params(("group" = String, Path)),
     responses((status = 204, description = "Deleted"), Problem))]
-pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Result<StatusCode, Problem> {
+pub(super) async fn delete(
+    AnyCaller(caller): AnyCaller,
+    Path(name): Path<String>,
+) -> Result<StatusCode, Problem> {
     caller.client().delete_group(&name).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -326,7 +341,7 @@ pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Result<S
 #[utoipa::path(post, path = "/api/v1/groups/{group}/reset", tag = "groups", request_body = Reset, params(("group" = String, Path)),
     responses((status = 200, body = Changes), Problem))]
 pub(super) async fn reset(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path(name): Path<String>,
     Extension(guard): Extension<Guard>,
     Body(reset): Body<Reset>,

@@ -19,7 +19,10 @@ use super::{
     page::limited,
     schemas::{Encode, object},
 };
-use crate::{caller::Caller, problem::Problem};
+use crate::{
+    caller::{AnyCaller, Caller},
+    problem::Problem,
+};
 
 /// An answer ends once its records have so many bytes.
 pub(super) const BYTES_MAX: usize = 8 << 20;
@@ -177,7 +180,7 @@ struct Failed {
     params(("topic" = String, Path), ("partition" = i32, Path), From),
     responses((status = 200, body = Records), Problem))]
 pub(super) async fn read(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path((topic, partition)): Path<(String, i32)>,
     Query(from): Query<From>,
 ) -> Result<Json<Records>, Problem> {
@@ -251,7 +254,7 @@ pub(super) async fn page(caller: &Caller, of: &TopicPartition, from: From) -> Re
 #[utoipa::path(post, path = "/api/v1/topics/{topic}/records", tag = "records", request_body = New, params(("topic" = String, Path)),
     responses((status = 200, body = Written), (status = 422, body = Written, description = "Some records were not written"), Problem))]
 pub(super) async fn produce(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path(topic): Path<String>,
     Body(new): Body<New>,
 ) -> Result<(StatusCode, Json<Written>), Problem> {

@@ -5,14 +5,18 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::Json;
+use klamm_broker::{Operation, Resource};
 use klamm_client::{At, Client, ConfigOwner, Metadata, Topic, TopicPartition};
 use klamm_cluster::topic_config::STORAGE_CLASS;
 use serde::{Deserialize, Serialize};
 use tokio::{task::JoinSet, time::timeout};
 use utoipa::{IntoParams, ToSchema};
 
-use super::{Query, page::Page};
-use crate::{caller::Caller, problem::Problem};
+use super::{Query, page::Page, topic_settings::storage_client};
+use crate::{
+    caller::{AnyCaller, Caller},
+    problem::Problem,
+};
 
 /// The longest page with details.
 const DETAILS_MAX: usize = 100;
@@ -88,7 +92,7 @@ struct Details {
 /// List topics
 #[utoipa::path(get, path = "/api/v1/topics", tag = "topics", params(Selection), responses((status = 200, body = Topics), Problem))]
 pub(super) async fn list(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Query(selection): Query<Selection>,
 ) -> Result<Json<Topics>, Problem> {
     let Selection { after, limit, search, details } = selection;
@@ -101,9 +105,7 @@ pub(super) async fn list(
     let found: Vec<_> = known.topics.values().filter(matches).collect();
     let total = details.then_some(found.len());
     let (page, next) = Page { after, limit }.of(found, |topic| &topic.name)?;
-    // A new client: each refresh copies the metadata that a client has, and the first one has all topics.
-    let mut described =
-        if details { describe(&caller.client(), &known, &page).await? } else { BTreeMap::new() };
+    let mut described = if details { describe(&caller, &known, &page).await? } else { BTreeMap::new() };
     let listed = |topic: &Topic| Listed {
         name: topic.name.clone(),
         internal: topic.internal,
@@ -113,12 +115,14 @@ pub(super) async fn list(
     Ok(Json(Topics { topics: page.into_iter().map(listed).collect(), next, total }))
 }
 
-/// The details of these topics, by name.
+/// The details of these topics, by name. The caller must have the right to describe them.
 async fn describe(
-    client: &Client,
+    caller: &Caller,
     known: &Metadata,
     topics: &[&Topic],
 ) -> Result<BTreeMap<String, Details>, Problem> {
+    // The clients are new, because each refresh copies a client's metadata, and the client of the list has all topics.
+    let (client, storage) = (caller.client(), storage_client(caller));
     let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
     client.refresh(Some(&names), false).await?;
     let mut tasks = JoinSet::new();
@@ -130,11 +134,13 @@ async fn describe(
             offline: partitions().filter(|one| !known.brokers.contains_key(&one.leader)).count(),
             ..Details::default()
         };
-        let (client, topic) = (client.clone(), Topic::clone(topic));
+        let with_configs = caller.may(Operation::DescribeConfigs, Resource::Topic(&topic.name));
+        let (client, storage, topic) = (client.clone(), storage.clone(), Topic::clone(topic));
         tasks.spawn(async move {
             let mut details = details;
             // What is missing at the deadline stays null.
-            let _ = timeout(DETAILS_TIMEOUT, measure(&client, &topic, &mut details)).await;
+            let measuring = measure(&client, &storage, &topic, with_configs, &mut details);
+            let _ = timeout(DETAILS_TIMEOUT, measuring).await;
             (topic.name, details)
         });
     }
@@ -142,8 +148,18 @@ async fn describe(
 }
 
 /// Fills in what the metadata does not have, as far as the requests succeed.
-async fn measure(client: &Client, topic: &Topic, details: &mut Details) {
-    for config in client.configs(&ConfigOwner::Topic(topic.name.clone())).await.unwrap_or_default() {
+async fn measure(
+    client: &Client,
+    storage: &Client,
+    topic: &Topic,
+    with_configs: bool,
+    details: &mut Details,
+) {
+    let configs = match with_configs {
+        true => client.configs(&ConfigOwner::Topic(topic.name.clone())).await.unwrap_or_default(),
+        false => Vec::new(),
+    };
+    for config in configs {
         match config.name.as_str() {
             STORAGE_CLASS => details.storage_class = config.value,
             "cleanup.policy" => details.cleanup_policy = config.value,
@@ -162,7 +178,7 @@ async fn measure(client: &Client, topic: &Topic, details: &mut Details) {
         let counts = end.values().zip(first.values()).map(|(end, first)| end.saturating_sub(*first));
         details.records = Some(counts.fold(0, i64::saturating_add));
     }
-    if let Ok(places) = client.places(Some(&topic.name)).await {
+    if let Ok(places) = storage.places(Some(&topic.name)).await {
         let served: Vec<_> = places.iter().filter(|place| place.arriving.is_none()).collect();
         details.moving = Some(served.len() < places.len());
         details.bytes = (served.len() == all.len()).then(|| served.iter().map(|place| place.bytes).sum());

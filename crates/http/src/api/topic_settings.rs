@@ -1,15 +1,22 @@
 //! How and where a topic is kept: its configuration with descriptions, its partitions' stores, and the storage classes to choose from.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::Json;
-use klamm_client::{ConfigOwner, Place};
+use klamm_broker::{INSIDE, Operation, Principal, Resource};
+use klamm_client::{Client, ConfigOwner, Options, Place};
 use klamm_cluster::topic_config::{CONFIGS, Config, Form, REPLICATION_FACTOR};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Path;
-use crate::{caller::Caller, problem::Problem};
+use crate::{
+    caller::{AnyCaller, CLIENT_ID, Caller},
+    problem::Problem,
+};
+
+/// After this time a request for sizes gives up.
+const STORAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A key of a topic's configuration.
 #[derive(Serialize, ToSchema)]
@@ -33,7 +40,7 @@ pub(super) struct Entry {
 pub(super) struct Stored {
     /// Its number.
     partition: i32,
-    /// The folder or the URL.
+    /// The folder or the URL. Empty if the user may not describe the cluster.
     store: String,
     /// Its bytes there.
     bytes: u64,
@@ -44,7 +51,10 @@ pub(super) struct Stored {
 /// List all keys of a topic's configuration, with values and descriptions
 #[utoipa::path(get, path = "/api/v1/topics/{topic}/configs", tag = "topics", operation_id = "topic_configs",
     params(("topic" = String, Path)), responses((status = 200, body = Vec<Entry>), Problem))]
-pub(super) async fn configs(caller: Caller, Path(topic): Path<String>) -> Result<Json<Vec<Entry>>, Problem> {
+pub(super) async fn configs(
+    AnyCaller(caller): AnyCaller,
+    Path(topic): Path<String>,
+) -> Result<Json<Vec<Entry>>, Problem> {
     let reported = caller.client().configs(&ConfigOwner::Topic(topic)).await?;
     let reported: BTreeMap<_, _> = reported.iter().map(|config| (config.name.as_str(), config)).collect();
     let entry = |config: &Config| {
@@ -66,21 +76,45 @@ pub(super) async fn configs(caller: Caller, Path(topic): Path<String>) -> Result
 /// List where a topic's partitions are stored; one that moves is listed twice, one without a leader not at all
 #[utoipa::path(get, path = "/api/v1/topics/{topic}/storage", tag = "topics", operation_id = "topic_storage",
     params(("topic" = String, Path)), responses((status = 200, body = Vec<Stored>), Problem))]
-pub(super) async fn storage(caller: Caller, Path(topic): Path<String>) -> Result<Json<Vec<Stored>>, Problem> {
-    let mut places = caller.client().places(Some(&topic)).await?;
+pub(super) async fn storage(
+    AnyCaller(caller): AnyCaller,
+    Path(topic): Path<String>,
+) -> Result<Json<Vec<Stored>>, Problem> {
+    let client = match caller.may(Operation::Describe, Resource::Topic(&topic)) {
+        true => storage_client(&caller),
+        // The broker refuses this client, as on the other routes of a topic.
+        false => caller.client(),
+    };
+    let mut places = client.places(Some(&topic)).await?;
+    let shows_stores = caller.may(Operation::Describe, Resource::Cluster);
     places.sort_by_key(|place| (place.partition, place.arriving));
     let stored = |place: Place| Stored {
         partition: place.partition,
-        store: place.name,
+        store: if shows_stores { place.name } else { String::new() },
         bytes: place.bytes,
         remaining: place.arriving,
     };
     Ok(Json(places.into_iter().map(stored).collect()))
 }
 
+/// A client for [`Client::places`] of topics that the caller may describe, and for nothing else. DescribeLogDirs needs Describe on the
+/// cluster, so for a caller without that right the client has the broker's own rights.
+pub(super) fn storage_client(caller: &Caller) -> Client {
+    if caller.may(Operation::Describe, Resource::Cluster) {
+        return caller.client();
+    }
+    let options = Options {
+        bootstrap: vec![INSIDE.to_owned()],
+        client_id: CLIENT_ID.to_owned(),
+        timeout: STORAGE_TIMEOUT,
+        ..Options::default()
+    };
+    Client::new(caller.watched.broker.inside(Principal::program(), caller.identity.address.ip()), options)
+}
+
 /// List the storage classes that a topic may have on this broker
 #[utoipa::path(get, path = "/api/v1/storage/classes", tag = "cluster", operation_id = "storage_classes",
     responses((status = 200, body = Vec<String>), Problem))]
-pub(super) async fn classes(caller: Caller) -> Json<Vec<&'static str>> {
+pub(super) async fn classes(AnyCaller(caller): AnyCaller) -> Json<Vec<&'static str>> {
     Json(caller.watched.storage_classes.iter().map(|class| class.name()).collect())
 }

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use axum::{Json, http::StatusCode};
 use klamm_broker::{Operation, Resource};
-use klamm_client::{At, Client, ConfigChange, ConfigOwner, Error, ErrorCode, NewTopic, TopicPartition};
+use klamm_client::{At, Client, ConfigChange, ConfigOwner, Error, NewTopic, TopicPartition};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::{Body, Path, Query};
-use crate::{caller::Caller, problem::Problem};
+use crate::{
+    caller::{AnyCaller, Caller},
+    problem::Problem,
+};
 
 /// A topic.
 #[derive(Serialize, ToSchema)]
@@ -84,7 +87,7 @@ pub(super) struct Change {
 /// Create a topic
 #[utoipa::path(post, path = "/api/v1/topics", tag = "topics", request_body = New, responses((status = 201, body = Topic), Problem))]
 pub(super) async fn create(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Body(new): Body<New>,
 ) -> Result<(StatusCode, Json<Topic>), Problem> {
     let New { name, partitions, replicas, configs } = new;
@@ -101,22 +104,22 @@ pub(super) async fn create(
 #[utoipa::path(get, path = "/api/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path), Detail),
     responses((status = 200, body = Topic), Problem))]
 pub(super) async fn show(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path(topic): Path<String>,
     Query(detail): Query<Detail>,
 ) -> Result<Json<Topic>, Problem> {
-    Ok(Json(described(&caller.client(), &topic, detail.defaults).await?))
+    Ok(Json(described(&caller, &caller.client(), &topic, detail.defaults).await?))
 }
 
 /// The response to a change. Create and AlterConfigs do not imply Describe, and a change that was made must not look refused.
 async fn changed(caller: &Caller, client: &Client, name: String) -> Result<Topic, Problem> {
     match caller.may(Operation::Describe, Resource::Topic(&name)) {
-        true => described(client, &name, false).await,
+        true => described(caller, client, &name, false).await,
         false => Ok(Topic { name, partitions: Vec::new(), configs: BTreeMap::new() }),
     }
 }
 
-async fn described(client: &Client, name: &str, defaults: bool) -> Result<Topic, Problem> {
+async fn described(caller: &Caller, client: &Client, name: &str, defaults: bool) -> Result<Topic, Problem> {
     let known = client.refresh(Some(&[name.to_owned()]), false).await?;
     let topic = known.topics.get(name).filter(|topic| !topic.partitions.is_empty());
     let Some(topic) = topic else {
@@ -140,15 +143,13 @@ async fn described(client: &Client, name: &str, defaults: bool) -> Result<Topic,
         }
     };
     let partitions = topic.partitions.iter().map(partition).collect();
-    let configs = match client.configs(&ConfigOwner::Topic(name.to_owned())).await {
-        Ok(all) => {
-            let told = all.into_iter().filter(|config| config.own || defaults);
-            told.map(|config| (config.name, config.value)).collect()
-        }
-        // Someone may see a topic, but not how it is configured.
-        Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => BTreeMap::new(),
-        Err(error) => return Err(error.into()),
+    // A user may have the right to see a topic, but not its configuration.
+    let configs = match caller.may(Operation::DescribeConfigs, Resource::Topic(name)) {
+        true => client.configs(&ConfigOwner::Topic(name.to_owned())).await?,
+        false => Vec::new(),
     };
+    let shown = configs.into_iter().filter(|config| config.own || defaults);
+    let configs = shown.map(|config| (config.name, config.value)).collect();
     Ok(Topic { name: name.to_owned(), partitions, configs })
 }
 
@@ -156,7 +157,7 @@ async fn described(client: &Client, name: &str, defaults: bool) -> Result<Topic,
 #[utoipa::path(patch, path = "/api/v1/topics/{topic}", tag = "topics", request_body = Change, params(("topic" = String, Path)),
     responses((status = 200, body = Topic), Problem))]
 pub(super) async fn alter(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path(topic): Path<String>,
     Body(change): Body<Change>,
 ) -> Result<Json<Topic>, Problem> {
@@ -178,7 +179,10 @@ pub(super) async fn alter(
 /// Delete a topic and all that is in it
 #[utoipa::path(delete, path = "/api/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path)),
     responses((status = 204, description = "Deleted"), Problem))]
-pub(super) async fn delete(caller: Caller, Path(topic): Path<String>) -> Result<StatusCode, Problem> {
+pub(super) async fn delete(
+    AnyCaller(caller): AnyCaller,
+    Path(topic): Path<String>,
+) -> Result<StatusCode, Problem> {
     let deleted = caller.client().delete_topics(&[topic]).await?;
     deleted.into_iter().try_for_each(|(_, done)| done).map_err(|error: Error| error)?;
     Ok(StatusCode::NO_CONTENT)

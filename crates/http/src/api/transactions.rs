@@ -9,7 +9,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::Body;
-use crate::{caller::Caller, problem::Problem};
+use crate::{caller::AnyCaller, problem::Problem};
 
 /// An open transaction, as a group's diagnosis names it.
 #[derive(Deserialize, ToSchema)]
@@ -30,7 +30,10 @@ pub(super) struct Abort {
 /// Abort an open transaction in all its partitions, and fence its producer
 #[utoipa::path(post, path = "/api/v1/transactions/abort", tag = "groups", request_body = Abort,
     responses((status = 204, description = "Aborted"), Problem))]
-pub(super) async fn abort(caller: Caller, Body(abort): Body<Abort>) -> Result<StatusCode, Problem> {
+pub(super) async fn abort(
+    AnyCaller(caller): AnyCaller,
+    Body(abort): Body<Abort>,
+) -> Result<StatusCode, Problem> {
     let Abort { topic, partition, producer, offset } = abort;
     let (client, of) = (caller.client(), TopicPartition::new(&*topic, partition));
     // The coordinator comes first: what it does not know, and is still open afterwards, hangs in the partition.

@@ -7,8 +7,9 @@ use utoipa::ToSchema;
 use super::{
     facts,
     findings::{self, Finding},
+    known,
 };
-use crate::{api::Path, caller::Caller, problem::Problem};
+use crate::{api::Path, caller::AnyCaller, problem::Problem};
 
 /// What holds a group back.
 #[derive(Serialize, ToSchema)]
@@ -23,10 +24,12 @@ pub(crate) struct Diagnosis {
 /// Find out why a group does not advance
 #[utoipa::path(get, path = "/api/v1/groups/{group}/diagnosis", tag = "groups", params(("group" = String, Path)),
     responses((status = 200, body = Diagnosis), Problem))]
-pub(crate) async fn diagnose(caller: Caller, Path(name): Path<String>) -> Result<Json<Diagnosis>, Problem> {
+pub(crate) async fn diagnose(
+    AnyCaller(caller): AnyCaller,
+    Path(name): Path<String>,
+) -> Result<Json<Diagnosis>, Problem> {
     let client = caller.client();
-    let group = client.group_details(&name).await?;
-    let group = group.ok_or_else(|| Problem::missing(format!("there is no group {name}")))?;
+    let group = known(&caller, &client, &name).await?;
     let facts = Box::pin(facts::gather(&caller, &client, &name, group)).await?;
     Ok(Json(Diagnosis { findings: findings::of(&facts), unchecked: facts.unchecked }))
 }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_broker::{Operation, Resource};
-use klamm_client::{At, Client, ErrorCode, GroupDetails, GroupType, TopicPartition};
+use klamm_client::{At, Client, GroupDetails, GroupType, TopicPartition};
 use klamm_security::{ANY, Quota, QuotaOwner};
 
-use super::summaries::{is_denied, progress};
+use super::summaries::progress;
 use crate::{caller::Caller, problem::Problem};
 
 /// What is known about a group.
@@ -88,12 +88,11 @@ pub(super) async fn gather(
         facts.unchecked.push("Topics that you may not describe, if the group reads any.".to_owned());
     }
     Box::pin(add_partitions(client, used, &mut facts)).await?;
-    Box::pin(add_transactions(client, &mut facts)).await?;
-    match client.quotas().await {
-        Err(error) if is_denied(&error) => {
-            facts.unchecked.push("Quotas: that needs DescribeConfigs on the cluster.".to_owned());
-        }
-        quotas => facts.quotas = quotas?,
+    Box::pin(add_transactions(caller, client, &mut facts)).await?;
+    if caller.may(Operation::DescribeConfigs, Resource::Cluster) {
+        facts.quotas = client.quotas().await?;
+    } else {
+        facts.unchecked.push("Quotas: that needs DescribeConfigs on the cluster.".to_owned());
     }
     Ok(facts)
 }
@@ -108,9 +107,6 @@ async fn add_partitions(
     let metadata = client.refresh(Some(&topics), false).await?;
     let mut online = Vec::new();
     for topic in topics.iter().filter_map(|name| metadata.topics.get(name)) {
-        if topic.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED {
-            facts.unchecked.push(format!("Topic {}: that needs Describe on it.", topic.name));
-        }
         for partition in &topic.partitions {
             let of = TopicPartition::new(&*topic.name, partition.index);
             online.extend((partition.leader >= 0).then(|| of.clone()));
@@ -131,22 +127,19 @@ async fn add_partitions(
     Ok(())
 }
 
-async fn add_transactions(client: &Client, facts: &mut Facts) -> Result<(), Problem> {
+async fn add_transactions(caller: &Caller, client: &Client, facts: &mut Facts) -> Result<(), Problem> {
     let unstable = facts.partitions.iter().filter(|(_, one)| one.log.is_some_and(|log| log.stable < log.end));
     let topics: BTreeSet<_> = unstable.map(|(of, _)| of.topic.clone()).collect();
     let now_ms = client.env().clock.wall_ms();
     for topic in topics {
-        let open = match client.open_transactions(&topic).await {
-            Err(error) if is_denied(&error) => {
-                let note = format!(
-                    "Topic {topic} seems to have an open transaction. To see whose it is needs Read on the topic."
-                );
-                facts.unchecked.push(note);
-                continue;
-            }
-            open => open?,
-        };
-        for one in open {
+        if !caller.may(Operation::Read, Resource::Topic(&topic)) {
+            let note = format!(
+                "Topic {topic} seems to have an open transaction. To see whose it is needs Read on the topic."
+            );
+            facts.unchecked.push(note);
+            continue;
+        }
+        for one in client.open_transactions(&topic).await? {
             let transaction = facts.transactions.entry(one.producer).or_default();
             transaction.age_ms = transaction.age_ms.max(now_ms.saturating_sub(one.last_ms));
             transaction.offsets.push((TopicPartition::new(&*topic, one.partition), one.first_offset));

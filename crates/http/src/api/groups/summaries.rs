@@ -194,7 +194,7 @@ where
 }
 
 /// Whether a request failed for lack of a right.
-pub(super) fn is_denied(error: &Error) -> bool {
+fn is_denied(error: &Error) -> bool {
     matches!(
         error.code(),
         Some(
