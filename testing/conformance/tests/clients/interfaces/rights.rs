@@ -1,12 +1,18 @@
 //! The table of principals and operations. Each row names the rights that an operation needs. It must succeed with only those, and fail
 //! without a login and for whoever has every right but one of those. A route or a call without a row fails the test.
+//! Each row is checked with rules for the user, for a group of its token, for its role, and for a role of its group.
+
+mod holders;
+mod kafka;
+mod prefix;
 
 use std::collections::BTreeSet;
 
-use klamm_conformance::{Raw, Server, run_klamm, unique};
+use klamm_conformance::{Raw, Server, run_klamm};
 use klamm_protocol::{ErrorCode, GetTelemetrySubscriptionsRequest, PushTelemetryRequest};
 use serde_json::Value;
 
+use self::holders::for_each_holder;
 use super::Fixture;
 use super::wire::{OK, PERMISSION_DENIED, UNAUTHENTICATED, field};
 
@@ -15,7 +21,7 @@ const RULES: &str =
 
 const NO_TRANSACTION: &str = "has no open transaction";
 
-/// The route, the body, what a success shows, and the rights beyond `describe:cluster`. Deletions come last.
+/// The route, the body, what a success shows, and the rights beyond [`needs_cluster`]. Deletions come last.
 #[rustfmt::skip]
 const HTTP: &[(&str, &str, &str, &str)] = &[
     ("GET /metrics", "", "orders", "describe:topic"),
@@ -61,6 +67,9 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("GET /api/v1/acls", "", "", ""),
     ("POST /api/v1/acls/check", r#"{"principal":"User:x","operation":"read","resource":"topic:x"}"#, "no_rule", ""),
     ("POST /api/v1/acls", RULES, "", "alter:cluster"),
+    ("POST /api/v1/roles/{role}/members", r#"["User:x","Group:y"]"#, "", "alter:cluster"),
+    ("GET /api/v1/roles", "", "auditors", ""),
+    ("GET /api/v1/roles/{role}", "", "Group:y", ""),
     ("GET /api/v1/quotas", "", "", "describeconfigs:cluster"),
     ("PUT /api/v1/quotas", r#"{"user":"alice","produce":1000}"#, "", "alterconfigs:cluster"),
     // SOURCE stands for a second broker of the test's.
@@ -72,30 +81,17 @@ const HTTP: &[(&str, &str, &str, &str)] = &[
     ("POST /api/v1/mirrors/{name}/promotion", r#"{"force":true}"#, "promoted", "alter:cluster"),
     ("DELETE /api/v1/mirrors/{name}", "", "read_only_topics", "alter:cluster"),
     ("DELETE /api/v1/acls", RULES, "", "alter:cluster"),
+    ("DELETE /api/v1/roles/{role}/members", r#"["User:x"]"#, "", "alter:cluster"),
+    ("DELETE /api/v1/roles/{role}", "", "", "alter:cluster"),
     ("DELETE /api/v1/users/{user}", "", "", "alter:cluster"),
     ("DELETE /api/v1/groups/{group}", "", "", "delete:group"),
     ("DELETE /api/v1/topics/{topic}", "", "", "delete:topic"),
 ];
 
-/// Checks a row. `succeeds` runs the operation with a login. Of rights such as `a|b`, either is enough.
-fn check(broker: &Fixture, what: &str, rights: &str, succeeds: impl Fn(&str) -> bool) {
-    assert!(!succeeds(""), "{what} needs no login");
-    for right in rights.split_whitespace() {
-        let user = unique("all-but-one");
-        broker.acls(&user, "allow", "all:topic all:group all:transactionalid all:cluster");
-        broker.acls(&user, "deny", &right.replace('|', " "));
-        // As in Kafka, these two on the cluster hold for all topics.
-        if matches!(right, "create:topic" | "delete:topic") {
-            broker.acls(&user, "deny", &right.replace("topic", "cluster"));
-        }
-        assert!(!succeeds(&broker.token(&user)), "{what} does not need {right}");
-    }
-    let (required, either) = rights.rsplit_once(' ').unwrap_or(("", rights));
-    for last in either.split('|') {
-        let (user, rights) = (unique("least"), format!("{required} {last}"));
-        broker.acls(&user, "allow", &rights);
-        assert!(succeeds(&broker.token(&user)), "{what} needs more than {rights}");
-    }
+/// Whether a route needs `describe:cluster`. The others serve a user who has rights only on some topics and groups.
+fn needs_cluster(route: &str) -> bool {
+    let paths = ["topics", "groups", "transactions", "storage/classes"];
+    !paths.iter().any(|path| route.contains(&format!(" /api/v1/{path}")))
 }
 
 /// All of the OpenAPI description but the health probes, as `METHOD PATH`.
@@ -120,30 +116,42 @@ pub(super) fn with_names(route: &str) -> String {
         ("{offset}", "0"),
         ("{group}", "billing"),
         ("{user}", "alice"),
+        ("{role}", "auditors"),
         ("{name}", "standby"),
     ];
     names.into_iter().fold(route.to_owned(), |route, (parameter, name)| route.replace(parameter, name))
 }
 
 #[test]
-fn each_http_route_needs_its_rights() {
-    let broker = Fixture::secured(&[]).with_orders();
+fn each_http_route_has_a_row() {
+    let broker = Fixture::secured(&[]);
     // The console's login needs no right; testing/conformance/console tests it.
     for route in routes(&broker).into_iter().filter(|route| !route.ends_with("/api/v1/session")) {
         assert!(route == "POST /api/v1/sql" || HTTP.iter().any(|row| row.0 == route), "{route} has no row");
     }
+}
+
+#[test]
+fn each_http_route_needs_its_rights() {
     let source = Server::start(&[]);
-    run_klamm(&["topic", "create", "payments", "-b", source.addr()], &[]).expect_success("creating a topic");
-    for &(route, body, shows, rights) in HTTP {
-        let body = body.replace("SOURCE", source.addr());
-        check(&broker, route, &format!("describe:cluster {rights}"), |login| {
-            let (status, body) = broker.http(login, &format!("{} {body}", with_names(route)));
-            let is_denied =
-                matches!(status, 401 | 403) || status == 422 && body.to_lowercase().contains("authoriz");
-            assert!(status < 300 || is_denied || body.contains(NO_TRANSACTION), "{route}: {status} {body}");
-            !is_denied && body.contains(shows)
-        });
-    }
+    let address = source.addr();
+    run_klamm(&["topic", "create", "payments", "-b", address], &[]).expect_success("creating a topic");
+    for_each_holder(|broker, checker| {
+        for &(route, body, shows, rights) in HTTP {
+            let body = body.replace("SOURCE", address);
+            let cluster = if needs_cluster(route) { "describe:cluster " } else { "" };
+            checker.check(route, format!("{cluster}{rights}").trim_end(), |login| {
+                let (status, body) = broker.http(login, &format!("{} {body}", with_names(route)));
+                let is_denied =
+                    matches!(status, 401 | 403) || status == 422 && body.to_lowercase().contains("authoriz");
+                assert!(
+                    status < 300 || is_denied || body.contains(NO_TRANSACTION),
+                    "{route}: {status} {body}"
+                );
+                !is_denied && body.contains(shows)
+            });
+        }
+    });
 }
 
 #[test]
@@ -170,21 +178,22 @@ fn each_grpc_call_needs_its_rights() {
     for (method, _) in proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('(')) {
         assert!(method == "Acknowledge" || rows.iter().any(|row| row.0 == method), "{method} has no row");
     }
-    let broker = Fixture::secured(&[]).with_orders();
-    let grpc = broker.grpc();
-    for (method, request, shows, rights) in rows {
-        check(&broker, method, rights, |login| {
-            let mut call = grpc.call(login, method, &request);
-            loop {
-                match call.read() {
-                    Ok(bytes) if String::from_utf8_lossy(&bytes).contains(shows) => return true,
-                    Ok(_) => {}
-                    Err(OK | PERMISSION_DENIED | UNAUTHENTICATED) => return false,
-                    Err(status) => panic!("{method}: status {status}"),
+    for_each_holder(|broker, checker| {
+        let grpc = broker.grpc();
+        for &(method, ref request, shows, rights) in &rows {
+            checker.check(method, rights, |login| {
+                let mut call = grpc.call(login, method, request);
+                loop {
+                    match call.read() {
+                        Ok(bytes) if String::from_utf8_lossy(&bytes).contains(shows) => return true,
+                        Ok(_) => {}
+                        Err(OK | PERMISSION_DENIED | UNAUTHENTICATED) => return false,
+                        Err(status) => panic!("{method}: status {status}"),
+                    }
                 }
-            }
-        });
-    }
+            });
+        }
+    });
 }
 
 #[test]
