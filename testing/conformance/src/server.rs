@@ -130,6 +130,12 @@ impl Server {
         self.launch();
     }
 
+    /// [`Server::restart`] with another `--listen`. A listener with a protocol needs this, because [`Server::addr`] has none.
+    pub fn restart_on(&mut self, listen: &str) {
+        listen.clone_into(&mut self.address);
+        self.restart();
+    }
+
     /// Its memory that is resident, in bytes.
     ///
     /// # Panics

@@ -1,9 +1,13 @@
 //! HTTP and gRPC obey the rules of the Kafka listeners. `testing/conformance/sql/test_access.py` checks the same for SQL.
 
 mod audit;
+mod audit_coverage;
+mod audit_topic;
 mod browsers;
 mod logins;
 mod rights;
+mod roles;
+mod secured;
 mod tenants;
 mod wire;
 
@@ -58,7 +62,7 @@ impl Fixture {
 
     fn address(&self, interface: &str) -> String {
         let log = self.server.whole_log();
-        let (_, rest) = log.split_once(&format!(" {interface}=")).expect("the start is logged");
+        let (_, rest) = log.rsplit_once(&format!(" {interface}=")).expect("the start is logged");
         rest.split(' ').next().unwrap().to_owned()
     }
 
