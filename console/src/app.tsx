@@ -4,10 +4,12 @@ import { useEffect, useErrorBoundary, useRef, useState } from "preact/hooks";
 import { reachable, toError, unauthorized } from "./core/api";
 import { useQuery } from "./core/query";
 import { href, useRoute } from "./core/router";
-import { logOut, refreshSession, session, useSession } from "./core/session";
+import { type Session, logOut, refreshSession, session, useSession } from "./core/session";
 import { useStore } from "./core/store";
 import { chooseTheme, theme } from "./core/theme";
 import { Access } from "./pages/access";
+import { Account } from "./pages/account";
+import { Audit } from "./pages/audit";
 import { Brokers } from "./pages/brokers";
 import { Groups } from "./pages/groups";
 import { Login } from "./pages/login";
@@ -33,38 +35,50 @@ interface Section {
   title: string;
   icon: IconName;
   View: (props: { segments: string[] }) => VNode;
-  /** It needs no right on the cluster. */
-  isForAllUsers?: boolean;
+  /** A section without a requirement is open to every user, and shows what the user's ACLs allow. */
+  requires?: Requirement;
 }
 
+interface Requirement {
+  isMet: (session: Session) => boolean;
+  /** Completes the sentence "This page needs …". */
+  text: string;
+}
+
+const DESCRIBE_CLUSTER: Requirement = { isMet: (each) => each.may_describe_cluster, text: "the right to describe the cluster" };
+const READ_AUDIT: Requirement = { isMet: (each) => each.audit_topic !== null, text: "an audit topic and the right to read it" };
+
 const SECTIONS: Section[] = [
-  { name: "", title: "Overview", icon: "overview", View: Overview },
+  { name: "", title: "Overview", icon: "overview", View: Overview, requires: DESCRIBE_CLUSTER },
   { name: "topics", title: "Topics", icon: "topics", View: Topics },
   { name: "groups", title: "Groups", icon: "groups", View: Groups },
-  { name: "schemas", title: "Schemas", icon: "schemas", View: Schemas, isForAllUsers: true },
-  { name: "sql", title: "SQL", icon: "sql", View: Sql, isForAllUsers: true },
-  { name: "mirrors", title: "Mirrors", icon: "mirrors", View: Mirrors },
-  { name: "access", title: "Access", icon: "access", View: Access },
-  { name: "brokers", title: "Brokers", icon: "brokers", View: Brokers },
+  { name: "schemas", title: "Schemas", icon: "schemas", View: Schemas },
+  { name: "sql", title: "SQL", icon: "sql", View: Sql },
+  { name: "mirrors", title: "Mirrors", icon: "mirrors", View: Mirrors, requires: DESCRIBE_CLUSTER },
+  { name: "access", title: "Access", icon: "access", View: Access, requires: DESCRIBE_CLUSTER },
+  { name: "audit", title: "Audit", icon: "audit", View: Audit, requires: READ_AUDIT },
+  { name: "brokers", title: "Brokers", icon: "brokers", View: Brokers, requires: DESCRIBE_CLUSTER },
 ];
 
 function Sidebar({ current, onLogIn }: { current: string; onLogIn: () => void }): VNode {
-  const { user, read_only, version, password_login, token_login, may_describe_cluster } = useSession();
+  const known = useSession();
+  const { user, read_only, version, password_login, token_login, oidc_login, may_describe_cluster } = known;
+  const offered = SECTIONS.filter(({ requires }) => requires?.isMet(known) ?? true);
   const other = useStore(theme) === "dark" ? "light" : "dark";
   const leave = (): void => void logOut().catch((thrown: unknown) => toast(toError(thrown).message, "bad"));
   return (
     <header class="sidebar">
       <a class="brand" href="#/"><img src="console/icon.svg" alt="" />Klamm</a>
       <nav aria-label="Sections">
-        {SECTIONS.map(({ name, title, icon }) => (
+        {offered.map(({ name, title, icon }) => (
           <a key={name} href={href([name])} aria-current={name === current ? "page" : undefined}><Icon name={icon} />{title}</a>
         ))}
       </nav>
       <div class="account">
         {read_only && <Badge tone="info">Read-only</Badge>}
-        {user !== null && <span class="user"><Text value={user} /></span>}
+        {user !== null && <Account user={user} />}
         {user !== null && <Button kind="quiet" icon="logout" label="Log out" onClick={leave} />}
-        {user === null && !may_describe_cluster && (password_login || token_login) && <Button onClick={onLogIn}>Log in</Button>}
+        {user === null && !may_describe_cluster && (password_login || token_login || oidc_login) && <Button onClick={onLogIn}>Log in</Button>}
         <Button kind="quiet" icon={other === "dark" ? "moon" : "sun"} label={`Switch to the ${other} theme`} onClick={() => chooseTheme(other)} />
         <small>{version} · <a href="console/licenses.txt">Licences</a></small>
       </div>
@@ -73,18 +87,17 @@ function Sidebar({ current, onLogIn }: { current: string; onLogIn: () => void })
 }
 
 function Content({ name, segments }: { name: string; segments: string[] }): VNode {
-  const { may_describe_cluster, user } = useSession();
+  const known = useSession();
   const [thrown, reset] = useErrorBoundary() as [unknown, () => void];
   const section = SECTIONS.find((each) => each.name === name);
   if (thrown) return <Page title="This page failed"><Failure error={toError(thrown)} retry={reset} /></Page>;
   if (!section) return <Page title="Not found"><Card><Empty title="The console has no such page." /></Card></Page>;
-  if (may_describe_cluster || section.isForAllUsers) return <section.View segments={segments} />;
+  if (!section.requires || section.requires.isMet(known)) return <section.View segments={segments} />;
   return (
     <Page title={section.title}>
       <Card>
         <Empty icon="lock" title="Not allowed">
-          This page needs the right to describe the cluster, which <Text value={user ?? "an anonymous user"} /> does not have. Schemas and SQL
-          are open to every user.
+          This page needs {section.requires.text}, which <Text value={known.user ?? "an anonymous user"} /> does not have.
         </Empty>
       </Card>
     </Page>
@@ -92,7 +105,8 @@ function Content({ name, segments }: { name: string; segments: string[] }): VNod
 }
 
 function Shell({ onLogIn }: { onLogIn: () => void }): VNode {
-  const [name = "", ...segments] = useRoute().segments;
+  const start = useSession().may_describe_cluster ? "" : "topics";
+  const [name = start, ...segments] = useRoute().segments;
   const main = useRef<HTMLElement>(null);
   // Tabs of one topic or group share a page.
   const page = href([name, segments[0] ?? ""]);

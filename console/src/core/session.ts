@@ -1,17 +1,23 @@
 // Who is logged in, and what this broker offers.
-import { call, get } from "./api";
+import { call, get, queryText } from "./api";
 import { Store, useStore } from "./store";
 
 /** `GET /api/v1/session`. */
 export interface Session {
   /** Null without a login. */
   user: string | null;
+  /** The user's groups from the identity provider, and the roles that have the user or one of these groups as a member. */
+  groups: string[];
+  roles: string[];
   login_required: boolean;
   /** The kinds of login that are enabled. */
   password_login: boolean;
   token_login: boolean;
-  /** Everything but SQL and schemas needs this right. */
+  oidc_login: boolean;
+  /** The routes about the whole cluster need this right. A page that is open to all users must not call or link to them without it. */
   may_describe_cluster: boolean;
+  /** Null if there is no audit topic, or the user may not read it. */
+  audit_topic: string | null;
   read_only: boolean;
   sql: boolean;
   version: string;
@@ -26,6 +32,11 @@ export async function refreshSession(): Promise<void> {
 
 export async function logIn(credentials: { user: string; password: string } | { token: string }): Promise<void> {
   session.set(await call<Session>("POST", "api/v1/session", { body: credentials }));
+}
+
+/** Leaves the page for the identity provider. After the login, the broker redirects to the current view. */
+export function logInByProvider(): void {
+  location.assign(`api/v1/session/oidc${queryText({ return: location.hash || "#/" })}`);
 }
 
 /** Loads the page anew, so that nothing of the user's stays in its memory. */

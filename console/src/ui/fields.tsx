@@ -68,7 +68,7 @@ export function Checkbox({ label, value, onChange, disabled }: FieldProps<boolea
 /** Edits the URL's parameter `search`, and goes back to the first page. The key `/` leads here. */
 export function Search({ label }: { label: string }): VNode {
   const value = useParameter("search");
-  const search = (text: string): void => setParameters({ search: text, after: null });
+  const search = (text: string): void => setParameters({ search: text, after: null, cursor: null });
   return (
     <div class="search">
       <Icon name="search" />

@@ -5,7 +5,7 @@ import shutil
 import pytest
 from playwright.sync_api import sync_playwright
 
-pytest.register_assert_rewrite("broker", "harness")
+pytest.register_assert_rewrite("broker", "harness", "web")
 from harness import Broker, Console  # noqa: E402
 
 SECURED = ["listen=SASL_PLAINTEXT://{address}", "sasl.first.user=admin:admin-secret"]

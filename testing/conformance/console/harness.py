@@ -12,7 +12,7 @@ from playwright.sync_api import Browser, Locator, Route, expect
 sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "common"))
 from broker import CACHE, CLEAN, KLAMM, WAIT_SECONDS, Broker, claim_port, eventually  # noqa: E402
 
-__all__ = ["CLEAN", "KLAMM", "MARKUP", "WAIT_SECONDS", "Broker", "Console", "claim_port", "eventually", "segment"]
+__all__ = ["CACHE", "CLEAN", "KLAMM", "MARKUP", "WAIT_SECONDS", "Broker", "Console", "claim_port", "eventually", "segment"]
 
 WIDE, NARROW = {"width": 1280, "height": 800}, {"width": 390, "height": 800}
 # As markup, it would make an element that `Console.check` finds.
@@ -31,6 +31,8 @@ class Console:
     def __init__(self, browser: Browser, url: str) -> None:
         self.url = url.rstrip("/") + "/"
         self.problems: list[str] = []
+        # A test adds the prefixes of other URLs that it leads the browser to.
+        self.other_urls = ["blob:", "data:"]
         self.context = browser.new_context(viewport=WIDE, locale="en-US", timezone_id="UTC", reduced_motion="reduce")
         self.context.set_default_timeout(WAIT_SECONDS * 1000)
         if folder := os.environ.get("KLAMM_CONSOLE"):
@@ -38,7 +40,7 @@ class Console:
         self.page = self.context.new_page()
         self.page.on("pageerror", lambda error: self.problems.append(f"{error}\n{error.stack}"))
         self.page.on("console", lambda line: self.note(re.search("Content.Security.Policy|Trusted", line.text), line.text))
-        self.page.on("request", lambda request: self.note(not request.url.startswith((url.rstrip("/"), "blob:", "data:")), request.url))
+        self.page.on("request", lambda request: self.note(not request.url.startswith((url.rstrip("/"), *self.other_urls)), request.url))
 
     def note(self, is_problem: object, text: str) -> None:
         if is_problem:

@@ -1,4 +1,4 @@
-"""Users, ACLs, quotas, and "may this user do that?"."""
+"""Users, roles, ACLs, quotas, and "may this user do that?"."""
 
 import time
 import urllib.parse
@@ -171,7 +171,7 @@ def test_a_rule_is_removed_alone_and_markup_stays_text(cluster, visit):
     console.sees("No rule matches.")
     assert check(cluster, user, "read", own["resource"]) == (True, "allow_rule", [for_everyone])
     console.click("Add rules")
-    console.click("Use the console")
+    console.click("View the whole cluster")
     submit(console, "Add")
     eventually(lambda: len(console.rows("Rules")), 6)
     allowed = [check(cluster, user, *each)[0] for each in [("describe", "cluster"), ("describe", "topic:any"), ("read", "topic:any")]]
@@ -180,6 +180,62 @@ def test_a_rule_is_removed_alone_and_markup_stays_text(cluster, visit):
     console.open(f"access/check?principal={segment(own['principal'])}&operation=create&resource=topic:any")
     console.page.get_by_role("link", name="Check the cluster").click()
     console.sees("has the right Create on the cluster")
+
+
+def test_a_role_gives_its_rules_to_users_and_groups(cluster, visit):
+    role, group = "access-billing", f"CN={MARKUP},O=Example"
+    console = visit(cluster, "access/roles?search=access-", "admin")
+    console.sees("No role matches.")
+    console.click("Create role")
+    fill(console, {"Name": "access billing", "Members": "access-erin"})
+    console.click("Create")
+    expect(console.dialog.get_by_role("alert")).to_be_visible()
+    fill(console, {"Name": role})
+    submit(console, "Create")
+    console.click("Add members")
+    fill(console, {"Members": f"Group:{group}\n\n User:access-frank "})
+    submit(console, "Add")
+    console.click("Add rules")
+    fill(console, {"Topic": "access-billing.*"})
+    submit(console, "Add")
+    console.click("Remove User:access-frank")
+    console.confirm("User:access-frank", "Remove")
+    members = [f"Group:{group}", "User:access-erin"]
+    eventually(lambda: [[row[0] for row in console.rows(table)] for table in ["Members", "Rules"]], [members, [f"Role:{role}"]])
+    console.audit("access-role")
+    verdicts = [check(cluster, user, "write", "topic:access-billing.eu")[0] for user in ["access-erin", "access-frank"]]
+    assert verdicts == [True, False]
+
+    console.open("access/acls")
+    console.click("Add rules")
+    console.click("Single operations")
+    fill(console, {"Principal": "Group:access-interns", "Name": "access-billing.eu"})
+    console.field("Permission").select_option("deny")
+    console.field("Write").check()
+    submit(console, "Add")
+    console.open("access/check?principal=User:access-frank&operation=write&resource=topic:access-billing.eu")
+    console.sees("No rule allows it.")
+    for groups, rules in [
+        (group, [[f"Role:{role}", "Allow", "Decides"]]),
+        (f"{group}\naccess-interns", [["Group:access-interns", "Deny", "Decides"], [f"Role:{role}", "Allow", ""]]),
+    ]:
+        fill(console, {"Groups of the user": groups})
+        console.click("Check")
+        eventually(lambda: [[row[0], row[1], row[-1]] for row in console.rows("Matching rules")], rules)
+        console.sees(f"Roles: {role}")
+
+    console.open("access/roles?search=access-")
+    eventually(lambda: console.rows("Roles"), [[role, ", ".join(members), "1"]])
+    console.click("Create role")
+    fill(console, {"Name": role, "Members": "access-frank"})
+    console.click("Create")
+    console.sees(f"The role {role} exists already.")
+    submit(console, "Cancel")
+    console.page.get_by_role("link", name=role).click()
+    console.click("Delete role")
+    console.confirm(role, "Delete")
+    expect(console.field("Search roles")).to_be_visible()
+    assert cluster.request("GET", f"/api/v1/roles/{role}")[0] == 404
 
 
 def test_quotas_and_a_cluster_without_an_authorizer(broker, visit):
@@ -217,8 +273,10 @@ def test_quotas_and_a_cluster_without_an_authorizer(broker, visit):
     console.sees("No quota matches.")
     assert limits() == []
 
-    console.open("access/acls")
-    console.sees("This cluster has no authorizer.")
+    for tab in ["acls", "roles"]:
+        console.open(f"access/{tab}")
+        expect(console.page.locator(f".tabs [aria-current][href$={tab}]")).to_be_visible()
+        console.sees("This cluster has no authorizer.")
     console.open("access/check?principal=User:anyone&operation=delete&resource=topic:orders")
     console.sees("so every client may.")
     assert check(broker, "anyone", "clusteraction", "cluster") == (False, "no_authorizer", [])

@@ -139,7 +139,7 @@ def test_browses_searches_and_exports(broker, visit):
     with console.page.expect_request("**/scan?*"):
         console.click("Search")
     console.click("Cancel")
-    console.sees("Cancelled before a record was found.")
+    console.sees("Cancelled before any record was found.")
     console.page.unroute("**/scan?*")
     console.click("Continue")
     console.page.get_by_role("link", name="54", exact=True).click()

@@ -1,76 +1,24 @@
 """How the console is served: its files, logins by cookie, the read-only mode, proxies, other origins, and the frame around its pages."""
 
 import base64
-import contextlib
 import gzip
-import http.client
-import http.server
 import json
 import re
 import subprocess
-import threading
 import time
-import types
 
 import pytest
 from conftest import SECURED, end
 from harness import CLEAN, KLAMM, MARKUP, Broker, eventually
 from playwright.sync_api import expect
+from web import SESSION, cookie_of, create_key, log_in, send, serving, sign, user_of
 
 PAGE = {"Accept": "text/html,*/*;q=0.8"}
 SCRIPT = {"X-Requested-With": "test"}
-SESSION = "/api/v1/session"
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 )
-
-
-def send(broker, method, path, headers=None, body=None, source="127.0.0.1"):
-    """One request with only these headers. No redirect is followed."""
-    with contextlib.closing(http.client.HTTPConnection(broker.http, source_address=(source, 0))) as connection:
-        if body is not None and not isinstance(body, bytes):
-            headers, body = {"Content-Type": "application/json", **(headers or {})}, json.dumps(body)
-        connection.request(method, path, body, headers or {})
-        response = connection.getresponse()
-        return types.SimpleNamespace(status=response.status, headers=response.headers, body=response.read())
-
-
-def cookie_of(response):
-    assert response.status == 200, response.body
-    return {"Cookie": response.headers["Set-Cookie"].split(";")[0]}
-
-
-def log_in(broker, user, headers=None):
-    return send(broker, "POST", SESSION, headers, {"user": user, "password": f"{user}-secret"})
-
-
-def user_of(broker, cookie):
-    return json.loads(send(broker, "GET", SESSION, cookie).body)["user"]
-
-
-@contextlib.contextmanager
-def serving(respond):
-    """An HTTP server; `respond` gets each request's handler, and returns a status, headers and a body."""
-
-    class Handler(http.server.BaseHTTPRequestHandler):
-        def do_GET(self):
-            status, headers, body = respond(self)
-            with contextlib.suppress(ConnectionError):
-                self.send_response_only(status)
-                for name, value in headers:
-                    self.send_header(name, value)
-                self.end_headers()
-                self.wfile.write(body)
-
-        do_POST = do_DELETE = do_GET
-
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=[0.02], daemon=True).start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}"
-        finally:
-            server.shutdown()
 
 
 def proxy(broker, prefix, strips):
@@ -87,27 +35,15 @@ def proxy(broker, prefix, strips):
     return serving(forward)
 
 
-def base64url(data):
-    return base64.urlsafe_b64encode(data).rstrip(b"=").decode()
-
-
-def openssl(*arguments, data=b""):
-    return subprocess.run(["openssl", *arguments], input=data, capture_output=True, check=True).stdout
-
-
 def token(broker, user, seconds):
-    parts = [{"alg": "RS256", "kid": "key"}, {"sub": user, "exp": int(time.time()) + seconds}]
-    signed = ".".join(base64url(json.dumps(part).encode()) for part in parts)
-    return f"{signed}.{base64url(openssl('dgst', '-sha256', '-sign', broker.folder / 'key.pem', data=signed.encode()))}"
+    return sign(broker.folder / "key.pem", {"sub": user, "exp": int(time.time()) + seconds})
 
 
 @pytest.fixture(scope="module")
 def guarded(tmp_path_factory):
     """Read-only, below /kafka/prod, and with tokens."""
     folder = tmp_path_factory.mktemp("guarded")
-    openssl("genrsa", "-out", folder / "key.pem", "2048")
-    modulus = bytes.fromhex(openssl("rsa", "-in", folder / "key.pem", "-noout", "-modulus").decode().split("=")[1])
-    (folder / "jwks.json").write_text(json.dumps({"keys": [{"kty": "RSA", "kid": "key", "n": base64url(modulus), "e": "AQAB"}]}))
+    (folder / "jwks.json").write_text(json.dumps(create_key(folder / "key.pem")))
     tokens = ["sasl.enabled.mechanisms=SCRAM-SHA-256,OAUTHBEARER", f"sasl.oauthbearer.jwks.endpoint.url=file://{folder}/jwks.json"]
     broker = Broker(folder, *SECURED, *tokens, "http.console=read-only", "http.path.prefix=/kafka/prod/", login="admin:admin-secret")
     yield broker
@@ -145,27 +81,27 @@ def test_cookie_logs_in_on_all_routes(secured, guarded):
     assert log_in(secured, "admin", {"Origin": "http://other.example.com"}).status == 403
 
     response = log_in(secured, "admin")
-    assert re.fullmatch(r"klamm_[0-9a-f]{32}_1=[0-9a-f]{64}; Path=/; HttpOnly; SameSite=Strict", response.headers["Set-Cookie"])
+    assert re.fullmatch(r"klamm_[0-9a-f]{32}=[\w-]+; Path=/; HttpOnly; SameSite=Strict", response.headers["Set-Cookie"])
     assert log_in(secured, "admin", {"X-Forwarded-Proto": "https"}).headers["Set-Cookie"].endswith("; Secure")
     cookie = cookie_of(response)
     name, value = cookie["Cookie"].split("=")
-    assert name not in cookie_of(log_in(guarded, "admin"))["Cookie"], "two clusters on one host keep their cookies apart"
+    other_name, foreign = cookie_of(log_in(guarded, "admin"))["Cookie"].split("=")
+    altered = [value[:at] + ("B" if value[at] == "A" else "A") + value[at + 1 :] for at in range(0, len(value) - 1, 8)]
+    assert name != other_name, "two clusters on one host keep their cookies apart"
     among_others = {"Cookie": f"other=\xff; {name}=stale; {name}={value}"}
     assert {send(secured, "GET", path, among_others).status for path in ["/api/v1/topics", "/subjects", "/metrics"]} == {200}
     assert send(secured, "GET", "/subjects", cookie).headers["Cache-Control"] == "no-store"
-    assert {user_of(secured, {"Cookie": f"{name}={wrong}"}) for wrong in ["", value[:32], value[:32] + "0" * 32, "é" * 40]} == {None}
+    assert {user_of(secured, {"Cookie": f"{name}={wrong}"}) for wrong in ["", value[:32], *altered, foreign, "é" * 40]} == {None}
     assert send(secured, "DELETE", SESSION, cookie).status == 204
     assert send(secured, "GET", "/subjects", cookie).status == 401
 
 
-def test_sessions_are_bounded_and_rights_follow_the_address(secured):
+def test_rights_follow_the_address(secured):
     secured.call("PUT", "/api/v1/users/roamer", {"password": "roamer-secret"})
     rule = {"principal": "User:roamer", "permission": "allow", "operation": "describe", "resource": "cluster", "host": "127.0.0.1"}
     secured.call("POST", "/api/v1/acls", [rule])
-    other = cookie_of(log_in(secured, "guest"))
-    cookies = [cookie_of(log_in(secured, "roamer")) for _ in range(33)]
-    assert [user_of(secured, cookie) for cookie in [other, *cookies]] == ["guest", None, *["roamer"] * 32]
-    statuses = [send(secured, "GET", "/api/v1/cluster", cookies[-1], source=source).status for source in ["127.0.0.1", "127.0.0.2"]]
+    cookie = cookie_of(log_in(secured, "roamer"))
+    statuses = [send(secured, "GET", "/api/v1/cluster", cookie, source=source).status for source in ["127.0.0.1", "127.0.0.2"]]
     assert statuses == [200, 401]
 
 
@@ -189,7 +125,7 @@ def test_sessions_end_with_their_login(guarded, start, visit):
 
 def test_login_logout_and_changed_password(secured, visit):
     secured.call("PUT", "/api/v1/users/leaver", {"password": "leaver-secret"})
-    console = visit(secured, "topics")
+    console = visit(secured, "brokers")
     console.field("User").fill(MARKUP)
     console.field("Password").fill("wrong")
     console.click("Log in")
@@ -198,7 +134,7 @@ def test_login_logout_and_changed_password(secured, visit):
 
     console.log_in("leaver:leaver-secret")
     console.sees("This page needs the right to describe the cluster, which leaver does not have")
-    assert console.page.url.endswith("#/topics")
+    assert console.page.url.endswith("#/brokers")
     assert console.page.evaluate("document.cookie") == ""
     console.audit("not-allowed")
     console.page.reload()

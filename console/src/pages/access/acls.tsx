@@ -15,11 +15,27 @@ import { AddRules } from "./add-rules";
 import { type Rule, useList } from "./lists";
 import { Rules } from "./rules";
 
-function hasNoAuthorizer(error: Error | undefined): boolean {
+export function hasNoAuthorizer(error: Error | undefined): boolean {
   return error instanceof ApiError && (error.body as { code?: string } | undefined)?.code === "SECURITY_DISABLED";
 }
 
-function RemoveRule({ rule, onDone, onClose }: { rule: Rule; onDone: () => void; onClose: () => void }): VNode {
+export function NoAuthorizer(): VNode {
+  return (
+    <Card>
+      <Empty icon="lock" title="This cluster has no authorizer.">
+        Every client may read, write and delete everything. ACLs come into force when a listener asks for a login, or when the brokers start
+        with <code>authorization=acls</code>. Name an administrator in <code>super.users</code> first.
+      </Empty>
+    </Card>
+  );
+}
+
+export function RemoveRuleButton({ rule, onClick }: { rule: Rule; onClick: () => void }): VNode {
+  const label = visible(`Remove: ${rule.permission} ${rule.principal} to ${rule.operation} ${rule.resource}`);
+  return <ChangeButton kind="quiet" icon="delete" label={label} onClick={onClick} />;
+}
+
+export function RemoveRule({ rule, onDone, onClose }: { rule: Rule; onDone: () => void; onClose: () => void }): VNode {
   const submit = async (): Promise<void> => {
     await call("DELETE", "api/v1/acls", { body: [rule] });
     toast("Removed the rule.");
@@ -41,20 +57,8 @@ export function Acls(): VNode {
   const query = useList("acls", { principal: principal || null });
   const [isAdding, setAdding] = useState(false);
   const [removing, setRemoving] = useState<Rule>();
-  if (hasNoAuthorizer(query.error)) {
-    return (
-      <Card>
-        <Empty icon="lock" title="This cluster has no authorizer.">
-          Every client may read, write and delete everything. ACLs come into force when a listener asks for a login, or when the brokers start
-          with <code>authorization=acls</code>. Name an administrator in <code>super.users</code> first.
-        </Empty>
-      </Card>
-    );
-  }
-  const remove = (rule: Rule): VNode => {
-    const label = visible(`Remove: ${rule.permission} ${rule.principal} to ${rule.operation} ${rule.resource}`);
-    return <ChangeButton kind="quiet" icon="delete" label={label} onClick={() => setRemoving(rule)} />;
-  };
+  if (hasNoAuthorizer(query.error)) return <NoAuthorizer />;
+  const remove = (rule: Rule): VNode => <RemoveRuleButton rule={rule} onClick={() => setRemoving(rule)} />;
   const empty = search || principal
     ? <Empty title="No rule matches." />
     : <Empty icon="access" title="No rules yet.">Only super users have access, unless <code>allow.everyone.if.no.acl.found</code> is set.</Empty>;
@@ -63,7 +67,7 @@ export function Acls(): VNode {
     <Card flush actions={<><Search label="Search rules" /><span class="grow" />{add}</>}>
       {principal && (
         <Notice actions={<Button onClick={() => setParameters({ principal: null, after: null }, true)}>Show all</Button>}>
-          Only the rules that name <strong><Text value={principal} /></strong>. Those for <code>User:*</code> apply to every user.
+          Only the rules that name <strong><Text value={principal} /></strong>. Those for <code>User:*</code> apply to every user, and those for a group or role to its members.
         </Notice>
       )}
       <Loaded query={query}>

@@ -16,7 +16,7 @@ import { Rules } from "./rules";
 const PRESETS: [Draft["preset"], string][] = [
   ["produce", "Produce to a topic"],
   ["consume", "Consume in a group"],
-  ["console", "Use the console"],
+  ["cluster", "View the whole cluster"],
   ["custom", "Single operations"],
 ];
 const PERMISSIONS: [Draft["permission"], string][] = [["allow", "Allow"], ["deny", "Deny"]];
@@ -58,7 +58,7 @@ function PresetFields({ bind }: { bind: Bind }): VNode {
       );
     case "consume":
       return <div class="columns">{topic}<Input label="Group" hint={PATTERNS} {...bind("group")} /></div>;
-    case "console":
+    case "cluster":
       return (
         <>
           <p class="muted">The user sees the cluster with all its topics, groups, users and rules, and their configurations.</p>
@@ -85,7 +85,7 @@ export function AddRules({ principal, onDone, onClose }: { principal: string; on
     <FormDialog wide title="Add rules" action="Add" disabled={rules.length === 0} onSubmit={submit} onClose={onClose}>
       <Segments label="Purpose" options={PRESETS} {...bind("preset")} />
       <div class="columns">
-        <Input label="Principal" placeholder="User:alice" hint="A user's name, or * for everyone." suggestions={principals} {...bind("principal")} />
+        <Input label="Principal" placeholder="User:alice" hint="A user's name, Group:NAME, Role:NAME, or * for everyone." suggestions={principals} {...bind("principal")} />
         <Input label="Host" placeholder="Any" hint="The IP address from which the user connects." {...bind("host")} />
       </div>
       <PresetFields bind={bind} />

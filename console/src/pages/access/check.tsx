@@ -6,15 +6,17 @@ import { useQuery } from "../../core/query";
 import { href, setParameters, useRoute } from "../../core/router";
 import { Button } from "../../ui/button";
 import { Input, Select } from "../../ui/fields";
-import { Card, Notice } from "../../ui/layout";
+import { Badge, Card, Notice } from "../../ui/layout";
 import { Empty, Loaded } from "../../ui/states";
 import { Text } from "../../ui/text";
 import { type Rule, usePrincipals } from "./lists";
-import { KIND_OPTIONS, type Kind, joinResource, kindTitle, operationTitle, operationsOf, splitResource, toPrincipal } from "./notation";
+import { KIND_OPTIONS, type Kind, joinResource, kindTitle, operationTitle, operationsOf, splitLines, splitResource, toPrincipal } from "./notation";
 import { Rules } from "./rules";
 
 interface Question {
   principal: string;
+  /** One name on each line. */
+  groups: string;
   operation: string;
   resource: string;
   /** Empty for the caller's address. */
@@ -26,6 +28,9 @@ interface Result {
   allowed: boolean;
   reason: "no_authorizer" | "super_user" | "deny_rule" | "allow_rule" | "no_rule" | "allow_everyone" | "unknown";
   host: string;
+  /** The roles that have the user or one of its groups as a member. */
+  roles: string[];
+  /** The deciding rule comes first. */
   rules: Rule[];
 }
 
@@ -34,7 +39,7 @@ function explanation({ allowed, reason, rules }: Result, operation: string): Com
     case "no_authorizer":
       return allowed ? "This cluster has no authorizer, so every client may." : "This cluster has no authorizer, and only brokers may do this.";
     case "super_user":
-      return <>The rules do not allow it, but the user is in <code>super.users</code>.</>;
+      return <>The rules do not allow it, but the user or one of its groups is in <code>super.users</code>.</>;
     case "deny_rule":
       return "A rule denies it, which overrides all that allow it.";
     case "allow_rule":
@@ -52,6 +57,9 @@ function explanation({ allowed, reason, rules }: Result, operation: string): Com
 function Verdict({ question, result }: { question: Question; result: Result }): VNode {
   const [kind, name] = splitResource(question.resource);
   const rules = <a class="button" href={href(["access", "acls"], { principal: question.principal })}>Rules of this user</a>;
+  const roles = result.roles.map((role, index) => <>{index > 0 && ", "}<a href={href(["access", "roles", role])}><Text value={role} /></a></>);
+  const deciding = ["allow_rule", "deny_rule"].includes(result.reason) ? result.rules[0] : undefined;
+  const mark = (rule: Rule): VNode => <>{rule === deciding && <Badge tone="info">Decides</Badge>}</>;
   return (
     <>
       <Notice tone={result.allowed ? "good" : "bad"} title={result.allowed ? "Allowed" : "Denied"} actions={result.reason !== "no_authorizer" && rules}>
@@ -60,13 +68,14 @@ function Verdict({ question, result }: { question: Question; result: Result }): 
           the {kindTitle(kind).toLowerCase()} {name && <strong><Text value={name} /></strong>} when connecting from {result.host}.
         </p>
         <p>{explanation(result, question.operation)}</p>
+        {roles.length > 0 && <p>Roles: {roles}</p>}
       </Notice>
       {!result.allowed && kind === "topic" && ["create", "delete"].includes(question.operation) && (
         <Notice actions={<a class="button" href={href(["access", "check"], { ...question, resource: "cluster" })}>Check the cluster</a>}>
           {operationTitle(question.operation)} on the cluster also suffices, for every topic.
         </Notice>
       )}
-      {result.rules.length > 0 && <Card flush title="Matching rules"><Rules label="Matching rules" rules={result.rules} /></Card>}
+      {result.rules.length > 0 && <Card flush title="Matching rules"><Rules label="Matching rules" rules={result.rules} actions={mark} /></Card>}
     </>
   );
 }
@@ -95,6 +104,13 @@ function QuestionForm({ asked, onAsk }: { asked: Question; onAsk: (question: Que
         <Select label="Operation" options={operations} value={draft.operation} onChange={(operation) => change({ operation })} />
         <Input label="Host" placeholder="Your IP address" value={draft.host} onChange={(host) => change({ host })} />
       </div>
+      <Input
+        label="Groups of the user"
+        rows={2}
+        hint="One name on each line, as in the user's token. The broker does not store the groups of a user."
+        value={draft.groups}
+        onChange={(groups) => change({ groups })}
+      />
       <div class="row">
         <Button submit kind="primary">Check</Button>
         <small>A producer needs Write on its topic. A consumer needs Read on its topic and on its group.</small>
@@ -106,10 +122,11 @@ function QuestionForm({ asked, onAsk }: { asked: Question; onAsk: (question: Que
 export function Check(): VNode {
   const { query: url } = useRoute();
   const part = (name: keyof Question): string => url.get(name) ?? "";
-  const question = { principal: part("principal"), operation: part("operation") || "read", resource: part("resource"), host: part("host") };
+  const question = { principal: part("principal"), groups: part("groups"), operation: part("operation") || "read", resource: part("resource"), host: part("host") };
   const isComplete = question.principal !== "" && question.resource !== "";
+  const groups = splitLines(question.groups).map((name) => name.replace(/^Group:/, ""));
   const load = async (signal: AbortSignal): Promise<Result | null> =>
-    isComplete ? call<Result>("POST", "api/v1/acls/check", { body: { ...question, host: question.host || null }, signal }) : null;
+    isComplete ? call<Result>("POST", "api/v1/acls/check", { body: { ...question, groups, host: question.host || null }, signal }) : null;
   const query = useQuery(load, Object.values(question));
   const ask = (asked: Question): void => {
     setParameters({ ...asked }, true);

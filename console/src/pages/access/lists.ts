@@ -1,11 +1,19 @@
-// The API's lists of users, rules and quotas.
+// The API's lists of users, roles, rules and quotas.
 import { type Parameters, get } from "../../core/api";
 import { type Query, useQuery } from "../../core/query";
 import { useParameter } from "../../core/router";
+import { splitPrincipal } from "./notation";
 
 export interface User {
   name: string;
   mechanisms: string[];
+}
+
+export interface ListedRole {
+  name: string;
+  /** Principals of users and groups. */
+  members: string[];
+  acl_count: number;
 }
 
 export interface Rule {
@@ -30,13 +38,14 @@ export type Quota = Entity & Record<RateName, number | bigint | null>;
 
 interface Entries {
   users: User;
+  roles: ListedRole;
   acls: Rule;
   quotas: Quota;
 }
 
 type ListPage<K extends keyof Entries> = Record<K, Entries[K][]> & { next: string | null };
 
-const REFRESH_MS = 10_000;
+export const REFRESH_MS = 10_000;
 
 /** The page of a list that the URL's `search` and `after` name. */
 export function useList<K extends keyof Entries>(list: K, filter: Parameters = {}): Query<ListPage<K>> {
@@ -57,9 +66,15 @@ export async function exists<K extends keyof Entries>(list: K, search: string, i
   return false;
 }
 
-/** The principals of the users whose names contain what was typed. They are only suggestions, so a failure shows none. */
+/** The principals of the users or roles whose names contain the typed text. They are only suggestions, so a failure shows none. */
 export function usePrincipals(typed: string): string[] {
-  const search = typed.replace(/^User:/i, "");
-  const { data } = useQuery((signal) => get<ListPage<"users">>("api/v1/users", { search, limit: 20 }, signal), [search], { keepPrevious: true });
-  return data?.users.map(({ name }) => `User:${name}`) ?? [];
+  const [type, search] = splitPrincipal(typed);
+  const load = async (signal: AbortSignal): Promise<string[]> => {
+    // Only the identity provider knows the groups.
+    if (type === "Group") return [];
+    const list = type === "Role" ? "roles" : "users";
+    const page = await get<ListPage<typeof list>>(`api/v1/${list}`, { search, limit: 20 }, signal);
+    return page[list].map(({ name }) => `${type}:${name}`);
+  };
+  return useQuery(load, [type, search], { keepPrevious: true }).data ?? [];
 }

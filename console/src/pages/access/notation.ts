@@ -37,9 +37,20 @@ export function splitResource(resource: string): [Kind, string] {
   return Object.hasOwn(KINDS, kind) ? [kind as Kind, name.join(":")] : ["topic", resource];
 }
 
-/** `User:alice` for `alice` too: everyone who connects has a principal of that type. */
+/** The type and the name of a typed principal. Text without a known type is the name of a user. */
+export function splitPrincipal(typed: string): [string, string] {
+  const text = typed.trim();
+  const type = ["User", "Group", "Role"].find((each) => text.toLowerCase().startsWith(`${each.toLowerCase()}:`));
+  return type ? [type, text.slice(type.length + 1)] : ["User", text];
+}
+
 export function toPrincipal(typed: string): string {
-  return `User:${typed.trim().replace(/^User:/i, "")}`;
+  return splitPrincipal(typed).join(":");
+}
+
+/** The names in a text area. They are separated by lines, because a name from a certificate or a directory has commas. */
+export function splitLines(text: string): string[] {
+  return text.split("\n").map((line) => line.trim()).filter(Boolean);
 }
 
 /** Whether it is an IP address as the broker compares them. A rule with a host name or a network would never match. */

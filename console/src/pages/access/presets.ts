@@ -1,9 +1,9 @@
 // Turns the form for new rules into rules.
 import type { Rule } from "./lists";
-import { type Kind, joinResource, operationsOf, toPrincipal } from "./notation";
+import { type Kind, joinResource, operationsOf, splitPrincipal, toPrincipal } from "./notation";
 
 export interface Draft {
-  preset: "produce" | "consume" | "console" | "custom";
+  preset: "produce" | "consume" | "cluster" | "custom";
   principal: string;
   /** Empty for any. */
   host: string;
@@ -35,7 +35,7 @@ function grants(draft: Draft): Grant[] {
     }
     case "consume":
       return [["topic", draft.topic, ["read"]], ["group", draft.group, ["read"]]];
-    case "console": {
+    case "cluster": {
       const view = ["describe", "describeconfigs"];
       return [["cluster", "", view], ["topic", "*", draft.mayRead ? [...view, "read"] : view], ["group", "*", view]];
     }
@@ -47,7 +47,7 @@ function grants(draft: Draft): Grant[] {
 /** None while something is missing. */
 export function rulesOf(draft: Draft): Rule[] {
   const [principal, host, all] = [toPrincipal(draft.principal), draft.host.trim() || "*", grants(draft)];
-  if (principal === toPrincipal("") || all.some(([kind, name]) => kind !== "cluster" && !name.trim())) return [];
+  if (!splitPrincipal(principal)[1] || all.some(([kind, name]) => kind !== "cluster" && !name.trim())) return [];
   const permission = draft.preset === "custom" ? draft.permission : "allow";
   return all.flatMap(([kind, name, operations]) =>
     operations.map((operation) => ({ principal, permission, operation, resource: joinResource(kind, name.trim()), host })),

@@ -3,6 +3,7 @@ import type { VNode } from "preact";
 import { get, path } from "../../core/api";
 import { useQuery } from "../../core/query";
 import { href } from "../../core/router";
+import { useSession } from "../../core/session";
 import { ChangeButton } from "../../ui/button";
 import { Badge, Card, Notice } from "../../ui/layout";
 import { Loaded } from "../../ui/states";
@@ -18,9 +19,10 @@ interface Props {
 }
 
 function Remedy({ finding: { cause, topic, partition, transaction }, name, onChange }: Props & { finding: Finding }): VNode | null {
-  if (cause === "quota") return <a class="button" href={href(["access", "quotas"])}>Show quotas</a>;
+  const { may_describe_cluster } = useSession();
+  if (cause === "quota") return may_describe_cluster ? <a class="button" href={href(["access", "quotas"])}>Show quotas</a> : null;
   if (cause === "rebalance") return <a class="button" href={href(["groups", name, "members"])}>Show members</a>;
-  if (cause === "offline_partition") return <a class="button" href={href(["brokers"])}>Show brokers</a>;
+  if (cause === "offline_partition") return may_describe_cluster ? <a class="button" href={href(["brokers"])}>Show brokers</a> : null;
   if (topic === null || partition === null) return null;
   if (transaction) {
     return <ChangeButton kind="danger" onClick={() => onChange({ kind: "abort", topic, partition, transaction })}>Abort transaction</ChangeButton>;

@@ -21,7 +21,7 @@ const COLUMNS: Column<ListedGroup>[] = [
   { title: "Name", kind: "wide", cell: ({ name }) => (name ? <a href={href(["groups", name])}><Text value={name} /></a> : <Text value={name} />) },
   { title: "Kind", cell: ({ kind }) => kind },
   { title: "State", cell: ({ state }) => <State state={state} /> },
-  { title: "Members", kind: "number", cell: ({ members }) => (members === undefined ? <span class="absent">not allowed</span> : count(members)) },
+  { title: "Members", kind: "number", cell: ({ members }) => count(members) },
   { title: "Lag", kind: "number", cell: ({ lag }) => count(lag) },
 ];
 

@@ -22,7 +22,7 @@ const HINTS = {
 type Format = keyof typeof HINTS;
 
 /** The records of the rows, by partition and offset. Throws if one is gone. */
-async function* readInFull(topic: string, rows: RecordPreview[], signal: AbortSignal): AsyncGenerator<[RecordPreview, StoredRecord]> {
+export async function* readInFull(topic: string, rows: RecordPreview[], signal: AbortSignal): AsyncGenerator<[RecordPreview, StoredRecord]> {
   const sorted = rows.toSorted((a, b) => a.partition - b.partition || (a.offset < b.offset ? -1 : 1));
   let read: StoredRecord[] = [];
   for (const [index, row] of sorted.entries()) {

@@ -23,15 +23,33 @@ interface State {
   error?: Error;
 }
 
+/** How a scan presents its rows. */
+export interface ScanView {
+  /** What one row is called. */
+  noun: string;
+  Rows: (props: { topic: string; rows: RecordPreview[]; empty: VNode }) => VNode;
+  /** Shown when a search, or a scan without one, has found nothing. */
+  noMatch: VNode;
+  noRows: VNode;
+}
+
+const RECORDS: ScanView = {
+  noun: "record",
+  Rows: RecordTable,
+  noMatch: <Empty title="No record matches.">The search sees the bytes as they are stored, not what a schema decodes them to.</Empty>,
+  noRows: <Empty icon="topics" title="No records here.">Records of open and aborted transactions appear only with “Uncommitted”.</Empty>,
+};
+
 interface Props {
   topic: string;
   selection: Selection;
   /** Where the page begins; null for the first. */
   cursor: string | null;
+  view?: ScanView;
 }
 
 /** Its props must not change: give it a key. */
-export function Scan({ topic, selection, cursor: first }: Props): VNode {
+export function Scan({ topic, selection, cursor: first, view = RECORDS }: Props): VNode {
   const [state, setState] = useState<State>({ status: "running", rows: [], scanned: 0, remaining: 0, cursor: first });
   const { status, rows, scanned, remaining, cursor, error } = state;
   useEffect(() => {
@@ -61,29 +79,25 @@ export function Scan({ topic, selection, cursor: first }: Props): VNode {
   const empty = {
     running: <Loading />,
     failed: <></>,
-    cancelled: <Empty title="Cancelled before a record was found." />,
-    done: isSearch ? (
-      <Empty title="No record matches.">The search sees the bytes as they are stored, not what a schema decodes them to.</Empty>
-    ) : (
-      <Empty icon="topics" title="No records here.">Records of open and aborted transactions appear only with “Uncommitted”.</Empty>
-    ),
+    cancelled: <Empty title={`Cancelled before any ${view.noun} was found.`} />,
+    done: isSearch ? view.noMatch : view.noRows,
   }[status];
   return (
     <>
       <div class="row record-status">
-        <span class="grow muted" role="status">{plural(rows.length, "record")}{progress}{status === "cancelled" && " · cancelled"}</span>
+        <span class="grow muted" role="status">{plural(rows.length, view.noun)}{progress}{status === "cancelled" && " · cancelled"}</span>
         {status === "running" && scanned > 0 && <progress aria-label="Progress" value={scanned} max={scanned + remaining} />}
         {status === "running" && <Button onClick={enter("cancelled")}>Cancel</Button>}
         {status === "cancelled" && <Button icon="play" onClick={enter("running")}>Continue</Button>}
         <ExportButton topic={topic} rows={rows} />
       </div>
       {error && <Failure error={error} retry={enter("running")} />}
-      <RecordTable rows={rows} empty={empty} />
+      <view.Rows topic={topic} rows={rows} empty={empty} />
       {(first !== null || (status === "done" && cursor !== null)) && (
         <div class="pager">
           <Button disabled={first === null} onClick={() => setParameters({ cursor: null }, true)}>First</Button>
           <Button disabled={status !== "done" || cursor === null} onClick={() => setParameters({ cursor }, true)}>
-            {isBackward(selection) ? "Older records" : "Newer records"}
+            {isBackward(selection) ? "Older" : "Newer"} {view.noun}s
           </Button>
         </div>
       )}

@@ -41,6 +41,7 @@ export interface Topic {
 /** A partition in a store. `remaining` marks the copy that a move is making. */
 export interface Stored {
   partition: number;
+  /** Empty for a user who may not describe the cluster. */
   store: string;
   bytes: Int;
   remaining: Int | null;

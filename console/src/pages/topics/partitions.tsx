@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { call, path } from "../../core/api";
 import { bytes, count, plural } from "../../core/format";
 import { href } from "../../core/router";
+import { useSession } from "../../core/session";
 import { FormDialog } from "../../ui/dialog";
 import { Input } from "../../ui/fields";
 import { Badge, Card, Notice } from "../../ui/layout";
@@ -19,20 +20,24 @@ function State({ partition: { leader, replicas, in_sync }, isMoving }: { partiti
   return isMoving ? <Badge tone="info">Moving</Badge> : <Badge tone="good">Online</Badge>;
 }
 
+function Leader({ id }: { id: number }): VNode {
+  return useSession().may_describe_cluster ? <a href={href(["brokers", id])}>Broker {id}</a> : <>Broker {id}</>;
+}
+
 export function Partitions({ topic, stored }: { topic: Topic; stored: Stored[] }): VNode {
   const served = new Map(stored.filter(({ remaining }) => remaining === null).map((place) => [place.partition, place]));
   const moving = new Set(stored.filter(({ remaining }) => remaining !== null).map(({ partition }) => partition));
   const columns: Column<Partition>[] = [
     { title: "Partition", kind: "number", cell: ({ partition }) => partition },
     { title: "State", cell: (row) => <State partition={row} isMoving={moving.has(row.partition)} /> },
-    { title: "Leader", cell: ({ leader }) => (leader === null ? "–" : <a href={href(["brokers", leader])}>Broker {leader}</a>) },
+    { title: "Leader", cell: ({ leader }) => (leader === null ? "–" : <Leader id={leader} />) },
     { title: "Replicas", cell: ({ replicas }) => replicas.join(", ") },
     { title: "In sync", cell: ({ in_sync }) => in_sync.join(", ") || "–" },
     { title: "First offset", kind: "number", cell: ({ first }) => count(first) },
     { title: "End offset", kind: "number", cell: ({ end }) => count(end) },
     { title: "Records", kind: "number", cell: (row) => count(isGenerated(topic.name) ? null : recordsOf(row)) },
     { title: "Size", kind: "number", cell: ({ partition }) => bytes(served.get(partition)?.bytes) },
-    { title: "Store", kind: "wide", cell: ({ partition }) => <span class="muted"><Text value={served.get(partition)?.store ?? "–"} /></span> },
+    { title: "Store", kind: "wide", cell: ({ partition }) => <span class="muted"><Text value={served.get(partition)?.store || "–"} /></span> },
   ];
   return <Card flush><Table label="Partitions" columns={columns} rows={topic.partitions} rowKey={({ partition }) => partition} /></Card>;
 }

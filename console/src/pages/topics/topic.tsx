@@ -5,6 +5,7 @@ import { ApiError, call, get, path } from "../../core/api";
 import { bytes, count, plural } from "../../core/format";
 import { useQuery } from "../../core/query";
 import { href, navigate } from "../../core/router";
+import { useSession } from "../../core/session";
 import { ChangeButton } from "../../ui/button";
 import { FormDialog } from "../../ui/dialog";
 import { Icon } from "../../ui/icon";
@@ -89,6 +90,7 @@ function Tab({ tab, topic, stored, onChange }: { tab: string; topic: Topic; stor
 
 export function TopicPage({ name, tab }: { name: string; tab: string }): VNode {
   const [dialog, setDialog] = useState<"partitions" | "move" | "fork" | "delete">();
+  const { may_describe_cluster } = useSession();
   const [isMoving, setMoving] = useState(false);
   const topic = useQuery((signal) => get<Topic>(path`api/v1/topics/${name}`, { defaults: true }, signal), [name], { everyMs: REFRESH_MS });
   const everyMs = isMoving ? MOVING_REFRESH_MS : REFRESH_MS;
@@ -119,7 +121,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }): VNode {
         {(data) => (
           <>
             {storage.error && !topic.error && <Failure error={storage.error} retry={storage.reload} />}
-            <MirroredNotice topic={name} />
+            {may_describe_cluster && <MirroredNotice topic={name} />}
             <MoveProgress topic={data} stored={stored} />
             <Summary topic={data} stored={stored} />
             <Tabs label="Views of the topic" tabs={TABS.map(([each, title]) => [title, href(["topics", name, each]), each === tab])} />

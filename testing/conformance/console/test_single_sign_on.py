@@ -1,0 +1,220 @@
+"""Logins by OpenID Connect: in a browser against a real provider, and by plain requests against one that issues bad tokens."""
+
+import contextlib
+import json
+import pathlib
+import subprocess
+import time
+import urllib.parse
+
+import pytest
+from conftest import SECURED, end
+from harness import CACHE, MARKUP, Broker, claim_port, eventually
+from playwright.sync_api import expect
+from web import SESSION, cookies_set_by, create_key, send, serving, session_of, sign, user_of
+
+CALLBACK = f"{SESSION}/oidc/callback"
+CLIENT = ["http.oidc.client.id=console", "http.oidc.client.secret=console-secret", "sasl.oauthbearer.groups.claim.name=groups"]
+
+
+def assert_refused(broker, response, status=401):
+    assert (response.status, b"Login failed" in response.body) == (status, True), response.body
+    assert user_of(broker, cookies_set_by(response)) is None
+
+
+@contextlib.contextmanager
+def real_provider(port, brokers):
+    script = pathlib.Path(__file__).with_name("provider.mjs")
+    command = ["node", script, CACHE / "console/node", str(port), *(broker.url + CALLBACK for broker in brokers)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert any(line.startswith("http://") for line in process.stdout), "the provider did not start"
+            yield
+        finally:
+            process.kill()
+
+
+@pytest.fixture
+def cluster(start):
+    """Three brokers and their provider's issuer. The group finance has all rights on the prefix `billing.`, through a role."""
+    claims = [claim_port() for _ in range(4)]
+    port, *peer_ports = (claim.getsockname()[1] for claim in claims)
+    issuer, peers = f"http://127.0.0.2:{port}", ",".join(f"127.0.0.1:{each}" for each in peer_ports)
+    configs = [*SECURED, *CLIENT, f"http.oidc.issuer={issuer}", f"cluster.brokers={peers}", "cluster.secret=the-secret-of-these-brokers"]
+    brokers = [start(*configs, f"node.id={id}", login="admin:admin-secret", wait=False) for id in (1, 2, 3)]
+    with real_provider(port, brokers):
+        for broker in brokers:
+            broker.wait_until_ready()
+        first = brokers[0]
+        eventually(lambda: first.request("GET", "/api/v1/topics")[0], 200)
+        first.klamm("team", "create", "billing", "--member", "Group:finance")
+        for team in ["billing", "shipping"]:
+            first.call("POST", "/api/v1/topics", {"name": f"{team}.orders", "partitions": 1})
+            first.call("POST", f"/api/v1/topics/{team}.orders/records", {"records": [{"value": f"an order of {team}"}]})
+            first.call("POST", f"/api/v1/groups/{team}.readers/reset", {"topic": f"{team}.orders", "to": "earliest", "execute": True})
+            first.call("POST", f"/subjects/{team}.orders-value/versions", {"schema": '"string"'})
+        yield brokers, issuer
+
+
+def test_a_team_member_logs_in_once_for_all_brokers(cluster, visit):
+    (first, second, third), issuer = cluster
+    console = visit(first, "groups")
+    console.other_urls += [issuer, second.url]
+    page, denied = console.page, []
+    page.on("response", lambda response: response.status in (401, 403) and denied.append(response.url))
+
+    def names(table):
+        return [row[0] for row in console.rows(table)]
+
+    console.click("Log in with single sign-on")
+    page.get_by_label("Account").fill("carol")
+    with page.expect_request(lambda request: CALLBACK in request.url.split("?")[0]) as callback:
+        page.get_by_role("button", name="Sign in").click()
+    expect(page).to_have_url(f"{first.url}/#/groups")
+    eventually(lambda: names("Groups"), ["billing.readers"])
+    expect(page.get_by_role("navigation", name="Sections").get_by_role("link")).to_have_text(["Topics", "Groups", "Schemas", "SQL"])
+    console.click("carol")
+    eventually(lambda: [names("Your groups"), names("Your roles")], [["finance", "staff"], ["billing"]])
+    console.audit("account")
+    console.click("Close")
+
+    console.open()
+    eventually(lambda: names("Topics"), ["billing.orders"])
+    for view, text in [
+        ("topics/billing.orders/records", "an order of billing"),
+        ("topics/billing.orders/partitions", "Online"),
+        ("topics/billing.orders/groups", "billing.readers"),
+        ("topics/billing.orders/configuration", "retention.ms"),
+        ("groups/billing.readers", "billing.orders"),
+        ("groups/billing.readers/diagnosis", "Not checked, for lack of rights"),
+    ]:
+        console.open(view)
+        console.sees(text)
+        expect(page.locator("[role=alert], a[href^='#/brokers'], a[href^='#/access']")).to_have_count(0)
+    console.open("schemas")
+    eventually(lambda: names("Subjects"), ["billing.orders-value"])
+    console.open("topics")
+    console.click("Create topic")
+    console.field("Name").fill("billing.refunds")
+    console.click("Create")
+    console.sees("No records here.")
+    assert denied == []
+
+    # The replay has the cookie of the login's start, too, so only the used code can give it away.
+    login_cookie = {"Cookie": callback.value.all_headers()["cookie"]}
+    assert_refused(first, send(first, "GET", callback.value.url.removeprefix(first.url), login_cookie))
+
+    cookie = {"Cookie": "; ".join(f"{each['name']}={each['value']}" for each in console.context.cookies(first.url))}
+    page.goto(f"{second.url}/#/topics")
+    eventually(lambda: names("Topics"), ["billing.orders", "billing.refunds"])
+    first.kill()
+    first.start()
+    eventually(lambda: [user_of(broker, cookie) for broker in (first, second, third)], ["carol"] * 3)
+    console.click("Log out")
+    console.sees("Log in with single sign-on")
+    console.audit("login-single-sign-on")
+    eventually(lambda: [user_of(broker, cookie) for broker in (first, second, third)], [None] * 3)
+
+
+class Forger:
+    """A provider that gives any caller the ID token and the userinfo that a test has set."""
+
+    def __init__(self, folder):
+        self.key, self.other_key = folder / "key.pem", folder / "other-key.pem"
+        self.jwks = create_key(self.key)
+        create_key(self.other_key)
+        self.issuer = self.broker = self.id_token = self.userinfo = None
+
+    def respond(self, request):
+        request.rfile.read(int(request.headers.get("Content-Length", 0)))
+        endpoints = {f"{name}_endpoint": f"{self.issuer}/{name}" for name in ["authorization", "token", "userinfo"]}
+        supported = {"response_types": ["code"], "subject_types": ["public"], "id_token_signing_alg_values": ["RS256"]}
+        discovery = {"issuer": self.issuer, "jwks_uri": f"{self.issuer}/jwks", **endpoints}
+        bodies = {
+            "/.well-known/openid-configuration": discovery | {f"{name}_supported": values for name, values in supported.items()},
+            "/jwks": self.jwks,
+            "/token": {"access_token": "access", "token_type": "Bearer", "id_token": self.id_token},
+            "/userinfo": self.userinfo,
+        }
+        body = json.dumps(bodies[request.path]).encode()
+        return 200, [("Content-Type", "application/json"), ("Content-Length", str(len(body))), ("Connection", "close")], body
+
+    def begin(self, changes=None, key="key", userinfo=None, view="#/topics"):
+        """Begins a login, and prepares its ID token. A claim that is changed to None is left out. Returns the state and the cookie."""
+        response = send(self.broker, "GET", f"{SESSION}/oidc?{urllib.parse.urlencode({'return': view})}")
+        assert response.status == 303, response.body
+        query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(response.headers["Location"]).query))
+        now = int(time.time())
+        claims = {"iss": self.issuer, "aud": "console", "sub": "dave", "groups": ["finance"], "nonce": query["nonce"]}
+        claims |= {"iat": now, "exp": now + 3600}
+        claims = {name: value for name, value in (claims | (changes or {})).items() if value is not None}
+        self.id_token, self.userinfo = sign(key and getattr(self, key), claims), userinfo or {"sub": "dave"}
+        return query["state"], cookies_set_by(response)
+
+    def finish(self, state, cookie, **parameters):
+        return send(self.broker, "GET", f"{CALLBACK}?{urllib.parse.urlencode({'state': state} | (parameters or {'code': 'code'}))}", cookie)
+
+
+@pytest.fixture(scope="module")
+def forger(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("forger")
+    forger = Forger(folder)
+    with serving(forger.respond) as forger.issuer:
+        forger.broker = Broker(folder, *SECURED, *CLIENT, f"http.oidc.issuer={forger.issuer}", login="admin:admin-secret")
+        yield forger
+        end(forger.broker)
+
+
+def test_claims_come_from_the_id_token_or_the_userinfo(forger):
+    many = [f"department-{number}-of-a-large-company" for number in range(150)]
+    for login, groups in [
+        ({}, ["finance"]),
+        ({"changes": {"groups": None}, "userinfo": {"sub": "dave", "groups": ["sales"]}}, ["sales"]),
+        ({"changes": {"groups": many}}, sorted(many)),
+    ]:
+        response = forger.finish(*forger.begin(**login))
+        assert all(len(line) <= 4096 for line in response.headers.get_all("Set-Cookie")), "browsers drop larger cookies"
+        session = session_of(forger.broker, cookies_set_by(response))
+        assert (session["user"], sorted(session["groups"])) == ("dave", groups)
+
+
+@pytest.mark.parametrize(
+    "login",
+    [
+        pytest.param({"changes": {"iat": 1_700_000_000, "exp": 1_700_003_600}}, id="expired"),
+        pytest.param({"changes": {"aud": "another-client"}}, id="other audience"),
+        pytest.param({"changes": {"iss": "http://127.0.0.1/another-issuer"}}, id="other issuer"),
+        pytest.param({"changes": {"nonce": "another-nonce"}}, id="other nonce"),
+        pytest.param({"changes": {"nonce": None}}, id="no nonce"),
+        pytest.param({"key": "other_key"}, id="other signing key"),
+        pytest.param({"key": None}, id="unsigned"),
+        pytest.param({"changes": {"groups": None}, "userinfo": {"sub": "eve", "groups": ["sales"]}}, id="userinfo of another user"),
+    ],
+)
+def test_a_bad_token_is_refused(forger, login):
+    assert_refused(forger.broker, forger.finish(*forger.begin(**login)))
+
+
+def test_a_callback_holds_only_for_the_browser_that_began_the_login(forger):
+    other_state, other_cookie = forger.begin()
+    state, cookie = forger.begin()
+    for wrong in [("wrong", cookie), ("", cookie), (other_state, cookie), (state, other_cookie), (state, {})]:
+        assert_refused(forger.broker, forger.finish(*wrong))
+    declined = forger.finish(state, cookie, error="access_denied", error_description=MARKUP)
+    assert_refused(forger.broker, declined)
+    assert b"<img" not in declined.body
+    assert user_of(forger.broker, cookies_set_by(forger.finish(state, cookie))) == "dave"
+
+
+def test_a_login_returns_only_to_the_console(forger):
+    for view in ["#/topics?search=a%20b", "//example.com/", "https://example.com/", "../../other"]:
+        target = urllib.parse.urljoin(forger.broker.url + CALLBACK, forger.finish(*forger.begin(view=view)).headers["Location"])
+        assert target.split("#")[0] == f"{forger.broker.url}/"
+        assert target.endswith(view) or not view.startswith("#")
+
+
+def test_without_a_provider(secured, start):
+    assert (send(secured, "GET", f"{SESSION}/oidc").status, session_of(secured, {})["oidc_login"]) == (404, False)
+    with claim_port() as unused:
+        broker = start(*SECURED, *CLIENT, f"http.oidc.issuer=http://127.0.0.1:{unused.getsockname()[1]}")
+        assert_refused(broker, send(broker, "GET", f"{SESSION}/oidc"), 502)
