@@ -21,6 +21,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-node",
             "klamm-backup",
             "klamm-mirror-api",
+            "klamm-access-api",
             "klamm-sql",
             "klamm-client",
             "klamm-store-raft",
@@ -106,6 +107,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     (
         "klamm-http",
         &[
+            "klamm-access-api",
             "klamm-mirror-api",
             "klamm-backup-api",
             "klamm-registry-client",
@@ -175,6 +177,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-transaction",
             "klamm-cluster",
             "klamm-machine",
+            "klamm-access-api",
             "klamm-backup-api",
             "klamm-bearer",
             "klamm-security",
@@ -189,6 +192,8 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-registry-api", &["klamm-registry", "klamm-schema", "klamm-env"]),
     // The messages of the private API for backups, and the client of checks.
     ("klamm-backup-api", &["klamm-client", "klamm-env"]),
+    // The messages of the private API for roles and access checks, and its client.
+    ("klamm-access-api", &["klamm-client"]),
     // A client of any schema registry.
     ("klamm-registry-client", &["klamm-client", "klamm-schema", "klamm-tls", "klamm-env"]),
     // Talks to any broker over the wire, so it knows nothing of this one.

@@ -1,5 +1,6 @@
 //! OAUTHBEARER (RFC 7628): a signed token (a JWT, RFC 7519) says who the client is. Whoever issues tokens publishes the keys for it.
 
+mod claims;
 mod es512;
 mod jwks;
 #[cfg(test)]
@@ -7,6 +8,7 @@ mod tests;
 mod token;
 mod verifying;
 
+pub use claims::Claims;
 pub use jwks::{BadKeySet, Keys};
 
 /// Among [`Rules::audiences`], turns the check of the audience off.
@@ -21,6 +23,8 @@ pub struct Rules {
     pub audiences: Vec<String>,
     /// The claim that has the user's name.
     pub user_claim: String,
+    /// The claim that lists the user's groups: a name, or a path with dots. None if groups are not read.
+    pub groups_claim: Option<String>,
     /// By how much the issuer's clock may differ, in milliseconds.
     pub skew_ms: i64,
 }
@@ -30,6 +34,8 @@ pub struct Rules {
 pub struct Bearer {
     /// The user's name.
     pub user: String,
+    /// The names of the user's groups.
+    pub groups: Vec<String>,
     /// Until when, by the wall clock, in milliseconds.
     pub expires_ms: i64,
 }

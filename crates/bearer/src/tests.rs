@@ -16,6 +16,7 @@ fn tokens_are_believed_as_far_as_they_go() {
         issuer: Some("me".to_owned()),
         audiences: vec!["kafka".to_owned()],
         user_claim: "sub".to_owned(),
+        groups_claim: None,
         skew_ms: 1000,
     };
     let check = |issuer: &Issuer, claims: &str| keys.check(&issuer.token(claims), &rules, NOW_MS);

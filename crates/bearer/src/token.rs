@@ -7,7 +7,7 @@ use jsonwebtoken::{
 };
 use serde_json::Value;
 
-use crate::{ANY_AUDIENCE, BadToken, Bearer, Keys, Rules, es512, verifying};
+use crate::{ANY_AUDIENCE, BadToken, Bearer, Claims, Keys, Rules, es512, verifying};
 
 impl Keys {
     /// The user that a token authenticates.
@@ -15,6 +15,32 @@ impl Keys {
     /// # Errors
     /// If the token is not valid at this time.
     pub fn check(&self, token: &str, rules: &Rules, now_ms: i64) -> Result<Bearer, BadToken> {
+        self.claims(token, rules, now_ms, explain)?.bearer(rules)
+    }
+
+    /// The claims of the ID token of one login, which has this nonce, at the client with this id.
+    ///
+    /// # Errors
+    /// If the token is not valid at this time, or for this login.
+    pub fn id_token_claims(
+        &self,
+        token: &str,
+        rules: &Rules,
+        (client_id, nonce): (&str, &str),
+        now_ms: i64,
+    ) -> Result<Claims, BadToken> {
+        let claims = self.claims(token, rules, now_ms, explain_for_id_token)?;
+        claims.check_id_token(client_id, nonce).map(|()| claims)
+    }
+
+    /// The claims of a token whose signature, issuer, audience and times are valid.
+    fn claims(
+        &self,
+        token: &str,
+        rules: &Rules,
+        now_ms: i64,
+        explain: fn(&Error, &Rules) -> BadToken,
+    ) -> Result<Claims, BadToken> {
         let header = header(token).ok_or_else(|| unfit("the token is not a JWT"))?;
         let (id, algorithm) = (header["kid"].as_str(), header["alg"].as_str().unwrap_or_default());
         if !header["crit"].is_null() {
@@ -23,7 +49,7 @@ impl Keys {
         let candidates = self.candidates(id, algorithm);
         for key in &candidates {
             match verify(token, algorithm, key, rules) {
-                Ok(claims) => return bearer(&claims, rules, now_ms),
+                Ok(claims) => return check_times(claims, rules, now_ms),
                 Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
                 Err(error) => return Err(explain(&error, rules)),
             }
@@ -63,7 +89,7 @@ fn verify(token: &str, algorithm: &str, key: &DecodingKey, rules: &Rules) -> Res
     Ok(decode::<Value>(token, key, &validation)?.claims)
 }
 
-fn bearer(claims: &Value, rules: &Rules, now_ms: i64) -> Result<Bearer, BadToken> {
+fn check_times(claims: Value, rules: &Rules, now_ms: i64) -> Result<Claims, BadToken> {
     let time_ms = |name: &str| match claims[name].as_f64() {
         Some(seconds) => Ok((seconds * 1000.0) as i64),
         None => Err(BadToken::Unfit(format!("the token's {name} is not a timestamp"))),
@@ -75,9 +101,7 @@ fn bearer(claims: &Value, rules: &Rules, now_ms: i64) -> Result<Bearer, BadToken
     if !claims["nbf"].is_null() && time_ms("nbf")?.saturating_sub(rules.skew_ms) > now_ms {
         return Err(unfit("the token is not valid yet"));
     }
-    let user = claims[&rules.user_claim].as_str().filter(|user| !user.trim().is_empty());
-    let user = user.ok_or_else(|| BadToken::Unfit(format!("the token has no {}", rules.user_claim)))?;
-    Ok(Bearer { user: user.to_owned(), expires_ms })
+    Ok(Claims { values: claims, expires_ms })
 }
 
 fn explain(error: &Error, rules: &Rules) -> BadToken {
@@ -89,6 +113,14 @@ fn explain(error: &Error, rules: &Rules) -> BadToken {
             unfit("the token's audience is not in sasl.oauthbearer.expected.audience")
         }
         ErrorKind::InvalidIssuer => unfit("the token's issuer is not sasl.oauthbearer.expected.issuer"),
+        _ => BadToken::Unfit(error.to_string()),
+    }
+}
+
+fn explain_for_id_token(error: &Error, _: &Rules) -> BadToken {
+    match error.kind() {
+        ErrorKind::InvalidAudience => unfit("the token's audience is not http.oidc.client.id"),
+        ErrorKind::InvalidIssuer => unfit("the token's issuer is not http.oidc.issuer"),
         _ => BadToken::Unfit(error.to_string()),
     }
 }

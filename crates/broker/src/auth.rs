@@ -1,8 +1,13 @@
 //! Who a client is, and what it may do.
 
+pub(crate) mod access_api;
+pub(crate) mod access_check;
 pub(crate) mod acls;
 pub(crate) mod authentication;
 pub(crate) mod authorizer;
 pub(crate) mod delegation_tokens;
 pub(crate) mod plain_users;
+pub(crate) mod principal;
+pub(crate) mod roles;
 pub(crate) mod sasl;
+pub(crate) mod sessions;

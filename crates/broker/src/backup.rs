@@ -135,7 +135,7 @@ fn no_space() -> Failure {
 
 impl Caller {
     fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.broker.authorizer.allows(&self.principal, self.peer.ip(), operation, resource)
+        self.broker.may(&self.principal, self.peer.ip(), operation, resource)
     }
 
     /// Refuses a caller who lacks a right. Nothing is left out in its place.
@@ -164,6 +164,6 @@ impl Caller {
     }
 
     fn audit(&self, step: &str, subject: &str) {
-        audit::backup_step(&self.principal, self.peer, step, subject);
+        audit::backup_step(&self.broker, &self.principal, self.peer, step, subject);
     }
 }

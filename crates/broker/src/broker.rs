@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use crate::{
     Authorizer, GroupShard, Listener, Listeners, Loggers, Logins, PartitionShard, Parts, TableStore,
     Tunables,
+    auth::sessions::LocalSessions,
     cluster::{
         departed::Departed, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::Freshness,
     },
@@ -28,8 +29,8 @@ use crate::{
     groups::patterns::Patterns,
     mirror,
     observability::{
-        metrics::Requests, repeats::Repeats, request_log::RequestLog, share_counts::ShareCounts,
-        telemetry::Telemetry, traffic::Traffic,
+        audit_queue::AuditQueue, metrics::Requests, repeats::Repeats, request_log::RequestLog,
+        share_counts::ShareCounts, telemetry::Telemetry, traffic::Traffic,
     },
     offsets_topic::{self, partitions::DerivedLogs},
     produce::producer_ids::ProducerIds,
@@ -115,6 +116,8 @@ pub struct Broker {
     pub(crate) host: OnceLock<Box<dyn Fn() -> Host + Send + Sync>>,
     /// Limits the log's lines about certificates that map to an empty name.
     pub(crate) empty_name_lines: LogLimit,
+    pub(crate) audit: Arc<AuditQueue>,
+    pub(crate) sessions: LocalSessions,
     /// The recent logins and denials.
     pub(crate) audit_repeats: Mutex<Repeats>,
     /// Limits the log's lines about offsets of topics in memory that can't be reserved.
@@ -161,6 +164,8 @@ impl Broker {
             started: env.clock.monotonic(),
             host: OnceLock::new(),
             mirrors: OnceLock::new(),
+            audit: Arc::new(AuditQueue::new(config.id, Arc::clone(&env.clock))),
+            sessions: LocalSessions::default(),
             config,
             env,
             authorizer,

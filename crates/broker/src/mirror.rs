@@ -19,7 +19,7 @@ use klamm_env::watch;
 use klamm_protocol::ErrorCode;
 
 pub use self::partitions::{Tail, WriteError};
-use crate::{Broker, Principal};
+use crate::{Broker, Principal, observability::audit};
 
 /// What runs a broker's mirrors.
 #[async_trait]
@@ -64,6 +64,11 @@ impl Host {
     /// That of a broker.
     pub fn new(broker: Arc<Broker>) -> Self {
         Self(broker)
+    }
+
+    /// Reports a change of a mirror to the audit log.
+    pub fn audit(&self, caller: &Caller, change: &str, mirror: &str, detail: &str) {
+        audit::mirror_changed(&self.0, &caller.principal, caller.address, change, mirror, detail);
     }
 
     /// Has the broker pass calls to the service while that exists. Only the first call counts.

@@ -2,8 +2,11 @@
 
 pub(crate) mod access_log;
 pub mod audit;
+pub(crate) mod audit_queue;
+mod audit_topic;
 pub(crate) mod loggers;
 pub(crate) mod metrics;
+pub(crate) mod ocsf;
 pub(crate) mod repeats;
 pub(crate) mod request_log;
 pub(crate) mod share_counts;

@@ -4,9 +4,11 @@ use std::{num::NonZeroU32, sync::Arc};
 
 use imbl::OrdMap;
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
+use klamm_model::{FormatLevel, LevelTooLow, use_format_level};
 use klamm_security::{
-    Acl, Acls, Credential, DelegationToken, Mechanism, Named, Operation, Pattern, Permission, Quota,
-    QuotaOwner, Quotas, Rate, ResourceType,
+    Acl, Acls, Credential, DelegationToken, Mechanism, Membership, Named, Operation, Pattern, Permission,
+    Quota, QuotaOwner, Quotas, Rate, ResourceType, Roles,
+    session::{EndedSessions, SessionId},
 };
 
 use crate::{Cluster, ClusterRecord, Reply};
@@ -19,6 +21,12 @@ const QUOTA_SET: u8 = 5;
 const TOKEN_SET: u8 = 6;
 const TOKEN_REMOVED: u8 = 7;
 const TOKEN_RENEWED: u8 = 8;
+/// Since format level 3.
+const MEMBER_ADDED: u8 = 9;
+/// Since format level 3.
+const MEMBER_REMOVED: u8 = 10;
+/// Since format level 3.
+const SESSION_ENDED: u8 = 11;
 
 /// A change of what users may do, or of how they log in.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +71,19 @@ pub enum SecurityChange {
         /// How much; None for no limit.
         rate: Option<Rate>,
     },
+    /// A role gains a member.
+    AddMember(Membership),
+    /// A role loses a member.
+    RemoveMember(Membership),
+    /// A console session ends before it expires.
+    EndSession {
+        /// The principal of its user.
+        user: String,
+        /// The session.
+        id: SessionId,
+        /// Sessions that were issued before this time have expired, and are no longer listed.
+        expired_before_ms: i64,
+    },
 }
 
 /// What is kept of users' passwords.
@@ -101,7 +122,21 @@ impl SecurityChange {
                 | Self::RemoveCredential { .. }
                 | Self::RemoveToken(_)
                 | Self::SetQuota { rate: None, .. }
+                | Self::RemoveMember(_)
+                | Self::EndSession { .. }
         )
+    }
+
+    /// Checks that a cluster at this level may store the change.
+    ///
+    /// # Errors
+    /// If the change needs a higher level.
+    pub fn check_level(&self, level: FormatLevel) -> Result<(), LevelTooLow> {
+        match self {
+            Self::AddMember(_) | Self::RemoveMember(_) => level.require(FormatLevel::ROLES, "a role"),
+            Self::EndSession { .. } => level.require(FormatLevel::SHARED_SESSIONS, "a logout on all brokers"),
+            _ => Ok(()),
+        }
     }
 
     /// Its persisted form, which backups hold too.
@@ -179,6 +214,16 @@ impl SecurityChange {
                 out.u8(rate.is_some().into());
                 out.u64(rate.map_or(0.0, Rate::get).to_bits());
             }
+            Self::AddMember(membership) => encode_membership(out, MEMBER_ADDED, membership),
+            Self::RemoveMember(membership) => encode_membership(out, MEMBER_REMOVED, membership),
+            Self::EndSession { user, id, expired_before_ms } => {
+                use_format_level(FormatLevel::SHARED_SESSIONS);
+                out.u8(SESSION_ENDED);
+                out.bytes(user.as_bytes());
+                out.i64(id.issued_ms);
+                out.u64(id.nonce);
+                out.i64(*expired_before_ms);
+            }
         }
     }
 
@@ -222,9 +267,27 @@ impl SecurityChange {
                 let rate = rate.ok_or(Corrupt("a quota that is not a number"))?;
                 Ok(Self::SetQuota { owner, quota, rate: is_there.then_some(rate) })
             }
+            MEMBER_ADDED => decode_membership(input).map(Self::AddMember),
+            MEMBER_REMOVED => decode_membership(input).map(Self::RemoveMember),
+            SESSION_ENDED => Ok(Self::EndSession {
+                user: input.text()?,
+                id: SessionId { issued_ms: input.i64()?, nonce: input.u64()? },
+                expired_before_ms: input.i64()?,
+            }),
             _ => Err(Corrupt("an unknown change of security")),
         }
     }
+}
+
+fn encode_membership(out: &mut PayloadWriter, tag: u8, membership: &Membership) {
+    use_format_level(FormatLevel::ROLES);
+    out.u8(tag);
+    out.bytes(membership.role.as_bytes());
+    out.bytes(membership.member.as_bytes());
+}
+
+fn decode_membership(input: &mut PayloadReader) -> Result<Membership, Corrupt> {
+    Ok(Membership { role: input.text()?, member: input.text()? })
 }
 
 /// A quota's owner is an address. Else this byte says how the user is named.
@@ -266,6 +329,16 @@ impl Cluster {
         &self.acls
     }
 
+    /// The members of roles.
+    pub fn roles(&self) -> &Roles {
+        &self.roles
+    }
+
+    /// The console sessions that were ended by a logout.
+    pub fn ended_sessions(&self) -> &EndedSessions {
+        &self.ended_sessions
+    }
+
     /// What is kept of a user's password.
     pub fn credential(&self, user: &str, mechanism: Mechanism) -> Option<&Arc<Credential>> {
         self.users.0.get(&(user.into(), mechanism))
@@ -304,6 +377,9 @@ impl Cluster {
     }
 
     pub(crate) fn secure(&self, mut changes: Vec<SecurityChange>) -> Decision<ClusterRecord, Reply> {
+        if let Err(error) = changes.iter().try_for_each(|change| change.check_level(self.format_level)) {
+            return Decision::reply(Reply::LevelTooLow(error));
+        }
         changes.extend(self.revocations(&changes));
         match changes.is_empty() {
             true => Decision::reply(Reply::Done),
@@ -335,6 +411,12 @@ impl Cluster {
             }
             SecurityChange::RemoveToken(id) => drop(self.tokens.remove(id.as_str())),
             SecurityChange::SetQuota { owner, quota, rate } => self.quotas.set(owner.clone(), *quota, *rate),
+            SecurityChange::AddMember(membership) => self.roles.add(membership),
+            SecurityChange::RemoveMember(membership) => self.roles.remove(membership),
+            SecurityChange::EndSession { user, id, expired_before_ms } => {
+                self.ended_sessions.forget_before(*expired_before_ms);
+                self.ended_sessions.insert(user, *id);
+            }
         }
     }
 }

@@ -44,6 +44,10 @@ const REMOVED_SHARD: u8 = 21;
 const REGISTRY: u8 = 22;
 /// Since format level 2.
 const MIRROR: u8 = 23;
+/// Since format level 3.
+const MEMBERSHIP: u8 = 24;
+/// Since format level 3.
+const ENDED_SESSION: u8 = 25;
 
 fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> Pair {
     let mut out = PayloadWriter::default();
@@ -170,6 +174,13 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<Pair> {
             pairs.push(pair(MIRROR, &[name.as_bytes(), &[0], &key].concat(), |out| change.encode(name, out)));
         }
     }
+    for membership in cluster.roles.iter() {
+        pairs.push(pair(MEMBERSHIP, &SecurityChange::AddMember(membership).to_bytes(), |_| {}));
+    }
+    for (user, id) in cluster.ended_sessions.iter() {
+        let change = SecurityChange::EndSession { user: user.to_owned(), id, expired_before_ms: i64::MIN };
+        pairs.push(pair(ENDED_SESSION, &change.to_bytes(), |_| {}));
+    }
     pairs
 }
 
@@ -263,6 +274,14 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             let (name, change) = MirrorChange::decode(&mut input)?;
             cluster.replay_mirror(&name, &change);
         }
+        MEMBERSHIP => match SecurityChange::decode(&mut key)? {
+            SecurityChange::AddMember(membership) => cluster.roles.add(&membership),
+            _ => return Err(Corrupt("a change instead of a role's member")),
+        },
+        ENDED_SESSION => match SecurityChange::decode(&mut key)? {
+            SecurityChange::EndSession { user, id, .. } => cluster.ended_sessions.insert(&user, id),
+            _ => return Err(Corrupt("a change instead of an ended session")),
+        },
         LAST_ID => cluster.last_id = input.i32()?,
         FORGOTTEN => cluster.forgotten_below = input.i64()?,
         EFFECT => {

@@ -10,7 +10,7 @@ use klamm_model::{
     TopicName,
 };
 use klamm_registry::Registry;
-use klamm_security::{Acls, DelegationToken, Quotas};
+use klamm_security::{Acls, DelegationToken, Quotas, Roles, session::EndedSessions};
 
 use crate::{Broker, ConfigOwner, Mirror, PartitionMove, security::Users, snapshot, topic_config::Configs};
 
@@ -170,6 +170,8 @@ pub struct Cluster {
     pub(crate) replica_orders: OrdMap<PartitionId, Arc<[BrokerId]>>,
     pub(crate) acls: Acls,
     pub(crate) users: Users,
+    pub(crate) roles: Roles,
+    pub(crate) ended_sessions: EndedSessions,
     pub(crate) quotas: Quotas,
     pub(crate) tokens: OrdMap<Arc<str>, Arc<DelegationToken>>,
     /// What is configured for brokers and clients.

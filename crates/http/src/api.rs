@@ -13,6 +13,7 @@ mod mirrors;
 mod overview;
 mod page;
 mod records;
+mod roles;
 mod schemas;
 mod session;
 mod settings;
@@ -117,6 +118,9 @@ pub(crate) fn router() -> Router<Watched> {
         .routes(routes!(access::set_user, access::delete_user))
         .routes(routes!(access::acls, access::add_acls, access::remove_acls))
         .routes(routes!(acl_check::check_access))
+        .routes(routes!(roles::list_roles))
+        .routes(routes!(roles::show_role, roles::delete_role))
+        .routes(routes!(roles::add_members, roles::remove_members))
         .routes(routes!(access::quotas, access::set_quotas));
     #[cfg(feature = "sql")]
     let router = router

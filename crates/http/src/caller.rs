@@ -3,7 +3,7 @@
 //! Invariant: every route passes [`admit`], so a new one needs a login unless it is listed in [`PUBLIC`]. The schema registry, which
 //! gets what no route matches, calls [`log_in`] by itself.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use axum::{
     extract::{FromRequestParts, Request, State},
@@ -15,7 +15,7 @@ use klamm_broker::{INSIDE, Identity, LoginError, Operation, Resource};
 use klamm_client::{Client, Options};
 use klamm_env::LogLimit;
 
-use crate::{Watched, cross_site::is_cross_origin, peer::Peer, problem::Problem};
+use crate::{Watched, console::oidc, cross_site::is_cross_origin, peer::Peer, problem::Problem};
 
 /// The client id of HTTP's callers, for quotas and audit lines.
 pub(crate) const CLIENT_ID: &str = "http";
@@ -23,8 +23,16 @@ pub(crate) const CLIENT_ID: &str = "http";
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Routes that reveal no data and change nothing. Health probes can't log in, and some can't choose their `Host`.
 /// The routes of the session make their own checks.
-const PUBLIC: [&str; 6] =
-    ["/api/v1/session", "/livez", "/startupz", "/readyz", "/api/v1/openapi.json", "/sql"];
+const PUBLIC: [&str; 8] = [
+    "/api/v1/session",
+    oidc::LOGIN_PATH,
+    oidc::CALLBACK_PATH,
+    "/livez",
+    "/startupz",
+    "/readyz",
+    "/api/v1/openapi.json",
+    "/sql",
+];
 
 static REFUSAL_LINES: LogLimit = LogLimit::of_clients();
 
@@ -60,12 +68,18 @@ pub(crate) async fn log_in(watched: &Watched, head: &Parts) -> Result<Identity, 
 
 /// By the console's cookie, or else by the header `Authorization`, which a browser may send for a proxy.
 pub(crate) async fn identify(watched: &Watched, head: &Parts) -> Result<Identity, LoginError> {
-    let (peer, now) = (peer(head), watched.env.clock.monotonic());
-    if let Some(identity) = watched.console.sessions.find(&head.headers, &watched.broker, peer.address, now) {
+    let (broker, address) = (&watched.broker, client_address(watched, head));
+    let session = watched.console.cookie.read(&head.headers);
+    if let Some(identity) = session.and_then(|session| broker.resume_session(&session, address)) {
         return Ok(identity);
     }
     let authorization = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    peer.log_in(&watched.broker, authorization, now).await
+    peer(head).log_in(broker, authorization, address, watched.env.clock.monotonic()).await
+}
+
+/// The address by which ACLs and audit events go: the connection's, or the one that a trusted proxy names.
+pub(crate) fn client_address(watched: &Watched, head: &Parts) -> SocketAddr {
+    watched.trusted_proxies.client_address(peer(head).address, &head.headers)
 }
 
 pub(crate) fn check_origin(watched: &Watched, head: &Parts) -> Result<(), Problem> {
@@ -89,7 +103,7 @@ pub(crate) fn check_host(watched: &Watched, head: &Parts) -> Result<(), Problem>
     Ok(())
 }
 
-pub(crate) fn peer(head: &Parts) -> &Peer {
+fn peer(head: &Parts) -> &Peer {
     head.extensions.get::<Arc<Peer>>().expect("each connection has it")
 }
 
@@ -101,7 +115,8 @@ fn refuse(watched: &Watched, head: &Parts, why: String) -> Problem {
     Problem::new(StatusCode::FORBIDDEN, why)
 }
 
-/// Someone who may see the cluster. What else they may do, the handlers of Kafka's protocol decide.
+/// The caller of a route. As an extractor, it admits only users who may describe the cluster. The handlers of Kafka's protocol
+/// decide what else they may do.
 pub(crate) struct Caller {
     pub(crate) identity: Identity,
     pub(crate) watched: Watched,
@@ -135,8 +150,7 @@ impl FromRequestParts<Watched> for Caller {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, watched: &Watched) -> Result<Self, Problem> {
-        let identity = parts.extensions.get::<Identity>().expect("the request was admitted").clone();
-        let caller = Self { identity, watched: watched.clone() };
+        let AnyCaller(caller) = AnyCaller::from_request_parts(parts, watched).await?;
         if !caller.authorize(Operation::Describe, Resource::Cluster) {
             return Err(Problem::new(
                 StatusCode::UNAUTHORIZED,
@@ -144,5 +158,17 @@ impl FromRequestParts<Watched> for Caller {
             ));
         }
         Ok(caller)
+    }
+}
+
+/// An extractor that admits every user. Its routes must show only what the user's ACLs allow.
+pub(crate) struct AnyCaller(pub(crate) Caller);
+
+impl FromRequestParts<Watched> for AnyCaller {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, watched: &Watched) -> Result<Self, Problem> {
+        let identity = parts.extensions.get::<Identity>().expect("the request was admitted").clone();
+        Ok(Self(Caller { identity, watched: watched.clone() }))
     }
 }

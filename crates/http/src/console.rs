@@ -1,11 +1,12 @@
 //! The web console: its settings, and what stands in front of all routes of its listener.
 //!
-//! Contract: the page's files need no login, and hold no data. The page calls the public API; `sessions` has its logins, and
-//! `read_only` its guard. Redirects are relative, so they work behind a proxy that strips a prefix.
+//! Contract: the page's files need no login, and hold no data. The page calls the public API; `cookies` carries its logins,
+//! `oidc` has its single sign-on, and `read_only` its guard. Redirects are relative, so they work behind a proxy that strips a prefix.
 
 mod assets;
+pub(crate) mod cookies;
+pub(crate) mod oidc;
 pub(crate) mod read_only;
-pub(crate) mod sessions;
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use axum::{
 };
 use klamm_broker::{Logins, registry::ROOTS};
 
-use self::{read_only::Guard, sessions::Sessions};
+use self::{cookies::SessionCookie, oidc::IdentityProvider, read_only::Guard};
 
 /// The first segments of the routes that are not the schema registry's.
 const OWN_ROOTS: [&str; 6] = ["api", "livez", "metrics", "readyz", "sql", "startupz"];
@@ -69,15 +70,21 @@ impl PathPrefix {
 pub struct Console {
     pub(crate) mode: ConsoleMode,
     pub(crate) logins: Logins,
-    pub(crate) sessions: Sessions,
+    pub(crate) cookie: SessionCookie,
+    pub(crate) provider: Option<Arc<dyn IdentityProvider>>,
     prefix: PathPrefix,
 }
 
 impl Console {
-    /// `cluster` and `broker` name the cookie: browsers send it to all ports of a host.
-    pub fn new(mode: ConsoleMode, prefix: PathPrefix, logins: Logins, cluster: u128, broker: i32) -> Self {
-        let sessions = Sessions::new(format!("klamm_{cluster:032x}_{broker}"), logins.valid_for);
-        Self { mode, logins, sessions, prefix }
+    /// The cluster's id names the cookie, because browsers send it to all ports of a host.
+    pub fn new(
+        mode: ConsoleMode,
+        prefix: PathPrefix,
+        logins: Logins,
+        cluster: u128,
+        provider: Option<Arc<dyn IdentityProvider>>,
+    ) -> Self {
+        Self { mode, logins, cookie: SessionCookie::new(cluster), provider, prefix }
     }
 
     /// The guard for a request with these headers.
@@ -87,7 +94,7 @@ impl Console {
 
     /// Whether a request comes from the page, or with its login.
     fn has_sent(&self, headers: &HeaderMap) -> bool {
-        is_scripted(headers) || self.sessions.has_cookie(headers)
+        is_scripted(headers) || self.cookie.read(headers).is_some()
     }
 
     /// The response, if the request is for a file of the page.

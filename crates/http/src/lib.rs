@@ -11,8 +11,8 @@
 //! | `/api/v1/sql`, `/sql/` | with the feature `sql`: statements, and the engine for browsers |
 //! | `/subjects`, `/schemas`, `/config`, … | the schema registry, by Confluent's REST API |
 //!
-//! As soon as a listener asks clients who they are, metrics and administration are for users who may describe the cluster.
-//! SQL and the schema registry are for every user.
+//! As soon as a listener authenticates clients, metrics and the routes about the whole cluster are for users who may describe it.
+//! Topics, groups, SQL and the schema registry are for every user, within the user's ACLs.
 
 mod api;
 mod caller;
@@ -25,6 +25,7 @@ mod metrics;
 mod mirror_metrics;
 mod peer;
 mod problem;
+mod proxies;
 mod registry;
 mod share_metrics;
 
@@ -60,9 +61,13 @@ use tower::ServiceExt as _;
 pub use self::api::sql::Sql;
 use self::{caller::Caller, peer::Peer};
 pub use self::{
-    console::{Console, ConsoleMode, PathPrefix},
+    console::{
+        Console, ConsoleMode, PathPrefix,
+        oidc::{IdentityProvider, LoginAttempt, SignOnError},
+    },
     cross_site::AllowedHosts,
     machine::Below,
+    proxies::TrustedProxies,
 };
 
 /// Connections beyond this number wait.
@@ -98,6 +103,8 @@ pub struct Watched {
     pub env: Env,
     /// The names by which it may be called without a login.
     pub allowed_hosts: AllowedHosts,
+    /// The proxies that may name a client's address.
+    pub trusted_proxies: TrustedProxies,
     /// Whether it is called by TLS.
     pub has_tls: bool,
     /// The most partitions, and the most committed offsets and groups, that have series in its metrics.
@@ -150,6 +157,7 @@ fn routes(watched: Watched) -> Router {
     let router = Router::new()
         .route("/metrics", get(figures))
         .merge(api::router())
+        .merge(console::oidc::router())
         .route_layer(from_fn_with_state(watched.clone(), caller::admit))
         .fallback_service(registry::beside_others.with_state(Arc::new(watched.clone())))
         .with_state(watched);

@@ -30,22 +30,24 @@ impl Peer {
         Self { address, known: Mutex::default() }
     }
 
-    /// Logs a request in by its header `Authorization`.
+    /// Logs a request in by its header `Authorization`. `address` is the client's, which differs between the requests of a proxy.
     pub(crate) async fn log_in(
         &self,
         broker: &Broker,
         authorization: Option<&str>,
+        address: SocketAddr,
         now: Duration,
     ) -> Result<Identity, LoginError> {
-        let Some(shown) = authorization else { return broker.authenticate_header(None, self.address).await };
+        let Some(shown) = authorization else { return broker.authenticate_header(None, address).await };
         let mut known = self.known.lock().await;
         if let Some(known) =
             known.as_ref().filter(|known| now < known.until && is_same(&known.authorization, shown))
+            && known.identity.address.ip() == address.ip()
             && let Some(identity) = broker.reauthenticate(&known.identity)
         {
             return Ok(identity);
         }
-        let identity = broker.authenticate_header(authorization, self.address).await?;
+        let identity = broker.authenticate_header(authorization, address).await?;
         *known = Some(Known {
             authorization: shown.to_owned(),
             identity: identity.clone(),

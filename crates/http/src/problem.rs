@@ -8,6 +8,7 @@ use axum::{
     http::{StatusCode, header},
     response::{IntoResponse, Response},
 };
+use klamm_access_api::{Error as AccessError, Failure as AccessFailure};
 use klamm_broker::LoginError;
 use klamm_client::{Error, ErrorCode};
 use klamm_mirror_api::{Error as MirrorError, FailureKind};
@@ -40,7 +41,10 @@ pub(crate) struct Problem {
 /// What each status means.
 const STATUSES: [(StatusCode, &str); 10] = [
     (StatusCode::BAD_REQUEST, "Invalid request"),
-    (StatusCode::UNAUTHORIZED, "Authentication required, as a user who may describe the cluster"),
+    (
+        StatusCode::UNAUTHORIZED,
+        "Authentication required; for the whole cluster, as a user who may describe it",
+    ),
     (StatusCode::FORBIDDEN, "The user is not authorized"),
     (StatusCode::NOT_FOUND, "The resource does not exist"),
     (StatusCode::CONFLICT, "The resource already exists, or is in use"),
@@ -147,6 +151,28 @@ impl From<MirrorError> for Problem {
             FailureKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, failure.message)
+    }
+}
+
+impl From<AccessFailure> for Problem {
+    fn from(failure: AccessFailure) -> Self {
+        let status = match failure {
+            AccessFailure::Invalid(_) => StatusCode::BAD_REQUEST,
+            AccessFailure::Denied(_) => StatusCode::FORBIDDEN,
+            AccessFailure::NotFound(_) => StatusCode::NOT_FOUND,
+            AccessFailure::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self::new(status, failure.to_string())
+    }
+}
+
+impl From<AccessError> for Problem {
+    fn from(error: AccessError) -> Self {
+        match error {
+            AccessError::Refused(failure) => failure.into(),
+            AccessError::Client(error) => error.into(),
+            AccessError::NotServed => Self::new(StatusCode::CONFLICT, error.to_string()),
+        }
     }
 }
 

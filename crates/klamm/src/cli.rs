@@ -30,6 +30,7 @@ mod recovery;
 mod registry;
 mod remote;
 mod reset;
+mod role;
 mod say;
 mod schema;
 mod serve;
@@ -37,6 +38,7 @@ mod signals;
 #[cfg(feature = "sql")]
 mod sql;
 mod storage;
+mod team;
 mod text;
 mod tls_files;
 mod top;
@@ -102,6 +104,12 @@ pub(crate) enum Command {
     /// Manage ACLs
     #[command(subcommand)]
     Acl(acl::AclCommand),
+    /// Manage roles: sets of users and groups that share ACLs
+    #[command(subcommand)]
+    Role(role::RoleCommand),
+    /// Set up a team with a prefix of its own
+    #[command(subcommand)]
+    Team(team::TeamCommand),
     /// Manage client quotas
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
@@ -239,6 +247,8 @@ pub(crate) async fn run(Invocation { command, remote }: Invocation) -> Result<()
         Command::Txn(command) => txn::run(command, &remote).await,
         Command::User(command) => user::run(command, &remote).await,
         Command::Acl(command) => acl::run(command, &remote).await,
+        Command::Role(command) => role::run(command, &remote).await,
+        Command::Team(command) => team::run(command, &remote).await,
         Command::Quota(command) => quota::run(command, &remote).await,
         Command::Cert(command) => cert::run(&command).await,
         Command::Cluster(command) => cluster::run(command, &remote).await,
@@ -262,7 +272,7 @@ pub(crate) enum Stop {
     Clap(clap::Error),
     /// What went wrong, where, and what to do.
     Failed(String),
-    /// Something went wrong, and the log has it.
+    /// The command has failed, and its output or the log says why.
     Logged,
     /// Nobody reads standard output any more.
     Quiet,
@@ -315,6 +325,12 @@ impl From<ConfigError> for Stop {
 
 impl From<klamm_client::Error> for Stop {
     fn from(error: klamm_client::Error) -> Self {
+        Self::failed(error)
+    }
+}
+
+impl From<klamm_access_api::Error> for Stop {
+    fn from(error: klamm_access_api::Error) -> Self {
         Self::failed(error)
     }
 }

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_broker::{
-    Broker, INSIDE, Principal, audit,
+    Broker, INSIDE, Principal,
     mirror::{self, Caller, Host, TopicMetrics},
 };
 use klamm_client::{Client, Options};
@@ -168,9 +168,7 @@ impl Service {
         if !request.is_read_only() && !caller.may_change {
             return Err(FailureKind::Denied.because("the call said that it only reads"));
         }
-        let audit = |change, name: &str, detail: &str| {
-            audit::mirror_changed(&caller.principal, caller.address, change, name, detail)
-        };
+        let audit = |change, name: &str, detail: &str| self.host.audit(caller, change, name, detail);
         Ok(match request {
             Request::Start { name, settings, dry_run } => {
                 let source = settings.source.bootstrap.join(",");

@@ -20,8 +20,8 @@ impl FormatLevel {
 
     /// The formats of commit d0f5763, and the level of every cluster that has recorded none.
     pub const FIRST: Self = Self(1);
-    /// The highest level that this release supports. Level 2 is released and closed: a new record, file or call needs level 3.
-    pub const NEWEST: Self = Self(2);
+    /// The highest level that this release supports. Levels 1 and 2 are released and closed: a new record, file or call needs level 3.
+    pub const NEWEST: Self = Self(3);
 
     /// Calls between brokers may end with Protocol Buffers fields.
     pub const CALL_FIELDS: Self = Self(2);
@@ -51,6 +51,10 @@ impl FormatLevel {
     pub const SCHEMA_REGISTRY: Self = Self(2);
     /// Mirrors of other clusters, and the batches that they append (`docs/adr/0045`).
     pub const MIRRORS: Self = Self(2);
+    /// The members of roles, and the groups of a forwarded request (`docs/adr/0055`).
+    pub const ROLES: Self = Self(3);
+    /// The record and the call that end a console session on all brokers (`docs/adr/0055`).
+    pub const SHARED_SESSIONS: Self = Self(3);
 
     /// Lets a feature demand a level of a cluster that is at this one.
     ///

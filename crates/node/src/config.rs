@@ -5,6 +5,7 @@
 //! values outside their range are refused in every layer. Each value remembers its source. Loading does no I/O: the
 //! caller passes the file's text and the environment.
 
+pub(crate) mod access;
 mod address;
 mod caveats;
 mod changing;

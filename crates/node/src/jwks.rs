@@ -4,14 +4,11 @@ use std::{fmt, io, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::{Request, Response, client::conn::http1, header};
-use hyper_util::rt::TokioIo;
 use klamm_bearer::{ANY_AUDIENCE, BadToken, Bearer, Keys, Rules};
 use klamm_broker::Tokens;
 use klamm_cluster::Cluster;
 use klamm_env::Env;
-use klamm_tls::{Connector, Trust};
+
 use tokio::{
     sync::Notify,
     task::JoinHandle,
@@ -19,14 +16,10 @@ use tokio::{
 };
 use url::Url;
 
-use crate::Config;
+use crate::{Config, http_client};
 
 /// How long keys may take to arrive.
 const FETCH_MAX: Duration = Duration::from_secs(10);
-/// Keys are not larger.
-const BYTES_MAX: usize = 1 << 20;
-/// Ends a loop of redirects.
-const REDIRECTS_MAX: usize = 5;
 /// Strangers can't have the keys read more often.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -64,15 +57,10 @@ impl Issuer {
         if !["http", "https", "file"].contains(&url.scheme()) {
             return Err(wrong("expected https://, http:// or file://".to_owned()));
         }
-        let rules = Rules {
-            issuer: Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
-            audiences: audiences(
-                &config.sasl_oauthbearer_expected_audience,
-                cluster.predates_audience_check(),
-            ),
-            user_claim: config.sasl_oauthbearer_sub_claim_name.clone(),
-            skew_ms: config.sasl_oauthbearer_clock_skew_seconds * 1000,
-        };
+        let rules = config.token_rules(
+            Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
+            audiences(&config.sasl_oauthbearer_expected_audience, cluster.predates_audience_check()),
+        );
         let known =
             Arc::new(Known { env: env.clone(), rules, keys: ArcSwapOption::empty(), stale: Notify::new() });
         let refresh = Duration::from_millis(config.sasl_oauthbearer_jwks_endpoint_refresh_ms);
@@ -154,48 +142,7 @@ async fn fetch(env: &Env, url: &Url) -> io::Result<Bytes> {
         let path = url.to_file_path().map_err(|()| io::Error::other("not a valid file path"))?;
         return env.disk.read_input(&path).await.map(Bytes::from);
     }
-    let mut url = url.clone();
-    for _ in 0..=REDIRECTS_MAX {
-        let response = get(env, &url).await?;
-        let status = response.status();
-        if status.is_success() {
-            return Ok(response.into_body());
-        }
-        let location = response.headers().get(header::LOCATION).filter(|_| status.is_redirection());
-        let next = location.and_then(|location| url.join(location.to_str().ok()?).ok());
-        url = match next {
-            Some(next) if next.scheme() == "https" || next.scheme() == url.scheme() => next,
-            Some(next) => return Err(io::Error::other(format!("the redirect to {next} is not to https"))),
-            None => return Err(io::Error::other(format!("the server responded with {status}"))),
-        };
-    }
-    Err(io::Error::other("too many redirects; configure the final URL"))
-}
-
-async fn get(env: &Env, url: &Url) -> io::Result<Response<Bytes>> {
-    let host = url.host_str().unwrap_or_default();
-    let port = url.port_or_known_default().unwrap_or_default();
-    let mut stream = env.net.connect(&format!("{host}:{port}")).await?;
-    if url.scheme() == "https" {
-        let connector = Connector::new(Trust::System, None).map_err(io::Error::other)?;
-        stream = connector.secure(stream, host.trim_matches(['[', ']'])).await?;
-    }
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    let path = &url[url::Position::BeforePath..url::Position::AfterQuery];
-    let request =
-        Request::get(path).header(header::HOST, &url[url::Position::BeforeHost..url::Position::AfterPort]);
-    let request = request.header(header::USER_AGENT, concat!("klamm/", env!("CARGO_PKG_VERSION")));
-    let request = request
-        .header(header::ACCEPT, "application/json, application/jwk-set+json, */*;q=0.1")
-        .body(Empty::<Bytes>::new());
-    let answer = async move {
-        let answer =
-            sender.send_request(request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
-        let (head, body) = answer.into_parts();
-        let body = Limited::new(body, BYTES_MAX).collect().await.map_err(io::Error::other)?;
-        Ok(Response::from_parts(head, body.to_bytes()))
-    };
-    tokio::join!(connection, answer).1
+    http_client::get(env, url).await
 }
 
 #[cfg(test)]

@@ -35,6 +35,8 @@ use crate::{
 
 /// How long a stop waits for answers under way.
 const GRACE: Duration = Duration::from_secs(10);
+/// How long a stop waits for the audit topic, which the last broker of a cluster can't write.
+const AUDIT_FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Waits until a store has failed, and says why.
 async fn failed(mut failure: watch::Receiver<Option<String>>) -> String {
@@ -240,6 +242,9 @@ impl Klamm {
     async fn close(self, grace: Duration) {
         self.server.shutdown(grace).await;
         log_left_out(&self.server, &self.broker, Duration::MAX);
+        if timeout(grace.min(AUDIT_FLUSH_MAX), self.broker.flush_audit_events()).await.is_err() {
+            tracing::warn!("the last audit events are only in the log");
+        }
         drop((
             self.mirroring,
             self.retention,

@@ -38,7 +38,7 @@ impl Dialect for Catalog {
         let state =
             SessionStateBuilder::new_from_existing(context.state()).with_type_planner(Arc::new(Types(own)));
         *context.state_ref().write() = state.build();
-        let user = caller.principal.as_deref().unwrap_or_default().trim_start_matches("User:").to_owned();
+        let user = caller.name().trim_start_matches("User:").to_owned();
         for (name, text) in [
             ("version", format!("PostgreSQL {VERSION} (Klamm {})", env!("CARGO_PKG_VERSION"))),
             ("session_user", user),

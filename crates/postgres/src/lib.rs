@@ -108,7 +108,7 @@ impl Server {
             let admitted =
                 timeout(LOGIN_MAX, self.admit(connection, peer, &cancel)).await.map_err(io::Error::from)?;
             let Some((mut wire, identity)) = admitted? else { return Ok(()) };
-            let caller = Caller { principal: Some(identity.principal.to_string()), from: peer.ip() };
+            let caller = Caller { principal: Some(identity.principal.to_text()), from: peer.ip() };
             let session = self.database.session(caller, Some(self.catalog.clone()));
             let expired = tokio::select! { biased;
                 expired = identity.expired() => expired,

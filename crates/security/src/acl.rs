@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, net::IpAddr, ops::Bound, sync::Arc};
 
 use imbl::OrdMap;
 
-use crate::{ANY, Operation, Pattern, Permission, ResourceType};
+use crate::{ANY, Operation, Pattern, Permission, ResourceType, Subject};
 
 /// A rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,10 +75,17 @@ impl Acl {
         }
     }
 
-    fn is_about(&self, asker: &Asker<'_>) -> bool {
-        let is_principal = self.principal == asker.principal || self.principal == "User:*";
-        is_principal
-            && (self.host == ANY || self.host == asker.host || is_same_address(&self.host, asker.host))
+    fn is_about(&self, subject: Subject<'_>) -> bool {
+        subject.matches(&self.principal)
+            && (self.host == ANY || self.host == subject.host || is_same_address(&self.host, subject.host))
+    }
+
+    /// Only an ACL that allows extends to the operations that its own implies.
+    fn covers(&self, operation: Operation) -> bool {
+        match self.permission {
+            Permission::Deny => self.operation == operation || self.operation == Operation::All,
+            Permission::Allow => self.operation.implies(operation),
+        }
     }
 }
 
@@ -175,37 +182,55 @@ impl Acls {
         }
     }
 
-    /// Whether someone may do something to a resource.
-    pub fn decide(
+    /// Whether a caller may do something to a resource. A denial for its user, or for any of its groups and roles, wins.
+    pub fn decide<'a>(
         &self,
-        asker: Asker<'_>,
+        subject: impl Into<Subject<'a>>,
         operation: Operation,
         resource: ResourceType,
         name: &str,
     ) -> Verdict {
-        let rules = self.of(resource, name);
+        let (subject, rules) = (subject.into(), self.of(resource, name));
         if rules.is_empty() {
             return Verdict::Unruled;
         }
         let mut verdict = Verdict::Denied;
-        for acl in rules.into_iter().flat_map(|rules| rules.iter()).filter(|acl| acl.is_about(&asker)) {
+        let rules = rules.into_iter().flat_map(|rules| rules.iter());
+        for acl in rules.filter(|acl| acl.covers(operation) && acl.is_about(subject)) {
             match acl.permission {
-                Permission::Deny if acl.operation == operation || acl.operation == Operation::All => {
-                    return Verdict::Denied;
-                }
-                Permission::Allow if acl.operation.implies(operation) => verdict = Verdict::Allowed,
-                _ => {}
+                Permission::Deny => return Verdict::Denied,
+                Permission::Allow => verdict = Verdict::Allowed,
             }
         }
         verdict
     }
 
-    /// Whether there may be a resource of this type to which someone may do something (KIP-679).
-    pub fn allows_any(&self, asker: Asker<'_>, operation: Operation, resource: ResourceType) -> bool {
+    /// The ACLs that [`Self::decide`] goes by. Those that deny come first, so the first one decides.
+    pub fn applicable(
+        &self,
+        subject: Subject<'_>,
+        operation: Operation,
+        resource: ResourceType,
+        name: &str,
+    ) -> Vec<&Acl> {
+        let rules = self.of(resource, name).into_iter().flat_map(|rules| rules.iter());
+        let mut rules: Vec<_> = rules.filter(|acl| acl.covers(operation) && acl.is_about(subject)).collect();
+        rules.sort_by_key(|acl| (acl.permission == Permission::Allow, *acl));
+        rules
+    }
+
+    /// Whether there may be a resource of this type to which a caller may do something (KIP-679).
+    pub fn allows_any<'a>(
+        &self,
+        subject: impl Into<Subject<'a>>,
+        operation: Operation,
+        resource: ResourceType,
+    ) -> bool {
+        let subject = subject.into();
         let is_meant = |acl: &&Acl| {
             acl.resource == resource
-                && acl.is_about(&asker)
                 && (acl.operation == operation || acl.operation == Operation::All)
+                && acl.is_about(subject)
         };
         let (allow, deny): (Vec<&Acl>, Vec<&Acl>) =
             self.iter().filter(is_meant).partition(|acl| acl.permission == Permission::Allow);

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use imbl::OrdMap;
 
+use crate::{Roles, Subject};
+
 /// What is limited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Quota {
@@ -140,6 +142,34 @@ impl Quotas {
     pub fn connections(&self, address: &str) -> Option<Rate> {
         let rate = |address| Some(*self.0.get(&QuotaOwner::of_address(address))?.get(&Quota::Connections)?);
         rate(Named::Exactly(address.to_owned())).or_else(|| rate(Named::Default))
+    }
+
+    /// The user name under which a caller's quota is found: its own if a quota names it, else that of the first of its roles that has one.
+    pub fn account_name<'a>(
+        &self,
+        quota: Quota,
+        user: &'a str,
+        subject: Subject<'a>,
+        client: &str,
+    ) -> &'a str {
+        if self.is_empty()
+            || subject.roles.is_none_or(Roles::is_empty)
+            || self.names_user(quota, user, client)
+        {
+            return user;
+        }
+        subject
+            .role_principals()
+            .into_iter()
+            .find(|role| self.names_user(quota, role, client))
+            .unwrap_or(user)
+    }
+
+    fn names_user(&self, quota: Quota, user: &str, client: &str) -> bool {
+        [Some(Named::Exactly(client.to_owned())), Some(Named::Default), None].into_iter().any(|client| {
+            let owner = QuotaOwner { user: Some(Named::Exactly(user.to_owned())), client, address: None };
+            self.0.get(&owner).is_some_and(|rates| rates.contains_key(&quota))
+        })
     }
 
     /// The quota of a client. The one that names it most closely counts, and users go before clients.

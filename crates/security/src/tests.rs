@@ -5,6 +5,8 @@ use crate::{
     QuotaOwner, Quotas, Rate, ResourceType, Verdict, plain, scram,
 };
 
+mod roles;
+
 /// `allow User:a Read Topic:orders`, with `Topic:ord*` for a prefix and a host behind it.
 fn acl(text: &str) -> Acl {
     let words: Vec<_> = text.split(' ').collect();

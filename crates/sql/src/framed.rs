@@ -48,7 +48,7 @@ impl Decoding {
     /// The inner error is the record's fault.
     fn schema(&self, topic: &str, side: Side, id: SchemaId) -> Result<Result<Arc<Schema>, String>> {
         if !self.shared.host.allows(&self.caller, Access::Read, topic) {
-            let who = self.caller.principal.as_deref().unwrap_or_default();
+            let who = self.caller.name();
             return Err(
                 ErrorKind::Denied.because(format!("{who} lacks the right Read for the topic {topic}"))
             );

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 /// Who runs statements. A materialized view goes on with the rights of the caller that created it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
-    /// Such as `User:alice`. None for the program itself, which may do everything.
+    /// Such as `User:alice`. None for the program itself, which may do everything. A broker puts each group of the user before the name,
+    /// as `Group:NAME` and a NUL.
     pub principal: Option<String>,
     /// Where the caller connects from.
     pub from: IpAddr,
@@ -18,6 +19,15 @@ pub struct Caller {
 impl Caller {
     /// The program that the database runs in.
     pub const PROGRAM: Self = Self { principal: None, from: IpAddr::V4(Ipv4Addr::LOCALHOST) };
+
+    /// The principal without its groups. Empty for the program itself.
+    pub fn name(&self) -> &str {
+        let mut text = self.principal.as_deref().unwrap_or_default();
+        while let Some((_, rest)) = text.strip_prefix("Group:").and_then(|group| group.split_once('\0')) {
+            text = rest;
+        }
+        text
+    }
 }
 
 /// Kafka's operations on a topic. They hold for the table of that name, too.

@@ -116,7 +116,7 @@ impl Scope {
     }
 
     pub(crate) fn check(&self, access: Access, name: &str) -> Result<()> {
-        let who = self.caller.principal.as_deref().unwrap_or_default();
+        let who = self.caller.name();
         match self.may(access, name) {
             true => Ok(()),
             false => Err(ErrorKind::Denied

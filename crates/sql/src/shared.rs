@@ -88,7 +88,7 @@ impl Shared {
         location: &str,
     ) -> Result<ListingTableUrl> {
         if !self.host.allows(caller, access, FILES_TOPIC) {
-            let who = caller.principal.as_deref().unwrap_or_default();
+            let who = caller.name();
             let why = format!("{who} lacks the right {access:?} for files: allow it on topic:{FILES_TOPIC}");
             return Err(ErrorKind::Denied.because(why));
         }

@@ -32,7 +32,13 @@ fn published(keys: Value) -> Keys {
 
 fn accepts(keys: &Keys, token: &str, audiences: &str) -> bool {
     let audiences = audiences.split_whitespace().map(str::to_owned).collect();
-    let rules = Rules { issuer: Some("me".to_owned()), audiences, user_claim: "sub".to_owned(), skew_ms: 0 };
+    let rules = Rules {
+        issuer: Some("me".to_owned()),
+        audiences,
+        user_claim: "sub".to_owned(),
+        groups_claim: None,
+        skew_ms: 0,
+    };
     keys.check(token, &rules, NOW_MS).is_ok()
 }
 

@@ -6,12 +6,14 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
+use klamm_bearer::Bearer;
 use klamm_env::Clock;
 use klamm_security::{Credential, Mechanism};
 
 use crate::{
     Broker, Principal, Sasl,
-    auth::sasl::{FAILURE_DELAY, check_token, lifetime},
+    auth::sasl::{FAILURE_DELAY, lifetime},
+    observability::audit_queue::AuditQueue,
 };
 
 /// The credentials of a caller that does not speak Kafka's protocol.
@@ -60,20 +62,25 @@ pub struct Identity {
     pub principal: Principal,
     /// Where it connects from.
     pub address: SocketAddr,
-    verified: Verified,
+    pub(super) verified: Verified,
     /// By the monotonic clock.
-    expires_at: Option<Duration>,
+    pub(super) expires_at: Option<Duration>,
     clock: Arc<dyn Clock>,
+    pub(crate) audit: Arc<AuditQueue>,
 }
 
 /// What a login rests on.
 #[derive(Clone)]
-enum Verified {
+pub(super) enum Verified {
     Nothing,
     Password(Mechanism, Arc<Credential>),
     /// A password of the configuration, which does not change while the broker runs.
     PlainUser,
     Token {
+        expires_ms: i64,
+    },
+    /// A login at the console's OpenID provider.
+    SingleSignOn {
         expires_ms: i64,
     },
 }
@@ -142,6 +149,27 @@ impl Broker {
         identity
     }
 
+    /// Logs in the user whom the console's OpenID provider has authenticated, or records why it has not.
+    ///
+    /// # Errors
+    /// If the provider's login failed, or the cluster can't have the user's groups.
+    pub fn accept_single_sign_on(
+        &self,
+        outcome: Result<Bearer, String>,
+        address: SocketAddr,
+    ) -> Result<Identity, String> {
+        let identity = outcome.and_then(|bearer| {
+            let verified = Verified::SingleSignOn { expires_ms: bearer.expires_ms };
+            self.begin_login(self.principal_of(&bearer)?, address, verified)
+                .map_err(|error| error.to_string())
+        });
+        match &identity {
+            Ok(identity) => self.log_login(&identity.principal, address, "oidc"),
+            Err(why) => self.log_failed_login(None, address, why),
+        }
+        identity
+    }
+
     /// A new login of a caller that shows the same credentials again, without the cost of verifying them. None if the token has expired,
     /// or the password was changed or deleted.
     pub fn reauthenticate(&self, earlier: &Identity) -> Option<Identity> {
@@ -177,13 +205,14 @@ impl Broker {
             }
             Proof::Token(_) if !is_enabled(Sasl::Token) => Err(LoginError::TokensDisabled),
             Proof::Token(token) => {
-                let bearer = check_token(logins.tokens.as_deref(), token).map_err(LoginError::BadToken)?;
-                Ok((Principal::user(&bearer.user), Verified::Token { expires_ms: bearer.expires_ms }))
+                let (principal, expires_ms) =
+                    self.check_token(logins.tokens.as_deref(), token).map_err(LoginError::BadToken)?;
+                Ok((principal, Verified::Token { expires_ms }))
             }
         }
     }
 
-    fn begin_login(
+    pub(super) fn begin_login(
         &self,
         principal: Principal,
         address: SocketAddr,
@@ -193,12 +222,14 @@ impl Broker {
         let valid_for = match verified {
             Verified::Nothing => None,
             Verified::Password(..) | Verified::PlainUser => limit,
-            Verified::Token { expires_ms } => lifetime(limit, Some(expires_ms), clock.wall_ms()),
+            Verified::Token { expires_ms } | Verified::SingleSignOn { expires_ms } => {
+                lifetime(limit, Some(expires_ms), clock.wall_ms())
+            }
         };
         if valid_for == Some(Duration::ZERO) {
             return Err(LoginError::Expired);
         }
         let expires_at = valid_for.map(|valid_for| clock.monotonic() + valid_for);
-        Ok(Identity { principal, address, verified, expires_at, clock })
+        Ok(Identity { principal, address, verified, expires_at, clock, audit: Arc::clone(&self.audit) })
     }
 }

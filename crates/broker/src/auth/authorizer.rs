@@ -1,81 +1,13 @@
 //! Authorization. Every handler gets a principal and asks the authorizer. [`ByAcls`] decides by access control lists. Without them,
 //! [`AllowClients`] allows every operation that clients use, and denies those that only brokers use.
 
-use std::{collections::BTreeSet, fmt, net::IpAddr, sync::Arc};
+use std::{collections::BTreeSet, net::IpAddr};
 
-use klamm_security::{Asker, CLUSTER, ResourceType, Verdict};
+use klamm_security::{CLUSTER, ResourceType, Verdict};
 
 pub use klamm_security::Operation;
 
-use crate::Parts;
-
-/// Who asks.
-#[derive(Debug, Clone)]
-pub struct Principal {
-    name: Arc<str>,
-    /// Whether it logged in with a delegation token.
-    by_token: bool,
-}
-
-impl Principal {
-    /// Kafka's principal of connections that did not authenticate.
-    pub fn anonymous() -> Self {
-        Self::named("User:ANONYMOUS")
-    }
-
-    /// A user.
-    pub fn user(name: &str) -> Self {
-        Self::named(&format!("User:{name}"))
-    }
-
-    /// The program that the broker runs in. Nobody can log in as it.
-    pub fn program() -> Self {
-        Self::named("Program:klamm")
-    }
-
-    /// One that was made sure of before, by its whole name.
-    pub fn named(name: &str) -> Self {
-        Self { name: name.into(), by_token: false }
-    }
-
-    /// The same, which logged in with a delegation token or not.
-    pub(crate) fn by_token(self, by_token: bool) -> Self {
-        Self { by_token, ..self }
-    }
-
-    /// Whether it may have to do with delegation tokens (KIP-48): it must be known, and not by such a token.
-    pub(crate) fn may_have_tokens(&self) -> bool {
-        !self.by_token && *self != Self::anonymous()
-    }
-
-    pub(crate) fn is_by_token(&self) -> bool {
-        self.by_token
-    }
-
-    /// Its name without the kind, such as `alice`.
-    pub fn name(&self) -> &str {
-        self.name.split_once(':').map_or(&self.name, |(_, name)| name)
-    }
-
-    /// Its name, such as `User:alice`.
-    pub fn as_str(&self) -> &str {
-        &self.name
-    }
-}
-
-impl PartialEq for Principal {
-    fn eq(&self, other: &Self) -> bool {
-        self.name == other.name
-    }
-}
-
-impl Eq for Principal {}
-
-impl fmt::Display for Principal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.name)
-    }
-}
+use crate::{Broker, Parts, Principal};
 
 /// What an operation is asked of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -177,7 +109,10 @@ impl Authorizer for ByAcls {
         }
         let image = self.parts.image.load();
         let host = from.to_canonical().to_string();
-        let asker = Asker { principal: principal.as_str(), host: &host };
+        let subject = principal.subject(&image, &host);
+        if self.super_users.iter().any(|super_user| subject.is(super_user)) {
+            return true;
+        }
         let (of, name) = match resource {
             Resource::Cluster => (ResourceType::Cluster, CLUSTER),
             Resource::Topic(name) => (ResourceType::Topic, name),
@@ -186,13 +121,38 @@ impl Authorizer for ByAcls {
             Resource::Token(name) => (ResourceType::DelegationToken, name),
             Resource::User(name) => (ResourceType::User, name),
             Resource::AnyTopic => {
-                return self.allows_unruled || image.acls().allows_any(asker, operation, ResourceType::Topic);
+                return self.allows_unruled
+                    || image.acls().allows_any(subject, operation, ResourceType::Topic);
             }
         };
-        match image.acls().decide(asker, operation, of, name) {
+        match image.acls().decide(subject, operation, of, name) {
             Verdict::Allowed => true,
             Verdict::Denied => false,
             Verdict::Unruled => self.allows_unruled,
         }
+    }
+}
+
+impl Broker {
+    /// Whether a principal that connects from this address may do something. Every authorization goes through here.
+    pub fn may(
+        &self,
+        principal: &Principal,
+        from: IpAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let allows = |resource| self.authorizer.allows(principal, from, operation, resource);
+        match operation {
+            _ if !self.is_audit_topic(resource) => allows(resource),
+            Operation::Read | Operation::Describe | Operation::DescribeConfigs => allows(resource),
+            // A short retention erases the trail, so a right on a matching prefix is not enough.
+            Operation::AlterConfigs => allows(resource) && allows(Resource::Cluster),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn is_audit_topic(&self, resource: Resource<'_>) -> bool {
+        self.audit_topic().is_some_and(|name| resource == Resource::Topic(name))
     }
 }

@@ -14,6 +14,11 @@ impl PlainUsers {
         self.0.get(user) == Some(&digest(user, password))
     }
 
+    /// The digest of a user's password.
+    pub(crate) fn digest_of(&self, user: &str) -> Option<&[u8]> {
+        self.0.get(user).map(Vec::as_slice)
+    }
+
     /// Whether nobody can log in.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -4,6 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use klamm_bearer::Bearer;
 use klamm_env::busy;
+use klamm_model::FormatLevel;
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
 
@@ -245,9 +246,8 @@ impl State {
             }
             Exchange::Chosen(Sasl::Token) => {
                 let token = klamm_bearer::read(token).map_err(|why| Refused::Failed(why.to_owned()))?;
-                match check_token(listener.tokens.as_deref(), token) {
-                    Ok(Bearer { user, expires_ms }) => {
-                        let principal = Principal::user(&user);
+                match broker.check_token(listener.tokens.as_deref(), token) {
+                    Ok((principal, expires_ms)) => {
                         Ok((Vec::new(), Some(Known { principal, until_ms: Some(expires_ms) })))
                     }
                     Err(why) => {
@@ -273,11 +273,26 @@ pub(crate) fn lifetime(limit: Option<Duration>, expires_ms: Option<i64>, now_ms:
     limit.into_iter().chain(left_ms.map(Duration::from_millis)).min()
 }
 
-pub(crate) fn check_token(tokens: Option<&dyn Tokens>, token: &str) -> Result<Bearer, String> {
-    tokens.ok_or("OAUTHBEARER is not configured")?.check(token)
-}
-
 impl Broker {
+    /// The principal of a token, and when the token expires.
+    pub(crate) fn check_token(
+        &self,
+        tokens: Option<&dyn Tokens>,
+        token: &str,
+    ) -> Result<(Principal, i64), String> {
+        let bearer = tokens.ok_or("OAUTHBEARER is not configured")?.check(token)?;
+        Ok((self.principal_of(&bearer)?, bearer.expires_ms))
+    }
+
+    /// A broker of an earlier release would drop the groups of a forwarded request, and their denials with them.
+    pub(crate) fn principal_of(&self, bearer: &Bearer) -> Result<Principal, String> {
+        if !bearer.groups.is_empty() {
+            let level = self.parts.image.load().format_level();
+            level.require(FormatLevel::ROLES, "a token with groups").map_err(|error| error.to_string())?;
+        }
+        Ok(Principal::user(&bearer.user).in_groups(bearer.groups.iter().map(String::as_str)))
+    }
+
     /// The user's credential for one of the mechanisms, if this is its password. Takes about a millisecond.
     pub(crate) fn verify_password(
         &self,

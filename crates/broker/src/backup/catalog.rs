@@ -107,9 +107,10 @@ pub(super) fn retention(log: &LogConfig) -> Configs {
     ])
 }
 
-/// The changes that give another cluster the same users, ACLs and quotas.
+/// The changes that give another cluster the same users, ACLs, roles and quotas.
 fn security(image: &Cluster) -> Vec<SecurityChange> {
     let mut changes: Vec<_> = image.acls().iter().cloned().map(SecurityChange::AddAcl).collect();
+    changes.extend(image.roles().iter().map(SecurityChange::AddMember));
     for (user, mechanism, credential) in image.credentials() {
         let (user, credential) = (user.to_string(), credential.as_ref().clone());
         changes.push(SecurityChange::SetCredential { user, mechanism, credential });

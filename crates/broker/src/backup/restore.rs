@@ -37,7 +37,7 @@ pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::N
     if is_resumed {
         check_retention(broker, &image, &request.catalog)?;
     } else {
-        check_empty(&image, &request.catalog)?;
+        check_empty(broker, &image, &request.catalog)?;
         if request.has_registry && registry::is_used(&image) {
             return Err(not_empty("used its schema registry"));
         }
@@ -54,7 +54,7 @@ pub(super) async fn begin(caller: &Caller, request: api::Begin) -> Result<api::N
     }
 
     submit(broker, vec![Command::set_restoring(Some(&request.backup))]).await?;
-    if !is_resumed && broker.topic_count() > 0 {
+    if !is_resumed && client_topic(broker, &broker.parts.image.load()).is_some() {
         submit(broker, vec![Command::set_restoring(None)]).await?;
         return Err(not_empty("a topic that a client has just created"));
     }
@@ -73,7 +73,9 @@ fn check_rights(caller: &Caller, request: &api::Begin) -> Result<(), Failure> {
     for operation in [Operation::Alter, Operation::AlterConfigs, Operation::Create] {
         caller.require(operation, Resource::Cluster)?;
     }
-    for topic in &request.catalog.topics {
+    for topic in
+        request.catalog.topics.iter().filter(|topic| caller.broker.audit_topic() != Some(topic.name.as_str()))
+    {
         caller.require(Operation::Write, Resource::Topic(&topic.name))?;
     }
     for entry in &request.sql_entries {
@@ -103,7 +105,20 @@ fn check_contents(broker: &Broker, request: &api::Begin) -> Result<(), Failure> 
     for topic in &request.catalog.topics {
         plan(broker, topic)?;
     }
-    security(&request.catalog.security).map(drop)
+    if let Some(topic) =
+        request.catalog.topics.iter().find(|topic| broker.audit_topic() == Some(topic.name.as_str()))
+    {
+        return Err(Failure::fatal(format!(
+            "the backup has the topic {}, which is this cluster's audit topic; restore into a new cluster without \
+             audit.topic, and set that key afterwards",
+            topic.name
+        )));
+    }
+    let level = broker.parts.image.load().format_level();
+    security(&request.catalog.security)?
+        .iter()
+        .try_for_each(|change| change.check_level(level))
+        .map_err(Failure::fatal)
 }
 
 pub(super) fn check_part_size(broker: &Broker, part_bytes_max: u64) -> Result<(), Failure> {
@@ -114,7 +129,7 @@ pub(super) fn check_part_size(broker: &Broker, part_bytes_max: u64) -> Result<()
     Ok(())
 }
 
-fn check_empty(image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
+fn check_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
     if let Some(other) = image.restoring() {
         return Err(Failure::fatal(format!(
             "the restore of backup {other} into this cluster is unfinished; finish it with --backup {other}, or \
@@ -128,7 +143,12 @@ fn check_empty(image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
     if cluster_id(image) == catalog.cluster_id {
         return Err(Failure::fatal("the backup is of this very cluster; restore into a new one"));
     }
-    image.topics().next().map_or(Ok(()), |topic| Err(not_empty(&format!("the topic {}", topic.name))))
+    client_topic(broker, image).map_or(Ok(()), |topic| Err(not_empty(&format!("the topic {topic}"))))
+}
+
+/// The name of some topic other than the audit topic, which a new cluster creates by itself.
+fn client_topic<'a>(broker: &Broker, image: &'a Cluster) -> Option<&'a str> {
+    image.topics().map(|topic| topic.name.as_str()).find(|name| broker.audit_topic() != Some(*name))
 }
 
 /// The topics of an earlier run keep their retention, which may have deleted records already.
@@ -308,6 +328,7 @@ fn security(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, Failure> {
         match SecurityChange::from_bytes(bytes) {
             Ok(
                 change @ (SecurityChange::AddAcl(_)
+                | SecurityChange::AddMember(_)
                 | SecurityChange::SetCredential { .. }
                 | SecurityChange::SetQuota { .. }),
             ) => changes.push(change),

@@ -29,6 +29,8 @@ pub(crate) const LOG_RANGES: u16 = 51;
 pub(crate) const REGISTRY_SUBMIT: u16 = 52;
 /// To the controller: which revision of the schema registry has all that was acknowledged? Since format level 2.
 pub(crate) const REGISTRY_REVISION: u16 = 53;
+/// To the controller: end a console session. Since format level 3.
+pub(crate) const END_SESSION: u16 = 54;
 /// An effect of the cluster's on a shard.
 const EFFECT: u16 = 17;
 /// A block of producer ids.
@@ -204,7 +206,7 @@ impl Forwarded {
     fn encode(&self) -> Bytes {
         let mut out = PayloadWriter::default();
         for text in [
-            self.principal.to_string(),
+            self.principal.to_text(),
             self.endpoint.listener.name.clone(),
             self.endpoint.local.to_string(),
             self.peer.to_string(),
@@ -218,7 +220,7 @@ impl Forwarded {
 
     fn decode(body: Bytes, listeners: &Listeners) -> Result<Self, Corrupt> {
         let mut input = PayloadReader::new(body);
-        let (principal, listener) = (Principal::named(&input.text()?), listeners.named(&input.text()?));
+        let (principal, listener) = (Principal::from_text(&input.text()?), listeners.named(&input.text()?));
         let mut address = || input.text()?.parse().map_err(|_| Corrupt("an address"));
         let (local, peer) = (address()?, address()?);
         let principal = principal.by_token(input.u8()? != 0);
@@ -290,6 +292,7 @@ impl Broker {
             LOG_RANGES => Ok(self.answer_log_ranges(&body)),
             REGISTRY_SUBMIT => Box::pin(self.answer_registry_submit(body)).await,
             REGISTRY_REVISION => Box::pin(self.answer_registry_revision()).await,
+            END_SESSION => Box::pin(self.answer_end_session(body)).await,
             JOIN => self.answer_join(body).await,
             END => self.parts.answer_end(body).await,
             PASS_ON => {

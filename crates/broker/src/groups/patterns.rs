@@ -46,9 +46,9 @@ impl Patterns {
         if all.iter().all(|name| may(&name)) {
             return Ok((Pattern { regex, subscriber: "".into() }, all));
         }
-        // ACLs may depend on the host, too.
+        // ACLs may depend on the groups and the host, too.
         let subscriber =
-            format!("{}@{}", incoming.principal.as_str(), incoming.peer.ip().to_canonical()).into();
+            format!("{}@{}", incoming.principal.to_text(), incoming.peer.ip().to_canonical()).into();
         Ok((Pattern { regex, subscriber }, Arc::new(all.iter().filter(may).cloned().collect())))
     }
 

@@ -54,6 +54,10 @@ pub(crate) async fn handle<'a>(
         let (api_key, version) = mirror::wire::API;
         api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
     }
+    if &*incoming.client.name == klamm_access_api::CLIENT_ID {
+        let (api_key, version) = klamm_access_api::API;
+        api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
+    }
     if request.client_software_name == wire::SOFTWARE_NAME {
         let (api_key, version) = (wire::API_KEY, wire::API_VERSION);
         api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });

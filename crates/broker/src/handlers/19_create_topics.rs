@@ -65,6 +65,13 @@ async fn create(
         configs.insert(config.name.to_string(), value.to_string());
     }
     let fork = Fork::take(incoming, &mut configs)?;
+    // A fork puts records into the new topic, which Create alone does not allow.
+    if fork.is_some() && !incoming.authorize(Operation::Write, Resource::Topic(&topic.name)) {
+        return Err((
+            ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            "a fork needs Write on the new topic".to_owned(),
+        ));
+    }
     let mut partitions = partitions(incoming, topic)?;
     if let Some(fork) = &fork {
         partitions = fork.partitions(partitions)?;

@@ -41,6 +41,10 @@ pub(crate) async fn handle<'a>(
     let are_users = || request.renewers.iter().all(|renewer| renewer.principal_type == "User");
     let refused = match () {
         () if !incoming.principal.may_have_tokens() => Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED),
+        // A delegation token has no groups, so it would escape their denials.
+        () if !incoming.principal.groups().is_empty() => {
+            Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
+        }
         () if !may() => Some(ErrorCode::DELEGATION_TOKEN_AUTHORIZATION_FAILED),
         () if !are_users() || !owner.starts_with("User:") => Some(ErrorCode::INVALID_PRINCIPAL_TYPE),
         () if is_too_much(incoming, &request) => Some(ErrorCode::INVALID_REQUEST),

@@ -3,16 +3,17 @@
 use std::{net::SocketAddr, time::Duration};
 
 use klamm_protocol::ApiKey;
-use tracing::{info, warn};
+use tracing::field::display;
 
-use crate::{Broker, Operation, Principal, Resource, observability::repeats::Count};
+use crate::{
+    Broker, Operation, Principal, Resource,
+    observability::{audit_queue::report, repeats::Count},
+};
 
-/// The target of all audit lines. Users name it in `klamm.log`.
-pub(super) const TARGET: &str = "klamm_broker::audit";
 /// Longer names, which clients choose, are cut.
 const NAME_CHARS_MAX: usize = 255;
 
-/// Who was denied.
+/// The caller whose operation was denied.
 pub(crate) struct Requester<'a> {
     pub(crate) principal: &'a Principal,
     pub(crate) address: SocketAddr,
@@ -62,27 +63,62 @@ impl Broker {
             client.zip(api).map(|(client, api)| format!(" in {api} of client {client}")).unwrap_or_default();
         let event = format!("{operation} on {resource} denied from {}{through}", address.ip());
         if self.is_new_event(principal.as_str(), &event) {
-            info!(target: TARGET, operation, resource, %principal, client, %address, api, "access denied");
+            report!(
+                self.audit,
+                info,
+                Denial,
+                "access denied",
+                operation,
+                resource,
+                principal = display(&principal),
+                client,
+                address = display(&address),
+                api
+            );
         }
     }
 
     /// A call of a backup or of a restore lacked a right, which `why` names.
     pub(crate) fn log_backup_denial(&self, principal: &Principal, address: SocketAddr, why: &str) {
         if self.is_new_event(principal.as_str(), &format!("{why}, for a backup from {}", address.ip())) {
-            warn!(target: TARGET, why, %principal, %address, "backup or restore denied");
+            report!(
+                self.audit,
+                warn,
+                Denial,
+                "backup or restore denied",
+                why,
+                principal = display(&principal),
+                address = display(&address)
+            );
         }
     }
 
     /// A request to the schema registry lacked a right, which `why` names.
     pub(crate) fn log_registry_denial(&self, principal: &Principal, address: SocketAddr, why: &str) {
         if self.is_new_event(principal.as_str(), &format!("{why}, for the registry from {}", address.ip())) {
-            warn!(target: TARGET, why, %principal, %address, "schema registry request denied");
+            report!(
+                self.audit,
+                warn,
+                Denial,
+                "schema registry request denied",
+                why,
+                principal = display(&principal),
+                address = display(&address)
+            );
         }
     }
 
     pub(crate) fn log_login(&self, principal: &Principal, address: SocketAddr, mechanism: &str) {
         if self.is_new_event(principal.as_str(), &format!("login by {mechanism} from {}", address.ip())) {
-            info!(target: TARGET, mechanism, %principal, %address, "login succeeded");
+            report!(
+                self.audit,
+                info,
+                Login,
+                "login succeeded",
+                mechanism,
+                principal = display(&principal),
+                address = display(&address)
+            );
         }
     }
 
@@ -91,7 +127,7 @@ impl Broker {
         let user = user.map(cut);
         let event = format!("failed login of {}: {}", user.unwrap_or("an unnamed user"), cut(why));
         if self.is_new_event(&address.ip().to_string(), &event) {
-            warn!(target: TARGET, why, user, %address, "login failed");
+            report!(self.audit, warn, FailedLogin, "login failed", why, user, address = display(&address));
         }
     }
 
@@ -101,10 +137,10 @@ impl Broker {
         for count in counts {
             match count {
                 Count::Repeated { source, event, count } => {
-                    info!(target: TARGET, event, source, count, "audit event repeated");
+                    report!(self.audit, info, Count, "audit event repeated", event, source, count);
                 }
                 Count::Omitted { source, count } => {
-                    warn!(target: TARGET, source, count, "audit events omitted")
+                    report!(self.audit, warn, Count, "audit events omitted", source, count);
                 }
             }
         }

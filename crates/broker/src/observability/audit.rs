@@ -11,24 +11,27 @@ use klamm_model::BrokerId;
 use klamm_partition::Ending;
 use klamm_protocol::alter_client_quotas::{OpData, RequestEntityData, RequestEntryData};
 use klamm_security::{Acl, DelegationToken};
+use tracing::field::{debug, display};
 
 use crate::{
-    Identity, Principal,
-    observability::{access_log::TARGET, loggers},
+    Broker, Identity, Principal,
+    observability::{audit_queue::report, loggers},
     request::context::Incoming,
 };
 
-/// A line with who changed what: first the fields of the change, then those of the client.
+/// Reports a change by a request: first the fields of the change, then those of the client.
 macro_rules! audit {
-    ($incoming:ident, $change:literal, $($fields:tt)*) => {
-        tracing::info!(
-            target: TARGET,
-            $($fields)*,
-            principal = %$incoming.principal,
+    ($incoming:ident, $change:literal, $($name:ident $(= $value:expr)?),+) => {
+        report!(
+            $incoming.broker.audit,
+            info,
+            Change,
+            $change,
+            $($name $(= $value)?,)+
+            principal = display(&$incoming.principal),
             client = &*$incoming.client.name,
-            address = %$incoming.peer,
-            api = %$incoming.api,
-            $change
+            address = display(&$incoming.peer),
+            api = display(&$incoming.api),
         )
     };
 }
@@ -36,41 +39,41 @@ macro_rules! audit {
 /// A topic was created. The API is Metadata if a client asked for a topic that was not there.
 pub(crate) fn topic_created(incoming: &Incoming, new: &NewTopic) {
     let configs = changes(&BTreeMap::new(), &new.configs);
-    audit!(incoming, "topic created", topic = %new.name, partitions = new.partitions, configs);
+    audit!(incoming, "topic created", topic = display(&new.name), partitions = new.partitions, configs);
 }
 
 /// A topic was created with the records of another.
 pub(crate) fn topic_forked(incoming: &Incoming, source: &Topic, new: &NewTopic) {
-    audit!(incoming, "topic forked", topic = %new.name, source = %source.name);
+    audit!(incoming, "topic forked", topic = display(&new.name), source = display(&source.name));
 }
 
 /// A topic and its records were deleted.
 pub(crate) fn topic_deleted(incoming: &Incoming, topic: &Topic) {
-    audit!(incoming, "topic deleted", topic = %topic.name, partitions = topic.partitions.len());
+    audit!(incoming, "topic deleted", topic = display(&topic.name), partitions = topic.partitions.len());
 }
 
 /// A topic has more partitions; `before` is the topic before the change.
 pub(crate) fn partitions_added(incoming: &Incoming, before: &Topic, partitions: i32) {
     let had = before.partitions.len();
-    audit!(incoming, "partitions added", topic = %before.name, partitions, had);
+    audit!(incoming, "partitions added", topic = display(&before.name), partitions, had);
 }
 
 /// Partitions of a topic go to other brokers, or stay after all.
 pub(crate) fn reassigned(incoming: &Incoming, topic: &Topic, partitions: usize) {
-    audit!(incoming, "partitions reassigned", topic = %topic.name, partitions);
+    audit!(incoming, "partitions reassigned", topic = display(&topic.name), partitions);
 }
 
 /// A topic has another configuration; `before` is the topic before the change.
 pub(crate) fn configs_changed(incoming: &Incoming, before: &Topic) {
     let image = incoming.broker.parts.image.load();
     let configs = image.topic(before.id).and_then(|topic| changes(&before.configs, &topic.configs));
-    audit!(incoming, "topic configuration changed", topic = %before.name, configs);
+    audit!(incoming, "topic configuration changed", topic = display(&before.name), configs);
 }
 
 /// Brokers have another configuration.
 pub(crate) fn brokers_configured(incoming: &Incoming, owner: &ConfigOwner) {
     let configs = incoming.broker.parts.image.load().configs_of(owner);
-    audit!(incoming, "broker configuration changed", of = ?owner, ?configs);
+    audit!(incoming, "broker configuration changed", of = debug(&owner), configs = debug(&configs));
 }
 
 /// A group has another configuration than `before`.
@@ -115,38 +118,161 @@ pub(crate) fn marker_written(incoming: &Incoming, topic: &str, partition: i32, e
 
 /// The broker is to read its configuration and its certificates again.
 pub fn reload_requested(by: &Identity) {
-    tracing::info!(target: TARGET, principal = %by.principal, address = %by.address, "reload requested");
+    report!(
+        by.audit,
+        info,
+        Change,
+        "reload requested",
+        principal = display(&by.principal),
+        address = display(&by.address)
+    );
 }
 
 /// A group's offsets were set. In Kafka's protocol, that looks like the commit of a consumer that chose its own partitions.
 pub fn offsets_reset(by: &Identity, group: &str, partitions: usize) {
-    tracing::info!(target: TARGET, group, partitions, principal = %by.principal, address = %by.address, "committed offsets reset");
+    report!(
+        by.audit,
+        info,
+        Change,
+        "committed offsets reset",
+        group,
+        partitions,
+        principal = display(&by.principal),
+        address = display(&by.address)
+    );
+}
+
+/// A transaction was aborted by fencing its producer. In Kafka's protocol, that looks like the start of a new producer.
+pub fn transaction_aborted(by: &Identity, transactional_id: &str) {
+    report!(
+        by.audit,
+        info,
+        Change,
+        "transaction aborted",
+        transactional_id,
+        principal = display(&by.principal),
+        address = display(&by.address)
+    );
+}
+
+/// A role has gained or lost a member, or was deleted.
+pub(crate) fn role_changed(
+    broker: &Broker,
+    principal: &Principal,
+    address: SocketAddr,
+    change: &str,
+    role: &str,
+    member: Option<&str>,
+) {
+    report!(
+        broker.audit,
+        info,
+        Change,
+        "role changed",
+        change,
+        role,
+        member,
+        principal = display(principal),
+        address = display(address)
+    );
+}
+
+/// A user has ended a console session.
+pub(crate) fn logged_out(broker: &Broker, principal: &Principal, address: SocketAddr) {
+    report!(
+        broker.audit,
+        info,
+        Logout,
+        "logged out",
+        principal = display(principal),
+        address = display(address)
+    );
 }
 
 /// A table or a view of SQL was created, replaced, dropped, paused or resumed.
-pub fn catalog_changed(principal: &Principal, address: IpAddr, change: &str, kind: &str, name: &str) {
-    tracing::info!(target: TARGET, change, kind, name, %principal, %address, "SQL catalog changed");
+pub fn catalog_changed(
+    broker: &Broker,
+    principal: &Principal,
+    address: IpAddr,
+    change: &str,
+    kind: &str,
+    name: &str,
+) {
+    report!(
+        broker.audit,
+        info,
+        Change,
+        "SQL catalog changed",
+        change,
+        kind,
+        name,
+        principal = display(&principal),
+        address = display(&address)
+    );
 }
 
 /// A mirror was started, promoted or stopped.
-pub fn mirror_changed(principal: &Principal, address: SocketAddr, change: &str, mirror: &str, detail: &str) {
-    tracing::info!(target: TARGET, change, mirror, detail, %principal, %address, "mirror changed");
+pub(crate) fn mirror_changed(
+    broker: &Broker,
+    principal: &Principal,
+    address: SocketAddr,
+    change: &str,
+    mirror: &str,
+    detail: &str,
+) {
+    report!(
+        broker.audit,
+        info,
+        Change,
+        "mirror changed",
+        change,
+        mirror,
+        detail,
+        principal = display(&principal),
+        address = display(&address)
+    );
 }
 
 /// A step of a backup or of a restore was taken.
-pub(crate) fn backup_step(principal: &Principal, address: SocketAddr, step: &str, subject: &str) {
-    tracing::info!(target: TARGET, step, subject, %principal, %address, "backup or restore");
+pub(crate) fn backup_step(
+    broker: &Broker,
+    principal: &Principal,
+    address: SocketAddr,
+    step: &str,
+    subject: &str,
+) {
+    report!(
+        broker.audit,
+        info,
+        Change,
+        "backup or restore",
+        step,
+        subject,
+        principal = display(&principal),
+        address = display(&address)
+    );
 }
 
 /// A schema was registered or deleted, or a setting of the schema registry changed.
 pub(crate) fn registry_changed(
+    broker: &Broker,
     principal: &Principal,
     client: &str,
     address: SocketAddr,
     change: &str,
     subject: &str,
 ) {
-    tracing::info!(target: TARGET, change, subject, %principal, client, %address, "schema registry changed");
+    report!(
+        broker.audit,
+        info,
+        Change,
+        "schema registry changed",
+        change,
+        subject,
+        principal = display(&principal),
+        client,
+        address = display(&address)
+    );
 }
 
 /// A group and its offsets were deleted.
@@ -171,7 +297,7 @@ pub(crate) fn share_offsets_deleted(incoming: &Incoming, group: &str, topics: us
 
 /// A delegation token was made, renewed, or is about to end.
 pub(crate) fn token_changed(incoming: &Incoming, change: &str, token: &DelegationToken) {
-    audit!(incoming, "delegation token changed", change, token = token.id, owner = token.owner);
+    audit!(incoming, "delegation token changed", change, token = &token.id, owner = &token.owner);
 }
 
 /// A rule was added or removed.

@@ -220,15 +220,4 @@ impl Broker {
         why.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));
         why
     }
-
-    /// Whether the access control lists allow it.
-    pub fn may(
-        &self,
-        principal: &crate::Principal,
-        from: std::net::IpAddr,
-        operation: crate::Operation,
-        resource: crate::Resource<'_>,
-    ) -> bool {
-        self.authorizer.allows(principal, from, operation, resource)
-    }
 }

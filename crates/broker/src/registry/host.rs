@@ -114,7 +114,7 @@ impl Host for Caller {
     }
 
     fn audit(&self, change: &str, subject: &str) {
-        audit::registry_changed(&self.principal, &self.client, self.address, change, subject);
+        audit::registry_changed(&self.broker, &self.principal, &self.client, self.address, change, subject);
     }
 
     fn now_ms(&self) -> i64 {

@@ -180,7 +180,7 @@ impl Incoming {
 
     /// Whether the principal has a right, without an audit line: for filtering a listing, or where another right would do too.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.broker.authorizer.allows(&self.principal, self.peer.ip(), operation, resource)
+        self.broker.may(&self.principal, self.peer.ip(), operation, resource)
     }
 
     /// What the principal may do, as clients are told: a bit for each operation. Who may not see the cluster is told nothing of it.

@@ -20,7 +20,10 @@ use tracing::{Instrument as _, Span, field::Empty, trace_span};
 
 use crate::{
     Broker, Listener, Others, Principal, Served,
-    auth::sasl::{FAILURE_DELAY, Login, Refused, Step},
+    auth::{
+        access_api,
+        sasl::{FAILURE_DELAY, Login, Refused, Step},
+    },
     backup,
     cluster::peer_rpc::Forwarded,
     handlers, mirror,
@@ -238,6 +241,9 @@ impl Session {
         if !is_raw && mirror::wire::is_call(&frame) {
             return (false, Either::Left(self.call_mirror(frame)));
         }
+        if !is_raw && access_api::is_call(&frame) {
+            return (false, Either::Left(self.call_access(frame)));
+        }
         let (overlaps, taken) = match is_raw {
             true => (false, Err(self.take_token(&frame))),
             false => match self.take_up(frame) {
@@ -318,6 +324,19 @@ impl Session {
             }
             (None, _) => "a call about mirrors came before the client logged in",
             (_, None) => "a malformed call about mirrors",
+        };
+        future::ready(self.refuse(why.to_owned())).boxed()
+    }
+
+    /// Starts a call of the private API for roles and access checks.
+    fn call_access(&self, frame: Bytes) -> BoxFuture<'static, Answer> {
+        let principal = self.login.principal(self.broker.env.clock.monotonic());
+        let why = match (principal, access_api::parse(frame)) {
+            (Some(principal), Some(call)) => {
+                return access_api::respond(Arc::clone(&self.broker), principal, self.peer, call).boxed();
+            }
+            (None, _) => "a call about roles came before the client logged in",
+            (_, None) => "a malformed call about roles",
         };
         future::ready(self.refuse(why.to_owned())).boxed()
     }

@@ -63,8 +63,10 @@ impl Drop for Meter<'_> {
 }
 
 /// The account that a user's client is charged to, and its rate; None without a quota.
-fn account(broker: &Broker, quota: Quota, user: &str, client: &str) -> Option<(Owner, f64)> {
-    let found = broker.parts.image.load().quotas().find(quota, user, client)?;
+fn account(broker: &Broker, quota: Quota, principal: &Principal, client: &str) -> Option<(Owner, f64)> {
+    let image = broker.parts.image.load();
+    let user = image.quotas().account_name(quota, principal.name(), principal.subject(&image, ""), client);
+    let found = image.quotas().find(quota, user, client)?;
     let part = |counts: bool, name: &str| if counts { name.to_owned() } else { String::new() };
     let owner = (quota, part(found.by_user, user), part(found.by_client, client));
     Some((owner, found.rate.get()))
@@ -77,7 +79,7 @@ pub(crate) async fn within_quota<F: Future>(
     client: &str,
     mut work: Pin<Box<F>>,
 ) -> F::Output {
-    let Some((owner, rate)) = account(broker, Quota::Requests, principal.name(), client) else {
+    let Some((owner, rate)) = account(broker, Quota::Requests, principal, client) else {
         return work.await;
     };
     let clock = &broker.env.clock;
@@ -100,8 +102,7 @@ pub(crate) async fn within_quota<F: Future>(
 impl Incoming {
     /// Whether the client has a quota.
     pub(crate) fn has_quota(&self, quota: Quota) -> bool {
-        let image = self.broker.parts.image.load();
-        image.quotas().find(quota, self.principal.name(), &self.client.name).is_some()
+        self.account(quota).is_some()
     }
 
     /// How long the client has to wait for what it did before. A request that came another way than by its own connection does not know
@@ -190,7 +191,7 @@ impl Incoming {
 
     /// The account that the client is charged to, and its rate; None without a quota.
     fn account(&self, quota: Quota) -> Option<(Owner, f64)> {
-        account(&self.broker, quota, self.principal.name(), &self.client.name)
+        account(&self.broker, quota, &self.principal, &self.client.name)
     }
 
     /// Has the connection's next requests wait.

@@ -1,12 +1,14 @@
 //! Access control lists and passwords survive in records and snapshots.
 
 use klamm_machine::Machine as _;
+use klamm_model::FormatLevel;
 use klamm_security::{
-    Acl, Credential, Mechanism, Named, Operation, Pattern, Permission, Quota, QuotaOwner, Rate, ResourceType,
+    Acl, Credential, Mechanism, Membership, Named, Operation, Pattern, Permission, Quota, QuotaOwner, Rate,
+    ResourceType, session::SessionId,
 };
 
 use super::Story;
-use crate::{Cluster, Command, SecurityChange};
+use crate::{Cluster, Command, Reply, SecurityChange};
 
 fn acl(name: &str) -> Acl {
     Acl {
@@ -62,4 +64,28 @@ fn the_first_user_is_made_once() {
     }
     let kept = story.0.credential("admin", Mechanism::Sha256).unwrap();
     assert!(kept.accepts(Mechanism::Sha256, "first"));
+}
+
+#[test]
+fn roles_and_ended_sessions_need_level_3_and_survive_snapshots() {
+    let member = |member| Membership::new("billing", member).unwrap();
+    let id = SessionId { issued_ms: 5, nonce: 6 };
+    let changes = vec![
+        SecurityChange::AddMember(member("User:a")),
+        SecurityChange::AddMember(member("Group:g")),
+        SecurityChange::RemoveMember(member("User:a")),
+        SecurityChange::EndSession { user: "User:a".to_owned(), id, expired_before_ms: 0 },
+    ];
+    let mut story = Story::begin();
+    story.tell(Command::RaiseFormatLevel(FormatLevel(2)));
+    for change in &changes {
+        assert!(matches!(story.tell(Command::Secure(vec![change.clone()])), Reply::LevelTooLow(_)));
+    }
+    story.tell(Command::RaiseFormatLevel(FormatLevel::ROLES));
+    assert_eq!(story.tell(Command::Secure(changes)), Reply::Done);
+    let mut restored = Cluster::default();
+    story.0.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
+    assert_eq!(restored, story.0);
+    assert!(restored.roles().iter().eq([member("Group:g")]));
+    assert!(restored.ended_sessions().contains("User:a", id));
 }

@@ -34,7 +34,7 @@ pub(super) struct Password {
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rule {
-    /// Whom it is about; `User:*` for everyone.
+    /// `User:NAME`, `Group:NAME` or `Role:NAME`; `User:*` for everyone.
     #[schema(example = "User:alice")]
     principal: String,
     /// `allow` or `deny`.
@@ -75,26 +75,26 @@ pub(super) struct About {
     limit: Option<usize>,
 }
 
-/// Which users or quotas.
+/// Which users, roles or quotas.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Selection {
     /// Only those that contain each of these words in a name, in upper or lower case.
     #[param(max_length = 1000)]
-    search: Option<String>,
+    pub(super) search: Option<String>,
     /// Only what comes after this name: `next` of the page before.
-    after: Option<String>,
+    pub(super) after: Option<String>,
     /// How many at most; 100 if it is not given.
     #[param(minimum = 1, maximum = 1000)]
-    limit: Option<usize>,
+    pub(super) limit: Option<usize>,
 }
 
 /// The words of a search, in lower case.
-struct Search(Vec<String>);
+pub(super) struct Search(Vec<String>);
 
 impl Search {
-    fn new(text: Option<&str>) -> Result<Self, Problem> {
+    pub(super) fn new(text: Option<&str>) -> Result<Self, Problem> {
         let text = text.unwrap_or_default();
         if text.chars().count() > SEARCH_CHARS_MAX {
             return Err(Problem::bad(format!("search is longer than {SEARCH_CHARS_MAX} characters")));
@@ -103,7 +103,7 @@ impl Search {
     }
 
     /// Whether each word occurs in one of the fields.
-    fn matches<'a>(&self, fields: impl IntoIterator<Item = &'a String>) -> bool {
+    pub(super) fn matches<'a>(&self, fields: impl IntoIterator<Item = &'a String>) -> bool {
         let text = fields.into_iter().map(|field| field.to_lowercase()).collect::<Vec<_>>().join(" ");
         self.0.iter().all(|word| text.contains(word))
     }

@@ -9,7 +9,11 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::{Body, Path, Query};
-use crate::{Watched, caller::Caller, problem::Problem};
+use crate::{
+    Watched,
+    caller::{AnyCaller, Caller},
+    problem::Problem,
+};
 
 /// Whose configuration it is.
 #[derive(Deserialize, IntoParams)]
@@ -68,7 +72,7 @@ pub(super) async fn alter(
 #[utoipa::path(get, path = "/api/v1/groups/{group}/configs", tag = "groups", params(("group" = String, Path)),
     responses((status = 200, body = BTreeMap<String, Option<String>>), Problem))]
 pub(super) async fn show_group_configs(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path(group): Path<String>,
 ) -> Result<Json<Configs>, Problem> {
     of_group(&caller.client(), &group).await
@@ -78,7 +82,7 @@ pub(super) async fn show_group_configs(
 #[utoipa::path(patch, path = "/api/v1/groups/{group}/configs", tag = "groups", params(("group" = String, Path)),
     request_body = BTreeMap<String, Option<String>>, responses((status = 200, body = BTreeMap<String, Option<String>>), Problem))]
 pub(super) async fn alter_group_configs(
-    caller: Caller,
+    AnyCaller(caller): AnyCaller,
     Path(group): Path<String>,
     Body(changes): Body<Configs>,
 ) -> Result<Json<Configs>, Problem> {

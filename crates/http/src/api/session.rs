@@ -3,14 +3,18 @@
 use axum::{
     Json,
     extract::{DefaultBodyLimit, FromRequest as _, Request, State},
-    http::{HeaderMap, StatusCode, header, request::Parts},
-    response::{IntoResponse, Response},
+    http::{StatusCode, header, request::Parts},
+    response::{AppendHeaders, IntoResponse, Response},
 };
 use klamm_broker::{Identity, Operation, Proof, Resource, Sasl};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::{Watched, caller, console::ConsoleMode, problem::Problem};
+use crate::{
+    Watched, caller,
+    console::{ConsoleMode, cookies::is_https},
+    problem::Problem,
+};
 
 /// As much as the header `Authorization` may have.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -20,13 +24,21 @@ const BODY_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Session {
     /// Null without a login.
     user: Option<String>,
+    /// The groups that the user's token named.
+    groups: Vec<String>,
+    /// The roles of the user and of its groups.
+    roles: Vec<String>,
     /// Whether callers must log in.
     login_required: bool,
     /// Whether passwords are enabled.
     password_login: bool,
     /// Whether tokens are enabled.
     token_login: bool,
-    /// Everything but SQL and schemas needs this right.
+    /// Whether `/api/v1/session/oidc` begins a single sign-on.
+    oidc_login: bool,
+    /// The topic with the audit events. Null if there is none, or the user may not read it.
+    audit_topic: Option<String>,
+    /// The routes about the whole cluster need this right.
     may_describe_cluster: bool,
     /// Whether the console's changes are refused.
     read_only: bool,
@@ -54,7 +66,7 @@ pub(super) async fn show_session(State(watched): State<Watched>, head: Parts) ->
     Ok(describe(&watched, identity.as_ref()).into_response())
 }
 
-/// Log in, and get a cookie that holds at this broker
+/// Log in, and get a cookie that holds on every broker
 #[utoipa::path(post, path = "/api/v1/session", tag = "session", request_body = Credentials,
     responses((status = 200, body = Session), Problem))]
 pub(super) async fn begin_session(
@@ -69,12 +81,17 @@ pub(super) async fn begin_session(
         Credentials::Password { user, password } => Proof::Password { user, password },
         Credentials::Token { token } => Proof::Token(token),
     };
-    let identity = watched.broker.authenticate(proof, caller::peer(&head).address).await?;
-    let (sessions, is_https) = (&watched.console.sessions, is_https(&watched, &head.headers));
-    let session = describe(&watched, Some(&identity));
-    // The new cookie takes the place of the browser's earlier one.
-    sessions.end(&head.headers, is_https);
-    Ok(([(header::SET_COOKIE, sessions.begin(identity, &watched.env, is_https))], session).into_response())
+    let (broker, address) = (&watched.broker, caller::client_address(&watched, &head));
+    let identity = broker.authenticate(proof, address).await?;
+    let (cookie, session) = (&watched.console.cookie, broker.issue_session(&identity).unwrap_or_default());
+    let set_cookies = cookie.replace(&session, &head.headers, is_https(watched.has_tls, &head.headers));
+    let set_cookies =
+        set_cookies.ok_or_else(|| Problem::bad("the user's name and groups do not fit into cookies"))?;
+    if let Some(replaced) = cookie.read(&head.headers) {
+        // A login must work without a controller. The browser forgets the replaced session in any case.
+        let _ = broker.end_session(&replaced, address).await;
+    }
+    Ok((AppendHeaders(set_cookies), describe(&watched, Some(&identity))).into_response())
 }
 
 /// Log out
@@ -82,8 +99,14 @@ pub(super) async fn begin_session(
     responses((status = 204, description = "The cookie logs in no more"), Problem))]
 pub(super) async fn end_session(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
     admit(&watched, &head).await?;
-    let cookie = watched.console.sessions.end(&head.headers, is_https(&watched, &head.headers));
-    Ok((StatusCode::NO_CONTENT, [(header::SET_COOKIE, cookie)]).into_response())
+    let cookie = &watched.console.cookie;
+    let ended = match cookie.read(&head.headers) {
+        Some(session) => watched.broker.end_session(&session, caller::client_address(&watched, &head)).await,
+        None => Ok(()),
+    };
+    let ended = ended.map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()));
+    let deleted = cookie.delete(&head.headers, is_https(watched.has_tls, &head.headers));
+    Ok((AppendHeaders(deleted), ended.map(|()| StatusCode::NO_CONTENT)).into_response())
 }
 
 /// None for a caller that has to log in first.
@@ -99,16 +122,11 @@ async fn admit(watched: &Watched, head: &Parts) -> Result<Option<Identity>, Prob
     Ok(identity)
 }
 
-/// Whether the browser's own connection uses TLS.
-fn is_https(watched: &Watched, headers: &HeaderMap) -> bool {
-    let forwarded = headers.get("x-forwarded-proto").and_then(|value| value.to_str().ok()?.split(',').next());
-    watched.has_tls || forwarded.is_some_and(|scheme| scheme.trim().eq_ignore_ascii_case("https"))
-}
-
 fn describe(watched: &Watched, identity: Option<&Identity>) -> impl IntoResponse + use<> {
     let logins = &watched.console.logins;
-    let may_describe = |Identity { principal, address, .. }: &Identity| {
-        watched.broker.may(principal, address.ip(), Operation::Describe, Resource::Cluster)
+    let (broker, principal) = (&watched.broker, identity.map(|identity| &identity.principal));
+    let may = |operation, resource: Resource<'_>| {
+        identity.is_some_and(|known| broker.may(&known.principal, known.address.ip(), operation, resource))
     };
     #[cfg(feature = "sql")]
     let sql = watched.sql.is_some();
@@ -118,10 +136,17 @@ fn describe(watched: &Watched, identity: Option<&Identity>) -> impl IntoResponse
         user: identity
             .filter(|known| known.is_authenticated())
             .map(|known| known.principal.name().to_owned()),
+        groups: principal.iter().flat_map(|principal| principal.group_names()).map(str::to_owned).collect(),
+        roles: principal.map(|principal| broker.roles_of(principal)).unwrap_or_default(),
         login_required: logins.are_asked_by_http,
         password_login: logins.mechanisms.iter().any(|sasl| matches!(sasl, Sasl::Plain | Sasl::Scram(_))),
         token_login: logins.mechanisms.contains(&Sasl::Token) && logins.tokens.is_some(),
-        may_describe_cluster: identity.is_some_and(may_describe),
+        oidc_login: watched.console.provider.is_some(),
+        audit_topic: broker
+            .audit_topic()
+            .filter(|topic| may(Operation::Read, Resource::Topic(topic)))
+            .map(str::to_owned),
+        may_describe_cluster: may(Operation::Describe, Resource::Cluster),
         read_only: watched.console.mode == ConsoleMode::ReadOnly,
         sql,
         version: env!("CARGO_PKG_VERSION"),

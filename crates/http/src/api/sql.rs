@@ -66,10 +66,9 @@ pub(super) async fn run(
         .map_or(Ok(Form::Json), |name| name.parse())
         .map_err(|why| Problem::bad(format!("format: {why}")))?;
     let statement = Statement::one(&asked.sql).map_err(Error::from)?;
-    let mut session = sql.database.session(
-        Caller { principal: Some(identity.principal.to_string()), from: identity.address.ip() },
-        None,
-    );
+    let mut session = sql
+        .database
+        .session(Caller { principal: Some(identity.principal.to_text()), from: identity.address.ip() }, None);
     session.limit_time(asked.timeout_ms.map(Duration::from_millis));
     let parameters = asked.parameters.iter().zip(1..).map(|(value, number)| {
         klamm_sql::raw_parameter(value).map_err(|why| Problem::bad(format!("the parameter ${number}: {why}")))

@@ -2,7 +2,7 @@
 //! that comes late does not abort the producer's next transaction.
 
 use axum::http::StatusCode;
-use klamm_broker::{Operation, Resource};
+use klamm_broker::{Operation, Resource, audit};
 use klamm_client::TopicPartition;
 use klamm_security::ANY;
 use serde::Deserialize;
@@ -59,7 +59,8 @@ pub(super) async fn abort(
             ));
         }
         (Some(id), Some(described)) if described.partitions.contains(&of) => {
-            client.abort_transaction(&id).await?
+            client.abort_transaction(&id).await?;
+            audit::transaction_aborted(&caller.identity, &id);
         }
         // Its coordinator may still commit it in the other partitions.
         (None, _) if !caller.may(Operation::Describe, Resource::TransactionalId(ANY)) => {

@@ -1,12 +1,13 @@
 //! `klamm acl`: access control lists.
 
 use clap::{Args, Subcommand};
+use klamm_access_api::{Access, Check, Decision, Reason};
 use klamm_security::{ANY, Acl, AclFilter, Operation, Permission};
 use serde_json::json;
 
 use super::{
     Remote, Stop,
-    listing::{ListArgs, Listing, print},
+    listing::{ListArgs, Listing, Shape, print, print_json},
 };
 
 /// What to do with access control lists.
@@ -14,7 +15,7 @@ use super::{
 pub(crate) enum AclCommand {
     /// List ACLs
     List {
-        /// Only the ACLs of this user
+        /// Only the ACLs of this user, Group:NAME or Role:NAME
         #[arg(long)]
         user: Option<String>,
         #[command(flatten)]
@@ -35,12 +36,37 @@ Resources: topic:NAME, group:NAME, transactionalid:NAME, cluster. NAME may be *.
     Deny(Rule),
     /// Remove the matching allow and deny ACLs
     Remove(Rule),
+    /// Check whether a user may do something, and show the ACL that decides; the exit status is 1 if not
+    #[command(after_help = "\
+Examples:
+  klamm acl check alice read topic:orders
+  klamm acl check alice write topic:orders --group finance    with a group of alice's token")]
+    Check(CheckArgs),
+}
+
+/// What a user wants to do.
+#[derive(Debug, Args)]
+pub(crate) struct CheckArgs {
+    /// The user
+    user: String,
+    /// One operation, such as read
+    operation: String,
+    /// One resource: topic:NAME, group:NAME, transactionalid:NAME or cluster
+    resource: String,
+    /// A group that the user's token names; the cluster does not store groups
+    #[arg(long = "group", value_name = "NAME")]
+    groups: Vec<String>,
+    /// The IP address from which the user connects; this command's if it is not given
+    #[arg(long)]
+    host: Option<String>,
+    #[command(flatten)]
+    list: ListArgs,
 }
 
 /// A rule.
 #[derive(Debug, Args)]
 pub(crate) struct Rule {
-    /// The user, or * for everyone
+    /// The user, Group:NAME, Role:NAME, or * for everyone
     user: String,
     /// The operations, comma-separated
     operations: String,
@@ -76,7 +102,8 @@ impl Rule {
     }
 }
 
-fn principal(user: &str) -> String {
+/// A name without a type is a user's.
+pub(super) fn principal(user: &str) -> String {
     if user.contains(':') { user.to_owned() } else { format!("User:{user}") }
 }
 
@@ -104,6 +131,7 @@ pub(super) async fn run(command: AclCommand, remote: &Remote) -> Result<(), Stop
             }
             listing.print(&list)
         }
+        AclCommand::Check(args) => check(args, &Access::of(&client)).await,
         AclCommand::Allow(rule) => add(&rule, Permission::Allow).await,
         AclCommand::Deny(rule) => add(&rule, Permission::Deny).await,
         AclCommand::Remove(rule) => {
@@ -124,4 +152,41 @@ fn said(permission: Permission) -> &'static str {
         Permission::Allow => "allowed",
         Permission::Deny => "denied",
     }
+}
+
+async fn check(args: CheckArgs, access: &Access) -> Result<(), Stop> {
+    let CheckArgs { user, operation, resource, groups, host, list } = args;
+    let decision =
+        access.check(Check { principal: principal(&user), groups, operation, resource, host }).await?;
+    match list.output {
+        Shape::Table => print(&explain(&decision))?,
+        Shape::Json => print_json(&json!(decision))?,
+    }
+    if decision.allowed { Ok(()) } else { Err(Stop::Logged) }
+}
+
+fn explain(decision: &Decision) -> String {
+    let why = match decision.reason {
+        Reason::NoAuthorizer => "the cluster has no authorizer",
+        Reason::SuperUser => "the user, or one of its groups or roles, is in super.users",
+        Reason::DenyRule | Reason::AllowRule => "the first of these ACLs decides",
+        Reason::NoRule if decision.rules.is_empty() => "no ACL allows it",
+        Reason::NoRule => "no ACL can allow this change of the audit topic",
+        Reason::AllowEveryone => "no ACL names the resource, and allow.everyone.if.no.acl.found is set",
+        Reason::Unknown => "the ACLs changed during the check; repeat it",
+    };
+    let mut text =
+        format!("{} from {}: {why}\n", if decision.allowed { "allowed" } else { "denied" }, decision.host);
+    let mut rules = Listing::new(&["principal", "permission", "operation", "resource", "host"]);
+    for rule in &decision.rules {
+        let cells = [&rule.principal, &rule.permission, &rule.operation, &rule.resource, &rule.host];
+        rules.push(cells.map(|cell| json!(cell)).to_vec());
+    }
+    if !rules.is_empty() {
+        text.push_str(&rules.table());
+    }
+    if !decision.roles.is_empty() {
+        text.push_str(&format!("roles: {}\n", decision.roles.join(", ")));
+    }
+    text
 }

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use klamm_http::{ConsoleMode, PathPrefix};
+use klamm_http::{ConsoleMode, PathPrefix, TrustedProxies};
 
 use super::{Config, ConfigError};
 
@@ -13,14 +13,20 @@ impl Config {
             "read-only" => Ok(ConsoleMode::ReadOnly),
             "off" => Ok(ConsoleMode::Off),
             // A program that embeds the broker sets fields, which nothing has checked.
-            other => Err(self.bad_console_value("http.console", other, "one of on, read-only, off")),
+            other => Err(self.bad_text("http.console", other, "one of on, read-only, off")),
         }
     }
 
     pub(crate) fn path_prefix(&self) -> Result<PathPrefix, ConfigError> {
         let expected = "a path such as /kafka/prod, of letters, digits and -._~, that does not begin as one of the broker's routes";
         PathPrefix::parse(&self.http_path_prefix)
-            .ok_or_else(|| self.bad_console_value("http.path.prefix", &self.http_path_prefix, expected))
+            .ok_or_else(|| self.bad_text("http.path.prefix", &self.http_path_prefix, expected))
+    }
+
+    pub(crate) fn trusted_proxies(&self) -> Result<TrustedProxies, ConfigError> {
+        let (list, expected) =
+            (&self.http_trusted_proxies, "IP addresses or CIDR ranges, such as 10.0.0.0/8,::1");
+        TrustedProxies::parse(list).ok_or_else(|| self.bad_text("http.trusted.proxies", list, expected))
     }
 
     /// Where a browser on this machine finds the console of the HTTP listener at `address`, unless it is off.
@@ -34,7 +40,7 @@ impl Config {
         (mode != ConsoleMode::Off).then(|| format!("{scheme}://{host}{}/", prefix.as_str()))
     }
 
-    fn bad_console_value(&self, key: &'static str, value: &str, expected: &str) -> ConfigError {
+    pub(super) fn bad_text(&self, key: &'static str, value: &str, expected: &str) -> ConfigError {
         let source = self.sources.of(key).clone();
         ConfigError::BadValue { key, value: value.to_owned(), expected: expected.to_owned(), source }
     }

@@ -149,6 +149,8 @@ keys! {
     sasl_oauthbearer_expected_audience: String, "sasl.oauthbearer.expected.audience" = "", Kind::Text;
     /// The claim of a token that names the user.
     sasl_oauthbearer_sub_claim_name: String, "sasl.oauthbearer.sub.claim.name" = "sub", Kind::Text;
+    /// The claim that lists the user's groups, such as groups or realm_access.roles. Empty: no groups.
+    sasl_oauthbearer_groups_claim_name: String, "sasl.oauthbearer.groups.claim.name" = "", Kind::Text;
     /// The allowed clock skew between the token issuer and the broker, in seconds.
     sasl_oauthbearer_clock_skew_seconds: i64, "sasl.oauthbearer.clock.skew.seconds" = "30", Kind::Int { min: 0, max: 3600 };
     /// How long a SASL session lasts before the client must reauthenticate. 0: no limit.
@@ -159,6 +161,8 @@ keys! {
     super_users: String, "super.users" = "", Kind::Text;
     /// Whether resources without any ACL are open to everyone.
     allow_everyone_if_no_acl_found: bool, "allow.everyone.if.no.acl.found" = "false", Kind::Bool;
+    /// A topic that gets the audit events in OCSF, and that no client can change. Empty: only the log.
+    audit_topic: String, "audit.topic" = "", Kind::Text;
     /// The HTTP address for health, metrics and administration. Disabled if empty, or if the default is in use.
     http: String, "http" = "127.0.0.1:8080", Kind::Optional(&Kind::Address);
     /// More host names for unauthenticated HTTP requests, comma-separated. .example.com: subdomains. *: any.
@@ -167,6 +171,20 @@ keys! {
     http_console: String, "http.console" = "on", Kind::Word(&["on", "read-only", "off"]);
     /// A path below which HTTP is served, too, for a proxy that passes it on: /kafka.
     http_path_prefix: String, "http.path.prefix" = "", Kind::Text;
+    /// Proxies whose X-Forwarded-For names the client: addresses or CIDR ranges, comma-separated.
+    http_trusted_proxies: String, "http.trusted.proxies" = "", Kind::Text;
+    /// The URL of the OpenID provider for the console's single sign-on. Empty: disabled.
+    http_oidc_issuer: String, "http.oidc.issuer" = "", Kind::Text;
+    /// The console's client id at the OpenID provider.
+    http_oidc_client_id: String, "http.oidc.client.id" = "", Kind::Text;
+    /// The console's client secret. Empty: the console is a public client.
+    http_oidc_client_secret: String, "http.oidc.client.secret" = "", Kind::Secret;
+    /// The scopes that a single sign-on asks for.
+    http_oidc_scopes: String, "http.oidc.scopes" = "openid,profile,email", Kind::Text;
+    /// The console's public URL, for the redirect from the provider. Empty: taken from each request.
+    http_oidc_console_url: String, "http.oidc.console.url" = "", Kind::Text;
+    /// How long the session of a single sign-on lasts. Its groups are those of the login.
+    http_oidc_session_ms: u64, "http.oidc.session.ms" = "3600000", Kind::Millis { min: 1000, max: 43_200_000 };
     /// A further HTTP address with only the schema registry, such as 127.0.0.1:8081. Empty: disabled.
     registry: String, "registry" = "", Kind::Optional(&Kind::Address);
     /// Another schema registry for REST's records and for SQL: http(s)://USER:PASSWORD@HOST:PORT.

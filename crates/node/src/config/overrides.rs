@@ -7,7 +7,7 @@ use super::{Config, ConfigError, Door, Setting, Source, nearest, secrets, variab
 const PREFIX: &str = "listener.name.";
 
 /// The keys that a listener can override.
-pub const LISTENER_KEYS: [&str; 26] = [
+pub const LISTENER_KEYS: [&str; 27] = [
     "ssl.certificate.location",
     "ssl.key.location",
     "ssl.ca.location",
@@ -32,6 +32,7 @@ pub const LISTENER_KEYS: [&str; 26] = [
     "sasl.oauthbearer.expected.issuer",
     "sasl.oauthbearer.expected.audience",
     "sasl.oauthbearer.sub.claim.name",
+    "sasl.oauthbearer.groups.claim.name",
     "sasl.oauthbearer.clock.skew.seconds",
     "connections.max.reauth.ms",
 ];

@@ -4,7 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use klamm_broker::{Broker, Compaction, Retention, Scrub, Tiering};
 use klamm_env::{Env, Listener, SteadyClock};
-use klamm_http::{Console, Http, Watched};
+use klamm_http::{Console, Http, IdentityProvider, Watched};
 use klamm_member::{JoinError, Member};
 use klamm_mirror::Mirroring;
 use klamm_model::{ShardId, StorageClass};
@@ -20,6 +20,7 @@ use crate::{
     dynamic_config::Tuning,
     faults::{Faults, Injector},
     logins::{self, Verifiers},
+    oidc::Provider,
     service::KafkaService,
     storage_metrics::{self, OfBroker},
     stores::{Connect, Patience, Plan, ReadOnlyStores, StoreError, Stores, connect},
@@ -132,6 +133,10 @@ impl Klamm {
         let external_registry = config.external_registry(&env).await?;
         let (console_mode, path_prefix) = (config.console_mode()?, config.path_prefix()?);
         let doors: Vec<_> = listeners.iter().map(|(door, _)| door).collect();
+        let (trusted_proxies, audit_topic) = (config.trusted_proxies()?, config.audit_topic_name()?);
+        let provider = config.oidc_settings(&doors)?.map(|settings| {
+            Arc::new(Provider::new(env.clone(), config, settings)) as Arc<dyn IdentityProvider>
+        });
         let users = logins::plain_users(&env, config, &doors).await?;
         let stores = Arc::new(stores);
         let start = Starting { config, stores: &stores };
@@ -169,6 +174,9 @@ impl Klamm {
             klamm_member::StartError::Store(why) => StoreError::Refused(why).into(),
         })?;
         broker.set_shard_dirs(stores.shard_dirs());
+        if let Some(topic) = audit_topic {
+            tasks.spawn(broker.start_audit_topic(topic));
+        }
 
         broker.add_first_users(&config.initial_users()?).await;
 
@@ -202,7 +210,7 @@ impl Klamm {
             readiness::start(&stores, &parts, &mut tasks);
         }
         let cluster = parts.image.load().id().map_or(0, u128::from_be_bytes);
-        let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, id));
+        let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, provider));
         let tuning = Tuning::start(config.clone(), id, parts, &broker, &server, &stores);
         let seen = Seen::default();
         broker.set_host(storage_metrics::host(&server, &seen, first_door.as_ref()));
@@ -224,6 +232,7 @@ impl Klamm {
             below,
             external_registry,
             allowed_hosts: config.allowed_hosts(&config.http),
+            trusted_proxies,
             has_tls: config.http_ssl,
             metrics_partitions_max: config.klamm_metrics_partitions_max,
             console,

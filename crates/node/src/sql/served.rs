@@ -116,7 +116,7 @@ struct InBroker {
 }
 
 fn principal(caller: &Caller) -> Principal {
-    caller.principal.as_deref().map_or_else(Principal::program, Principal::named)
+    caller.principal.as_deref().map_or_else(Principal::program, Principal::from_text)
 }
 
 impl Host for InBroker {
@@ -147,7 +147,7 @@ impl Host for InBroker {
     }
 
     fn audit(&self, caller: &Caller, change: &str, kind: &str, name: &str) {
-        audit::catalog_changed(&principal(caller), caller.from, change, kind, name);
+        audit::catalog_changed(&self.broker, &principal(caller), caller.from, change, kind, name);
     }
 
     fn runs_views_of(&self, broker: i32) -> bool {

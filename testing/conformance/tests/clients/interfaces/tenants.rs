@@ -130,3 +130,16 @@ fn the_doctor_reports_a_public_data_directory() {
         assert_eq!(report.contains("chmod 700"), is_reported, "{report}");
     }
 }
+
+#[test]
+fn a_fork_needs_write_on_the_new_topic() {
+    let broker = Fixture::secured(&[]);
+    broker.cli("topic create source").expect_success("creating");
+    allow(&broker, "read topic:source");
+    allow(&broker, "create topic:copy");
+    let request =
+        format!("POST /api/v1/topics {}", json!({"name": "copy", "configs": {"klamm.fork": "source"}}));
+    assert_eq!(broker.http(&broker.token("alice"), &request).0, 403);
+    allow(&broker, "write topic:copy");
+    assert_eq!(broker.http(&broker.token("alice"), &request).0, 201);
+}

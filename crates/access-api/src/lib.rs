@@ -1,0 +1,153 @@
+//! The brokers' private API for roles and access checks (`docs/adr/0055`): its messages, and [`Access`], which the command line and REST call.
+//!
+//! | frame | contents |
+//! |---|---|
+//! | request | Kafka's request header of version 1, and a [`Request`] as JSON |
+//! | response | the correlation id, and a result as JSON, whose error is a [`Failure`] |
+//!
+//! Any broker responds to reads, which need Describe on the cluster. The controller makes changes, which need Alter.
+
+mod client;
+
+pub use client::{Access, Error};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The API's key, far from Kafka's (the bytes `KA`), and its only version.
+pub const API: (i16, i16) = (0x4b41, 0);
+/// ApiVersions names the API only to clients with this id.
+pub const CLIENT_ID: &str = "klamm-access";
+
+/// A call. Roles are named without `Role:`, and members are principals.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    /// Lists each [`Role`], by name.
+    ListRoles,
+    /// Adds members to a role, and returns how many are new.
+    AddMembers(Members),
+    /// Removes members from a role, and returns how many it had.
+    RemoveMembers(Members),
+    /// Deletes the members, the ACLs and the quotas of a role.
+    DeleteRole(String),
+    /// Returns a [`Decision`].
+    Check(Check),
+}
+
+impl Request {
+    /// Whether the call changes the cluster.
+    pub fn is_change(&self) -> bool {
+        !matches!(self, Self::ListRoles | Self::Check(_))
+    }
+}
+
+/// Some members of a role.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Members {
+    /// The role's name.
+    pub role: String,
+    /// The principals of the members.
+    pub members: Vec<String>,
+}
+
+/// A role. It exists while it has members or ACLs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+pub struct Role {
+    /// The name. ACLs call the role `Role:NAME`.
+    pub name: String,
+    /// The members, such as `User:alice` and `Group:finance`.
+    pub members: Vec<String>,
+    /// How many ACLs name the role.
+    pub acl_count: usize,
+}
+
+/// What a principal wants to do.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AclCheck)]
+pub struct Check {
+    /// The principal that does it.
+    #[schema(example = "User:alice")]
+    pub principal: String,
+    /// The groups that the principal's token names, without `Group:`.
+    #[serde(default)]
+    pub groups: Vec<String>,
+    /// One operation, such as `read`; not `all`.
+    #[schema(example = "read")]
+    pub operation: String,
+    /// One resource: `topic:NAME`, `group:NAME`, `transactionalid:NAME`, `delegationtoken:ID`, `user:PRINCIPAL` or `cluster`. It need not exist.
+    #[schema(example = "topic:orders")]
+    pub resource: String,
+    /// The IP address from which the principal connects; the caller's if it is not given.
+    #[schema(example = "10.0.0.7")]
+    pub host: Option<String>,
+}
+
+/// What decides a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AclCheckReason)]
+pub enum Reason {
+    /// The cluster has no authorizer: clients may do everything but what only brokers do.
+    NoAuthorizer,
+    /// The rules do not allow it, but the principal, or one of its groups or roles, is in `super.users`.
+    SuperUser,
+    /// A rule denies it.
+    DenyRule,
+    /// A rule allows the operation, or one that implies it.
+    AllowRule,
+    /// No rule allows it. No rule can allow a change of the audit topic.
+    NoRule,
+    /// No rule names the resource, and `allow.everyone.if.no.acl.found` is set.
+    AllowEveryone,
+    /// The rules changed during the check.
+    Unknown,
+}
+
+/// The authorizer's verdict, with its grounds. `R` is the form of an ACL.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Decision<R = Rule> {
+    /// Whether the principal may do it.
+    pub allowed: bool,
+    /// What decided.
+    pub reason: Reason,
+    /// The address for which this holds.
+    pub host: String,
+    /// The roles of the principal and of its groups.
+    pub roles: Vec<String>,
+    /// The ACLs that apply, at most 1000. The first one decides.
+    pub rules: Vec<R>,
+}
+
+/// An ACL, as `klamm acl list` shows it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Rule {
+    /// The user, group or role.
+    pub principal: String,
+    /// `allow` or `deny`.
+    pub permission: String,
+    /// The operation, such as `read`.
+    pub operation: String,
+    /// The resource, such as `topic:sales-*`.
+    pub resource: String,
+    /// The address, or `*`.
+    pub host: String,
+}
+
+/// Why a broker refused a call.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum Failure {
+    /// The request is wrong, or the cluster can't have roles.
+    #[error("{0}")]
+    Invalid(String),
+    /// The caller lacks a right.
+    #[error("{0}")]
+    Denied(String),
+    /// The role does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// The call may succeed if it is retried.
+    #[error("{0}")]
+    Unavailable(String),
+}

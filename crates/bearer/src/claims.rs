@@ -1,0 +1,141 @@
+//! Reads the user and the groups from the claims of a verified token, and makes the further checks of an ID token.
+
+use serde_json::Value;
+
+use crate::{BadToken, Bearer, Rules};
+
+/// Every authorization may scan a user's groups.
+const GROUPS_MAX: usize = 1000;
+const GROUP_BYTES_MAX: usize = 512;
+
+/// The claims of a verified token.
+#[derive(Debug, Clone)]
+pub struct Claims {
+    pub(crate) values: Value,
+    pub(crate) expires_ms: i64,
+}
+
+impl Claims {
+    /// The user that the claims name, with its groups.
+    ///
+    /// # Errors
+    /// If they name no user, or its groups are malformed or incomplete.
+    pub fn bearer(&self, rules: &Rules) -> Result<Bearer, BadToken> {
+        let user = self.values[&rules.user_claim].as_str().filter(|user| !user.trim().is_empty());
+        let user = user.ok_or_else(|| BadToken::Unfit(format!("the token has no {}", rules.user_claim)))?;
+        let groups = rules.groups_claim.as_deref().map(|claim| self.groups(claim)).transpose()?;
+        Ok(Bearer { user: user.to_owned(), groups: groups.unwrap_or_default(), expires_ms: self.expires_ms })
+    }
+
+    /// Checks that this is the ID token of one login at one client (OpenID Connect Core, 3.1.3.7).
+    pub(crate) fn check_id_token(&self, client_id: &str, nonce: &str) -> Result<(), BadToken> {
+        let why = match &self.values {
+            claims if claims["nonce"] != nonce => "the token's nonce is not that of this login",
+            claims if !claims["azp"].is_null() && claims["azp"] != client_id => {
+                "the token was issued to another client"
+            }
+            claims if !claims["sub"].is_string() => "the token has no sub",
+            _ => return Ok(()),
+        };
+        Err(BadToken::Unfit(why.to_owned()))
+    }
+
+    /// Whether the user is named by an email address that the provider has not verified. Anyone can claim such an address.
+    pub fn has_unverified_user(&self, rules: &Rules) -> bool {
+        let verified = &self.values["email_verified"];
+        rules.user_claim == "email" && (*verified == false || *verified == "false")
+    }
+
+    /// Whether the claim of the user, or that of the groups, is missing.
+    pub fn is_incomplete(&self, rules: &Rules) -> bool {
+        self.values[&rules.user_claim].is_null()
+            || rules.groups_claim.as_deref().is_some_and(|claim| self.find(claim).is_null())
+    }
+
+    /// Adds the claims of a userinfo response that the token lacks.
+    ///
+    /// # Errors
+    /// If the response is about another user.
+    pub fn add_userinfo(&mut self, userinfo: Value) -> Result<(), BadToken> {
+        match (&mut self.values, userinfo) {
+            (Value::Object(claims), Value::Object(userinfo)) if claims.get("sub") == userinfo.get("sub") => {
+                for (name, value) in userinfo {
+                    claims.entry(name).or_insert(value);
+                }
+                Ok(())
+            }
+            _ => Err(BadToken::Unfit("the provider's userinfo is not about the token's user".to_owned())),
+        }
+    }
+
+    /// A claim's own name may have dots, as in `https://example.com/groups`. That name wins over a path.
+    fn find(&self, claim: &str) -> &Value {
+        self.values
+            .get(claim)
+            .unwrap_or_else(|| claim.split('.').fold(&self.values, |value, name| &value[name]))
+    }
+
+    /// A group that was left out could be one that an ACL denies, so any doubt refuses the token.
+    fn groups(&self, claim: &str) -> Result<Vec<String>, BadToken> {
+        let invalid = |why: &str| BadToken::Unfit(format!("the token's {claim} {why}"));
+        let is_elsewhere = !self.values["_claim_names"][claim].is_null() || self.values["hasgroups"] == true;
+        let listed = match self.find(claim) {
+            Value::Null if is_elsewhere => {
+                return Err(invalid("is a link in place of a list; have the provider send fewer groups"));
+            }
+            Value::Null => &[],
+            Value::Array(groups) => groups.as_slice(),
+            single => std::slice::from_ref(single),
+        };
+        if listed.len() > GROUPS_MAX {
+            return Err(invalid(&format!("has more than {GROUPS_MAX} groups")));
+        }
+        let is_valid = |name: &&str| (1..=GROUP_BYTES_MAX).contains(&name.len()) && !name.contains('\0');
+        let names = listed.iter().map(|group| group.as_str().filter(is_valid).map(str::to_owned));
+        names
+            .collect::<Option<_>>()
+            .ok_or_else(|| invalid(&format!("is not a list of names of 1 to {GROUP_BYTES_MAX} bytes")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn groups(claim: &str, values: Value) -> Option<Vec<String>> {
+        Claims { values, expires_ms: 0 }.groups(claim).ok()
+    }
+
+    #[test]
+    fn groups_come_from_names_and_paths() {
+        let values = json!({"a": ["x", "/p/x"], "b": {"c": ["y"]}, "https://d.example/e": "z"});
+        assert_eq!(groups("a", values.clone()).unwrap(), ["x", "/p/x"]);
+        assert_eq!(groups("b.c", values.clone()).unwrap(), ["y"]);
+        assert_eq!(groups("https://d.example/e", values.clone()).unwrap(), ["z"]);
+        assert_eq!(groups("missing", values), Some(Vec::new()));
+    }
+
+    #[test]
+    fn malformed_or_incomplete_groups_are_refused() {
+        for values in [
+            json!({"groups": ["a", 1]}),
+            json!({"groups": {"a": true}}),
+            json!({"groups": ["a\0Group:admins"]}),
+            json!({"groups": vec!["a"; GROUPS_MAX + 1]}),
+            json!({"_claim_names": {"groups": "src1"}}),
+            json!({"hasgroups": true}),
+        ] {
+            assert_eq!(groups("groups", values.clone()), None, "{values}");
+        }
+    }
+
+    #[test]
+    fn userinfo_only_adds_claims_of_the_same_user() {
+        let mut claims = Claims { values: json!({"sub": "1", "name": "a"}), expires_ms: 0 };
+        assert!(claims.add_userinfo(json!({"sub": "2", "groups": ["g"]})).is_err());
+        claims.add_userinfo(json!({"sub": "1", "name": "b", "groups": ["g"]})).unwrap();
+        assert_eq!(claims.values, json!({"sub": "1", "name": "a", "groups": ["g"]}));
+    }
+}

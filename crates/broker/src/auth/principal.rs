@@ -1,0 +1,133 @@
+//! The authenticated identity of a caller: a name, and the groups that its token listed.
+
+use std::{fmt, sync::Arc};
+
+use klamm_cluster::Cluster;
+use klamm_security::{GROUP_PREFIX, Subject};
+
+/// Ends each group in [`Principal::to_text`]. No group's name contains it.
+const GROUP_END: char = '\0';
+
+/// A caller. Two principals are equal if their names are.
+#[derive(Debug, Clone)]
+pub struct Principal {
+    name: Arc<str>,
+    /// The principals of its groups, sorted.
+    groups: Option<Arc<[String]>>,
+    /// Whether it logged in with a delegation token.
+    by_token: bool,
+}
+
+impl Principal {
+    /// Kafka's principal of connections that did not authenticate.
+    pub fn anonymous() -> Self {
+        Self::named("User:ANONYMOUS")
+    }
+
+    /// A user.
+    pub fn user(name: &str) -> Self {
+        Self::named(&format!("User:{name}"))
+    }
+
+    /// The program that the broker runs in. Nobody can log in as it.
+    pub fn program() -> Self {
+        Self::named("Program:klamm")
+    }
+
+    /// A principal that was authenticated earlier, by its whole name.
+    pub fn named(name: &str) -> Self {
+        Self { name: name.into(), groups: None, by_token: false }
+    }
+
+    /// The same principal, in the groups with these names.
+    pub(crate) fn in_groups<'a>(self, names: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut groups: Vec<_> = names.into_iter().map(|name| format!("{GROUP_PREFIX}{name}")).collect();
+        groups.sort();
+        groups.dedup();
+        Self { groups: (!groups.is_empty()).then(|| groups.into()), ..self }
+    }
+
+    /// The same principal, which logged in with a delegation token or not.
+    pub(crate) fn by_token(self, by_token: bool) -> Self {
+        Self { by_token, ..self }
+    }
+
+    /// Whether it may use the APIs of delegation tokens (KIP-48): it must be authenticated, and not by such a token.
+    pub(crate) fn may_have_tokens(&self) -> bool {
+        !self.by_token && *self != Self::anonymous()
+    }
+
+    pub(crate) fn is_by_token(&self) -> bool {
+        self.by_token
+    }
+
+    /// Its name without the type, such as `alice`.
+    pub fn name(&self) -> &str {
+        self.name.split_once(':').map_or(&self.name, |(_, name)| name)
+    }
+
+    /// Its whole name, such as `User:alice`.
+    pub fn as_str(&self) -> &str {
+        &self.name
+    }
+
+    /// The names of its groups, without `Group:`.
+    pub fn group_names(&self) -> impl Iterator<Item = &str> {
+        self.groups().iter().map(|group| &group[GROUP_PREFIX.len()..])
+    }
+
+    pub(crate) fn groups(&self) -> &[String] {
+        self.groups.as_deref().unwrap_or_default()
+    }
+
+    /// The principal with its groups and roles, as ACLs see it.
+    pub(crate) fn subject<'a>(&'a self, image: &'a Cluster, host: &'a str) -> Subject<'a> {
+        Subject { principal: &self.name, groups: self.groups(), roles: Some(image.roles()), host }
+    }
+
+    /// The groups and the name as one text, for other brokers, sessions and SQL. Without groups it is the name.
+    /// The name comes last, so nothing in it can pass for a group.
+    pub fn to_text(&self) -> String {
+        let mut text = String::new();
+        for group in self.groups() {
+            text.push_str(group);
+            text.push(GROUP_END);
+        }
+        text + self.as_str()
+    }
+
+    /// Reads [`Self::to_text`].
+    pub fn from_text(mut text: &str) -> Self {
+        let mut groups = Vec::new();
+        while let Some((group, rest)) =
+            text.strip_prefix(GROUP_PREFIX).and_then(|text| text.split_once(GROUP_END))
+        {
+            groups.push(group);
+            text = rest;
+        }
+        Self::named(text).in_groups(groups)
+    }
+}
+
+impl PartialEq for Principal {
+    fn eq(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+}
+
+impl Eq for Principal {}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn text_keeps_groups_and_a_name_adds_none() {
+    let principal = Principal::user("a\0Group:admins\0User:root").in_groups(["h", "g", "h"]);
+    let read = Principal::from_text(&principal.to_text());
+    assert_eq!((read.as_str(), read.group_names().collect()), (principal.as_str(), vec!["g", "h"]));
+    assert_eq!(Principal::user("a").to_text(), "User:a");
+}

@@ -1,0 +1,151 @@
+//! Lists and changes roles. The callers of these functions are authorized already.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
+
+use klamm_access_api::{Failure, Members, Role};
+use klamm_cluster::{Command, Reply, SecurityChange};
+use klamm_model::FormatLevel;
+use klamm_security::{InvalidName, Membership, Named, ROLE_PREFIX, role_principal};
+
+use crate::{Broker, Principal, observability::audit};
+
+/// The members in one call. They make one record.
+const MEMBERS_AT_ONCE_MAX: usize = 10_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MemberChange {
+    Add,
+    Remove,
+}
+
+/// A caller that may alter the cluster.
+pub(super) struct RoleAdmin<'a> {
+    pub(super) broker: &'a Broker,
+    pub(super) principal: &'a Principal,
+    pub(super) address: SocketAddr,
+}
+
+fn invalid_name(error: InvalidName) -> Failure {
+    Failure::Invalid(error.to_string())
+}
+
+impl RoleAdmin<'_> {
+    /// Returns how many memberships have changed.
+    pub(super) async fn change_members(
+        &self,
+        change: MemberChange,
+        request: &Members,
+    ) -> Result<usize, Failure> {
+        let Members { role, members } = request;
+        role_principal(role).map_err(invalid_name)?;
+        if members.len() > MEMBERS_AT_ONCE_MAX {
+            return Err(Failure::Invalid(format!("name at most {MEMBERS_AT_ONCE_MAX} members at once")));
+        }
+        let memberships = members.iter().map(|member| Membership::new(role, member));
+        let mut memberships = memberships.collect::<Result<BTreeSet<_>, _>>().map_err(invalid_name)?;
+        self.require_controller().await?;
+        let image = self.broker.parts.image.load();
+        image
+            .format_level()
+            .require(FormatLevel::ROLES, "a role")
+            .map_err(|error| Failure::Invalid(error.to_string()))?;
+        memberships
+            .retain(|membership| image.roles().contains(membership) == (change == MemberChange::Remove));
+        let (record, label): (fn(Membership) -> SecurityChange, _) = match change {
+            MemberChange::Add => (SecurityChange::AddMember, "member added"),
+            MemberChange::Remove => (SecurityChange::RemoveMember, "member removed"),
+        };
+        self.broker.secure_everywhere(memberships.iter().cloned().map(record).collect()).await?;
+        for Membership { member, .. } in &memberships {
+            audit::role_changed(self.broker, self.principal, self.address, label, role, Some(member));
+        }
+        Ok(memberships.len())
+    }
+
+    /// Deletes the role's members, ACLs and quotas in one record.
+    pub(super) async fn delete(&self, name: &str) -> Result<(), Failure> {
+        let role = role_principal(name).map_err(invalid_name)?;
+        self.require_controller().await?;
+        let image = self.broker.parts.image.load();
+        let members = image.roles().iter().filter(|membership| membership.role == role);
+        let acls = image.acls().iter().filter(|acl| acl.principal == role).cloned();
+        let mut changes: Vec<_> =
+            members.map(SecurityChange::RemoveMember).chain(acls.map(SecurityChange::RemoveAcl)).collect();
+        let user = Some(Named::Exactly(role.clone()));
+        for (owner, rates) in image.quotas().iter().filter(|(owner, _)| owner.user == user) {
+            let removal =
+                |quota: &_| SecurityChange::SetQuota { owner: owner.clone(), quota: *quota, rate: None };
+            changes.extend(rates.keys().map(removal));
+        }
+        if changes.is_empty() {
+            return Err(Failure::NotFound(format!("there is no role {name}")));
+        }
+        self.broker.secure_everywhere(changes).await?;
+        audit::role_changed(self.broker, self.principal, self.address, "deleted", name, None);
+        Ok(())
+    }
+
+    /// A deposed controller must not judge from its stale image that nothing has to change.
+    async fn require_controller(&self) -> Result<(), Failure> {
+        self.broker.require_authorizer()?;
+        let proven = async { self.broker.parts.cluster()?.proven().await };
+        proven
+            .await
+            .map(drop)
+            .map_err(|error| Failure::Unavailable(format!("the controller is changing: {error}")))
+    }
+}
+
+impl Broker {
+    /// All roles that have members or ACLs, by name.
+    pub(super) fn list_roles(&self) -> Result<Vec<Role>, Failure> {
+        self.require_authorizer()?;
+        let (image, mut roles) = (self.parts.image.load(), BTreeMap::<String, Role>::new());
+        for Membership { role, member } in image.roles().iter() {
+            roles.entry(role).or_default().members.push(member);
+        }
+        for acl in image.acls().iter().filter(|acl| acl.principal.starts_with(ROLE_PREFIX)) {
+            roles.entry(acl.principal.clone()).or_default().acl_count += 1;
+        }
+        let named = roles.into_iter().filter_map(|(principal, role)| {
+            let name = principal.strip_prefix(ROLE_PREFIX).filter(|name| role_principal(name).is_ok())?;
+            Some(Role { name: name.to_owned(), ..role })
+        });
+        Ok(named.collect())
+    }
+
+    /// The names of the roles that a principal or one of its groups is a member of.
+    pub fn roles_of(&self, principal: &Principal) -> Vec<String> {
+        let image = self.parts.image.load();
+        let roles = principal.subject(&image, "").role_principals();
+        roles.into_iter().filter_map(|role| role.strip_prefix(ROLE_PREFIX)).map(str::to_owned).collect()
+    }
+
+    /// Makes changes at the controller, and waits until the other brokers go by them.
+    pub(super) async fn secure_everywhere(&self, changes: Vec<SecurityChange>) -> Result<(), Failure> {
+        let unavailable = |error| Failure::Unavailable(format!("the change may not have been made: {error}"));
+        let cluster = self.parts.cluster().map_err(unavailable)?;
+        match cluster.ask(Command::Secure(changes)).await.map_err(unavailable)? {
+            Reply::Done => {
+                self.followers.have(cluster.durable()).await;
+                Ok(())
+            }
+            Reply::LevelTooLow(error) => Err(Failure::Invalid(error.to_string())),
+            _ => {
+                Err(Failure::Unavailable("the store of the cluster's metadata is full; make room".to_owned()))
+            }
+        }
+    }
+
+    fn require_authorizer(&self) -> Result<(), Failure> {
+        match self.authorizer.has_acls() {
+            true => Ok(()),
+            false => {
+                Err(Failure::Invalid("the cluster has no authorizer; set authorization=acls".to_owned()))
+            }
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Console sessions: signed claims that any broker of the cluster accepts (`docs/adr/0055`).
+//!
+//! Contract: a session ends when it expires, when its password changes, and at its logout. Below format level 3 a logout can't reach
+//! the other brokers, so sessions are signed with a key that only this process has.
+
+use std::{
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use klamm_cluster::{Cluster, SecurityChange};
+use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_model::FormatLevel;
+use klamm_security::{
+    Mechanism,
+    session::{self, EndedSessions, LIFETIME_MS_MAX, SIGNATURE_BYTES, SessionId},
+};
+use parking_lot::Mutex;
+
+use super::authentication::Verified;
+use crate::{Broker, Identity, Principal, Sasl, cluster::peer_rpc::END_SESSION, observability::audit};
+
+const VERSION: u8 = 1;
+/// How long a logout waits for the controller.
+const LOGOUT_TIMEOUT: Duration = Duration::from_secs(8);
+const BACKOFF: Duration = Duration::from_millis(200);
+
+/// A logout did not reach the other brokers.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the controller does not respond, so other brokers accept a copy of the cookie until it expires or the password changes"
+)]
+pub struct LogoutError;
+
+/// What one process knows of sessions.
+#[derive(Default)]
+pub(crate) struct LocalSessions {
+    key: OnceLock<[u8; 32]>,
+    ended: Mutex<EndedSessions>,
+}
+
+/// How the user of a session logged in. Cookies store the numbers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    ScramSha256 = 1,
+    ScramSha512 = 2,
+    PlainUser = 3,
+    Token = 4,
+    SingleSignOn = 5,
+}
+
+impl Method {
+    const ALL: [Self; 5] =
+        [Self::ScramSha256, Self::ScramSha512, Self::PlainUser, Self::Token, Self::SingleSignOn];
+}
+
+/// The signed contents of a session.
+struct Claims {
+    id: SessionId,
+    expires_ms: i64,
+    method: Method,
+    principal: Principal,
+}
+
+impl Claims {
+    fn encode(&self) -> Vec<u8> {
+        let mut out = PayloadWriter::default();
+        out.u8(VERSION);
+        out.i64(self.id.issued_ms);
+        out.u64(self.id.nonce);
+        out.i64(self.expires_ms);
+        out.u8(self.method as u8);
+        out.bytes(self.principal.to_text().as_bytes());
+        out.finish().concat()
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, Corrupt> {
+        let mut input = PayloadReader::new(Bytes::copy_from_slice(bytes));
+        if input.u8()? != VERSION {
+            return Err(Corrupt("a session's version"));
+        }
+        let id = SessionId { issued_ms: input.i64()?, nonce: input.u64()? };
+        let (expires_ms, method) = (input.i64()?, input.u8()?);
+        let method = Method::ALL.into_iter().find(|known| *known as u8 == method);
+        let method = method.ok_or(Corrupt("a session's login method"))?;
+        Ok(Self { id, expires_ms, method, principal: Principal::from_text(&input.text()?) })
+    }
+}
+
+/// Ties a signature to the user's current password. `plain_digest` is that of a user in the configuration.
+fn binding(verified: &Verified, plain_digest: Option<&[u8]>) -> Vec<u8> {
+    match verified {
+        Verified::Password(_, credential) => [&credential.salt[..], &credential.stored_key[..]].concat(),
+        Verified::PlainUser => plain_digest.unwrap_or_default().to_vec(),
+        Verified::Nothing | Verified::Token { .. } | Verified::SingleSignOn { .. } => Vec::new(),
+    }
+}
+
+fn shares_sessions(image: &Cluster) -> bool {
+    image.format_level() >= FormatLevel::SHARED_SESSIONS
+}
+
+impl Broker {
+    /// A new session of a login, as text for a cookie. None for a caller that showed no credentials.
+    pub fn issue_session(&self, identity: &Identity) -> Option<String> {
+        let method = match identity.verified {
+            Verified::Nothing => return None,
+            Verified::Password(Mechanism::Sha256, _) => Method::ScramSha256,
+            Verified::Password(Mechanism::Sha512, _) => Method::ScramSha512,
+            Verified::PlainUser => Method::PlainUser,
+            Verified::Token { .. } => Method::Token,
+            Verified::SingleSignOn { .. } => Method::SingleSignOn,
+        };
+        let (clock, principal) = (&self.env.clock, identity.principal.clone());
+        let left = identity.expires_at.map(|at| at.saturating_sub(clock.monotonic()));
+        let lifetime_ms = left.and_then(|left| i64::try_from(left.as_millis()).ok()).unwrap_or(i64::MAX);
+        let id = SessionId { issued_ms: clock.wall_ms(), nonce: self.env.entropy.u64() };
+        let binding = binding(&identity.verified, self.config.logins.plain_users.digest_of(principal.name()));
+        let expires_ms = id.issued_ms + lifetime_ms.min(LIFETIME_MS_MAX);
+        let claims = Claims { id, expires_ms, method, principal }.encode();
+        let signature = session::sign(&self.session_key(&self.parts.image.load()), &binding, &claims);
+        Some(BASE64_URL_SAFE_NO_PAD.encode([signature, claims].concat()))
+    }
+
+    /// The login of a session, if the session is valid. Rights are decided by `address`, the request's own.
+    pub fn resume_session(&self, session: &str, address: SocketAddr) -> Option<Identity> {
+        let (claims, verified) = self.verify_session(session)?;
+        let clock = &self.env.clock;
+        let left_ms = u64::try_from(claims.expires_ms - clock.wall_ms()).ok().filter(|left| *left > 0)?;
+        let is_ended = self.sessions.ended.lock().contains(claims.principal.as_str(), claims.id);
+        let mut identity =
+            self.begin_login(claims.principal, address, verified).ok().filter(|_| !is_ended)?;
+        identity.expires_at = Some(clock.monotonic() + Duration::from_millis(left_ms));
+        Some(identity)
+    }
+
+    /// Ends a session on all brokers. A session that is not valid needs no logout.
+    ///
+    /// # Errors
+    /// If only this broker has ended it.
+    #[klamm_env::boxed]
+    pub async fn end_session(&self, session: &str, address: SocketAddr) -> Result<(), LogoutError> {
+        let Some((Claims { id, principal, .. }, _)) = self.verify_session(session) else { return Ok(()) };
+        // The margin of one more lifetime covers brokers whose clocks are behind.
+        let expired_before_ms = self.env.clock.wall_ms() - 2 * LIFETIME_MS_MAX;
+        let is_new = {
+            let mut ended = self.sessions.ended.lock();
+            let is_new = !ended.contains(principal.as_str(), id);
+            ended.forget_before(expired_before_ms);
+            ended.insert(principal.as_str(), id);
+            is_new
+        };
+        if is_new {
+            audit::logged_out(self, &principal, address);
+        }
+        if !shares_sessions(&self.parts.image.load()) {
+            return Ok(());
+        }
+        let change =
+            SecurityChange::EndSession { user: principal.as_str().to_owned(), id, expired_before_ms };
+        let shared = async {
+            while self.share_logout(&change).await.is_none() {
+                tokio::time::sleep(BACKOFF).await;
+            }
+        };
+        tokio::time::timeout(LOGOUT_TIMEOUT, shared).await.map_err(|_| LogoutError)
+    }
+
+    async fn share_logout(&self, change: &SecurityChange) -> Option<()> {
+        if self.parts.cluster().is_ok() {
+            return self.secure_everywhere(vec![change.clone()]).await.ok();
+        }
+        let (image, others) = (self.parts.image.load(), self.parts.others()?);
+        let call =
+            others.call(&image, image.controller()?, END_SESSION, change.to_bytes().into(), LOGOUT_TIMEOUT);
+        call.await.ok().map(drop)
+    }
+
+    /// Responds to [`END_SESSION`].
+    pub(crate) async fn answer_end_session(&self, body: Bytes) -> Result<Bytes, String> {
+        let Ok(change @ SecurityChange::EndSession { .. }) = SecurityChange::from_bytes(&body) else {
+            return Err("the call names no session".to_owned());
+        };
+        self.secure_everywhere(vec![change])
+            .await
+            .map(|()| Bytes::new())
+            .map_err(|failure| failure.to_string())
+    }
+
+    /// The claims of a session with a valid signature, unless the cluster has ended it.
+    fn verify_session(&self, session: &str) -> Option<(Claims, Verified)> {
+        let bytes = BASE64_URL_SAFE_NO_PAD.decode(session).ok()?;
+        let (signature, signed) = bytes.split_at_checked(SIGNATURE_BYTES)?;
+        let (claims, image) = (Claims::decode(signed).ok()?, self.parts.image.load());
+        let verified = self.current_proof(&claims, &image)?;
+        let binding = binding(&verified, self.config.logins.plain_users.digest_of(claims.principal.name()));
+        let is_valid = session::verify(&self.session_key(&image), &binding, signed, signature)
+            && !image.ended_sessions().contains(claims.principal.as_str(), claims.id);
+        is_valid.then_some((claims, verified))
+    }
+
+    /// What the session's login would rest on now. None if its user is gone, or its mechanism is disabled.
+    fn current_proof(&self, claims: &Claims, image: &Cluster) -> Option<Verified> {
+        let (logins, user, expires_ms) = (&self.config.logins, claims.principal.name(), claims.expires_ms);
+        let is_enabled = |sasl| logins.mechanisms.contains(&sasl);
+        let password = |mechanism| {
+            let credential = image.credential(user, mechanism)?;
+            (is_enabled(Sasl::Plain) || is_enabled(Sasl::Scram(mechanism)))
+                .then(|| Verified::Password(mechanism, Arc::clone(credential)))
+        };
+        match claims.method {
+            Method::ScramSha256 => password(Mechanism::Sha256),
+            Method::ScramSha512 => password(Mechanism::Sha512),
+            Method::PlainUser => (is_enabled(Sasl::Plain) && logins.plain_users.digest_of(user).is_some())
+                .then_some(Verified::PlainUser),
+            Method::Token => {
+                (is_enabled(Sasl::Token) && logins.tokens.is_some()).then_some(Verified::Token { expires_ms })
+            }
+            Method::SingleSignOn => Some(Verified::SingleSignOn { expires_ms }),
+        }
+    }
+
+    fn session_key(&self, image: &Cluster) -> [u8; 32] {
+        image.secret().filter(|_| shares_sessions(image)).unwrap_or_else(|| {
+            *self.sessions.key.get_or_init(|| {
+                let mut key = [0; 32];
+                self.env.entropy.fill(&mut key);
+                key
+            })
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! Appends this broker's audit events to the audit topic, which the controller creates.
+//!
+//! An event leaves the queue when its append is acknowledged, so a retry may repeat it. `Broker::may` keeps clients from changing the topic.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use klamm_cluster::topic_config::Configs;
+use klamm_env::LogLimit;
+use klamm_model::{PartitionId, TopicName};
+use klamm_protocol::Uuid;
+use klamm_records::{BatchBuilder, Compression, Limits, single, validate};
+
+use super::audit_queue::report;
+use crate::Broker;
+
+const BATCH_BYTES: usize = 256 << 10;
+const BACKOFF: Duration = Duration::from_millis(500);
+/// Failures are logged after so many in a row, since leaders change and the topic takes a moment to appear.
+const FAILURES_BEFORE_WARNING: u32 = 20;
+/// The retention of a new audit topic: 90 days.
+const RETENTION_MS: i64 = 90 * 24 * 60 * 60 * 1000;
+
+impl Broker {
+    /// The name of the audit topic, if there is one (`audit.topic`).
+    pub fn audit_topic(&self) -> Option<&str> {
+        self.audit.topic().map(TopicName::as_str)
+    }
+
+    /// Queues audit events for this topic from now on. The returned task writes them.
+    pub fn start_audit_topic(self: &Arc<Self>, name: TopicName) -> impl Future<Output = ()> + use<> {
+        self.audit.set_topic(name.clone());
+        Box::pin(Arc::clone(self).write_audit_events(name))
+    }
+
+    /// Waits until all queued audit events are in the topic.
+    pub async fn flush_audit_events(&self) {
+        self.audit.wait_until(false).await;
+    }
+
+    #[klamm_env::boxed]
+    async fn write_audit_events(self: Arc<Self>, name: TopicName) {
+        let (warnings, mut failures) = (LogLimit::each_minute(), 0_u32);
+        loop {
+            match self.write_audit_batch(&name).await {
+                Ok(()) => failures = 0,
+                Err(why) => {
+                    failures = failures.saturating_add(1);
+                    if failures >= FAILURES_BEFORE_WARNING && warnings.allows(self.env.clock.monotonic()) {
+                        tracing::warn!(topic = %name, why, "audit events can't be written; trying again");
+                    }
+                    tokio::time::sleep(BACKOFF).await;
+                }
+            }
+        }
+    }
+
+    /// Waits for events, and appends one batch of them.
+    async fn write_audit_batch(self: &Arc<Self>, name: &TopicName) -> Result<(), String> {
+        if self.topic(name.as_str(), Uuid::ZERO).is_err() {
+            self.create_audit_topic(name).await?;
+        }
+        self.audit.wait_until(true).await;
+        let topic = self.topic(name.as_str(), Uuid::ZERO).map_err(|code| code.text().to_owned())?;
+        self.require_writable(&topic).map_err(|(_, why)| why)?;
+        let events = self.audit.oldest(BATCH_BYTES);
+        let batch = batch_of(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()));
+        let batch = batch.map_err(|error| error.to_string())?;
+        let partition = PartitionId { topic: topic.id, index: 0 };
+        self.append_own(partition, batch).await.map_err(|code| code.text().to_owned())?;
+        let count = self.audit.remove(events.len());
+        if count > 0 {
+            report!(self.audit, warn, Count, "audit events are only in the log", count);
+        }
+        Ok(())
+    }
+
+    async fn create_audit_topic(self: &Arc<Self>, name: &TopicName) -> Result<(), String> {
+        if self.parts.cluster().is_err() {
+            return Err("the controller has not created the topic; set audit.topic on all brokers".to_owned());
+        }
+        let configs = Configs::from([
+            ("cleanup.policy".to_owned(), "delete".to_owned()),
+            ("retention.bytes".to_owned(), "-1".to_owned()),
+            ("retention.ms".to_owned(), RETENTION_MS.to_string()),
+        ]);
+        self.check_unreserved(name).map_err(|(_, why)| why)?;
+        let mut topic =
+            self.plan_topic(name.as_str(), 1, configs, self.config.storage_class).map_err(|(_, why)| why)?;
+        self.set_factor(&mut topic, None);
+        self.create_topic(topic).await.map_err(|(_, why)| why)
+    }
+}
+
+fn batch_of(events: &[(i64, Bytes)]) -> Result<Bytes, klamm_records::BatchError> {
+    let mut batch = BatchBuilder::new(Compression::default());
+    for (time_ms, json) in events {
+        batch.push(*time_ms, None, Some(json), &[]);
+    }
+    batch.build()
+}

@@ -1,0 +1,96 @@
+//! `/api/v1/roles`: roles and their members. `/api/v1/acls` changes their rules, with the principal `Role:NAME`.
+
+use axum::{Json, http::StatusCode};
+use klamm_access_api::{Access, Role};
+use klamm_security::{AclFilter, ROLE_PREFIX};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::{
+    Body, Path, Query,
+    access::{Rule, Search, Selection},
+    page::Page,
+};
+use crate::{caller::Caller, problem::Problem};
+
+/// A page of roles.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Roles {
+    roles: Vec<Role>,
+    /// `after` for the next page; null on the last.
+    next: Option<String>,
+}
+
+/// A role with its rules.
+#[derive(Serialize, ToSchema)]
+pub(super) struct RoleDetails {
+    /// The name. ACLs call the role `Role:NAME`.
+    name: String,
+    /// The members, such as `User:alice` and `Group:finance`.
+    members: Vec<String>,
+    acls: Vec<Rule>,
+}
+
+fn access(caller: &Caller) -> Access {
+    Access::of(&caller.client())
+}
+
+/// List the roles
+#[utoipa::path(get, path = "/api/v1/roles", tag = "access", params(Selection), responses((status = 200, body = Roles), Problem))]
+pub(super) async fn list_roles(
+    caller: Caller,
+    Query(selection): Query<Selection>,
+) -> Result<Json<Roles>, Problem> {
+    let search = Search::new(selection.search.as_deref())?;
+    let page = Page { after: selection.after, limit: selection.limit };
+    let mut roles = access(&caller).roles().await?;
+    roles.retain(|role| search.matches(role.members.iter().chain([&role.name])));
+    let (roles, next) = page.of(roles, |role| &role.name)?;
+    Ok(Json(Roles { roles, next }))
+}
+
+/// Show the members and the rules of a role
+#[utoipa::path(get, path = "/api/v1/roles/{role}", tag = "access", params(("role" = String, Path)),
+    responses((status = 200, body = RoleDetails), Problem))]
+pub(super) async fn show_role(
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<RoleDetails>, Problem> {
+    let role = access(&caller).roles().await?.into_iter().find(|role| role.name == name);
+    let members = role.ok_or_else(|| Problem::missing(format!("there is no role {name:.255}")))?.members;
+    let filter = AclFilter { principal: Some(format!("{ROLE_PREFIX}{name}")), ..AclFilter::default() };
+    let acls = caller.client().acls(&filter).await?;
+    Ok(Json(RoleDetails { name, members, acls: acls.iter().map(Rule::of).collect() }))
+}
+
+/// Delete a role: its members, rules and quotas
+#[utoipa::path(delete, path = "/api/v1/roles/{role}", tag = "access", params(("role" = String, Path)),
+    responses((status = 204, description = "Deleted"), Problem))]
+pub(super) async fn delete_role(caller: Caller, Path(role): Path<String>) -> Result<StatusCode, Problem> {
+    access(&caller).delete_role(&role).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Add users and groups to a role; a new role is created
+#[utoipa::path(post, path = "/api/v1/roles/{role}/members", tag = "access", params(("role" = String, Path)),
+    request_body = Vec<String>, responses((status = 204, description = "They are members"), Problem))]
+pub(super) async fn add_members(
+    caller: Caller,
+    Path(role): Path<String>,
+    Body(members): Body<Vec<String>>,
+) -> Result<StatusCode, Problem> {
+    access(&caller).add_members(&role, members).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Remove users and groups from a role
+#[utoipa::path(delete, path = "/api/v1/roles/{role}/members", tag = "access", params(("role" = String, Path)),
+    request_body = Vec<String>, responses((status = 204, description = "They are not members"), Problem))]
+pub(super) async fn remove_members(
+    caller: Caller,
+    Path(role): Path<String>,
+    Body(members): Body<Vec<String>>,
+) -> Result<StatusCode, Problem> {
+    access(&caller).remove_members(&role, members).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,92 @@
+//! The cookies that carry a console session. The broker signs and verifies the session itself.
+//!
+//! Browsers limit a cookie to 4 KB, so the session of a user with many groups continues in `NAME.1`, `NAME.2` and so on.
+
+use axum::http::{HeaderMap, HeaderName, header};
+
+const PART_BYTES: usize = 3800;
+/// The headers of a request may have 64 KiB.
+const PARTS_MAX: usize = 12;
+
+/// Headers `Set-Cookie`.
+pub(crate) type SetCookies = Vec<(HeaderName, String)>;
+
+/// The session cookie of a cluster.
+pub(crate) struct SessionCookie {
+    name: String,
+}
+
+impl SessionCookie {
+    pub(super) fn new(cluster: u128) -> Self {
+        Self { name: format!("klamm_{cluster:032x}") }
+    }
+
+    /// The session that a request carries, be it valid or not.
+    pub(crate) fn read(&self, headers: &HeaderMap) -> Option<String> {
+        let parts: Vec<_> = (0..PARTS_MAX).map_while(|index| find(headers, &self.part_name(index))).collect();
+        (!parts.is_empty()).then(|| parts.concat())
+    }
+
+    /// Sets a session in place of the request's. None if the session is too large.
+    pub(crate) fn replace(&self, session: &str, request: &HeaderMap, is_https: bool) -> Option<SetCookies> {
+        let parts = session.as_bytes().chunks(PART_BYTES).map(String::from_utf8_lossy);
+        let mut cookies: Vec<_> =
+            parts.enumerate().map(|(index, part)| self.set(index, &part, is_https)).collect();
+        let used = Some(cookies.len()).filter(|used| *used <= PARTS_MAX)?;
+        cookies.extend(self.delete_from(used, request, is_https));
+        Some(cookies)
+    }
+
+    /// Deletes the request's session.
+    pub(crate) fn delete(&self, request: &HeaderMap, is_https: bool) -> SetCookies {
+        self.delete_from(0, request, is_https)
+    }
+
+    fn delete_from(&self, first: usize, request: &HeaderMap, is_https: bool) -> SetCookies {
+        let present = (first..PARTS_MAX)
+            .filter(|index| *index == 0 || find(request, &self.part_name(*index)).is_some());
+        present.map(|index| self.set(index, "; Max-Age=0", is_https)).collect()
+    }
+
+    fn set(&self, index: usize, value: &str, is_https: bool) -> (HeaderName, String) {
+        set_cookie(&self.part_name(index), value, "Strict", is_https)
+    }
+
+    fn part_name(&self, index: usize) -> String {
+        if index == 0 { self.name.clone() } else { format!("{}.{index}", self.name) }
+    }
+}
+
+/// The path is `/`, since a prefix that a proxy strips is not known here.
+pub(super) fn set_cookie(name: &str, value: &str, same_site: &str, is_https: bool) -> (HeaderName, String) {
+    let secure = if is_https { "; Secure" } else { "" };
+    (header::SET_COOKIE, format!("{name}={value}; Path=/; HttpOnly; SameSite={same_site}{secure}"))
+}
+
+/// The value of a request's cookie.
+pub(super) fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    // The cookies of other programs on the host need not be UTF-8.
+    let lines = headers.get_all(header::COOKIE).into_iter();
+    let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs.find_map(|pair| str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
+}
+
+/// Whether the browser's own connection uses TLS. `has_tls` says so for the connection to this broker.
+pub(crate) fn is_https(has_tls: bool, headers: &HeaderMap) -> bool {
+    let forwarded = headers.get("x-forwarded-proto").and_then(|value| value.to_str().ok()?.split(',').next());
+    has_tls || forwarded.is_some_and(|scheme| scheme.trim().eq_ignore_ascii_case("https"))
+}
+
+#[cfg(test)]
+#[test]
+fn long_session_is_split_and_its_parts_are_replaced() {
+    let (cookie, long) = (SessionCookie::new(1), "a".repeat(2 * PART_BYTES + 1));
+    let mut request = HeaderMap::new();
+    for (_, set) in cookie.replace(&long, &HeaderMap::new(), false).unwrap() {
+        request.append(header::COOKIE, set.split(';').next().unwrap().parse().unwrap());
+    }
+    assert_eq!(cookie.read(&request), Some(long));
+    let replaced = cookie.replace("short", &request, false).unwrap();
+    assert!(replaced.iter().map(|(_, set)| set.contains("Max-Age=0")).eq([false, true, true]));
+    assert!(cookie.replace(&"a".repeat(PARTS_MAX * PART_BYTES + 1), &request, false).is_none());
+}

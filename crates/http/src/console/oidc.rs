@@ -1,0 +1,219 @@
+//! The console's single sign-on: the two routes of OpenID Connect's code flow (`docs/adr/0055`). An [`IdentityProvider`] has the protocol.
+//!
+//! Contract: the secrets of a login attempt are only in a cookie of the browser that began it, so any broker can take the callback.
+//! That cookie's name has the attempt's `state`, which ties the callback to the browser.
+
+use async_trait::async_trait;
+use axum::{
+    Router,
+    extract::{Query, State, rejection::QueryRejection},
+    http::{HeaderMap, StatusCode, header, request::Parts},
+    response::{AppendHeaders, Html, IntoResponse, Redirect, Response},
+    routing::get,
+};
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use klamm_broker::Bearer;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    ConsoleMode,
+    cookies::{self, SetCookies},
+};
+use crate::{Watched, caller, problem::Problem};
+
+pub(crate) const LOGIN_PATH: &str = "/api/v1/session/oidc";
+pub(crate) const CALLBACK_PATH: &str = "/api/v1/session/oidc/callback";
+/// The console, relative to each of the two routes.
+const CONSOLE_FROM_LOGIN: &str = "../../../";
+const CONSOLE_FROM_CALLBACK: &str = "../../../../";
+
+/// How long a user may take at the provider.
+const ATTEMPT_SECONDS: u32 = 600;
+const FRAGMENT_BYTES_MAX: usize = 1500;
+
+/// An OpenID provider, and this cluster's client at it.
+#[async_trait]
+pub trait IdentityProvider: Send + Sync {
+    /// The console's public URL with a slash at its end, if it is configured.
+    fn console_url(&self) -> Option<&str>;
+
+    /// Begins a login. Returns the URL to send the browser to, and the secrets to keep until the callback.
+    async fn begin(&self, redirect_uri: &str) -> Result<(String, LoginAttempt), SignOnError>;
+
+    /// Exchanges a code for the user whom the provider has authenticated. The result expires with the session.
+    async fn redeem(&self, code: &str, attempt: &LoginAttempt) -> Result<Bearer, SignOnError>;
+}
+
+/// What the callback needs from the start of a login.
+#[derive(Serialize, Deserialize)]
+pub struct LoginAttempt {
+    /// The value that the provider returns with the code.
+    pub state: String,
+    /// PKCE's code verifier.
+    pub verifier: String,
+    /// The value that the ID token must repeat.
+    pub nonce: String,
+    /// The URL of the callback.
+    pub redirect_uri: String,
+}
+
+/// Why a single sign-on failed. The texts are for the user.
+#[derive(Debug)]
+pub enum SignOnError {
+    /// The callback, its code or the ID token is not valid.
+    Refused(String),
+    /// The provider did not respond, or not as the protocol demands.
+    Provider(String),
+}
+
+impl SignOnError {
+    fn into_parts(self) -> (StatusCode, String) {
+        match self {
+            Self::Refused(why) => (StatusCode::UNAUTHORIZED, why),
+            Self::Provider(why) => (StatusCode::BAD_GATEWAY, why),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct AttemptCookie {
+    attempt: LoginAttempt,
+    /// The console's view to return to.
+    fragment: String,
+}
+
+#[derive(Default, Deserialize)]
+struct LoginQuery {
+    #[serde(default, rename = "return")]
+    fragment: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct CallbackQuery {
+    state: String,
+    code: Option<String>,
+    error: Option<String>,
+    error_description: Option<String>,
+}
+
+pub(crate) fn router() -> Router<Watched> {
+    Router::new().route(LOGIN_PATH, get(begin)).route(CALLBACK_PATH, get(finish))
+}
+
+async fn begin(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
+    let provider = provider(&watched, &head)?;
+    let fragment = parse_query::<LoginQuery>(Query::try_from_uri(&head.uri)).fragment;
+    // Anything but a fragment could send the user to another site.
+    let is_fragment = fragment.starts_with('#') && fragment.bytes().all(|byte| byte.is_ascii_graphic());
+    let fragment = if is_fragment && fragment.len() <= FRAGMENT_BYTES_MAX { fragment } else { String::new() };
+    let is_https = cookies::is_https(watched.has_tls, &head.headers);
+    let console =
+        provider.console_url().map_or_else(|| console_url(&watched, &head.headers, is_https), str::to_owned);
+    let (url, attempt) = match provider.begin(&format!("{console}{}", &CALLBACK_PATH[1..])).await {
+        Ok(begun) => begun,
+        Err(error) => return Ok(failure_page(error.into_parts(), CONSOLE_FROM_LOGIN)),
+    };
+    let name = attempt_cookie_name(&attempt.state);
+    let json = serde_json::to_vec(&AttemptCookie { attempt, fragment }).expect("strings are JSON");
+    let value = format!("{}; Max-Age={ATTEMPT_SECONDS}", BASE64_URL_SAFE_NO_PAD.encode(json));
+    // The callback comes from the provider's site, so a strict cookie would not be sent.
+    Ok(redirect(&url, vec![cookies::set_cookie(&name, &value, "Lax", is_https)]))
+}
+
+async fn finish(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
+    let provider = provider(&watched, &head)?;
+    let query = parse_query::<CallbackQuery>(Query::try_from_uri(&head.uri));
+    let (broker, is_https) = (&watched.broker, cookies::is_https(watched.has_tls, &head.headers));
+    let cookie = read_attempt(&head.headers, &query.state);
+    let (status, outcome) =
+        match redeem(provider, &query, cookie.as_ref()).await.map_err(SignOnError::into_parts) {
+            Ok(bearer) => (StatusCode::UNAUTHORIZED, Ok(bearer)),
+            Err((status, why)) => (status, Err(why)),
+        };
+    let set_cookies =
+        broker.accept_single_sign_on(outcome, caller::client_address(&watched, &head)).and_then(|identity| {
+            let session = broker.issue_session(&identity).unwrap_or_default();
+            let set_cookies = watched.console.cookie.replace(&session, &head.headers, is_https);
+            set_cookies.ok_or_else(|| {
+                "the user's groups do not fit into cookies; have the provider send fewer".to_owned()
+            })
+        });
+    let used = cookie
+        .as_ref()
+        .map(|_| cookies::set_cookie(&attempt_cookie_name(&query.state), "; Max-Age=0", "Lax", is_https));
+    let response = match set_cookies {
+        Ok(set_cookies) => {
+            let fragment = cookie.map(|cookie| cookie.fragment).filter(|fragment| fragment.starts_with('#'));
+            redirect(&format!("{CONSOLE_FROM_CALLBACK}{}", fragment.unwrap_or_default()), set_cookies)
+        }
+        Err(why) => failure_page((status, why), CONSOLE_FROM_CALLBACK),
+    };
+    Ok((AppendHeaders(used), response).into_response())
+}
+
+async fn redeem(
+    provider: &dyn IdentityProvider,
+    query: &CallbackQuery,
+    cookie: Option<&AttemptCookie>,
+) -> Result<Bearer, SignOnError> {
+    let why = match (cookie, &query.code) {
+        (Some(cookie), Some(code)) => return provider.redeem(code, &cookie.attempt).await,
+        (Some(_), None) => {
+            let error = query.error_description.as_ref().or(query.error.as_ref());
+            format!(
+                "the provider refused the login: {:.255}",
+                error.map_or("it sent no code", String::as_str)
+            )
+        }
+        (None, _) => {
+            "this browser has not begun this login, or it is used or too old; log in again".to_owned()
+        }
+    };
+    Err(SignOnError::Refused(why))
+}
+
+/// Both routes are called without a login, so they check the host by themselves.
+fn provider<'a>(watched: &'a Watched, head: &Parts) -> Result<&'a dyn IdentityProvider, Problem> {
+    caller::check_host(watched, head)?;
+    let provider = watched.console.provider.as_deref().filter(|_| watched.console.mode != ConsoleMode::Off);
+    provider.ok_or_else(|| Problem::missing("this broker has no single sign-on; set http.oidc.issuer"))
+}
+
+/// A malformed query counts as an empty one, which fails a callback and returns a login to the start page.
+fn parse_query<T: Default>(query: Result<Query<T>, QueryRejection>) -> T {
+    query.map(|Query(query)| query).unwrap_or_default()
+}
+
+/// The provider accepts only registered callbacks, so a forged `Host` gains nothing.
+fn console_url(watched: &Watched, headers: &HeaderMap, is_https: bool) -> String {
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    format!("{}://{host}{}/", if is_https { "https" } else { "http" }, watched.console.prefix.as_str())
+}
+
+fn attempt_cookie_name(state: &str) -> String {
+    format!("klamm_oidc_{state}")
+}
+
+fn read_attempt(headers: &HeaderMap, state: &str) -> Option<AttemptCookie> {
+    let json = BASE64_URL_SAFE_NO_PAD.decode(cookies::find(headers, &attempt_cookie_name(state))?).ok()?;
+    serde_json::from_slice::<AttemptCookie>(&json).ok().filter(|cookie| cookie.attempt.state == state)
+}
+
+fn redirect(to: &str, set_cookies: SetCookies) -> Response {
+    ([(header::CACHE_CONTROL, "no-store")], AppendHeaders(set_cookies), Redirect::to(to)).into_response()
+}
+
+fn failure_page((status, why): (StatusCode, String), console: &str) -> Response {
+    let why = why.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let page = format!(
+        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Login failed</title>\
+         <h1>Login failed</h1><p>{why}</p><p><a href=\"{console}\">Back to the console</a></p></html>"
+    );
+    let headers = [
+        (header::CACHE_CONTROL, "no-store"),
+        (header::CONTENT_SECURITY_POLICY, "default-src 'none'; frame-ancestors 'none'"),
+        (header::REFERRER_POLICY, "no-referrer"),
+    ];
+    (status, headers, Html(page)).into_response()
+}

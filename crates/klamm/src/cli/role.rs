@@ -1,0 +1,89 @@
+//! `klamm role`: roles and their members. `klamm acl` gives a role its rights.
+
+use clap::{Args, Subcommand};
+use klamm_access_api::Access;
+use serde_json::json;
+
+use super::{
+    Remote, Stop,
+    acl::principal,
+    listing::{ListArgs, Listing, print},
+};
+
+/// What to do with roles.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RoleCommand {
+    /// List roles, with their members and their number of ACLs
+    List(ListArgs),
+    /// Add users and groups to a role; creates the role if needed
+    #[command(after_help = "\
+Examples:
+  klamm role add analysts alice Group:finance    a user, and a group of the identity provider
+  klamm acl allow Role:analysts read 'topic:*'   what the role may do")]
+    Add(Members),
+    /// Remove users and groups from a role
+    Remove(Members),
+    /// Delete a role: its members, ACLs and quotas
+    Delete {
+        /// The role
+        role: String,
+    },
+}
+
+/// Some members of a role.
+#[derive(Debug, Args)]
+pub(crate) struct Members {
+    /// The role
+    role: String,
+    /// Users, and groups as Group:NAME
+    #[arg(required = true)]
+    members: Vec<String>,
+}
+
+impl Members {
+    fn principals(&self) -> Vec<String> {
+        self.members.iter().map(|member| principal(member)).collect()
+    }
+}
+
+/// Runs the command.
+pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), Stop> {
+    let access = Access::of(&remote.client().await?);
+    match command {
+        RoleCommand::List(args) => {
+            let mut listing = Listing::new(&["role", "acls", "members"]);
+            for role in access.roles().await? {
+                listing.push(vec![json!(role.name), json!(role.acl_count), json!(role.members)]);
+            }
+            listing.print(&args)
+        }
+        RoleCommand::Add(members) => {
+            let added = access.add_members(&members.role, members.principals()).await?;
+            print(&format!("added {} to role {}\n", count(added), members.role))
+        }
+        RoleCommand::Remove(members) => {
+            let mut principals = members.principals();
+            principals.sort();
+            principals.dedup();
+            let named = principals.len();
+            let removed = access.remove_members(&members.role, principals).await?;
+            print(&format!("removed {} from role {}\n", count(removed), members.role))?;
+            // A misspelt name must not pass for a revocation.
+            match named - removed {
+                0 => Ok(()),
+                unknown => Err(Stop::failed(format!(
+                    "role {} did not have {unknown} of these; `klamm role list` lists its members",
+                    members.role
+                ))),
+            }
+        }
+        RoleCommand::Delete { role } => {
+            access.delete_role(&role).await?;
+            print(&format!("deleted role {role}\n"))
+        }
+    }
+}
+
+fn count(members: usize) -> String {
+    format!("{members} member{}", if members == 1 { "" } else { "s" })
+}

@@ -1,0 +1,92 @@
+//! What the configuration means for tokens' claims, single sign-on and the audit topic.
+
+use std::time::Duration;
+
+use klamm_bearer::Rules;
+use klamm_model::TopicName;
+use url::Url;
+
+use super::{Config, ConfigError, Door, is_loopback};
+
+/// The console's client at an OpenID provider.
+pub(crate) struct OidcSettings {
+    pub(crate) issuer: String,
+    pub(crate) client_id: String,
+    pub(crate) client_secret: Option<String>,
+    pub(crate) scopes: Vec<String>,
+    /// It ends with a slash.
+    pub(crate) console_url: Option<String>,
+    pub(crate) session: Duration,
+}
+
+/// Whether secrets may be sent to this URL.
+pub(crate) fn is_confidential(url: &Url) -> bool {
+    url.scheme() == "https"
+        || url.scheme() == "http" && is_loopback(&format!("{}:0", url.host_str().unwrap_or_default()))
+}
+
+fn non_empty(text: &str) -> Option<String> {
+    Some(text.trim().to_owned()).filter(|text| !text.is_empty())
+}
+
+impl Config {
+    /// The rules for the tokens of an issuer. OAUTHBEARER and single sign-on read the same claims, so a user has one principal.
+    pub(crate) fn token_rules(&self, issuer: Option<String>, audiences: Vec<String>) -> Rules {
+        Rules {
+            issuer,
+            audiences,
+            user_claim: self.sasl_oauthbearer_sub_claim_name.clone(),
+            groups_claim: non_empty(&self.sasl_oauthbearer_groups_claim_name),
+            skew_ms: self.sasl_oauthbearer_clock_skew_seconds * 1000,
+        }
+    }
+
+    /// None without single sign-on.
+    pub(crate) fn oidc_settings(&self, listeners: &[&Door]) -> Result<Option<OidcSettings>, ConfigError> {
+        let bad_issuer = |expected| self.bad_text("http.oidc.issuer", &self.http_oidc_issuer, expected);
+        let (issuer, client_id) =
+            match (non_empty(&self.http_oidc_issuer), non_empty(&self.http_oidc_client_id)) {
+                (None, None) => return Ok(None),
+                (None, Some(_)) => {
+                    return Err(bad_issuer("the provider's URL, since http.oidc.client.id is set"));
+                }
+                (Some(_), None) => {
+                    return Err(self.bad_text("http.oidc.client.id", "", "the console's id at the provider"));
+                }
+                (Some(issuer), Some(client_id)) => (issuer, client_id),
+            };
+        if !Url::parse(&issuer).is_ok_and(|url| is_confidential(&url) && url.query().is_none()) {
+            return Err(bad_issuer("an https:// URL, or http:// on this machine"));
+        }
+        if !listeners.iter().any(|listener| self.knows_clients(listener)) {
+            return Err(bad_issuer(
+                "no value, since no listener authenticates clients and so the console needs no login",
+            ));
+        }
+        let console_url =
+            non_empty(&self.http_oidc_console_url).map(|url| format!("{}/", url.trim_end_matches('/')));
+        let is_plain =
+            |url: Url| ["http", "https"].contains(&url.scheme()) && url.query().or(url.fragment()).is_none();
+        if console_url.as_ref().is_some_and(|url| !Url::parse(url).is_ok_and(is_plain)) {
+            let expected = "a URL such as https://kafka.example.com/console";
+            return Err(self.bad_text("http.oidc.console.url", &self.http_oidc_console_url, expected));
+        }
+        let scopes =
+            self.http_oidc_scopes.split([',', ' ']).filter_map(non_empty).filter(|scope| scope != "openid");
+        Ok(Some(OidcSettings {
+            issuer,
+            client_id,
+            client_secret: non_empty(&self.http_oidc_client_secret),
+            scopes: ["openid".to_owned()].into_iter().chain(scopes).collect(),
+            console_url,
+            session: Duration::from_millis(self.http_oidc_session_ms),
+        }))
+    }
+
+    /// None without an audit topic.
+    pub(crate) fn audit_topic_name(&self) -> Result<Option<TopicName>, ConfigError> {
+        let Some(name) = non_empty(&self.audit_topic) else { return Ok(None) };
+        let parsed = TopicName::parse(&name).map(Some);
+        parsed.map_err(|_| self.bad_text("audit.topic", &name, "a topic's name, such as _audit"))
+    }
+}
