@@ -8,11 +8,15 @@ use tonic::{Status, Streaming};
 
 use crate::{status::status, v1};
 
+/// The messages of one request. An empty message has two bytes on the wire, and takes hundreds in memory.
+const MESSAGES_MAX: usize = 1_000_000;
+
 /// Appends messages; those of a partition together.
 pub(crate) async fn publish(
     client: &Client,
     request: v1::PublishRequest,
 ) -> Result<v1::PublishResponse, Status> {
+    check_count(request.messages.len())?;
     let topic = &request.topic;
     let count = match client.known().topics.get(topic).map(|topic| topic.partitions.len()) {
         Some(count) if count > 0 => count,
@@ -71,6 +75,15 @@ pub(crate) fn stream(
     })
 }
 
+fn check_count(count: usize) -> Result<(), Status> {
+    if count > MESSAGES_MAX {
+        return Err(Status::invalid_argument(format!(
+            "the request has {count} messages, and the limit is {MESSAGES_MAX}"
+        )));
+    }
+    Ok(())
+}
+
 fn record(message: v1::Message) -> Record {
     let header = |header: v1::Header| (header.name, (!header.value_is_null).then(|| header.value.into()));
     Record {
@@ -80,4 +93,13 @@ fn record(message: v1::Message) -> Record {
         value: message.value.map(Into::into),
         headers: message.headers.into_iter().map(header).collect(),
     }
+}
+
+#[cfg(test)]
+#[test]
+fn too_many_messages_are_refused() {
+    assert!(check_count(MESSAGES_MAX).is_ok());
+    let refusal = check_count(MESSAGES_MAX + 1).unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::InvalidArgument);
+    assert_eq!(refusal.message(), "the request has 1000001 messages, and the limit is 1000000");
 }

@@ -118,6 +118,13 @@ impl Submitted {
         (self.metadata.is_none(), self.rule_set.is_none())
     }
 
+    /// Whether the subject has a version with the same JSON, however it is formatted.
+    fn is_json_version_of(&self, registry: &Registry, subject: &str) -> bool {
+        let json = |text: &str| serde_json::from_str::<Value>(text).ok();
+        let own = json(&self.text).filter(|_| self.format == Format::Json);
+        own.is_some() && registry.versions(subject).any(|version| json(&version.content.text) == own)
+    }
+
     /// Parses it for `subject`. It inherits from `latest`. With `deleted`, it may refer to soft-deleted versions.
     pub(crate) fn candidate(
         &self,
@@ -131,7 +138,13 @@ impl Submitted {
         let mut references = self.resolve(call, registry, names::split(subject).0, deleted)?;
         let imports = call.host.schemas().imports(registry, &references).map_err(invalid)?;
         let parse = |text: &str, imports: Vec<Import>| {
-            Schema::parse_new(schema_type(self.format), text, imports).map_err(|error| invalid(error.0))
+            let kind = schema_type(self.format);
+            let parsed = match Schema::parse_new(kind, text, imports.clone()) {
+                // The limits for new schemas must not lock out the clients of a version that predates them.
+                Err(_) if self.is_json_version_of(registry, subject) => Schema::parse(kind, text, imports),
+                parsed => parsed,
+            };
+            parsed.map_err(|error| invalid(error.0))
         };
         let own = [self.metadata.clone().flatten(), self.rule_set.clone().flatten()];
         let inherited = [

@@ -8,7 +8,7 @@ use crate::{
     call::{Call, version_number},
     candidate::Submitted,
     error::{Code, Result},
-    host::Action,
+    host::{Action, offload},
     message::Response,
 };
 
@@ -31,11 +31,11 @@ pub(crate) async fn test(call: &Call<'_>, subject: &str, number: Option<&str>) -
         let candidate = submitted.candidate(call, &registry, &subject, None, false)?;
         candidate.check_as_new().map(|()| candidate)
     };
-    let reasons = klamm_env::busy(|| match candidate() {
-        Ok(candidate) => reasons(call, &registry, &candidate.schema, &subject, &versions),
+    let reasons = match offload(call.host, candidate).await {
+        Ok(candidate) => reasons(call, &registry, &candidate.schema, &subject, &versions).await,
         Err(error) if error.code == Code::InvalidSchema && call.query.verbose => Ok(vec![error.message]),
         Err(error) => Err(error),
-    })?;
+    }?;
     Ok(Response::json(&match call.query.verbose {
         true => json!({"is_compatible": reasons.is_empty(), "messages": reasons}),
         false => json!({"is_compatible": reasons.is_empty()}),
@@ -43,8 +43,9 @@ pub(crate) async fn test(call: &Call<'_>, subject: &str, number: Option<&str>) -
 }
 
 /// Why `new` may not follow `versions` in `subject`. Each reason names the version, and which of the two is the reader.
-pub(crate) fn reasons(
-    call: &Call,
+/// Each version is a job of its own, so that a long history does not delay other clients' jobs.
+pub(crate) async fn reasons(
+    call: &Call<'_>,
     registry: &Registry,
     new: &Schema,
     subject: &str,
@@ -55,20 +56,27 @@ pub(crate) fn reasons(
         Some(true) => Schema::incompatibilities_lenient,
         _ => Schema::incompatibilities,
     };
-    for Version { number, content, .. } in versions.iter().filter(|_| level != Level::None) {
-        let old = call.parsed(registry, content)?;
-        if level.is_backward() {
-            let lead = format!(
-                "backward: the new schema (the reader) can't read data of version {number} (the writer)"
-            );
-            reasons.extend(compare(new, &old).iter().map(|why| format!("{lead}: {why}")));
-        }
-        if level.is_forward() {
-            let lead = format!(
-                "forward: version {number} (the reader) can't read data of the new schema (the writer)"
-            );
-            reasons.extend(compare(&old, new).iter().map(|why| format!("{lead}: {why}")));
-        }
+    if level == Level::None {
+        return Ok(reasons);
+    }
+    for Version { number, content, .. } in versions {
+        let job = || -> Result<()> {
+            let old = call.parsed(registry, content)?;
+            if level.is_backward() {
+                let lead = format!(
+                    "backward: the new schema (the reader) can't read data of version {number} (the writer)"
+                );
+                reasons.extend(compare(new, &old).iter().map(|why| format!("{lead}: {why}")));
+            }
+            if level.is_forward() {
+                let lead = format!(
+                    "forward: version {number} (the reader) can't read data of the new schema (the writer)"
+                );
+                reasons.extend(compare(&old, new).iter().map(|why| format!("{lead}: {why}")));
+            }
+            Ok(())
+        };
+        offload(call.host, job).await?;
         if reasons.len() >= REASONS_MAX {
             reasons.truncate(REASONS_MAX);
             break;

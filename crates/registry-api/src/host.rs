@@ -40,6 +40,10 @@ pub trait Host: Send + Sync {
     async fn catch_up(&self) -> Result<(), HostError>;
     /// Has the controller decide a command. Afterwards, [`Self::registry`] has its change, or the state that refused it. It may be decided twice.
     async fn submit(&self, command: Command) -> Result<Outcome, HostError>;
+    /// Runs `job` once. By default it runs off the I/O threads, which needs a Tokio runtime.
+    async fn offload(&self, job: &mut (dyn FnMut() + Send)) {
+        klamm_env::offload(job).await;
+    }
     /// Whether the caller may do this to a subject, given without its context. None stands for the whole registry or a whole context.
     fn may(&self, action: Action, subject: Option<&str>) -> bool;
     /// Writes the audit line of a request that was denied, and returns the reason, which names the missing right.
@@ -52,4 +56,11 @@ pub trait Host: Send + Sync {
     fn cluster_id(&self) -> Option<String> {
         None
     }
+}
+
+/// [`Host::offload`] for work that has a result.
+pub(crate) async fn offload<T: Send>(host: &dyn Host, work: impl FnOnce() -> T + Send) -> T {
+    let (mut work, mut result) = (Some(work), None);
+    host.offload(&mut || result = work.take().map(|work| work())).await;
+    result.expect("the host runs the job once")
 }

@@ -10,7 +10,7 @@ use crate::{
     candidate::{Submitted, is_written_alike},
     compatibility,
     error::{Code, Error, Result},
-    host::Action,
+    host::{Action, offload},
     message::Response,
     query::Form,
     view::View,
@@ -38,7 +38,7 @@ pub(crate) async fn register(call: &Call<'_>, subject: &str) -> Result {
     call.host.catch_up().await?;
     for _ in 0..ATTEMPTS_MAX {
         let registry = call.host.registry();
-        let (id, version, content) = match klamm_env::busy(|| plan(call, &registry, &subject, &submitted))? {
+        let (id, version, content) = match Box::pin(plan(call, &registry, &subject, &submitted)).await? {
             Plan::Found { id, version, content } => (id, version, content),
             Plan::Submit(registration) => {
                 let content = registration.content.clone();
@@ -71,12 +71,13 @@ pub(crate) async fn register(call: &Call<'_>, subject: &str) -> Result {
         .with(format!("subject '{subject}' changed during each of {ATTEMPTS_MAX} attempts; try again")))
 }
 
-fn plan(call: &Call, registry: &Registry, subject: &str, submitted: &Submitted) -> Result<Plan> {
+async fn plan(call: &Call<'_>, registry: &Registry, subject: &str, submitted: &Submitted) -> Result<Plan> {
     let is_importing = registry.mode(subject) == Mode::Import;
     // Go's clients send 0 for no id.
     let id = submitted.id.filter(|id| *id > 0 || is_importing);
     let latest = registry.latest(subject).filter(|_| !is_importing);
-    let candidate = submitted.candidate(call, registry, subject, latest, is_importing)?;
+    let candidate =
+        offload(call.host, || submitted.candidate(call, registry, subject, latest, is_importing)).await?;
     let (context, guid) = (names::split(subject).0, submitted.guid.filter(|_| is_importing && id.is_some()));
     let found = candidate
         .matches
@@ -97,10 +98,10 @@ fn plan(call: &Call, registry: &Registry, subject: &str, submitted: &Submitted) 
         call.require(Action::Configure, context)?;
         Basis::default()
     } else {
-        candidate.check_as_new()?;
+        offload(call.host, || candidate.check_as_new()).await?;
         let level = registry.level(subject);
         let versions: Vec<_> = registry.to_check(subject, level).collect();
-        let reasons = compatibility::reasons(call, registry, &candidate.schema, subject, &versions)?;
+        let reasons = compatibility::reasons(call, registry, &candidate.schema, subject, &versions).await?;
         if !reasons.is_empty() {
             let why = if call.may_read(subject) {
                 reasons.join("; ")

@@ -9,7 +9,7 @@ use crate::{
     call::{Call, find_version, version_number},
     candidate::Submitted,
     error::{Code, Error, Result},
-    host::Action,
+    host::{Action, offload},
     message::Response,
     view::View,
 };
@@ -59,8 +59,10 @@ pub(crate) async fn look_up(call: &Call<'_>, subject: &str) -> Result {
     let submitted = Submitted::parse(call.body)?;
     let registry = call.current().await?;
     require_subject(&registry, &subject, deleted)?;
-    let candidate =
-        klamm_env::busy(|| submitted.candidate(call, &registry, &subject, registry.latest(&subject), true))?;
+    let candidate = offload(call.host, || {
+        submitted.candidate(call, &registry, &subject, registry.latest(&subject), true)
+    })
+    .await?;
     let find = |deleted: bool| {
         let newest =
             |guid: &_| registry.uses_by(*guid, &subject).filter(|found| found.deleted == deleted).last();

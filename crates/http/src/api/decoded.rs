@@ -109,13 +109,16 @@ pub(super) async fn read_decoded(
     let from = records::From { offset, time, limit, r#where, uncommitted };
     let Page { records, next, end } = Box::pin(records::page(&caller, &of, from)).await?;
     let (mut response, mut bytes) = (DecodedRecords { records: Vec::new(), undecoded: 0, next, end }, 0);
+    let client = caller.client();
+    let deadline = client.env().clock.monotonic() + schemas::DECODE_TIME_MAX;
     for record @ Record { offset, .. } in &records {
+        let is_late = !response.records.is_empty() && client.env().clock.monotonic() >= deadline;
         // JSON is larger than what it was decoded from.
-        if bytes >= BYTES_MAX {
+        if bytes >= BYTES_MAX || is_late {
             response.next = *offset;
             break;
         }
-        let decoded = decoder.decode(record).await?;
+        let decoded = schemas::off_io_threads(decoder.decode(record)).await?;
         response.undecoded += usize::from(!decoded.failures.is_empty());
         let json = decoded.into_json(&of);
         bytes += json.len();

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
 use axum::{Json, http::StatusCode};
@@ -31,6 +32,10 @@ pub(super) const BYTES_MAX: usize = 8 << 20;
 pub(super) const BODY_BYTES_MAX: usize = 32 << 20;
 /// Of such a request. Each record takes memory, however short its JSON is.
 const RECORDS_MAX: usize = 1_000_000;
+/// The bytes of a request's records after encoding. A schema's defaults can make a record far larger than its JSON.
+const ENCODED_BYTES_MAX: usize = 256 << 20;
+/// Parsing gives way to other requests after this time.
+const PARSE_SLICE: Duration = Duration::from_millis(10);
 
 /// A partition that has more, and gives nothing in so many fetches of half a second each, has no leader.
 const IDLE_MAX: u32 = 10;
@@ -264,15 +269,12 @@ pub(super) async fn produce(
         Some(encode) => Box::pin(encode.encoders(&caller, &topic)).await?,
         None => Encoders::default(),
     };
-    let read = |(index, value): (usize, Box<RawValue>)| {
-        let (record, partition) = encoders
-            .parse(value.get().as_bytes())
-            .map_err(|why| Problem::bad(format!("record {index}: {why}")))?;
-        let timestamp_ms = if record.timestamp_ms == -1 { now_ms } else { record.timestamp_ms };
-        Ok((Record { timestamp_ms, ..record }, partition))
-    };
     // All are read before the first is written.
-    let records = new.records.into_iter().enumerate().map(read).collect::<Result<Vec<_>, Problem>>()?;
+    let mut records =
+        parse_all(new.records, &encoders, ENCODED_BYTES_MAX, || client.env().clock.monotonic()).await?;
+    for (record, _) in records.iter_mut().filter(|(record, _)| record.timestamp_ms == -1) {
+        record.timestamp_ms = now_ms;
+    }
     let failures = Arc::<Mutex<Vec<Failed>>>::default();
     let told = Arc::clone(&failures);
     // Partitions would remember the producer of each call for a day.
@@ -290,4 +292,59 @@ pub(super) async fn produce(
     let failed = std::mem::take(&mut *failures.lock().unwrap_or_else(PoisonError::into_inner));
     let status = if summary.failed == 0 { StatusCode::OK } else { StatusCode::UNPROCESSABLE_ENTITY };
     Ok((status, Json(Written { written: summary.records, failed })))
+}
+
+/// Parses and encodes records, each with its partition. Encoding runs off the I/O threads. `now` reads the monotonic clock.
+async fn parse_all(
+    texts: Vec<Box<RawValue>>,
+    encoders: &Encoders,
+    bytes_max: usize,
+    now: impl Fn() -> Duration,
+) -> Result<Vec<(Record, Option<i32>)>, Problem> {
+    let (mut texts, mut records, mut bytes) = (texts.into_iter(), Vec::new(), 0);
+    loop {
+        let mut parse_slice = || {
+            let end = now() + PARSE_SLICE;
+            for text in texts.by_ref() {
+                let refuse = |why: String| Problem::bad(format!("record {}: {why}", records.len()));
+                let (record, partition) = encoders.parse(text.get().as_bytes()).map_err(refuse)?;
+                bytes += record.bytes_max();
+                if bytes > bytes_max {
+                    return Err(refuse(format!(
+                        "a request's records may have {bytes_max} bytes when encoded; send fewer at once"
+                    )));
+                }
+                records.push((record, partition));
+                if now() >= end {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        if encoders.is_empty() {
+            parse_slice()?;
+        } else {
+            klamm_env::offload(parse_slice).await?;
+        }
+        if texts.as_slice().is_empty() {
+            return Ok(records);
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn the_byte_limit_holds_across_slices() {
+    let text = || RawValue::from_string(format!(r#"{{"value":"{}"}}"#, "x".repeat(1000))).unwrap();
+    // Each record uses up a slice.
+    let ticks = std::cell::Cell::new(0);
+    let now = || PARSE_SLICE * ticks.replace(ticks.get() + 1);
+    let encoders = Encoders::default();
+    let parsed = parse_all(vec![text(), text()], &encoders, 2500, now).await;
+    assert_eq!(parsed.map(|records| records.len()).map_err(Problem::into_parts), Ok(2));
+    let (status, why) =
+        parse_all(vec![text(), text(), text()], &encoders, 2500, now).await.unwrap_err().into_parts();
+    assert_eq!(status, StatusCode::BAD_REQUEST);
+    assert!(why.starts_with("record 2: a request's records may have 2500 bytes"), "{why}");
 }

@@ -1,5 +1,11 @@
 //! The schemas that records are encoded and decoded with: the cluster's own, with the caller's rights, or those of `registry.url`.
 
+use std::{
+    future::poll_fn,
+    task::{Context, Poll, Waker},
+    time::Duration,
+};
+
 use axum::http::StatusCode;
 use klamm_broker::{Operation, Resource};
 use klamm_registry_client::{Encoders, RegistryClient, SchemaChoice};
@@ -12,6 +18,9 @@ use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use crate::{caller::Caller, problem::Problem};
+
+/// A response decodes no further record after this time, which includes waiting. A few bytes can take long to decode.
+pub(super) const DECODE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The parts of records that are given as JSON, and written in Confluent's wire format. `{"value": {}}` takes the topic's latest schema.
 #[derive(Deserialize, ToSchema)]
@@ -50,6 +59,16 @@ pub(super) fn registry(caller: &Caller) -> RegistryClient {
     caller.watched.external_registry.clone().unwrap_or_else(|| RegistryClient::of_cluster(caller.client()))
 }
 
+/// Decodes one record off the I/O threads. With a cached schema that is a single offloaded job. Otherwise the job ends when the registry
+/// is asked, so that a slow registry delays no other job.
+pub(super) async fn off_io_threads<T>(decoding: impl Future<Output = T>) -> T {
+    let mut decoding = Box::pin(decoding);
+    match klamm_env::offload(|| decoding.as_mut().poll(&mut Context::from_waker(Waker::noop()))).await {
+        Poll::Ready(decoded) => decoded,
+        Poll::Pending => poll_fn(|cx| klamm_env::busy(|| decoding.as_mut().poll(cx))).await,
+    }
+}
+
 impl Encode {
     /// Fetches the schemas.
     pub(super) async fn encoders(self, caller: &Caller, topic: &str) -> Result<Encoders, Problem> {
@@ -79,4 +98,20 @@ fn topic_of(subject: &str) -> &str {
     let name =
         subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map_or(subject, |(_, name)| name);
     name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)
+}
+
+#[cfg(test)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn decoding_leaves_the_only_worker_to_other_tasks() {
+    let wait_for_another_task = || {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        tokio::spawn(async move { sender.send(()) });
+        receiver.recv_timeout(Duration::from_secs(60)).is_ok()
+    };
+    let decoding = off_io_threads(async move {
+        let before_fetch = wait_for_another_task();
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        (before_fetch, wait_for_another_task())
+    });
+    assert_eq!(tokio::spawn(decoding).await.unwrap(), (true, true));
 }

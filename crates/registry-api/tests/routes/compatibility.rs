@@ -157,3 +157,22 @@ fn other_settings_are_refused() {
         );
     });
 }
+
+#[test]
+fn each_compared_version_is_an_offloaded_job() {
+    check(|b| {
+        b.set_level("a", "FULL_TRANSITIVE");
+        for fields in ["a?", "a? b?", "a? b? c?"] {
+            b.register("a", &record(fields));
+        }
+        let jobs = |line: &str| {
+            *b.jobs.lock() = 0;
+            b.ok(line, &record("d?"));
+            *b.jobs.lock()
+        };
+        // One job parses the schema. A registration checks it as new in another.
+        assert_eq!(jobs("POST /compatibility/subjects/a/versions"), 1 + 3);
+        assert_eq!(jobs("POST /subjects/a/versions"), 2 + 3);
+        assert_eq!(jobs("POST /subjects/a"), 1);
+    });
+}

@@ -27,6 +27,8 @@ pub(crate) struct Broker {
     pub(crate) before_submit: Option<Box<dyn Fn() + Send + Sync>>,
     pub(crate) audit: Mutex<Vec<String>>,
     pub(crate) outcomes: Mutex<Vec<Outcome>>,
+    /// How many jobs were offloaded.
+    pub(crate) jobs: Mutex<usize>,
 }
 
 /// Runs a test with a plain broker and with an awkward one. What it leaves must survive a snapshot and a backup.
@@ -135,6 +137,11 @@ impl Host for Broker {
         }
         self.outcomes.lock().push(outcome.clone());
         self.catch_up().await.map(|()| outcome)
+    }
+
+    async fn offload(&self, job: &mut (dyn FnMut() + Send)) {
+        *self.jobs.lock() += 1;
+        job();
     }
 
     fn may(&self, action: Action, subject: Option<&str>) -> bool {

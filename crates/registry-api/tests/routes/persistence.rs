@@ -181,3 +181,13 @@ fn unknown_tags_are_a_later_releases() {
         assert!(error.to_string().contains("newer"), "{error}");
     }
 }
+
+#[test]
+fn a_version_from_before_the_limits_on_patterns_is_still_found() {
+    let (b, schema) = (Broker::default(), json!({"pattern": r"\d".repeat(1001)}));
+    decide(&mut b.controller.lock(), &registration("old", 1, schema.to_string()));
+    let request = json!({"schemaType": "JSON", "schema": format!("{schema:#}")});
+    assert_eq!(b.ok("POST /subjects/old", &request)["id"], 1);
+    assert_eq!(b.register("old", &request), (1, 1));
+    assert!(b.fails(42201, "POST /subjects/new/versions", &request).contains("use a repetition"));
+}

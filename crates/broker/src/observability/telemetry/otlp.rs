@@ -78,12 +78,14 @@ struct AnyValue {
 /// A figure with longer names, or with more labels, is left out.
 const NAME_BYTES_MAX: usize = 1000;
 const LABELS_MAX: usize = 20;
+/// The memory of one client's figures. Further ones are left out.
+const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// The first figures in a message; None if it is none.
 pub(super) fn read(bytes: &[u8], count_max: usize) -> Option<Vec<ClientFigure>> {
     let data = MetricsData::decode(bytes).ok()?;
     let scopes = data.resources.into_iter().flat_map(|resource| resource.scopes);
-    let mut figures = Vec::new();
+    let (mut figures, mut kept_bytes) = (Vec::new(), 0);
     for metric in scopes.flat_map(|scope| scope.metrics) {
         let Some(Data::Gauge(Points { points }) | Data::Sum(Points { points })) = metric.data else {
             continue;
@@ -101,9 +103,17 @@ pub(super) fn read(bytes: &[u8], count_max: usize) -> Option<Vec<ClientFigure>> 
                 None => continue,
             };
             let label = |one: KeyValue| Some((one.key, one.value?.text?));
-            let labels: Vec<_> = point.attributes.into_iter().filter_map(label).collect();
+            let mut labels: Vec<_> = point.attributes.into_iter().filter_map(label).collect();
             let is_short = |(name, value): &(String, String)| name.len() + value.len() <= NAME_BYTES_MAX;
             if labels.len() <= LABELS_MAX && labels.iter().all(is_short) {
+                // The vector may reuse the allocation of all attributes, including those without a text.
+                labels.shrink_to_fit();
+                let text_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
+                kept_bytes +=
+                    size_of::<ClientFigure>() + metric.name.len() + size_of_val(&*labels) + text_bytes;
+                if kept_bytes > KEPT_BYTES_MAX {
+                    return Some(figures);
+                }
                 figures.push(ClientFigure { name: metric.name.clone(), labels, value });
             }
         }
@@ -133,4 +143,19 @@ fn figures_are_read() {
     let told: Vec<_> = read.iter().map(|one| (one.name.as_str(), one.labels.len(), one.value)).collect();
     assert_eq!(told, [("a", 1, 1.5), ("b", 1, 7.0)]);
     assert!(super::otlp::read(b"nothing", 9).is_none());
+}
+
+#[test]
+fn kept_figures_are_bounded_in_bytes() {
+    let point = |_| {
+        let long = KeyValue { key: "k".repeat(999), value: Some(AnyValue { text: Some("v".to_owned()) }) };
+        let attributes = (0..100).map(|_| KeyValue::default()).chain([long]).collect();
+        Point { attributes, value: Some(Number::Int(1)) }
+    };
+    let points = Points { points: (0..500).map(point).collect() };
+    let metrics = vec![Metric { name: "n".repeat(1000), data: Some(Data::Gauge(points)) }];
+    let data = MetricsData { resources: vec![ResourceMetrics { scopes: vec![ScopeMetrics { metrics }] }] };
+    let figures = read(&data.encode_to_vec(), 500).expect("the message is valid");
+    assert!((100..=KEPT_BYTES_MAX / 2000).contains(&figures.len()), "{}", figures.len());
+    assert!(figures.iter().all(|figure| figure.labels.capacity() == 1));
 }

@@ -1,12 +1,15 @@
 //! Records for people to look at: cut short, and decoded by the registry where they have Confluent's framing. JSON stays text.
 
-use klamm_client::Record;
+use klamm_client::{Client, Record};
 use klamm_registry_client::{Error, RegistryClient};
 use klamm_schema::{Framed, SchemaId, Side};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{api::schemas, caller::Caller};
+use crate::{
+    api::schemas::{self, DECODE_TIME_MAX},
+    caller::Caller,
+};
 
 /// How much of a text a preview has.
 const TEXT_BYTES_MAX: usize = 256;
@@ -63,20 +66,26 @@ pub(super) struct DecodedPayload {
 
 /// Decodes the records of one response.
 pub(super) struct Previewer<'a> {
+    client: Client,
     registry: RegistryClient,
     topic: &'a str,
-    /// Why the registry failed. It is not asked again, so that a response waits for it once.
+    /// Why decoding has stopped: the time is up, or the registry failed. A response waits for a failing registry only once.
     failure: Option<String>,
 }
 
 impl<'a> Previewer<'a> {
     pub(super) fn new(caller: &Caller, topic: &'a str) -> Self {
-        Self { registry: schemas::registry(caller), topic, failure: None }
+        Self { client: caller.client(), registry: schemas::registry(caller), topic, failure: None }
     }
 
     pub(super) async fn previews(mut self, records: Vec<(i32, Record)>) -> Vec<RecordPreview> {
         let mut previews = Vec::new();
+        let deadline = self.client.env().clock.monotonic() + DECODE_TIME_MAX;
         for (partition, record) in records {
+            if self.failure.is_none() && self.client.env().clock.monotonic() >= deadline {
+                self.failure =
+                    Some(format!("a response decodes for {DECODE_TIME_MAX:?} at most; lower the limit"));
+            }
             previews.push(RecordPreview {
                 partition,
                 offset: record.offset,
@@ -103,7 +112,10 @@ impl<'a> Previewer<'a> {
         let decoded = match &self.failure {
             Some(why) => Err(why.clone()),
             None => {
-                match Box::pin(self.registry.decode(&side.subject(self.topic), bytes, header, None)).await {
+                let subject = side.subject(self.topic);
+                match schemas::off_io_threads(Box::pin(self.registry.decode(&subject, bytes, header, None)))
+                    .await
+                {
                     Ok(json) => Ok(json),
                     Err(error @ (Error::Record(_) | Error::Invalid(_) | Error::Refused { .. })) => {
                         Err(error.to_string())
