@@ -138,9 +138,12 @@ pub struct Rule {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Failure {
-    /// The request is wrong, or the cluster can't have roles.
+    /// The request is wrong, or the cluster's format level is too low.
     #[error("{0}")]
     Invalid(String),
+    /// The cluster does not authorize clients.
+    #[error("the cluster has no authorizer; set authorization=acls")]
+    NoAuthorizer,
     /// The caller lacks a right.
     #[error("{0}")]
     Denied(String),

@@ -157,12 +157,13 @@ impl From<MirrorError> for Problem {
 impl From<AccessFailure> for Problem {
     fn from(failure: AccessFailure) -> Self {
         let status = match failure {
-            AccessFailure::Invalid(_) => StatusCode::BAD_REQUEST,
+            AccessFailure::Invalid(_) | AccessFailure::NoAuthorizer => StatusCode::BAD_REQUEST,
             AccessFailure::Denied(_) => StatusCode::FORBIDDEN,
             AccessFailure::NotFound(_) => StatusCode::NOT_FOUND,
             AccessFailure::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self::new(status, failure.to_string())
+        let code = (failure == AccessFailure::NoAuthorizer).then(|| ErrorCode::SECURITY_DISABLED.name());
+        Self { status, told: Told { error: failure.to_string(), code } }
     }
 }
 

@@ -141,11 +141,6 @@ impl Broker {
     }
 
     fn require_authorizer(&self) -> Result<(), Failure> {
-        match self.authorizer.has_acls() {
-            true => Ok(()),
-            false => {
-                Err(Failure::Invalid("the cluster has no authorizer; set authorization=acls".to_owned()))
-            }
-        }
+        if self.authorizer.has_acls() { Ok(()) } else { Err(Failure::NoAuthorizer) }
     }
 }

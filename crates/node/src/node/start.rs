@@ -159,6 +159,9 @@ impl Klamm {
         let logins = broker_config.logins.clone();
         let broker = Broker::new(broker_config, tunables, env.clone(), authorizer, parts.clone());
         let broker = Arc::new(broker);
+        if let Some(topic) = audit_topic {
+            tasks.spawn(broker.start_audit_topic(topic));
+        }
         if !config.replica_selector_class.is_empty() {
             if stores.plan.allows_read_replicas() {
                 let read_only = Arc::new(ReadOnlyStores(Arc::downgrade(&stores)));
@@ -174,9 +177,6 @@ impl Klamm {
             klamm_member::StartError::Store(why) => StoreError::Refused(why).into(),
         })?;
         broker.set_shard_dirs(stores.shard_dirs());
-        if let Some(topic) = audit_topic {
-            tasks.spawn(broker.start_audit_topic(topic));
-        }
 
         broker.add_first_users(&config.initial_users()?).await;
 
