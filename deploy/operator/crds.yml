@@ -1024,3 +1024,257 @@ spec:
     storage: true
     subresources:
       status: {}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: klammroles.klamm.io
+spec:
+  group: klamm.io
+  names:
+    categories:
+    - klamm
+    kind: KlammRole
+    plural: klammroles
+    singular: klammrole
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.cluster
+      name: Cluster
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Ready')].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=='Ready')].reason
+      name: Reason
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: A role in a KlammCluster, with its members, ACLs and quotas.
+        properties:
+          spec:
+            description: A role in a KlammCluster.
+            properties:
+              acls:
+                default: []
+                description: All rules for this role. Others that name it are removed.
+                items:
+                  properties:
+                    host:
+                      default: "*"
+                      description: The address from which the user connects.
+                      maxLength: 45
+                      type: string
+                    name:
+                      description: The resource's name, or * for all.
+                      maxLength: 255
+                      minLength: 1
+                      nullable: true
+                      type: string
+                    operations:
+                      items:
+                        enum:
+                        - All
+                        - Read
+                        - Write
+                        - Create
+                        - Delete
+                        - Alter
+                        - Describe
+                        - ClusterAction
+                        - DescribeConfigs
+                        - AlterConfigs
+                        - IdempotentWrite
+                        - CreateTokens
+                        - DescribeTokens
+                        - TwoPhaseCommit
+                        type: string
+                      maxItems: 14
+                      minItems: 1
+                      type: array
+                    patternType:
+                      default: Literal
+                      enum:
+                      - Literal
+                      - Prefixed
+                      type: string
+                    permission:
+                      default: Allow
+                      enum:
+                      - Allow
+                      - Deny
+                      type: string
+                    resource:
+                      enum:
+                      - Topic
+                      - Group
+                      - TransactionalId
+                      - Cluster
+                      - DelegationToken
+                      - User
+                      type: string
+                  required:
+                  - operations
+                  - resource
+                  type: object
+                  x-kubernetes-validations:
+                  - message: >-
+                      a rule needs a name, except for the resource Cluster, which takes neither name
+                      nor patternType
+                    rule: "self.resource == 'Cluster' ? !has(self.name) && self.patternType == 'Literal' : has(self.name)"
+                  - message: "for a prefix, leave out the * and set patternType: Prefixed"
+                    rule: "!has(self.name) || !self.name.endsWith('*') || self.name == '*' && self.patternType == 'Literal'"
+                  - message: host is one IP address, or *
+                    rule: self.host == '*' || isIP(self.host)
+                  - message: >-
+                      the operations on a Topic are All, Read, Write, Create, Delete, Alter,
+                      Describe, DescribeConfigs and AlterConfigs
+                    rule: >-
+                      self.resource != 'Topic' || self.operations.all(o, o in ['All', 'Read',
+                      'Write', 'Create', 'Delete', 'Alter', 'Describe', 'DescribeConfigs', 'AlterConfigs'])
+                  - message: >-
+                      the operations on a Group are All, Read, Delete, Describe, DescribeConfigs and
+                      AlterConfigs
+                    rule: >-
+                      self.resource != 'Group' || self.operations.all(o, o in ['All', 'Read',
+                      'Delete', 'Describe', 'DescribeConfigs', 'AlterConfigs'])
+                  - message: the operations on a TransactionalId are All, Write, Describe and TwoPhaseCommit
+                    rule: >-
+                      self.resource != 'TransactionalId' || self.operations.all(o, o in ['All',
+                      'Write', 'Describe', 'TwoPhaseCommit'])
+                maxItems: 500
+                type: array
+              cluster:
+                description: The KlammCluster in this namespace.
+                maxLength: 63
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                type: string
+              members:
+                default: []
+                description: All members, each as User:NAME or Group:NAME. Others are removed.
+                items:
+                  maxLength: 1000
+                  pattern: ^(User|Group):([^*\x00-\x1f\x7f]|[^\x00-\x1f\x7f]{2,})$
+                  type: string
+                maxItems: 1000
+                type: array
+              quotas:
+                description: Limits on each broker, shared by the members that have no quota of their own.
+                nullable: true
+                properties:
+                  consumerByteRate:
+                    description: Bytes a second that are fetched.
+                    format: int64
+                    maximum: 1000000000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  controllerMutationRate:
+                    description: Partitions a second that are created or deleted.
+                    format: double
+                    minimum: 0.001
+                    nullable: true
+                    type: number
+                  producerByteRate:
+                    description: Bytes a second that are produced.
+                    format: int64
+                    maximum: 1000000000000.0
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                  requestPercentage:
+                    description: Work, in percent of a processor.
+                    format: double
+                    minimum: 0.001
+                    nullable: true
+                    type: number
+                type: object
+              roleName:
+                description: The role's name, if it is not that of this resource. Without the prefix Role:.
+                maxLength: 249
+                nullable: true
+                pattern: ^[-._a-zA-Z0-9]+$
+                type: string
+            required:
+            - cluster
+            type: object
+            x-kubernetes-validations:
+            - message: cluster can't change; create another KlammRole
+              rule: self.cluster == oldSelf.cluster
+            - message: a role can't be renamed; create another KlammRole
+              rule: "has(self.roleName) ? has(oldSelf.roleName) && self.roleName == oldSelf.roleName : !has(oldSelf.roleName)"
+          status:
+            nullable: true
+            properties:
+              conditions:
+                items:
+                  description: >-
+                    Condition contains details for one aspect of the current state of this API
+                    Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: >-
+                        lastTransitionTime is the last time the condition transitioned from one status
+                        to another. This should be when the underlying condition changed.  If that is not
+                        known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: >-
+                        message is a human readable message indicating details about the transition.
+                        This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: >-
+                        observedGeneration represents the .metadata.generation that the condition was
+                        set based upon. For instance, if .metadata.generation is currently 12, but the
+                        .status.conditions[x].observedGeneration is 9, the condition is out of date with
+                        respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: >-
+                        reason contains a programmatic identifier indicating the reason for the
+                        condition's last transition. Producers of specific condition types may define expected
+                        values and meanings for this field, and whether the values are considered a
+                        guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+              observedGeneration:
+                format: int64
+                nullable: true
+                type: integer
+              roleName:
+                description: The role that this resource manages. Set once it has been ready.
+                nullable: true
+                type: string
+            type: object
+        required:
+        - spec
+        title: KlammRole
+        type: object
+        x-kubernetes-validations:
+        - message: a role's name has at most 249 characters, and is neither . nor ..
+          rule: "has(self.spec.roleName) ? !(self.spec.roleName in ['.', '..']) : size(self.metadata.name) <= 249"
+    served: true
+    storage: true
+    subresources:
+      status: {}

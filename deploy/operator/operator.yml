@@ -11,8 +11,8 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: { name: klamm-operator }
 rules:
-  - { apiGroups: [klamm.io], resources: [klammclusters, klammtopics, klammusers], verbs: [get, list, watch] }
-  - { apiGroups: [klamm.io], resources: [klammclusters/status, klammtopics/status, klammusers/status], verbs: [patch] }
+  - { apiGroups: [klamm.io], resources: [klammclusters, klammtopics, klammusers, klammroles], verbs: [get, list, watch] }
+  - { apiGroups: [klamm.io], resources: [klammclusters/status, klammtopics/status, klammusers/status, klammroles/status], verbs: [patch] }
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get, list, watch, create, patch, delete] }
   - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, create, patch, delete] }
   - { apiGroups: [""], resources: [services], verbs: [get, list, create, patch, delete] }
@@ -21,7 +21,7 @@ rules:
   - { apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, patch] }
   # list, watch and update are for the passwords of KlammUsers.
   - { apiGroups: [""], resources: [secrets], verbs: [get, list, watch, create, update] }
-  # Which topics and users of a cluster the operator manages.
+  # Which topics, users and roles of a cluster the operator manages.
   - { apiGroups: [""], resources: [configmaps], verbs: [get, create, patch] }
   - { apiGroups: [events.k8s.io], resources: [events], verbs: [create] }
 ---

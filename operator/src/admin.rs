@@ -1,4 +1,5 @@
-//! The controller of KlammTopics and KlammUsers. It works cluster by cluster, so that one pass sees all resources that claim a name.
+//! The controller of KlammTopics, KlammUsers and KlammRoles. It works cluster by cluster, so that one pass sees all resources
+//! that claim a name.
 //!
 //! Invariant: a cluster has at most one pass at a time. No resource gets a finalizer: `ledger` remembers what to clean up.
 
@@ -112,7 +113,7 @@ pub async fn run(context: Arc<Context>, resync: Duration) {
 pub async fn list<T: serde::de::DeserializeOwned>(rest: &Rest, kind: &str) -> Result<Vec<T>, RestError> {
     #[derive(Deserialize)]
     struct Page<T> {
-        #[serde(alias = "users", alias = "acls", alias = "quotas")]
+        #[serde(alias = "users", alias = "acls", alias = "quotas", alias = "roles")]
         items: Vec<T>,
         next: Option<String>,
     }

@@ -1,5 +1,6 @@
 //! The Kubernetes operator: the command line, and the controllers under one lease.
 
+mod access;
 mod admin;
 mod cluster;
 mod condition;
@@ -8,6 +9,7 @@ mod context;
 mod crds;
 mod lease;
 mod rest;
+mod role;
 mod topic;
 mod user;
 
@@ -24,7 +26,7 @@ use tracing_subscriber::prelude::*;
 use crate::context::Context;
 use crate::lease::Election;
 
-/// Runs Klamm clusters, topics and users on Kubernetes.
+/// Runs Klamm clusters, topics, users and roles on Kubernetes.
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
@@ -37,7 +39,7 @@ struct Arguments {
     #[arg(long, value_name = "SECONDS", default_value_t = 15, global = true)]
     #[arg(value_parser = clap::value_parser!(u64).range(2..=3600))]
     lease_seconds: u64,
-    /// How often all topics and users are compared with their cluster.
+    /// How often all topics, users and roles are compared with their cluster.
     #[arg(long, value_name = "SECONDS", default_value_t = 60, global = true)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=86400))]
     resync_seconds: u64,

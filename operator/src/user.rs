@@ -1,89 +1,66 @@
 //! KlammUser: observes a user, carries out the planner's steps and writes the status. Users without a resource are left alone.
 
-mod plan;
 mod secret;
 mod spec;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
-use http::Method;
 use serde::Deserialize;
-use serde_json::json;
 
-use self::plan::{Credential, Limits, Rights, Rule, Step, plan};
 use self::spec::UserStatus;
 pub use self::spec::{KlammUser, definition};
-use crate::admin::{self, Claim, Ledger, Problem, Reporter, encode};
+use crate::access::{Access, AccessResource, Credential, Principal, Rights, Step, execute, plan};
+use crate::admin::{Claim, Ledger, Problem, Reporter};
 use crate::connection::ADMIN_USER;
-use crate::context::Context;
 use crate::rest::{Login, Rest, RestError};
 
 /// A password that the REST API sets serves SCRAM-SHA-256 and SCRAM-SHA-512.
 const MECHANISMS: usize = 2;
 
-/// The passwords, rules and quotas of all users, read once in a pass.
-pub struct Access {
-    /// How many mechanisms each user with a password has.
-    mechanisms: BTreeMap<String, usize>,
-    rights: BTreeMap<String, Rights>,
-}
+impl AccessResource for KlammUser {
+    const NOUN: &str = "user";
+    const DELETION: (&str, &str) = ("UserDeleted", "password");
 
-impl Access {
-    pub async fn load(rest: &Rest) -> Result<Self, RestError> {
-        #[derive(Deserialize)]
-        struct User {
-            name: String,
-            mechanisms: Vec<String>,
-        }
-        #[derive(Deserialize)]
-        struct Quota {
-            user: Option<String>,
-            client: Option<String>,
-            #[serde(flatten)]
-            limits: Limits,
-        }
-        let users = admin::list::<User>(rest, "users").await?;
-        let mut rights = BTreeMap::<String, Rights>::new();
-        for rule in admin::list::<Rule>(rest, "acls").await? {
-            if let Some(name) = rule.principal.strip_prefix("User:") {
-                rights.entry(name.to_owned()).or_default().rules.insert(rule);
-            }
-        }
-        for quota in admin::list::<Quota>(rest, "quotas").await? {
-            if let (Some(name), None) = (quota.user, quota.client) {
-                rights.entry(name).or_default().limits = quota.limits;
-            }
-        }
-        Ok(Self {
-            mechanisms: users.into_iter().map(|user| (user.name, user.mechanisms.len())).collect(),
-            rights,
-        })
+    fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String> {
+        &mut ledger.users
     }
 
-    fn rights(&self, name: &str) -> Rights {
-        self.rights.get(name).cloned().unwrap_or_default()
+    async fn load(rest: &Rest, _format_level: Option<i32>) -> Result<Access, Problem> {
+        Ok(Access::of_users(rest).await?)
     }
-}
 
-/// Applies the resource, or reports why there is no `target` for it. Returns what keeps it from being ready.
-pub async fn reconcile(
-    context: &Context,
-    resource: &KlammUser,
-    target: Result<(&Rest, &Access), Problem>,
-    ledger: &mut Ledger,
-) -> kube::Result<Option<Problem>> {
-    let reporter = Reporter { context, resource };
-    let mut status = resource.status.clone().unwrap_or_default();
-    let result = match target {
-        Ok((rest, access)) => apply(&reporter, rest, access, ledger, &mut status).await,
-        Err(problem) => Err(problem),
-    };
-    status.observed_generation = resource.metadata.generation;
-    reporter.conclude(&mut status.conditions, &result).await;
-    if resource.status.as_ref() != Some(&status) {
-        context.set_status(resource, &status).await?;
+    async fn reconcile(
+        reporter: &Reporter<'_, Self>,
+        target: Result<(&Rest, &Access), Problem>,
+        ledger: &mut Ledger,
+    ) -> kube::Result<Option<Problem>> {
+        let resource = reporter.resource;
+        let mut status = resource.status.clone().unwrap_or_default();
+        let result = match target {
+            Ok((rest, access)) => apply(reporter, rest, access, ledger, &mut status).await,
+            Err(problem) => Err(problem),
+        };
+        status.observed_generation = resource.metadata.generation;
+        reporter.conclude(&mut status.conditions, &result).await;
+        if resource.status.as_ref() != Some(&status) {
+            reporter.context.set_status(resource, &status).await?;
+        }
+        Ok(result.err())
     }
-    Ok(result.err())
+
+    async fn remove(rest: &Rest, access: &Access, name: &str) -> Result<(), Problem> {
+        // The name is from the ledger, which people can edit.
+        if name == ADMIN_USER || name == "*" {
+            return Ok(());
+        }
+        let user = Principal::User(name);
+        let credential =
+            if access.mechanisms.contains_key(name) { Credential::Unwanted } else { Credential::Fine };
+        for step in plan(&Rights::default(), &access.rights(user), credential) {
+            execute(rest, user, &step, None).await?;
+        }
+        Ok(())
+    }
 }
 
 async fn apply(
@@ -121,8 +98,10 @@ async fn apply(
         }
         None => Credential::Fine,
     };
-    for step in plan(&Rights::of(name, &resource.spec), &access.rights(name), credential) {
-        execute(rest, name, &step, stored.as_ref().map(|stored| stored.password.as_str())).await?;
+    let user = Principal::User(name);
+    let wanted = Rights::of(user, &resource.spec.acls, resource.spec.quotas.as_ref(), &[]);
+    for step in plan(&wanted, &access.rights(user), credential) {
+        execute(rest, user, &step, stored.as_ref().map(|stored| stored.password.as_str())).await?;
         let (reason, note) = step.describe();
         let is_drift = resource.is_ready() && (step != Step::SetPassword || is_same_secret);
         reporter.changed(reason, &note, is_drift).await;
@@ -152,34 +131,4 @@ async fn accepts(rest: &Rest, name: &str, password: &str) -> Result<Option<bool>
         Err(RestError::Refused { status: 403 | 404, .. }) => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-async fn execute(rest: &Rest, name: &str, step: &Step, password: Option<&str>) -> Result<(), RestError> {
-    let user = format!("/api/v1/users/{}", encode(name));
-    let (method, path, body) = match step {
-        Step::SetPassword => (Method::PUT, user.as_str(), Some(json!({ "password": password }))),
-        Step::DeletePassword => (Method::DELETE, user.as_str(), None),
-        Step::AddRules(rules) => (Method::POST, "/api/v1/acls", Some(json!(rules))),
-        Step::RemoveRules(rules) => (Method::DELETE, "/api/v1/acls", Some(json!(rules))),
-        Step::SetQuotas(limits) => {
-            let mut body = json!(limits);
-            body["user"] = json!(name);
-            (Method::PUT, "/api/v1/quotas", Some(body))
-        }
-    };
-    rest.send(method, path, body.as_ref()).await.map(drop)
-}
-
-/// Removes a user's password, rules and quotas.
-pub async fn remove(rest: &Rest, access: &Access, name: &str) -> Result<(), Problem> {
-    // The name is from the ledger, which people can edit.
-    if name == ADMIN_USER || name == "*" {
-        return Ok(());
-    }
-    let credential =
-        if access.mechanisms.contains_key(name) { Credential::Unwanted } else { Credential::Fine };
-    for step in plan(&Rights::default(), &access.rights(name), credential) {
-        execute(rest, name, &step, None).await?;
-    }
-    Ok(())
 }

@@ -214,7 +214,7 @@ def test_the_manuals_examples_become_ready(ns):
     ns.secret("billing-login", {"password": "of the user's own"})
     blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/kubernetes-resources.md").read_text(), re.DOTALL)
     examples = [ns.apply(yaml.safe_load(block)) for block in blocks]
-    assert len(examples) == 3
+    assert len(examples) == 4
 
     def are_ready():
         return all(condition(ns.get(each["kind"], each["metadata"]["name"]), "Ready").get("status") == "True" for each in examples)

@@ -1,4 +1,4 @@
-"""KlammUser, observed by real clients that log in."""
+"""KlammUser and KlammRole, observed by real clients that log in."""
 
 import json
 from urllib.parse import quote
@@ -22,8 +22,10 @@ def login(ns, name, password, mechanism="SCRAM-SHA-512"):
 
 
 def start_cluster(ns, **spec):
-    Cluster(ns, replicas=1, authentication=True, **DISKS, **spec).ready()
+    cluster = Cluster(ns, replicas=1, authentication=True, **DISKS, **spec)
+    cluster.ready()
     Resource(ns, "KlammTopic", "orders", partitions=1).ready()
+    return cluster
 
 
 def as_admin(ns, path, method="GET", body=None):
@@ -180,6 +182,36 @@ def test_conflicts_over_a_name_or_a_secret(ns):
 
     ns.apply(clusters.manifest("open", replicas=1, image="unknown", **DISKS))
     user(ns, "nobody", cluster="open").reaches("AuthenticationDisabled", "spec.authentication")
+
+
+def test_a_role_gives_its_members_rights(ns):
+    operator = start_operator(ns)
+    for spec in ({"members": ["alice"]}, {"members": ["User:*"]}, {"roleName": "Role:a"}, {"roleName": ".."}):
+        with pytest.raises(ApiError, match="should match|neither"):
+            ns.create(manifest("KlammRole", "bad", **spec))
+    role = Resource(ns, "KlammRole", "shop", members=["User:alice", "Group:sales"], acls=[WRITE], quotas={"producerByteRate": 1_000_000})
+    cluster = start_cluster(ns, config={"klamm.format.level.initial": 2})
+    role.reaches("FormatLevelTooLow", "the cluster is at 2")
+    user(ns, "alice").ready()
+    alice = login(ns, "alice", ns.read_secret("alice")["password"])
+    cluster.change(formatLevel=3)
+    role.ready()
+    assert produce(alice, "orders") == "ok"
+    assert [(quota["user"], quota["produce"]) for quota in as_admin(ns, "quotas")["quotas"]] == [("Role:shop", 1e6)]
+    Resource(ns, "KlammRole", "second", roleName="shop").reaches("Conflict", "shop already manages shop").delete()
+
+    for name in ("shop", "other"):
+        as_admin(ns, f"roles/{name}/members", "POST", ["User:bob"])
+    role.change(members=["Group:sales"]).ready()
+    assert as_admin(ns, "roles/shop")["members"] == ["Group:sales"]
+    assert produce(alice, "orders") == "TOPIC_AUTHORIZATION_FAILED"
+
+    operator.kill()
+    role.delete()
+    operator.start()
+    await_event(ns, "demo", "RoleDeleted", "shop")
+    assert [each["name"] for each in as_admin(ns, "roles")["roles"]] == ["other"]
+    assert as_admin(ns, "quotas")["quotas"] == []
 
 
 def test_the_api_server_refuses_bad_users(ns):

@@ -10,7 +10,7 @@ use crate::context::Namespaced;
 /// A resource that claims a name in a cluster.
 pub trait Claim: Namespaced {
     fn cluster(&self) -> &str;
-    /// The topic's or user's name in the cluster.
+    /// The name of the topic, user or role in the cluster.
     fn claimed_name(&self) -> &str;
     /// Whether it has been ready, now or earlier.
     fn is_established(&self) -> bool;

@@ -1,6 +1,6 @@
 //! The ConfigMap `CLUSTER.managed`, which does the work of finalizers: it names what to clean up after a resource is gone.
 //!
-//! Invariant: a user is listed before its first change, and until it is removed from the cluster. The ConfigMap has no owner,
+//! Invariant: a user or role is listed before its first change, and until it is removed from the cluster. The ConfigMap has no owner,
 //! because a cluster's data outlives its KlammCluster.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,7 @@ pub struct Ledger {
     api: Api<ConfigMap>,
     name: String,
     pub users: BTreeSet<String>,
+    pub roles: BTreeSet<String>,
     /// Topics with `deletionPolicy: Delete`. To be listed never deletes one: it lets the operator report a deletion that it missed.
     pub topics: BTreeSet<String>,
     stored: BTreeMap<String, String>,
@@ -26,18 +27,23 @@ impl Ledger {
         let stored = api.get_opt(&name).await?.and_then(|found| found.data).unwrap_or_default();
         let names =
             |key: &str| stored.get(key).into_iter().flat_map(|text| text.lines()).map(Into::into).collect();
-        Ok(Self { api, name, users: names("users"), topics: names("topics"), stored })
+        Ok(Self { api, name, users: names("users"), roles: names("roles"), topics: names("topics"), stored })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.users.is_empty() && self.roles.is_empty() && self.topics.is_empty()
     }
 
     /// Writes it, if it has changed.
     pub async fn save(&mut self) -> kube::Result<()> {
-        let data: BTreeMap<String, String> = [("users", &self.users), ("topics", &self.topics)]
-            .into_iter()
-            .filter(|(_, names)| !names.is_empty())
-            .map(|(key, names)| {
-                (key.to_owned(), names.iter().flat_map(|name| [name.as_str(), "\n"]).collect())
-            })
-            .collect();
+        let data: BTreeMap<String, String> =
+            [("users", &self.users), ("roles", &self.roles), ("topics", &self.topics)]
+                .into_iter()
+                .filter(|(_, names)| !names.is_empty())
+                .map(|(key, names)| {
+                    (key.to_owned(), names.iter().flat_map(|name| [name.as_str(), "\n"]).collect())
+                })
+                .collect();
         if data == self.stored {
             return Ok(());
         }

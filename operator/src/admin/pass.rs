@@ -1,4 +1,4 @@
-//! One pass over a cluster's users and topics.
+//! One pass over a cluster's users, roles and topics.
 //!
 //! Invariant: resources are listed from the API server and not from a cache, because a name that none claims may be deleted.
 
@@ -13,13 +13,15 @@ use tokio::time::Instant;
 
 use super::claims::managers;
 use super::triggers::{ClusterKey, Trigger};
-use super::{Claim, Ledger, Problem};
+use super::{Claim, Ledger, Problem, Reporter};
+use crate::access::{Access, AccessResource};
 use crate::cluster::KlammCluster;
 use crate::connection::connect;
 use crate::context::Context;
 use crate::rest::Rest;
+use crate::role::KlammRole;
 use crate::topic::{self, DeletionPolicy, Farewell, KlammTopic};
-use crate::user::{self, Access, KlammUser};
+use crate::user::KlammUser;
 
 /// A list may lack a resource before the watch reports its deletion. After this time, the report is taken to be lost.
 const WATCH_LAG_MAX: Duration = Duration::from_secs(10);
@@ -89,7 +91,7 @@ pub async fn run(context: &Context, key: ClusterKey, mut work: Work) -> Outcome 
         let is_expected = matches!(&error, kube::Error::Api(status)
             if status.code == 404 || status.message.contains("being terminated"));
         if !is_expected {
-            tracing::warn!("topics and users of {}/{}: {error}", key.namespace, key.name);
+            tracing::warn!("topics, users and roles of {}/{}: {error}", key.namespace, key.name);
         }
         (true, false)
     });
@@ -100,10 +102,11 @@ pub async fn run(context: &Context, key: ClusterKey, mut work: Work) -> Outcome 
 async fn reconcile(context: &Context, key: &ClusterKey, work: &mut Work) -> kube::Result<(bool, bool)> {
     let cluster = context.api::<KlammCluster>(&key.namespace).get_opt(&key.name).await?;
     let users = list::<KlammUser>(context, key).await?;
+    let roles = list::<KlammRole>(context, key).await?;
     let topics = list::<KlammTopic>(context, key).await?;
     let ledger = Ledger::load(context, &key.namespace, &key.name).await?;
-    let has_resources = !users.is_empty() || !topics.is_empty();
-    if !has_resources && ledger.users.is_empty() && ledger.topics.is_empty() && work.deleted.is_empty() {
+    let has_resources = !users.is_empty() || !roles.is_empty() || !topics.is_empty();
+    if !has_resources && ledger.is_empty() && work.deleted.is_empty() {
         return Ok((false, true));
     }
     let rest = match cluster {
@@ -117,7 +120,9 @@ async fn reconcile(context: &Context, key: &ClusterKey, work: &mut Work) -> kube
         )),
     };
     let mut pass = Pass { context, cluster, rest, ledger, work, needs_retry: false };
-    pass.reconcile_users(&users).await?;
+    // A role may deny what a new user is allowed, so roles come first.
+    pass.reconcile_access(&roles).await?;
+    pass.reconcile_access(&users).await?;
     pass.reconcile_topics(&topics).await?;
     pass.ledger.save().await?;
     (pass.work.is_resync, pass.work.changed) = (false, BTreeSet::new());
@@ -171,35 +176,43 @@ impl Pass<'_> {
         }
     }
 
-    async fn load_access(&self) -> Result<Access, Problem> {
+    async fn load_access<K: AccessResource>(&self) -> Result<Access, Problem> {
         if self.cluster.as_ref().is_some_and(|cluster| !cluster.spec.authentication) {
-            let message = "the cluster does not ask clients who they are; users need a KlammCluster with spec.authentication";
-            return Err(Problem::new("AuthenticationDisabled", message.to_owned()));
+            let message = format!(
+                "the cluster does not ask clients who they are; {}s need a KlammCluster with spec.authentication",
+                K::NOUN
+            );
+            return Err(Problem::new("AuthenticationDisabled", message));
         }
-        Ok(Access::load(self.rest.as_ref().map_err(Clone::clone)?).await?)
+        let format_level = self.cluster.as_ref().and_then(|cluster| cluster.status.as_ref()?.format_level);
+        K::load(self.rest.as_ref().map_err(Clone::clone)?, format_level).await
     }
 
-    async fn reconcile_users(&mut self, users: &[KlammUser]) -> kube::Result<()> {
-        let managers = managers(users);
-        let due: Vec<_> = users.iter().filter(|user| self.work.includes(*user)).collect();
-        let unclaimed = self.ledger.users.iter().filter(|name| !managers.contains_key(name.as_str()));
+    async fn reconcile_access<K: AccessResource>(&mut self, resources: &[K]) -> kube::Result<()> {
+        let managers = managers(resources);
+        let due: Vec<_> = resources.iter().filter(|resource| self.work.includes(*resource)).collect();
+        let unclaimed =
+            K::ledger_names(&mut self.ledger).iter().filter(|name| !managers.contains_key(name.as_str()));
         let unclaimed: Vec<_> = unclaimed.cloned().collect();
         if due.is_empty() && unclaimed.is_empty() {
             return Ok(());
         }
-        let access = self.load_access().await;
+        let access = self.load_access::<K>().await;
         self.note(access.as_ref().err().cloned()).await;
         for name in unclaimed {
             let (Ok(rest), Ok(access)) = (&self.rest, &access) else { break };
-            let result = user::remove(rest, access, &name).await;
+            let result = K::remove(rest, access, &name).await;
             match &result {
                 Ok(()) => {
-                    self.ledger.users.remove(&name);
+                    K::ledger_names(&mut self.ledger).remove(&name);
+                    let ((reason, removed), kind) = (K::DELETION, K::kind(&()));
                     let note =
-                        format!("removed the password, ACLs and quotas of {name}, whose KlammUser is gone");
-                    self.cluster_event(EventType::Normal, "UserDeleted", &note).await;
+                        format!("removed the {removed}, ACLs and quotas of {name}, whose {kind} is gone");
+                    self.cluster_event(EventType::Normal, reason, &note).await;
                 }
-                Err(problem) => tracing::warn!("can't remove the user {name} yet: {}", problem.message),
+                Err(problem) => {
+                    tracing::warn!("can't remove the {} {name} yet: {}", K::NOUN, problem.message)
+                }
             }
             self.note(result.err()).await;
         }
@@ -208,7 +221,8 @@ impl Pass<'_> {
                 let access = access.as_ref().map_err(Clone::clone)?;
                 Ok((self.rest.as_ref().map_err(Clone::clone)?, access))
             });
-            let problem = user::reconcile(self.context, resource, target, &mut self.ledger).await?;
+            let reporter = Reporter { context: self.context, resource };
+            let problem = K::reconcile(&reporter, target, &mut self.ledger).await?;
             self.note(problem).await;
         }
         Ok(())

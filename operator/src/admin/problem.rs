@@ -1,4 +1,4 @@
-//! Why a topic or user is not ready, and how that reaches its condition and events.
+//! Why a topic, user or role is not ready, and how that reaches its condition and events.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::EventType;

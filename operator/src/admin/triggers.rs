@@ -12,6 +12,7 @@ use kube::{Resource, ResourceExt};
 use super::Claim;
 use crate::cluster::KlammCluster;
 use crate::context::{Context, Namespaced};
+use crate::role::KlammRole;
 use crate::topic::KlammTopic;
 use crate::user::KlammUser;
 
@@ -33,6 +34,7 @@ pub enum Trigger {
 pub enum Change {
     Topic(Box<Event<KlammTopic>>),
     User(Box<Event<KlammUser>>),
+    Role(Box<Event<KlammRole>>),
     Cluster(Box<ObjectMeta>),
     Secret(Box<ObjectMeta>),
 }
@@ -42,6 +44,7 @@ pub fn watch(context: &Context) -> impl Stream<Item = Change> + use<> {
     stream::select_all([
         events(context, |event| Some(Change::Topic(Box::new(event)))),
         events(context, |event| Some(Change::User(Box::new(event)))),
+        events(context, |event| Some(Change::Role(Box::new(event)))),
         events::<PartialObjectMeta<KlammCluster>>(context, |event| metadata(event).map(Change::Cluster)),
         events::<PartialObjectMeta<Secret>>(context, |event| metadata(event).map(Change::Secret)),
     ])
@@ -83,6 +86,7 @@ struct Seen {
 pub struct Triggers {
     topics: BTreeMap<String, Seen>,
     users: BTreeMap<String, Seen>,
+    roles: BTreeMap<String, Seen>,
 }
 
 impl Triggers {
@@ -92,6 +96,7 @@ impl Triggers {
                 track(&mut self.topics, *event, |_| None, |topic| Trigger::TopicDeleted(Box::new(topic)))
             }
             Change::User(event) => track(&mut self.users, *event, KlammUser::secret_name, |_| Trigger::Other),
+            Change::Role(event) => track(&mut self.roles, *event, |_| None, |_| Trigger::Other),
             Change::Cluster(cluster) => {
                 let (namespace, name) =
                     (cluster.namespace.unwrap_or_default(), cluster.name.unwrap_or_default());

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, ValidationRule,
-};
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::{CustomResource, CustomResourceExt};
@@ -13,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::admin::Claim;
+use crate::crds::with_rules;
 
 /// A topic of a KlammCluster.
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
@@ -125,9 +124,5 @@ pub fn definition() -> CustomResourceDefinition {
         || self.spec.partitions >= oldSelf.status.partitions \
         || has(oldSelf.spec.partitions) && self.spec.partitions >= oldSelf.spec.partitions";
     let message = "a topic's partitions can't be removed; spec.partitions must be at least status.partitions";
-    let mut definition = KlammTopic::crd();
-    let schema = definition.spec.versions[0].schema.as_mut().and_then(|all| all.open_api_v3_schema.as_mut());
-    schema.expect("it is derived").x_kubernetes_validations =
-        Some(vec![ValidationRule { rule: rule.into(), message: Some(message.into()), ..Default::default() }]);
-    definition
+    with_rules(KlammTopic::crd(), [(rule.into(), message.into())])
 }

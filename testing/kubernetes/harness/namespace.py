@@ -164,7 +164,7 @@ class Namespace:
     def describe(self) -> str:
         """What helps to understand a failure."""
         states = {pod["metadata"]["name"]: [each["state"] for each in pod["status"].get("containerStatuses", [])] for pod in self.pods()}
-        kinds = [kind for kind in ("KlammCluster", "KlammTopic", "KlammUser") if self.api.serves(kind)]
+        kinds = [kind for kind in ("KlammCluster", "KlammTopic", "KlammUser", "KlammRole") if self.api.serves(kind)]
         custom = [each for kind in kinds for each in self.list(kind)]
         events = [event for event in self.events() if event.get("reason") not in ("Scheduled", "SuccessfulCreate", "SuccessfulDelete")]
         sections = {

@@ -1,4 +1,4 @@
-//! Decides what to change in a user's password, ACLs and quotas. Pure.
+//! Decides what to change in a user's password, a role's members, and the ACLs and quotas of both. Pure.
 //!
 //! Invariant: rules are added before others are removed, so an operation that the old and the new spec both allow is never
 //! refused for lack of a rule, and one that both deny is never allowed.
@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::spec::{Acl, Operation, PatternType, ResourceType, UserSpec};
+use super::Principal;
+use super::spec::{Acl, Operation, PatternType, Quotas, ResourceType};
 
 /// A rule, in the form of the REST API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -24,7 +25,7 @@ pub struct Rule {
     pub literal: bool,
 }
 
-/// A user's quotas, in the form of the REST API.
+/// The quotas of a user or a role, in the form of the REST API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct Limits {
     pub produce: Option<f64>,
@@ -33,11 +34,13 @@ pub struct Limits {
     pub mutations: Option<f64>,
 }
 
-/// What a user has, or shall have, beside a password.
+/// What a user or a role has, or shall have, beside a password.
 #[derive(Clone, Debug, Default)]
 pub struct Rights {
     pub rules: BTreeSet<Rule>,
     pub limits: Limits,
+    /// The principals of a role's members.
+    pub members: BTreeSet<String>,
 }
 
 /// How the cluster's password compares with the wanted one.
@@ -58,22 +61,25 @@ pub enum Step {
     AddRules(Vec<Rule>),
     RemoveRules(Vec<Rule>),
     SetQuotas(Limits),
+    AddMembers(Vec<String>),
+    RemoveMembers(Vec<String>),
 }
 
 impl Rights {
-    pub fn of(name: &str, spec: &UserSpec) -> Self {
-        let quotas = spec.quotas.clone().unwrap_or_default();
+    pub fn of(principal: Principal, acls: &[Acl], quotas: Option<&Quotas>, members: &[String]) -> Self {
+        let quotas = quotas.cloned().unwrap_or_default();
         let limits = Limits {
             produce: quotas.producer_byte_rate.map(|rate| rate as f64),
             fetch: quotas.consumer_byte_rate.map(|rate| rate as f64),
             requests: quotas.request_percentage,
             mutations: quotas.controller_mutation_rate,
         };
-        Self { rules: spec.acls.iter().flat_map(|acl| rules(name, acl)).collect(), limits }
+        let rules = acls.iter().flat_map(|acl| rules(principal, acl)).collect();
+        Self { rules, limits, members: members.iter().cloned().collect() }
     }
 }
 
-fn rules(user: &str, acl: &Acl) -> Vec<Rule> {
+fn rules(principal: Principal, acl: &Acl) -> Vec<Rule> {
     // The REST API's words are the variants' names in lower case.
     let word = |variant: &dyn std::fmt::Debug| format!("{variant:?}").to_lowercase();
     let (kind, name) = (word(&acl.resource), acl.name.as_deref().unwrap_or_default());
@@ -83,7 +89,7 @@ fn rules(user: &str, acl: &Acl) -> Vec<Rule> {
         (_, PatternType::Prefixed) => format!("{kind}:{name}*"),
     };
     let rule = |operation: &Operation| Rule {
-        principal: format!("User:{user}"),
+        principal: principal.to_string(),
         permission: word(&acl.permission),
         operation: word(operation),
         resource: resource.clone(),
@@ -94,17 +100,26 @@ fn rules(user: &str, acl: &Acl) -> Vec<Rule> {
 }
 
 /// A password is deleted first and set last, so that nobody logs in with it before its limits hold.
+/// Likewise, members leave before the rules change and join afterwards, so that they get only the rules of their own spec.
 pub fn plan(wanted: &Rights, actual: &Rights, credential: Credential) -> Vec<Step> {
     let mut missing: Vec<_> = wanted.rules.difference(&actual.rules).cloned().collect();
     missing.sort_by_key(|rule| rule.permission != "deny");
     // A rule that denies may shield one that allows, so it goes last.
     let mut extra: Vec<_> = actual.rules.difference(&wanted.rules).cloned().collect();
     extra.sort_by_key(|rule| rule.permission == "deny");
+    let joining: Vec<_> = wanted.members.difference(&actual.members).cloned().collect();
+    let leaving: Vec<_> = actual.members.difference(&wanted.members).cloned().collect();
+    let leave = (!leaving.is_empty()).then_some(Step::RemoveMembers(leaving));
+    // If the rules stay, members leave last: a user who is replaced by its group then has the role throughout.
+    let (leave_first, leave_last) = if wanted.rules == actual.rules { (None, leave) } else { (leave, None) };
     let steps = [
         (credential == Credential::Unwanted).then_some(Step::DeletePassword),
+        leave_first,
         (wanted.limits != actual.limits).then_some(Step::SetQuotas(wanted.limits)),
         (!missing.is_empty()).then_some(Step::AddRules(missing)),
         (!extra.is_empty()).then_some(Step::RemoveRules(extra)),
+        (!joining.is_empty()).then_some(Step::AddMembers(joining)),
+        leave_last,
         (credential == Credential::Wrong).then_some(Step::SetPassword),
     ];
     steps.into_iter().flatten().collect()
@@ -129,6 +144,8 @@ impl Step {
                 ("QuotasSet", "lifted the quotas".to_owned())
             }
             Self::SetQuotas(_) => ("QuotasSet", "set the quotas".to_owned()),
+            Self::AddMembers(members) => ("MembersAdded", format!("added {}", members.join(", "))),
+            Self::RemoveMembers(members) => ("MembersRemoved", format!("removed {}", members.join(", "))),
         }
     }
 }

@@ -1,13 +1,15 @@
-//! Table tests of the user planner.
+//! Table tests of the planner for users and roles.
 
 use serde_json::{Value, json};
 
 use super::*;
+use crate::role::RoleSpec;
 
 fn check(wanted: Value, actual: Value, credential: Credential, expected: &str) {
     let rights = |mut spec: Value| {
         spec["cluster"] = json!("c");
-        Rights::of("alice", &serde_json::from_value(spec).unwrap())
+        let RoleSpec { acls, quotas, members, .. } = serde_json::from_value(spec).unwrap();
+        Rights::of(Principal::Role("billing"), &acls, quotas.as_ref(), &members)
     };
     let steps = plan(&rights(wanted.clone()), &rights(actual), credential);
     let notes: Vec<_> = steps.iter().map(|step| step.describe().1).collect();
@@ -72,4 +74,14 @@ fn the_password_comes_last_and_goes_first() {
     );
     let removal = "deleted the password; lifted the quotas; removed allow read topic:a";
     check(json!({}), full, Credential::Unwanted, removal);
+}
+
+#[test]
+fn members_get_only_the_rules_of_their_own_spec() {
+    let role = |members: &[&str], topic| json!({ "members": members, "acls": [read(topic, "Allow")] });
+    let (old, new) = (["User:a", "User:b"], ["Group:g", "User:b", "Group:g"]);
+    let expected = "removed User:a; added allow read topic:y; removed allow read topic:x; added Group:g";
+    check(role(&new, "y"), role(&old, "x"), Credential::Fine, expected);
+    check(role(&new, "x"), role(&old, "x"), Credential::Fine, "added Group:g; removed User:a");
+    check(role(&["User:b", "User:a"], "x"), role(&old, "x"), Credential::Fine, "");
 }

@@ -1,0 +1,86 @@
+//! KlammRole: observes a role, carries out the planner's steps and writes the status. Roles without a resource are left alone.
+
+mod spec;
+
+use std::collections::BTreeSet;
+
+use http::Method;
+
+#[cfg(test)]
+pub use self::spec::RoleSpec;
+pub use self::spec::{KlammRole, definition};
+use crate::access::{Access, AccessResource, Credential, Principal, Rights, execute, plan};
+use crate::admin::{Claim, Ledger, Problem, Reporter};
+use crate::rest::{Rest, RestError};
+
+/// The format level that brought roles.
+const FORMAT_LEVEL_MIN: i32 = 3;
+
+impl AccessResource for KlammRole {
+    const NOUN: &str = "role";
+    const DELETION: (&str, &str) = ("RoleDeleted", "members");
+
+    fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String> {
+        &mut ledger.roles
+    }
+
+    async fn load(rest: &Rest, format_level: Option<i32>) -> Result<Access, Problem> {
+        // While the status has no level yet, the brokers decide: they refuse members below that level.
+        if let Some(level) = format_level.filter(|level| *level < FORMAT_LEVEL_MIN) {
+            let message = format!(
+                "roles need format level {FORMAT_LEVEL_MIN}, and the cluster is at {level}; upgrade the KlammCluster's image, and raise its spec.formatLevel"
+            );
+            return Err(Problem::new("FormatLevelTooLow", message));
+        }
+        Ok(Access::of_roles(rest).await?)
+    }
+
+    async fn reconcile(
+        reporter: &Reporter<'_, Self>,
+        target: Result<(&Rest, &Access), Problem>,
+        ledger: &mut Ledger,
+    ) -> kube::Result<Option<Problem>> {
+        let resource = reporter.resource;
+        let mut status = resource.status.clone().unwrap_or_default();
+        let result = match target {
+            Ok((rest, access)) => apply(reporter, rest, access, ledger).await,
+            Err(problem) => Err(problem),
+        };
+        if result.is_ok() {
+            status.role_name = Some(resource.claimed_name().to_owned());
+        }
+        status.observed_generation = resource.metadata.generation;
+        reporter.conclude(&mut status.conditions, &result).await;
+        if resource.status.as_ref() != Some(&status) {
+            reporter.context.set_status(resource, &status).await?;
+        }
+        Ok(result.err())
+    }
+
+    async fn remove(rest: &Rest, _access: &Access, name: &str) -> Result<(), Problem> {
+        match rest.send(Method::DELETE, &Principal::Role(name).path(), None).await {
+            Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+async fn apply(
+    reporter: &Reporter<'_, KlammRole>,
+    rest: &Rest,
+    access: &Access,
+    ledger: &mut Ledger,
+) -> Result<String, Problem> {
+    let resource = reporter.resource;
+    let (name, spec) = (resource.claimed_name(), &resource.spec);
+    ledger.roles.insert(name.to_owned());
+    ledger.save().await?;
+    let role = Principal::Role(name);
+    let wanted = Rights::of(role, &spec.acls, spec.quotas.as_ref(), &spec.members);
+    for step in plan(&wanted, &access.rights(role), Credential::Fine) {
+        execute(rest, role, &step, None).await?;
+        let (reason, note) = step.describe();
+        reporter.changed(reason, &note, resource.is_ready()).await;
+    }
+    Ok(format!("the role {name} matches the spec"))
+}
