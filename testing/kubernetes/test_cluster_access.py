@@ -42,7 +42,7 @@ def test_tls_and_logins_from_outside(ns):
 
 def assert_hidden(ns, *secrets):
     shown = json.dumps([ns.list(kind) for kind in ("KlammCluster", "StatefulSet", "Pod")] + [ns.events()])
-    shown += "".join(log.read_text() for log in ns.folder.rglob("*.log") if "operator" in log.name)
+    shown += "".join(log.read_text() for log in ns.folder.glob("operator-*/operator.log"))
     assert "leads" in shown
     assert not [secret for secret in secrets if secret in shown]
 
