@@ -39,7 +39,7 @@ function explanation({ allowed, reason, rules }: Result, operation: string): Com
     case "no_authorizer":
       return allowed ? "This cluster has no authorizer, so every client may." : "This cluster has no authorizer, and only brokers may do this.";
     case "super_user":
-      return <>The rules do not allow it, but the user or one of its groups is in <code>super.users</code>.</>;
+      return <>The rules do not allow it, but the user or one of its groups or roles is in <code>super.users</code>.</>;
     case "deny_rule":
       return "A rule denies it, which overrides all that allow it.";
     case "allow_rule":
