@@ -7,6 +7,7 @@ pub(crate) mod dispatch;
 pub(crate) mod errors;
 pub(crate) mod in_process;
 pub(crate) mod listener;
+pub(crate) mod matching;
 pub(crate) mod occurrences;
 pub(crate) mod quotas;
 pub(crate) mod response_budget;

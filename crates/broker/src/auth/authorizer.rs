@@ -152,6 +152,7 @@ impl Broker {
         }
     }
 
+    /// A handler that lets a right on the cluster stand in for one on a topic must exempt this topic.
     pub(crate) fn is_audit_topic(&self, resource: Resource<'_>) -> bool {
         self.audit_topic().is_some_and(|name| resource == Resource::Topic(name))
     }

@@ -7,6 +7,7 @@ use std::{
 };
 
 use klamm_cluster::Cluster;
+use klamm_env::{Clock, offload};
 use klamm_group::{Pattern, TopicNames};
 use parking_lot::Mutex;
 use regex::bytes::{Regex, RegexBuilder};
@@ -14,7 +15,7 @@ use regex::bytes::{Regex, RegexBuilder};
 use crate::{
     auth::authorizer::{Operation, Resource},
     offsets_topic,
-    request::context::Incoming,
+    request::{context::Incoming, matching},
 };
 
 /// The most memory of a compiled expression. The time to match a name is at most in proportion to it.
@@ -40,7 +41,8 @@ impl Patterns {
         incoming: &Incoming,
         regex: &Arc<str>,
     ) -> Result<(Pattern, TopicNames), regex::Error> {
-        let all = self.matching(incoming.broker.parts.image.load(), regex).await?;
+        let all =
+            self.matching(&*incoming.broker.env.clock, incoming.broker.parts.image.load(), regex).await?;
         let may = |name: &&Arc<str>| incoming.may(Operation::Describe, Resource::Topic(name));
         let regex = Arc::clone(regex);
         if all.iter().all(|name| may(&name)) {
@@ -52,21 +54,20 @@ impl Patterns {
         Ok((Pattern { regex, subscriber }, Arc::new(all.iter().filter(may).cloned().collect())))
     }
 
-    async fn matching(&self, cluster: Arc<Cluster>, regex: &Arc<str>) -> Result<TopicNames, regex::Error> {
+    async fn matching(
+        &self,
+        clock: &dyn Clock,
+        cluster: Arc<Cluster>,
+        regex: &Arc<str>,
+    ) -> Result<TopicNames, regex::Error> {
         if let Some(names) = self.cached(&cluster, |names| names.get(regex).cloned()) {
             return Ok(names);
         }
-        let compiled = compile(regex)?;
+        let compiled = offload(|| compile(regex)).await?;
         let derived = offsets_topic::derived(&cluster);
         let all: Vec<_> = cluster.topics().chain(&derived).map(|topic| topic.name.clone()).collect();
-        let mut names = BTreeSet::new();
-        for name in all {
-            if compiled.is_match(name.as_str().as_bytes()) {
-                names.insert(name.as_str().into());
-            }
-            tokio::task::coop::consume_budget().await;
-        }
-        let names = Arc::new(names);
+        let names = matching::select(clock, all, |name| compiled.is_match(name.as_str().as_bytes())).await;
+        let names: Arc<BTreeSet<_>> = Arc::new(names.iter().map(|name| name.as_str().into()).collect());
         self.cached(&cluster, |cached| {
             if cached.len() < CACHED_MAX {
                 cached.insert(Arc::clone(regex), Arc::clone(&names));

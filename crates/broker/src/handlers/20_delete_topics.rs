@@ -94,7 +94,10 @@ async fn delete<'a>(
     let mut result =
         DeletableTopicResult { name: wanted.name, topic_id: wanted.topic_id, ..Default::default() };
     let may_all = incoming.may(Operation::Delete, Resource::Cluster);
-    let may = |operation, name: &str| may_all || incoming.authorize(operation, Resource::Topic(name));
+    let may = |operation, name: &str| {
+        may_all && !broker.is_audit_topic(Resource::Topic(name))
+            || incoming.authorize(operation, Resource::Topic(name))
+    };
     // Nor is it told whether it is there.
     if result.name.as_deref().is_some_and(|name| !may(Operation::Describe, name)) {
         result.error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED;

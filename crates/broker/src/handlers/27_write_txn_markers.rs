@@ -61,6 +61,10 @@ async fn end(incoming: &Incoming, topic: &str, index: i32, ending: Ending) -> Er
     if ending.producer_id < 0 {
         return ErrorCode::INVALID_REQUEST;
     }
+    let resource = Resource::Topic(topic);
+    if incoming.broker.is_audit_topic(resource) && !incoming.authorize(Operation::Write, resource) {
+        return ErrorCode::TOPIC_AUTHORIZATION_FAILED;
+    }
     let topic = incoming.broker.topic(topic, Uuid::ZERO);
     let topic = topic
         .and_then(|topic| incoming.broker.require_writable(&topic).map(|()| topic).map_err(|(code, _)| code));

@@ -11,7 +11,10 @@ use regex::RegexBuilder;
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    request::context::{Incoming, Stop},
+    request::{
+        context::{Incoming, Stop},
+        matching,
+    },
 };
 
 /// The size of the largest compiled pattern.
@@ -60,7 +63,6 @@ pub(crate) async fn handle<'a>(
         for (id, transaction) in shard.image().transactions.iter() {
             if is_wanted(transaction)
                 && incoming.may(Operation::Describe, Resource::TransactionalId(id.as_str()))
-                && pattern.as_ref().is_none_or(|pattern| pattern.is_match(id.as_str()))
             {
                 transaction_states.push(TransactionState {
                     transactional_id: id.as_str().to_owned().into(),
@@ -69,6 +71,11 @@ pub(crate) async fn handle<'a>(
                 });
             }
         }
+    }
+    if let Some(pattern) = pattern {
+        let is_match = |state: &TransactionState<'_>| pattern.is_match(&state.transactional_id);
+        transaction_states =
+            matching::select(&*incoming.broker.env.clock, transaction_states, is_match).await;
     }
     Ok(ListTransactionsResponse { unknown_state_filters: unknown, transaction_states, ..Default::default() })
 }

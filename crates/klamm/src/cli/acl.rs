@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use klamm_access_api::{Access, Check, Decision, Reason};
-use klamm_security::{ANY, Acl, AclFilter, Operation, Permission};
+use klamm_security::{ANY, Acl, AclFilter, GROUP_PREFIX, Operation, Permission};
 use serde_json::json;
 
 use super::{
@@ -156,6 +156,8 @@ fn said(permission: Permission) -> &'static str {
 
 async fn check(args: CheckArgs, access: &Access) -> Result<(), Stop> {
     let CheckArgs { user, operation, resource, groups, host, list } = args;
+    let groups =
+        groups.iter().map(|group| group.strip_prefix(GROUP_PREFIX).unwrap_or(group).to_owned()).collect();
     let decision =
         access.check(Check { principal: principal(&user), groups, operation, resource, host }).await?;
     match list.output {

@@ -5,7 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use klamm_conformance::{batch, records};
 use klamm_protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
-use klamm_protocol::{DeleteRecordsRequest, DeleteTopicsRequest, ErrorCode};
+use klamm_protocol::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
+use klamm_protocol::{DeleteRecordsRequest, DeleteTopicsRequest, ErrorCode, WriteTxnMarkersRequest};
 use serde_json::{Value, json};
 
 use super::secured::{AUDIT_TOPIC, audit_events, cluster, connect, restart};
@@ -90,7 +91,13 @@ fn a_super_user_can_only_read() {
     let trimmed = raw.ask(2, &DeleteRecordsRequest { topics, timeout_ms: 10_000 });
     let topic_names = vec!["audit".into()];
     let deleted = raw.ask(5, &DeleteTopicsRequest { topic_names, timeout_ms: 10_000, ..Default::default() });
-    for code in [produced, trimmed.topics[0].partitions[0].error_code, deleted.responses[0].error_code] {
+    let topics = vec![WritableTxnMarkerTopic { name: "audit".into(), partition_indexes: vec![0] }];
+    let markers = vec![WritableTxnMarker { producer_id: 1, topics, ..Default::default() }];
+    let marked =
+        raw.ask(1, &WriteTxnMarkersRequest { markers }).markers[0].topics[0].partitions[0].error_code;
+    for code in
+        [produced, marked, trimmed.topics[0].partitions[0].error_code, deleted.responses[0].error_code]
+    {
         assert!(code.is_err() && !code.is_retriable(), "{code}");
     }
     for request in [

@@ -184,6 +184,7 @@ fn acl_check_names_the_deciding_rule() {
     for (question, status, principal) in [
         ("alice read topic:red.salaries", 0, "Role:red"),
         ("bob write topic:blue.orders --group finance", 0, "Role:blue"),
+        ("bob write topic:blue.orders --group Group:finance", 0, "Role:blue"),
         ("alice read topic:red.salaries --group everyone --group contractors", 1, "Group:contractors"),
         ("alice read topic:blue.orders", 1, ""),
         ("bob write topic:blue.orders", 1, ""),
