@@ -15,18 +15,20 @@ use klamm_broker::{INSIDE, Identity, LoginError, Operation, Resource};
 use klamm_client::{Client, Options};
 use klamm_env::LogLimit;
 
-use crate::{Watched, console::oidc, cross_site::is_cross_origin, peer::Peer, problem::Problem};
+use crate::{Watched, cross_site::is_cross_origin, peer::Peer, problem::Problem};
 
 /// The client id of HTTP's callers, for quotas and audit lines.
 pub(crate) const CLIENT_ID: &str = "http";
 /// After this time a call gives up.
 const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const OIDC_LOGIN_PATH: &str = "/api/v1/session/oidc";
+pub(crate) const OIDC_CALLBACK_PATH: &str = "/api/v1/session/oidc/callback";
 /// Routes that reveal no data and change nothing. Health probes can't log in, and some can't choose their `Host`.
 /// The routes of the session make their own checks.
 const PUBLIC: [&str; 8] = [
     "/api/v1/session",
-    oidc::LOGIN_PATH,
-    oidc::CALLBACK_PATH,
+    OIDC_LOGIN_PATH,
+    OIDC_CALLBACK_PATH,
     "/livez",
     "/startupz",
     "/readyz",

@@ -19,10 +19,12 @@ use super::{
     ConsoleMode,
     cookies::{self, SetCookies},
 };
-use crate::{Watched, caller, problem::Problem};
+use crate::{
+    Watched,
+    caller::{self, OIDC_CALLBACK_PATH, OIDC_LOGIN_PATH},
+    problem::Problem,
+};
 
-pub(crate) const LOGIN_PATH: &str = "/api/v1/session/oidc";
-pub(crate) const CALLBACK_PATH: &str = "/api/v1/session/oidc/callback";
 /// The console, relative to each of the two routes.
 const CONSOLE_FROM_LOGIN: &str = "../../../";
 const CONSOLE_FROM_CALLBACK: &str = "../../../../";
@@ -98,7 +100,7 @@ struct CallbackQuery {
 }
 
 pub(crate) fn router() -> Router<Watched> {
-    Router::new().route(LOGIN_PATH, get(begin)).route(CALLBACK_PATH, get(finish))
+    Router::new().route(OIDC_LOGIN_PATH, get(begin)).route(OIDC_CALLBACK_PATH, get(finish))
 }
 
 async fn begin(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
@@ -110,7 +112,7 @@ async fn begin(State(watched): State<Watched>, head: Parts) -> Result<Response, 
     let is_https = cookies::is_https(watched.has_tls, &head.headers);
     let console =
         provider.console_url().map_or_else(|| console_url(&watched, &head.headers, is_https), str::to_owned);
-    let (url, attempt) = match provider.begin(&format!("{console}{}", &CALLBACK_PATH[1..])).await {
+    let (url, attempt) = match provider.begin(&format!("{console}{}", &OIDC_CALLBACK_PATH[1..])).await {
         Ok(begun) => begun,
         Err(error) => return Ok(failure_page(error.into_parts(), CONSOLE_FROM_LOGIN)),
     };
