@@ -234,7 +234,7 @@ def test_a_role_gives_its_rules_to_users_and_groups(cluster, visit):
     console.page.get_by_role("link", name=role).click()
     console.click("Delete role")
     console.confirm(role, "Delete")
-    expect(console.field("Search roles")).to_be_visible()
+    expect(console.page.get_by_label("Search roles")).to_be_visible()
     assert cluster.request("GET", f"/api/v1/roles/{role}")[0] == 404
 
 

@@ -23,7 +23,7 @@ def test_events_are_listed_searched_and_opened(start, visit):
     console.page.get_by_role("link", name="Audit", exact=True).click()
     console.sees("password changed")
     console.audit("audit")
-    console.field("Search events").fill("ledger")
+    console.page.get_by_label("Search events").fill("ledger")
     denied = [MARKUP, "127.0.0.1", "access denied", "topic ledger", "Failure"]
     created = ["admin", "127.0.0.1", "topic created", "topic ledger", "Success"]
     eventually(lambda: [row[1:] for row in console.rows("Events")], [denied, created])
@@ -34,7 +34,7 @@ def test_events_are_listed_searched_and_opened(start, visit):
     console.check()
     console.click("Close")
 
-    console.field("Search events").fill("journal")
+    console.page.get_by_label("Search events").fill("journal")
     console.sees("No event matches.")
     broker.call("POST", "/api/v1/topics", {"name": "journal"})
     eventually(lambda: "journal" in str(broker.request("GET", "/api/v1/topics/audit/partitions/0/records")))
