@@ -80,7 +80,7 @@ impl Consumers {
         let of = self.members.lock().get(&told.consumer).cloned();
         let gone = || Status::not_found("no such consumer: its stream has ended");
         let (owner, member) = of.ok_or_else(gone)?;
-        if owner != *caller {
+        if owner.to_text() != caller.to_text() {
             return Err(Status::permission_denied(
                 "the stream belongs to another user: acknowledge as that one",
             ));

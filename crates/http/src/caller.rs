@@ -71,8 +71,8 @@ pub(crate) async fn log_in(watched: &Watched, head: &Parts) -> Result<Identity, 
 /// By the console's cookie, or else by the header `Authorization`, which a browser may send for a proxy.
 pub(crate) async fn identify(watched: &Watched, head: &Parts) -> Result<Identity, LoginError> {
     let (broker, address) = (&watched.broker, client_address(watched, head));
-    let session = watched.console.cookie.read(&head.headers);
-    if let Some(identity) = session.and_then(|session| broker.resume_session(&session, address)) {
+    let sessions = watched.console.cookie.read(&head.headers);
+    if let Some(identity) = sessions.iter().find_map(|session| broker.resume_session(session, address)) {
         return Ok(identity);
     }
     let authorization = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());

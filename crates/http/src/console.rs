@@ -94,7 +94,7 @@ impl Console {
 
     /// Whether a request comes from the page, or with its login.
     fn has_sent(&self, headers: &HeaderMap) -> bool {
-        is_scripted(headers) || self.cookie.read(headers).is_some()
+        is_scripted(headers) || !self.cookie.read(headers).is_empty()
     }
 
     /// The response, if the request is for a file of the page.

@@ -1,6 +1,6 @@
 //! Console sessions: signed claims that any broker of the cluster accepts (`docs/adr/0055`).
 //!
-//! Contract: a session ends when it expires, when its password changes, and at its logout. Below format level 3 a logout can't reach
+//! Contract: a session ends when it expires, when its password or provider changes, and at its logout. Below format level 3 a logout can't reach
 //! the other brokers, so sessions are signed with a key that only this process has.
 
 use std::{
@@ -90,15 +90,6 @@ impl Claims {
     }
 }
 
-/// Ties a signature to the user's current password. `plain_digest` is that of a user in the configuration.
-fn binding(verified: &Verified, plain_digest: Option<&[u8]>) -> Vec<u8> {
-    match verified {
-        Verified::Password(_, credential) => [&credential.salt[..], &credential.stored_key[..]].concat(),
-        Verified::PlainUser => plain_digest.unwrap_or_default().to_vec(),
-        Verified::Nothing | Verified::Token { .. } | Verified::SingleSignOn { .. } => Vec::new(),
-    }
-}
-
 fn shares_sessions(image: &Cluster) -> bool {
     image.format_level() >= FormatLevel::SHARED_SESSIONS
 }
@@ -118,7 +109,7 @@ impl Broker {
         let left = identity.expires_at.map(|at| at.saturating_sub(clock.monotonic()));
         let lifetime_ms = left.and_then(|left| i64::try_from(left.as_millis()).ok()).unwrap_or(i64::MAX);
         let id = SessionId { issued_ms: clock.wall_ms(), nonce: self.env.entropy.u64() };
-        let binding = binding(&identity.verified, self.config.logins.plain_users.digest_of(principal.name()));
+        let binding = self.binding(&identity.verified, &principal);
         let expires_ms = id.issued_ms + lifetime_ms.min(LIFETIME_MS_MAX);
         let claims = Claims { id, expires_ms, method, principal }.encode();
         let signature = session::sign(&self.session_key(&self.parts.image.load()), &binding, &claims);
@@ -190,14 +181,15 @@ impl Broker {
             .map_err(|failure| failure.to_string())
     }
 
-    /// The claims of a session with a valid signature, unless the cluster has ended it.
+    /// The claims of a session with a valid signature, unless it has expired or the cluster has ended it.
     fn verify_session(&self, session: &str) -> Option<(Claims, Verified)> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(session).ok()?;
         let (signature, signed) = bytes.split_at_checked(SIGNATURE_BYTES)?;
         let (claims, image) = (Claims::decode(signed).ok()?, self.parts.image.load());
         let verified = self.current_proof(&claims, &image)?;
-        let binding = binding(&verified, self.config.logins.plain_users.digest_of(claims.principal.name()));
-        let is_valid = session::verify(&self.session_key(&image), &binding, signed, signature)
+        let binding = self.binding(&verified, &claims.principal);
+        let is_valid = claims.expires_ms > self.env.clock.wall_ms()
+            && session::verify(&self.session_key(&image), &binding, signed, signature)
             && !image.ended_sessions().contains(claims.principal.as_str(), claims.id);
         is_valid.then_some((claims, verified))
     }
@@ -219,7 +211,22 @@ impl Broker {
             Method::Token => {
                 (is_enabled(Sasl::Token) && logins.tokens.is_some()).then_some(Verified::Token { expires_ms })
             }
-            Method::SingleSignOn => Some(Verified::SingleSignOn { expires_ms }),
+            Method::SingleSignOn => {
+                (!logins.single_sign_on.is_empty()).then_some(Verified::SingleSignOn { expires_ms })
+            }
+        }
+    }
+
+    /// Ties a signature to the user's current password, or to the current OpenID provider.
+    fn binding(&self, verified: &Verified, principal: &Principal) -> Vec<u8> {
+        let logins = &self.config.logins;
+        match verified {
+            Verified::Password(_, credential) => [&credential.salt[..], &credential.stored_key[..]].concat(),
+            Verified::PlainUser => {
+                logins.plain_users.digest_of(principal.name()).unwrap_or_default().to_vec()
+            }
+            Verified::SingleSignOn { .. } => logins.single_sign_on.clone().into_bytes(),
+            Verified::Nothing | Verified::Token { .. } => Vec::new(),
         }
     }
 

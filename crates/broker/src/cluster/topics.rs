@@ -114,9 +114,9 @@ impl Broker {
         }
     }
 
-    /// Refuses the names of Kafka's internal topics. A restore does not ask: its archive may have a stored topic of such a name.
+    /// Refuses the names of Kafka's internal topics and of the audit topic. A restore does not ask: its archive may have a stored topic of such a name.
     pub(crate) fn check_unreserved(&self, name: &TopicName) -> Result<(), TopicError> {
-        if !offsets_topic::is_reserved(name.as_str()) {
+        if !offsets_topic::is_reserved(name.as_str()) && self.audit.topic() != Some(name) {
             return Ok(());
         }
         Err(match offsets_topic::topic_named(&self.parts.image.load(), name.as_str()) {

@@ -12,7 +12,7 @@ use klamm_protocol::Uuid;
 use klamm_records::{BatchBuilder, Compression, Limits, single, validate};
 
 use super::audit_queue::report;
-use crate::Broker;
+use crate::{Broker, offsets_topic};
 
 const BATCH_BYTES: usize = 256 << 10;
 const BACKOFF: Duration = Duration::from_millis(500);
@@ -67,7 +67,7 @@ impl Broker {
         let batch = batch_of(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()));
         let batch = batch.map_err(|error| error.to_string())?;
         let partition = PartitionId { topic: topic.id, index: 0 };
-        self.append_own(partition, batch).await.map_err(|code| code.text().to_owned())?;
+        self.append_own(partition, batch).await.map_err(|code| format!("the append got {}", code.name()))?;
         let count = self.audit.remove(events.len());
         if count > 0 {
             report!(self.audit, warn, Count, "audit events are only in the log", count);
@@ -84,7 +84,9 @@ impl Broker {
             ("retention.bytes".to_owned(), "-1".to_owned()),
             ("retention.ms".to_owned(), RETENTION_MS.to_string()),
         ]);
-        self.check_unreserved(name).map_err(|(_, why)| why)?;
+        if offsets_topic::is_reserved(name.as_str()) {
+            return Err("Kafka reserves that name; choose another audit.topic".to_owned());
+        }
         let mut topic =
             self.plan_topic(name.as_str(), 1, configs, self.config.storage_class).map_err(|(_, why)| why)?;
         self.set_factor(&mut topic, None);

@@ -163,7 +163,7 @@ impl Incoming {
 
     /// Whether the principal may make a topic of this name.
     pub(crate) fn may_create(&self, name: &str) -> bool {
-        self.may(Operation::Create, Resource::Cluster)
+        self.may(Operation::Create, Resource::Cluster) && !self.broker.is_audit_topic(Resource::Topic(name))
             || self.authorize(Operation::Create, Resource::Topic(name))
     }
 

@@ -58,6 +58,8 @@ pub struct Logins {
     pub are_asked_by_http: bool,
     /// The mechanisms that are enabled for HTTP, gRPC and PostgreSQL's protocol.
     pub mechanisms: Vec<Sasl>,
+    /// The console's OpenID provider and its client id there, as one text. Empty without single sign-on.
+    pub single_sign_on: String,
     /// How long a login by these holds at most (`connections.max.reauth.ms`).
     pub valid_for: Option<Duration>,
 }

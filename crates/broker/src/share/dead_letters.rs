@@ -115,6 +115,9 @@ fn destination(broker: &Broker, wanted: &DeadLetterTopic) -> Result<Arc<Topic>, 
             wanted.prefix
         ));
     }
+    if broker.audit_topic() == Some(wanted.name.as_str()) {
+        return Err("is the audit topic".to_owned());
+    }
     let topic = broker.topic(&wanted.name, Uuid::ZERO).map_err(|_| "does not exist".to_owned())?;
     broker.require_writable(&topic).map_err(|_| "is a read-only mirror".to_owned())?;
     match broker.tunables().log.with(&topic.configs).accepts_dead_letters {

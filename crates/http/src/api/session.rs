@@ -87,7 +87,7 @@ pub(super) async fn begin_session(
     let set_cookies = cookie.replace(&session, &head.headers, is_https(watched.has_tls, &head.headers));
     let set_cookies =
         set_cookies.ok_or_else(|| Problem::bad("the user's name and groups do not fit into cookies"))?;
-    if let Some(replaced) = cookie.read(&head.headers) {
+    for replaced in cookie.read(&head.headers) {
         // A login must work without a controller. The browser forgets the replaced session in any case.
         let _ = broker.end_session(&replaced, address).await;
     }
@@ -100,10 +100,10 @@ pub(super) async fn begin_session(
 pub(super) async fn end_session(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
     admit(&watched, &head).await?;
     let cookie = &watched.console.cookie;
-    let ended = match cookie.read(&head.headers) {
-        Some(session) => watched.broker.end_session(&session, caller::client_address(&watched, &head)).await,
-        None => Ok(()),
-    };
+    let (address, mut ended) = (caller::client_address(&watched, &head), Ok(()));
+    for session in cookie.read(&head.headers) {
+        ended = ended.and(watched.broker.end_session(&session, address).await);
+    }
     let ended = ended.map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()));
     let deleted = cookie.delete(&head.headers, is_https(watched.has_tls, &head.headers));
     Ok((AppendHeaders(deleted), ended.map(|()| StatusCode::NO_CONTENT)).into_response())

@@ -7,6 +7,8 @@ use axum::http::{HeaderMap, HeaderName, header};
 const PART_BYTES: usize = 3800;
 /// The headers of a request may have 64 KiB.
 const PARTS_MAX: usize = 12;
+/// Each session of a request costs a signature check.
+const SESSIONS_MAX: usize = 8;
 
 /// Headers `Set-Cookie`.
 pub(crate) type SetCookies = Vec<(HeaderName, String)>;
@@ -21,10 +23,14 @@ impl SessionCookie {
         Self { name: format!("klamm_{cluster:032x}") }
     }
 
-    /// The session that a request carries, be it valid or not.
-    pub(crate) fn read(&self, headers: &HeaderMap) -> Option<String> {
-        let parts: Vec<_> = (0..PARTS_MAX).map_while(|index| find(headers, &self.part_name(index))).collect();
-        (!parts.is_empty()).then(|| parts.concat())
+    /// The sessions that a request carries, be they valid or not. A browser sends several if another path or a parent domain has one.
+    pub(crate) fn read(&self, headers: &HeaderMap) -> Vec<String> {
+        let rest = || (1..PARTS_MAX).map_while(|index| find(headers, &self.part_name(index)));
+        let whole = |first: &str| match first.len() {
+            PART_BYTES => rest().fold(first.to_owned(), |session, part| session + part),
+            _ => first.to_owned(),
+        };
+        find_all(headers, &self.name).take(SESSIONS_MAX).map(whole).collect()
     }
 
     /// Sets a session in place of the request's. None if the session is too large.
@@ -33,7 +39,10 @@ impl SessionCookie {
         let mut cookies: Vec<_> =
             parts.enumerate().map(|(index, part)| self.set(index, &part, is_https)).collect();
         let used = Some(cookies.len()).filter(|used| *used <= PARTS_MAX)?;
-        cookies.extend(self.delete_from(used, request, is_https));
+        // The callback of a single sign-on carries no strict cookie, so it can't see a stale part that would be appended.
+        let is_continued = session.len() >= PART_BYTES;
+        cookies.extend(is_continued.then(|| self.set(used, "; Max-Age=0", is_https)));
+        cookies.extend(self.delete_from(used + usize::from(is_continued), request, is_https));
         Some(cookies)
     }
 
@@ -65,10 +74,14 @@ pub(super) fn set_cookie(name: &str, value: &str, same_site: &str, is_https: boo
 
 /// The value of a request's cookie.
 pub(super) fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    find_all(headers, name).next()
+}
+
+fn find_all<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
     // The cookies of other programs on the host need not be UTF-8.
     let lines = headers.get_all(header::COOKIE).into_iter();
-    let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-    pairs.find_map(|pair| str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
+    let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs.filter_map(move |pair| str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
 /// Whether the browser's own connection uses TLS. `has_tls` says so for the connection to this broker.
@@ -82,10 +95,12 @@ pub(crate) fn is_https(has_tls: bool, headers: &HeaderMap) -> bool {
 fn long_session_is_split_and_its_parts_are_replaced() {
     let (cookie, long) = (SessionCookie::new(1), "a".repeat(2 * PART_BYTES + 1));
     let mut request = HeaderMap::new();
-    for (_, set) in cookie.replace(&long, &HeaderMap::new(), false).unwrap() {
+    let first = cookie.replace(&long, &HeaderMap::new(), false).unwrap();
+    assert!(first.iter().map(|(_, set)| set.contains("Max-Age=0")).eq([false, false, false, true]));
+    for (_, set) in &first[..3] {
         request.append(header::COOKIE, set.split(';').next().unwrap().parse().unwrap());
     }
-    assert_eq!(cookie.read(&request), Some(long));
+    assert_eq!(cookie.read(&request), [long]);
     let replaced = cookie.replace("short", &request, false).unwrap();
     assert!(replaced.iter().map(|(_, set)| set.contains("Max-Age=0")).eq([false, true, true]));
     assert!(cookie.replace(&"a".repeat(PARTS_MAX * PART_BYTES + 1), &request, false).is_none());

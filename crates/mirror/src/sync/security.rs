@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::{Client, Error, ErrorCode};
 use klamm_cluster::MirrorChange;
 use klamm_mirror_api::Part;
-use klamm_security::{Acl, AclFilter, Named, Pattern, Permission, Quota, QuotaOwner, ResourceType};
+use klamm_security::{
+    Acl, AclFilter, Named, Pattern, Permission, Quota, QuotaOwner, ROLE_PREFIX, ResourceType,
+};
 use serde_json::json;
 
 use super::{Outcome, Round, some_of};
@@ -124,6 +126,16 @@ impl Round<'_> {
                 || patterns::selects(&self.stored.settings, &acl.name)
                 || is_mirrored(&acl.name)
         });
+        let local: BTreeSet<_> = image.roles().iter().map(|membership| membership.role).collect();
+        let roles =
+            theirs.values().map(|acl| &acl.principal).filter(|principal| principal.starts_with(ROLE_PREFIX));
+        let empty: BTreeSet<_> = roles.filter(|role| !local.contains(*role)).cloned().collect();
+        if !empty.is_empty() {
+            outcome.plan.warnings.push(format!(
+                "the members of roles are not copied, so their ACLs neither allow nor deny here; add them with `klamm role add`: {}",
+                some_of(&Vec::from_iter(empty))
+            ));
+        }
         if !self.host.has_acls() {
             let warning = format!(
                 "{} ACLs are not copied: this cluster does not authorize clients (docs/security.md)",

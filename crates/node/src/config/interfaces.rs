@@ -28,6 +28,11 @@ impl Config {
             plain_users,
             are_asked_by_http: listeners.iter().any(|listener| self.knows_clients(listener)),
             mechanisms,
+            single_sign_on: [&self.http_oidc_issuer, &self.http_oidc_client_id]
+                .map(|text| text.trim())
+                .join(" ")
+                .trim()
+                .to_owned(),
             valid_for: Some(Duration::from_millis(self.connections_max_reauth_ms))
                 .filter(|time| !time.is_zero()),
         }

@@ -55,7 +55,7 @@ impl View {
                 (false, Some(_)) => "failing",
                 (false, None) => "running",
             };
-            let sees_records = scope.caller.name() == self.owner.name()
+            let sees_records = scope.caller.principal == self.owner.principal
                 || self.sources().all(|source| scope.may(Access::Read, &source.topic));
             Result::<_>::Ok(json!({
                 "name": name, "state": state, "lag": lag.sum::<i64>(),

@@ -9,7 +9,7 @@ use klamm_protocol::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopi
 use klamm_protocol::{DeleteRecordsRequest, DeleteTopicsRequest, ErrorCode, WriteTxnMarkersRequest};
 use serde_json::{Value, json};
 
-use super::secured::{AUDIT_TOPIC, audit_events, cluster, connect, restart};
+use super::secured::{AUDIT_TOPIC, audit_events, cluster, connect, restart, to_create};
 use super::{Fixture, basic, eventually};
 
 const AUTHENTICATION: u32 = 3002;
@@ -182,4 +182,11 @@ fn only_trusted_proxies_name_the_client() {
         let event = await_event_of(&broker, "login succeeded", "alice");
         assert_eq!(event["src_endpoint"]["ip"], address, "{proxies}: {event}");
     }
+}
+
+#[test]
+fn a_right_on_the_cluster_does_not_create_the_topic() {
+    let broker = Fixture::secured(&[AUDIT_TOPIC]);
+    let created = connect(&broker, &broker.token("admin")).ask(7, &to_create("audit"));
+    assert_eq!(created.topics[0].error_code, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
 }
