@@ -1,13 +1,9 @@
 //! Calls the controller, and retries while the controller changes.
 
-use std::time::Duration;
-
 use klamm_client::Client;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::{API, CLIENT_ID, Check, Decision, Failure, Members, Request, Role};
-
-const BACKOFF: Duration = Duration::from_millis(250);
 
 /// Why a call failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -59,34 +55,18 @@ impl Access {
     }
 
     async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
-        let clock = &self.0.env().clock;
-        let deadline = clock.monotonic() + self.0.timeout();
-        loop {
-            let result = match self.0.refresh(Some(&[]), false).await {
-                Ok(known) => self.call_broker(known.controller, request).await,
-                // A failed first connection means a wrong address or login, which no retry mends.
-                Err(error) if self.0.known().brokers.is_empty() => return Err(error.into()),
-                Err(error) => Err(error.into()),
-            };
-            let is_retriable = match &result {
-                Err(Error::Refused(Failure::Unavailable(_))) => true,
-                Err(Error::Client(error)) => error.is_retriable(),
-                _ => false,
-            };
-            if !is_retriable || clock.monotonic() >= deadline {
-                return result;
-            }
-            tokio::time::sleep(BACKOFF).await;
-        }
-    }
-
-    async fn call_broker<T: DeserializeOwned>(&self, broker: i32, request: &Request) -> Result<T, Error> {
         let body = serde_json::to_vec(request).expect("requests are JSON");
-        let response = self.0.call_extension(broker, API, vec![body.into()], self.0.timeout()).await?;
+        let (broker, response) =
+            self.0.call_controller_extension(API, body.into(), self.0.timeout(), is_unavailable).await?;
         let result: Result<T, Failure> =
             serde_json::from_slice(&response.ok_or(Error::NotServed)?).map_err(|error| {
                 klamm_client::Error::Other(format!("the response of broker {broker} is malformed: {error}"))
             })?;
         Ok(result?)
     }
+}
+
+fn is_unavailable(response: &[u8]) -> bool {
+    let result = serde_json::from_slice::<Result<IgnoredAny, Failure>>(response);
+    matches!(result, Ok(Err(Failure::Unavailable(_))))
 }

@@ -61,7 +61,7 @@ pub struct Role {
     pub acl_count: usize,
 }
 
-/// What a principal wants to do.
+/// An access check: a principal, an operation and a resource.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = AclCheck)]
@@ -83,7 +83,7 @@ pub struct Check {
     pub host: Option<String>,
 }
 
-/// What decides a check.
+/// The reason for the result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = AclCheckReason)]
@@ -109,7 +109,7 @@ pub enum Reason {
 pub struct Decision<R = Rule> {
     /// Whether the principal may do it.
     pub allowed: bool,
-    /// What decided.
+    /// The reason for the result.
     pub reason: Reason,
     /// The address for which this holds.
     pub host: String,
@@ -142,7 +142,10 @@ pub enum Failure {
     #[error("{0}")]
     Invalid(String),
     /// The cluster does not authorize clients.
-    #[error("the cluster has no authorizer; set authorization=acls")]
+    #[error(
+        "the cluster has no authorizer; first add your user to super.users (User:ANONYMOUS if you don't log in), \
+         then restart the brokers with authorization=acls"
+    )]
     NoAuthorizer,
     /// The caller lacks a right.
     #[error("{0}")]

@@ -53,6 +53,18 @@ fn is_url(location: &str) -> bool {
     location.contains("://")
 }
 
+/// Refuses a manifest that could not be read back. Each backup at a location adds parts, which later manifests list too.
+fn check_manifest_size(location: &str, bytes: u64) -> Result<()> {
+    if bytes <= MANIFEST_BYTES_MAX {
+        return Ok(());
+    }
+    let why = format!(
+        "the manifest would have more than {MANIFEST_BYTES_MAX} bytes; back up to a new location, which needs fewer parts, \
+         or delete unused topics and groups"
+    );
+    Err(Error::Archive { location: location.to_owned(), why })
+}
+
 impl Archive {
     /// Opens a folder, or a URL such as `s3://bucket/prefix`. Credentials come from the environment, as a broker's do.
     ///
@@ -200,7 +212,8 @@ impl Archive {
 
     pub(crate) async fn read_manifest(&self, folder: &str, cluster: &str, id: &str) -> Result<Manifest> {
         let name = format!("{folder}/{cluster}/{id}");
-        let bytes = self.get(&name, MANIFEST_BYTES_MAX, "").await?;
+        let remedy = "; choose another backup with --backup, or create a new one";
+        let bytes = self.get(&name, MANIFEST_BYTES_MAX, remedy).await?;
         match Manifest::from_file(&bytes, self.key(), &format!("{cluster}/{id}")) {
             Err(Unreadable::Key(mismatch)) => {
                 Err(Error::Key { location: self.location.clone(), id: id.to_owned(), mismatch })
@@ -219,9 +232,7 @@ impl Archive {
         if let Some(key) = self.key() {
             file = frame_encrypted(key, &self.encrypt(key, &name, vec![file.into()]));
         }
-        if file.len() as u64 > MANIFEST_BYTES_MAX {
-            return Err(self.failed(format!("the manifest would have more than {MANIFEST_BYTES_MAX} bytes")));
-        }
+        check_manifest_size(&self.location, file.len() as u64)?;
         self.blobs
             .put(&format!("{folder}/{name}"), vec![file.into()])
             .await
@@ -265,4 +276,12 @@ impl Archive {
             .and_then(|contents| part.open(&contents, self.key()))
             .ok_or_else(|| self.damaged(&name, &format!("does not match its checksum ({of})")))
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_manifest_over_the_size_limit_names_the_remedy() {
+    check_manifest_size("backups", MANIFEST_BYTES_MAX).unwrap();
+    let message = check_manifest_size("backups", MANIFEST_BYTES_MAX + 1).unwrap_err().to_string();
+    assert!(message.starts_with("backups: ") && message.contains("back up to a new location"), "{message}");
 }

@@ -28,7 +28,7 @@ mod transactions;
 #[cfg(test)]
 mod tests;
 
-pub use auth::authentication::{Identity, LoginError, Proof};
+pub use auth::authentication::{Identity, LoginError, Proof, SignOnError};
 pub use auth::authorizer::{AllowClients, Authorizer, ByAcls, Operation, Resource};
 pub use auth::plain_users::PlainUsers;
 pub use auth::principal::Principal;

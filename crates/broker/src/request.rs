@@ -9,6 +9,7 @@ pub(crate) mod in_process;
 pub(crate) mod listener;
 pub(crate) mod matching;
 pub(crate) mod occurrences;
+pub(crate) mod private_api;
 pub(crate) mod quotas;
 pub(crate) mod response_budget;
 pub(crate) mod restoring;

@@ -3,9 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use klamm_protocol::{ApiKey, ErrorCode, Request};
 
 use crate::{Client, Result, connection::Answer};
+
+/// The pause before a call of the controller is retried.
+const CONTROLLER_BACKOFF: Duration = Duration::from_millis(250);
 
 impl Client {
     /// Calls a broker, once, with Kafka's request header of version 1 and any body. Returns the body of the response, or None if the
@@ -19,6 +23,41 @@ impl Client {
         wait_max: Duration,
     ) -> Result<Option<Bytes>> {
         self.node(broker).await?.call_extension(key, version, body, wait_max).await
+    }
+
+    /// [`Self::call_extension`] at the controller, whose id it also returns. A retriable error, or a response for which `is_retriable`
+    /// holds, is retried until the client's timeout. Not a stable interface.
+    #[doc(hidden)]
+    pub fn call_controller_extension(
+        &self,
+        api: (i16, i16),
+        body: Bytes,
+        wait_max: Duration,
+        is_retriable: fn(&[u8]) -> bool,
+    ) -> BoxFuture<'_, Result<(i32, Option<Bytes>)>> {
+        Box::pin(async move {
+            let clock = &self.env().clock;
+            let deadline = clock.monotonic() + self.timeout();
+            loop {
+                let result = match self.refresh(Some(&[]), false).await {
+                    Ok(known) => {
+                        let call = self.call_extension(known.controller, api, vec![body.clone()], wait_max);
+                        call.await.map(|response| (known.controller, response))
+                    }
+                    // A failed first connection means a wrong address or login, which a retry does not fix.
+                    Err(error) if self.known().brokers.is_empty() => return Err(error),
+                    Err(error) => Err(error),
+                };
+                let retries = match &result {
+                    Ok((_, response)) => response.as_deref().is_some_and(is_retriable),
+                    Err(error) => error.is_retriable(),
+                };
+                if !retries || clock.monotonic() >= deadline {
+                    return result;
+                }
+                tokio::time::sleep(CONTROLLER_BACKOFF).await;
+            }
+        })
     }
 
     /// The highest version of an API, up to `cap`, that a broker and this client have. Without a broker, any is asked.

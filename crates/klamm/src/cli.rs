@@ -2,6 +2,7 @@
 //! Kafka.
 //!
 //! Contract: an error is printed on standard error as `klamm: <what, where, what to do>`, and the exit code is 1.
+//! A denial by `klamm acl check` is a result, and has the exit code 2.
 //! Results go to standard output, everything else goes to standard error. When the reader of standard output goes
 //! away, the command ends quietly.
 
@@ -274,6 +275,8 @@ pub(crate) enum Stop {
     Failed(String),
     /// The command has failed, and its output or the log says why.
     Logged,
+    /// An access check has printed a denial.
+    Denied,
     /// Nobody reads standard output any more.
     Quiet,
 }
@@ -293,6 +296,7 @@ impl Stop {
             },
             Self::Quiet => ExitCode::SUCCESS,
             Self::Logged => ExitCode::FAILURE,
+            Self::Denied => ExitCode::from(2),
             Self::Clap(_) | Self::Failed(_) => {
                 say::say(self);
                 ExitCode::FAILURE
@@ -304,7 +308,7 @@ impl Stop {
 impl fmt::Display for Stop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Quiet | Self::Logged => Ok(()),
+            Self::Quiet | Self::Logged | Self::Denied => Ok(()),
             Self::Failed(what) => write!(f, "klamm: {what}"),
             Self::Clap(help) if help.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 write!(f, "klamm: a command is missing\n\n{}", help.to_string().trim_end())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use klamm_client::Client;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::{API, Failure, FailureKind, MirrorStatus, Plan, Promotion, Request, Settings, Verification};
 
@@ -13,8 +13,6 @@ pub const CLIENT_ID: &str = "klamm-mirror";
 
 /// How long one call may take.
 const CALL_MAX: Duration = Duration::from_secs(120);
-/// The pause before a call is repeated.
-const PAUSE: Duration = Duration::from_millis(250);
 
 /// Why a call failed.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -80,25 +78,9 @@ impl Mirrors {
     }
 
     async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
-        let clock = &self.0.env().clock;
-        let deadline = clock.monotonic() + self.0.timeout();
-        loop {
-            let result = match self.0.refresh(Some(&[]), false).await {
-                Ok(known) => self.call_broker(known.controller, request, CALL_MAX).await,
-                // The first connection shows at once that there is nobody.
-                Err(error) if self.0.known().brokers.is_empty() => return Err(error.into()),
-                Err(error) => Err(error.into()),
-            };
-            let may_pass = match &result {
-                Err(Error::Refused(failure)) => failure.kind == FailureKind::Unavailable,
-                Err(Error::Client(error)) => error.is_retriable(),
-                _ => false,
-            };
-            if !may_pass || clock.monotonic() >= deadline {
-                return result;
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        let (broker, response) =
+            self.0.call_controller_extension(API, encode(request), CALL_MAX, is_unavailable).await?;
+        self.decode(broker, response)
     }
 
     /// Calls one broker, once.
@@ -108,9 +90,11 @@ impl Mirrors {
         request: &Request,
         within: Duration,
     ) -> Result<T, Error> {
-        let mut body = vec![request.is_read_only().into()];
-        serde_json::to_writer(&mut body, request).expect("requests are JSON");
-        let response = self.0.call_extension(broker, API, vec![Bytes::from(body)], within).await?;
+        let response = self.0.call_extension(broker, API, vec![encode(request)], within).await?;
+        self.decode(broker, response)
+    }
+
+    fn decode<T: DeserializeOwned>(&self, broker: i32, response: Option<Bytes>) -> Result<T, Error> {
         let response = response.ok_or_else(|| Error::NotServed(self.0.bootstrap()))?;
         let malformed =
             |error| format!("the response of broker {broker} about mirrors is malformed: {error}");
@@ -118,4 +102,15 @@ impl Mirrors {
             .map_err(|error| klamm_client::Error::Other(malformed(error)))?;
         Ok(result?)
     }
+}
+
+fn encode(request: &Request) -> Bytes {
+    let mut body = vec![u8::from(request.is_read_only())];
+    serde_json::to_writer(&mut body, request).expect("requests are JSON");
+    body.into()
+}
+
+fn is_unavailable(response: &[u8]) -> bool {
+    let result = serde_json::from_slice::<Result<IgnoredAny, Failure>>(response);
+    matches!(result, Ok(Err(Failure { kind: FailureKind::Unavailable, .. })))
 }

@@ -1,4 +1,4 @@
-//! Which disks of the cluster are short of space (`docs/adr/0050`). A broker whose disk is reports that to all others.
+//! Disk space pressure across the cluster (`docs/adr/0050`). A broker whose disk is short of space reports that to all others.
 //!
 //! A group has the pressure of the worst disk that it needs for a quorum. So one full disk of three stops no producer, and two
 //! stop them while both still have space for deletions.

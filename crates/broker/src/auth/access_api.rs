@@ -2,22 +2,19 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use klamm_access_api::{API, Decision, Failure, Request, Rule};
 use klamm_security::Acl;
 use serde_json::{Value, json};
 
 use super::roles::{MemberChange, RoleAdmin};
-use crate::{Answer, Broker, Operation, Principal, Resource};
+use crate::{
+    Answer, Broker, Operation, Principal, Resource,
+    request::private_api::{self, Call},
+};
 
 /// Enough for tens of thousands of members.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
-
-/// A call.
-pub(crate) struct Call {
-    correlation_id: i32,
-    request: Bytes,
-}
 
 /// Whether a frame is a call of this API.
 pub(crate) fn is_call(frame: &[u8]) -> bool {
@@ -25,11 +22,8 @@ pub(crate) fn is_call(frame: &[u8]) -> bool {
 }
 
 /// None if the frame is truncated, or has another version.
-pub(crate) fn parse(mut frame: Bytes) -> Option<Call> {
-    let api = (frame.try_get_i16().ok()?, frame.try_get_i16().ok()?);
-    let correlation_id = frame.try_get_i32().ok().filter(|_| api == API)?;
-    let client_id_bytes = usize::try_from(frame.try_get_i16().ok()?).unwrap_or(0);
-    (client_id_bytes <= frame.len()).then(|| Call { correlation_id, request: frame.slice(client_id_bytes..) })
+pub(crate) fn parse(frame: Bytes) -> Option<Call> {
+    private_api::parse(API, frame)
 }
 
 /// Responds to a call.
@@ -39,12 +33,8 @@ pub(crate) async fn respond(
     from: SocketAddr,
     call: Call,
 ) -> Answer {
-    let body = json!(handle(&broker, &principal, from, &call.request).await).to_string();
-    let Ok(length) = i32::try_from(4 + body.len()) else {
-        return Answer::Close("the response about roles is too large for a frame".to_owned());
-    };
-    let head = [length.to_be_bytes(), call.correlation_id.to_be_bytes()].concat();
-    Answer::Frame(vec![head.into(), body.into()])
+    let body = json!(handle(&broker, &principal, from, &call.body).await).to_string();
+    private_api::response(call.correlation_id, body.into_bytes(), "roles")
 }
 
 async fn handle(
@@ -87,16 +77,5 @@ fn rule(acl: &Acl) -> Rule {
         operation: acl.operation.name().to_lowercase(),
         resource: acl.resource_text(),
         host: acl.host.clone(),
-    }
-}
-
-#[cfg(test)]
-#[test]
-fn refuses_truncated_frames() {
-    let frame = Bytes::from_static(b"KA\0\0\0\0\0\x07\0\x02me{}");
-    let call = parse(frame.clone()).unwrap();
-    assert_eq!((call.correlation_id, &call.request[..]), (7, &b"{}"[..]));
-    for length in 0..frame.len() - 2 {
-        assert!(parse(frame.slice(..length)).is_none(), "{length} bytes");
     }
 }

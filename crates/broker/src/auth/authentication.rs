@@ -8,6 +8,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use klamm_bearer::Bearer;
 use klamm_env::Clock;
+use klamm_model::LevelTooLow;
 use klamm_security::{Credential, Mechanism};
 
 use crate::{
@@ -53,6 +54,23 @@ pub enum LoginError {
     /// The login's lifetime is over.
     #[error("the login has expired (by its token, or connections.max.reauth.ms); log in again")]
     Expired,
+}
+
+/// Why a single sign-on failed. The text is for the user.
+#[derive(Debug, thiserror::Error)]
+pub enum SignOnError {
+    /// The callback, its code or the ID token is not valid.
+    #[error("{0}")]
+    Refused(String),
+    /// The provider did not respond, or not as the protocol demands.
+    #[error("{0}")]
+    Provider(String),
+    /// The user has groups, which the cluster's format level does not allow.
+    #[error(transparent)]
+    LevelTooLow(#[from] LevelTooLow),
+    /// The login has already expired.
+    #[error(transparent)]
+    Login(#[from] LoginError),
 }
 
 /// A caller that was admitted.
@@ -155,17 +173,16 @@ impl Broker {
     /// If the provider's login failed, or the cluster can't have the user's groups.
     pub fn accept_single_sign_on(
         &self,
-        outcome: Result<Bearer, String>,
+        outcome: Result<Bearer, SignOnError>,
         address: SocketAddr,
-    ) -> Result<Identity, String> {
+    ) -> Result<Identity, SignOnError> {
         let identity = outcome.and_then(|bearer| {
             let verified = Verified::SingleSignOn { expires_ms: bearer.expires_ms };
-            self.begin_login(self.principal_of(&bearer)?, address, verified)
-                .map_err(|error| error.to_string())
+            self.begin_login(self.principal_of(&bearer)?, address, verified).map_err(SignOnError::Login)
         });
         match &identity {
             Ok(identity) => self.log_login(&identity.principal, address, "oidc"),
-            Err(why) => self.log_failed_login(None, address, why),
+            Err(error) => self.log_failed_login(None, address, &error.to_string()),
         }
         identity
     }
@@ -205,8 +222,9 @@ impl Broker {
             }
             Proof::Token(_) if !is_enabled(Sasl::Token) => Err(LoginError::TokensDisabled),
             Proof::Token(token) => {
-                let (principal, expires_ms) =
-                    self.check_token(logins.tokens.as_deref(), token).map_err(LoginError::BadToken)?;
+                let (principal, expires_ms) = self
+                    .check_token(logins.tokens.as_deref(), token)
+                    .map_err(|error| LoginError::BadToken(error.to_string()))?;
                 Ok((principal, Verified::Token { expires_ms }))
             }
         }

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use klamm_bearer::Bearer;
 use klamm_env::busy;
-use klamm_model::FormatLevel;
+use klamm_model::{FormatLevel, LevelTooLow};
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
 
@@ -12,6 +12,20 @@ use crate::{Broker, Listener, Principal, Tokens, request::listener::Sasl};
 
 /// Whoever guesses passwords waits so long after each.
 pub(crate) const FAILURE_DELAY: Duration = Duration::from_millis(100);
+
+/// Why a token of an identity provider is refused. The text is for the client.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TokenError {
+    /// The listener has no keys to verify tokens with.
+    #[error("OAUTHBEARER is not configured")]
+    NotConfigured,
+    /// The verifier refused the token, for this reason.
+    #[error("{0}")]
+    Invalid(String),
+    /// The token has groups, which the cluster's format level does not allow.
+    #[error(transparent)]
+    LevelTooLow(#[from] LevelTooLow),
+}
 
 /// The state of a connection's client.
 pub(crate) struct Login(Mutex<State>);
@@ -41,7 +55,7 @@ enum Exchange {
         pending: Box<scram::Pending>,
     },
     /// The client was told that its token is not believed. It has to answer before the login fails (RFC 7628).
-    BadToken(String),
+    BadToken(TokenError),
     /// It gets no further try on this connection.
     Failed,
 }
@@ -279,16 +293,16 @@ impl Broker {
         &self,
         tokens: Option<&dyn Tokens>,
         token: &str,
-    ) -> Result<(Principal, i64), String> {
-        let bearer = tokens.ok_or("OAUTHBEARER is not configured")?.check(token)?;
+    ) -> Result<(Principal, i64), TokenError> {
+        let bearer = tokens.ok_or(TokenError::NotConfigured)?.check(token).map_err(TokenError::Invalid)?;
         Ok((self.principal_of(&bearer)?, bearer.expires_ms))
     }
 
     /// A broker of an earlier release would drop the groups of a forwarded request, and their denials with them.
-    pub(crate) fn principal_of(&self, bearer: &Bearer) -> Result<Principal, String> {
+    pub(crate) fn principal_of(&self, bearer: &Bearer) -> Result<Principal, LevelTooLow> {
         if !bearer.groups.is_empty() {
             let level = self.parts.image.load().format_level();
-            level.require(FormatLevel::ROLES, "a token with groups").map_err(|error| error.to_string())?;
+            level.require(FormatLevel::ROLES, "a token with groups")?;
         }
         Ok(Principal::user(&bearer.user).in_groups(bearer.groups.iter().map(String::as_str)))
     }

@@ -11,6 +11,7 @@ use std::{
 
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use klamm_access_api::Failure;
 use klamm_cluster::{Cluster, SecurityChange};
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::FormatLevel;
@@ -35,7 +36,7 @@ const BACKOFF: Duration = Duration::from_millis(200);
 )]
 pub struct LogoutError;
 
-/// What one process knows of sessions.
+/// This process's own signing key, and the sessions that it has ended.
 #[derive(Default)]
 pub(crate) struct LocalSessions {
     key: OnceLock<[u8; 32]>,
@@ -171,14 +172,11 @@ impl Broker {
     }
 
     /// Responds to [`END_SESSION`].
-    pub(crate) async fn answer_end_session(&self, body: Bytes) -> Result<Bytes, String> {
+    pub(crate) async fn answer_end_session(&self, body: Bytes) -> Result<Bytes, Failure> {
         let Ok(change @ SecurityChange::EndSession { .. }) = SecurityChange::from_bytes(&body) else {
-            return Err("the call names no session".to_owned());
+            return Err(Failure::Invalid("the call names no session".to_owned()));
         };
-        self.secure_everywhere(vec![change])
-            .await
-            .map(|()| Bytes::new())
-            .map_err(|failure| failure.to_string())
+        self.secure_everywhere(vec![change]).await.map(|()| Bytes::new())
     }
 
     /// The claims of a session with a valid signature, unless it has expired or the cluster has ended it.
@@ -194,7 +192,7 @@ impl Broker {
         is_valid.then_some((claims, verified))
     }
 
-    /// What the session's login would rest on now. None if its user is gone, or its mechanism is disabled.
+    /// The current credential behind a session's login. None if its user is gone, or its mechanism is disabled.
     fn current_proof(&self, claims: &Claims, image: &Cluster) -> Option<Verified> {
         let (logins, user, expires_ms) = (&self.config.logins, claims.principal.name(), claims.expires_ms);
         let is_enabled = |sasl| logins.mechanisms.contains(&sasl);

@@ -292,7 +292,7 @@ impl Broker {
             LOG_RANGES => Ok(self.answer_log_ranges(&body)),
             REGISTRY_SUBMIT => Box::pin(self.answer_registry_submit(body)).await,
             REGISTRY_REVISION => Box::pin(self.answer_registry_revision()).await,
-            END_SESSION => Box::pin(self.answer_end_session(body)).await,
+            END_SESSION => Box::pin(self.answer_end_session(body)).await.map_err(|error| error.to_string()),
             JOIN => self.answer_join(body).await,
             END => self.parts.answer_end(body).await,
             PASS_ON => {

@@ -2,10 +2,13 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 
 use super::Caller;
-use crate::{Answer, Broker, Operation, Principal, Resource, request::restoring};
+use crate::{
+    Answer, Broker, Operation, Principal, Resource,
+    request::{private_api, restoring},
+};
 
 /// The API's key, far from Kafka's (the bytes `KI`), and its only version.
 pub(crate) const API: (i16, i16) = (0x4b49, 0);
@@ -29,12 +32,10 @@ pub(crate) fn is_call(frame: &[u8]) -> bool {
 }
 
 /// None if the frame is cut short, or of another version.
-pub(crate) fn parse(mut frame: Bytes) -> Option<Call> {
-    let api = (frame.try_get_i16().ok()?, frame.try_get_i16().ok()?);
-    let correlation_id = frame.try_get_i32().ok().filter(|_| api == API)?;
-    let client_id_bytes = usize::try_from(frame.try_get_i16().ok()?).unwrap_or(0);
-    let is_read_only = *frame.get(client_id_bytes)? == 1;
-    Some(Call { correlation_id, is_read_only, request: frame.slice(client_id_bytes + 1..) })
+pub(crate) fn parse(frame: Bytes) -> Option<Call> {
+    let private_api::Call { correlation_id, body } = private_api::parse(API, frame)?;
+    let is_read_only = *body.first()? == 1;
+    Some(Call { correlation_id, is_read_only, request: body.slice(1..) })
 }
 
 /// A failure, as the service writes it. The texts need no escapes.
@@ -65,11 +66,7 @@ pub(crate) async fn respond(
             service.respond(caller, call.request).await
         }
     };
-    let Ok(length) = i32::try_from(4 + body.len()) else {
-        return Answer::Close("the response about mirrors is too large for a frame".to_owned());
-    };
-    let head = [length.to_be_bytes(), call.correlation_id.to_be_bytes()].concat();
-    Answer::Frame(vec![head.into(), body.into()])
+    private_api::response(call.correlation_id, body, "mirrors")
 }
 
 #[cfg(test)]

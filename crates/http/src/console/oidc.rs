@@ -13,6 +13,7 @@ use axum::{
 };
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use klamm_broker::Bearer;
+pub use klamm_broker::SignOnError;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -46,7 +47,7 @@ pub trait IdentityProvider: Send + Sync {
     async fn redeem(&self, code: &str, attempt: &LoginAttempt) -> Result<Bearer, SignOnError>;
 }
 
-/// What the callback needs from the start of a login.
+/// The values of a login attempt that its callback needs.
 #[derive(Serialize, Deserialize)]
 pub struct LoginAttempt {
     /// The value that the provider returns with the code.
@@ -57,24 +58,6 @@ pub struct LoginAttempt {
     pub nonce: String,
     /// The URL of the callback.
     pub redirect_uri: String,
-}
-
-/// Why a single sign-on failed. The texts are for the user.
-#[derive(Debug)]
-pub enum SignOnError {
-    /// The callback, its code or the ID token is not valid.
-    Refused(String),
-    /// The provider did not respond, or not as the protocol demands.
-    Provider(String),
-}
-
-impl SignOnError {
-    fn into_parts(self) -> (StatusCode, String) {
-        match self {
-            Self::Refused(why) => (StatusCode::UNAUTHORIZED, why),
-            Self::Provider(why) => (StatusCode::BAD_GATEWAY, why),
-        }
-    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -114,7 +97,7 @@ async fn begin(State(watched): State<Watched>, head: Parts) -> Result<Response, 
         provider.console_url().map_or_else(|| console_url(&watched, &head.headers, is_https), str::to_owned);
     let (url, attempt) = match provider.begin(&format!("{console}{}", &OIDC_CALLBACK_PATH[1..])).await {
         Ok(begun) => begun,
-        Err(error) => return Ok(failure_page(error.into_parts(), CONSOLE_FROM_LOGIN)),
+        Err(error) => return Ok(failure_page(&error, CONSOLE_FROM_LOGIN)),
     };
     let name = attempt_cookie_name(&attempt.state);
     let json = serde_json::to_vec(&AttemptCookie { attempt, fragment }).expect("strings are JSON");
@@ -128,17 +111,14 @@ async fn finish(State(watched): State<Watched>, head: Parts) -> Result<Response,
     let query = parse_query::<CallbackQuery>(Query::try_from_uri(&head.uri));
     let (broker, is_https) = (&watched.broker, cookies::is_https(watched.has_tls, &head.headers));
     let cookie = read_attempt(&head.headers, &query.state);
-    let (status, outcome) =
-        match redeem(provider, &query, cookie.as_ref()).await.map_err(SignOnError::into_parts) {
-            Ok(bearer) => (StatusCode::UNAUTHORIZED, Ok(bearer)),
-            Err((status, why)) => (status, Err(why)),
-        };
+    let outcome = redeem(provider, &query, cookie.as_ref()).await;
     let set_cookies =
         broker.accept_single_sign_on(outcome, caller::client_address(&watched, &head)).and_then(|identity| {
             let session = broker.issue_session(&identity).unwrap_or_default();
             let set_cookies = watched.console.cookie.replace(&session, &head.headers, is_https);
             set_cookies.ok_or_else(|| {
-                "the user's groups do not fit into cookies; have the provider send fewer".to_owned()
+                let why = "the user's groups do not fit into cookies; have the provider send fewer";
+                SignOnError::Refused(why.to_owned())
             })
         });
     let used = cookie
@@ -149,7 +129,7 @@ async fn finish(State(watched): State<Watched>, head: Parts) -> Result<Response,
             let fragment = cookie.map(|cookie| cookie.fragment).filter(|fragment| fragment.starts_with('#'));
             redirect(&format!("{CONSOLE_FROM_CALLBACK}{}", fragment.unwrap_or_default()), set_cookies)
         }
-        Err(why) => failure_page((status, why), CONSOLE_FROM_CALLBACK),
+        Err(error) => failure_page(&error, CONSOLE_FROM_CALLBACK),
     };
     Ok((AppendHeaders(used), response).into_response())
 }
@@ -206,8 +186,12 @@ fn redirect(to: &str, set_cookies: SetCookies) -> Response {
     ([(header::CACHE_CONTROL, "no-store")], AppendHeaders(set_cookies), Redirect::to(to)).into_response()
 }
 
-fn failure_page((status, why): (StatusCode, String), console: &str) -> Response {
-    let why = why.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+fn failure_page(error: &SignOnError, console: &str) -> Response {
+    let status = match error {
+        SignOnError::Provider(_) => StatusCode::BAD_GATEWAY,
+        _ => StatusCode::UNAUTHORIZED,
+    };
+    let why = error.to_string().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     let page = format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Login failed</title>\
          <h1>Login failed</h1><p>{why}</p><p><a href=\"{console}\">Back to the console</a></p></html>"

@@ -36,7 +36,7 @@ Resources: topic:NAME, group:NAME, transactionalid:NAME, cluster. NAME may be *.
     Deny(Rule),
     /// Remove the matching allow and deny ACLs
     Remove(Rule),
-    /// Check whether a user may do something, and show the ACL that decides; the exit status is 1 if not
+    /// Check whether a user may do something, and show the ACL that decides; the exit code is 2 if it is denied
     #[command(after_help = "\
 Examples:
   klamm acl check alice read topic:orders
@@ -44,7 +44,7 @@ Examples:
     Check(CheckArgs),
 }
 
-/// What a user wants to do.
+/// The arguments of `klamm acl check`.
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
     /// The user
@@ -164,7 +164,7 @@ async fn check(args: CheckArgs, access: &Access) -> Result<(), Stop> {
         Shape::Table => print(&explain(&decision))?,
         Shape::Json => print_json(&json!(decision))?,
     }
-    if decision.allowed { Ok(()) } else { Err(Stop::Logged) }
+    if decision.allowed { Ok(()) } else { Err(Stop::Denied) }
 }
 
 fn explain(decision: &Decision) -> String {

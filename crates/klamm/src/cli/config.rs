@@ -130,7 +130,7 @@ pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), S
                     .disk
                     .read_input(file)
                     .await
-                    .map_err(|error| ConfigError::unreadable(file, error))?;
+                    .map_err(|error| ConfigError::from_io(file, &error))?;
                 let text = decode(file, &bytes)?;
                 if Format::of(file, &text) == Format::Properties {
                     translate(&text)?;

@@ -57,7 +57,7 @@ async fn mounted(disk: &dyn Disk) -> Result<Option<(PathBuf, String)>, ConfigErr
         match disk.read_input(path).await {
             Ok(bytes) => return Ok(Some((path.to_owned(), decode(path, &bytes)?))),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(ConfigError::unreadable(path, error)),
+            Err(error) => return Err(ConfigError::from_io(path, &error)),
         }
     }
     Ok(None)

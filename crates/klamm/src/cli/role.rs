@@ -10,7 +10,7 @@ use super::{
     listing::{ListArgs, Listing, print},
 };
 
-/// What to do with roles.
+/// The subcommands of `klamm role`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     /// List roles, with their members and their number of ACLs

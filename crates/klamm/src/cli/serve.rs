@@ -126,7 +126,7 @@ impl ServeArgs {
         let file = match self.config.clone().or_else(named) {
             Some(path) => {
                 let bytes =
-                    disk.read_input(&path).await.map_err(|error| ConfigError::unreadable(&path, error))?;
+                    disk.read_input(&path).await.map_err(|error| ConfigError::from_io(&path, &error))?;
                 let text = decode(&path, &bytes)?;
                 Some((path, text))
             }
@@ -287,7 +287,15 @@ async fn live(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Result<()
         } => signal,
     };
     tracing::info!(signal, "broker stops; requests under way are answered first");
-    tokio::time::timeout(STOP_MAX, klamm.stop()).await.map_err(|_| {
-        Stop::failed(format!("the broker ends without finishing its writes, which have waited for {STOP_MAX:?}; its disk may be full or stalled"))
+    stop_within(STOP_MAX, Box::pin(klamm.stop())).await
+}
+
+/// Waits for a broker to stop, and gives up after `limit`.
+pub(super) async fn stop_within(limit: Duration, stop: impl Future<Output = ()>) -> Result<(), Stop> {
+    tokio::time::timeout(limit, stop).await.map_err(|_| {
+        Stop::failed(format!(
+            "the broker ends without finishing its writes, which have waited for {limit:?}; its disk may be full or stalled; \
+             free space or repair the disk, then start the broker again"
+        ))
     })
 }

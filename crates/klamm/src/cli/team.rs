@@ -13,7 +13,7 @@ use super::{Remote, Stop, acl::principal, listing::print};
 const RESOURCES: [ResourceType; 3] =
     [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId];
 
-/// What to do with teams.
+/// The subcommands of `klamm team`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TeamCommand {
     /// Create a role that owns the topics, groups, transactional ids and schema subjects with a prefix
@@ -70,6 +70,9 @@ pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote)
     let rates: Vec<_> = rates.into_iter().filter(|(_, rate)| rate.is_some()).collect();
 
     let client = remote.client().await?;
+    let access = Access::of(&client);
+    // Unlike Kafka's APIs, this call names the remedy if the cluster has no authorizer or no roles API.
+    access.roles().await?;
     let existing = client.acls(&AclFilter::default()).await?;
     if let Some(other) = existing.iter().find(|acl| is_overlapping_team(acl, &role, &prefix)) {
         return Err(Stop::failed(format!(
@@ -79,7 +82,7 @@ pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote)
         )));
     }
     // The rights come last, so a step that fails leaves no team without its quota.
-    Access::of(&client).add_members(&team.name, members).await?;
+    access.add_members(&team.name, members).await?;
     if !rates.is_empty() {
         let owner = QuotaOwner { user: Some(Named::Exactly(role.clone())), ..QuotaOwner::default() };
         client.alter_quotas(&owner, &rates).await?;

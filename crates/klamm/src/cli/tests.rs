@@ -152,3 +152,10 @@ fn help_teaches() {
         assert!(version.contains(part), "{version}");
     }
 }
+
+#[tokio::test]
+async fn a_stop_that_times_out_names_the_remedy() {
+    let stalled = super::serve::stop_within(std::time::Duration::ZERO, std::future::pending());
+    let message = stalled.await.unwrap_err().to_string();
+    assert!(message.ends_with("free space or repair the disk, then start the broker again"), "{message}");
+}

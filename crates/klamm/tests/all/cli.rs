@@ -253,6 +253,17 @@ fn what_goes_wrong_is_told() {
 }
 
 #[test]
+fn teams_and_roles_without_an_authorizer_name_the_remedy() {
+    let broker = Broker::start();
+    for line in ["team|create|red|--member|alice", "role|list", "role|add|red|alice"] {
+        let error = broker.bad(line);
+        let steps =
+            ["first add your user to super.users", "then restart the brokers with authorization=acls"];
+        assert!(steps.iter().all(|step| error.contains(step)), "{line}: {error}");
+    }
+}
+
+#[test]
 fn an_address_that_only_the_broker_names_is_told_as_such() {
     let broker = Broker::with(&["-c", "advertised.address=127.0.0.1:1"]);
     let said = broker.bad("group|list");

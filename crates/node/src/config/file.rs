@@ -19,6 +19,8 @@ const FILE_BYTES_MAX: usize = 4 << 20;
 const SETTINGS_MAX: usize = 10_000;
 /// The length of the longest key, with the names of its tables.
 const KEY_BYTES_MAX: usize = 256;
+/// The remedy for a file with too many bytes or settings.
+const SIZE_REMEDY: &str = "check that it is the right file, or shorten it";
 
 /// The keys of any text whose values are lists with commas.
 const TEXT_LISTS: &[&str] = &[

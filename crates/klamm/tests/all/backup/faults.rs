@@ -54,12 +54,12 @@ fn damage_is_refused_by_name() {
         fails(&target, &format!("klamm {command} {}", site.archive), &[name(&manifests[2]), "checksum"]);
     }
     // The files are sparse, so they take no space.
-    for (file, command) in [
-        (&manifests[2], "backup list".to_owned()),
-        (&parts[1], format!("backup verify --backup {}", name(&manifests[1]))),
+    for (file, command, ending) in [
+        (&manifests[2], "backup list".to_owned(), "bytes; choose another backup with --backup"),
+        (&parts[1], format!("backup verify --backup {}", name(&manifests[1])), "bytes (numbers[0])"),
     ] {
         fs::OpenOptions::new().write(true).open(file).unwrap().set_len(1 << 36).unwrap();
-        fails(&target, &format!("klamm {command} {}", site.archive), &[name(file), "has more than"]);
+        fails(&target, &format!("klamm {command} {}", site.archive), &[name(file), "has more than", ending]);
     }
     assert!(topic_count(&target) == 0 && is_open_to_clients(&target));
 }

@@ -54,6 +54,21 @@ fn check_fails_where_a_broker_would() {
 }
 
 #[test]
+fn a_file_over_the_size_limit_names_the_remedy() {
+    let folder = TempDir::new();
+    let file = folder.file("k.toml");
+    // The second size is also over the limit for all input files.
+    for bytes in [5 << 20, 17 << 20] {
+        fs::File::create(&file).unwrap().set_len(bytes).unwrap();
+        for line in ["config check", "config check --config"] {
+            let (_, err, good) = run(klamm().args(line.split(' ')).arg(&file), b"");
+            let expected = "limit of 4 MiB; check that it is the right file, or shorten it";
+            assert!(!good && err.contains(expected), "{line}, {bytes} bytes: {err}");
+        }
+    }
+}
+
+#[test]
 fn broken_contexts_are_not_quoted() {
     let folder = TempDir::new();
     fs::create_dir(folder.file("klamm")).unwrap();

@@ -1,10 +1,10 @@
 //! The format and the encoding of a configuration file.
 
-use std::{ffi::OsStr, path::Path};
+use std::{ffi::OsStr, io, path::Path};
 
 use encoding_rs::{Encoding, UTF_8, mem::decode_latin1};
 
-use super::{FILE_BYTES_MAX, SETTINGS_MAX, key_of, source_at};
+use super::{FILE_BYTES_MAX, SETTINGS_MAX, SIZE_REMEDY, key_of, source_at};
 use crate::config::{ConfigError, Setting, kafka::properties};
 
 /// The format of a configuration file.
@@ -62,14 +62,30 @@ fn is_own_toml(path: &Path, text: &str) -> bool {
     is_own && properties::read(path, text).iter().any(has_marks)
 }
 
+fn too_large(path: &Path) -> ConfigError {
+    let problem = format!("the file is larger than the limit of {} MiB; {SIZE_REMEDY}", FILE_BYTES_MAX >> 20);
+    ConfigError::unreadable(path, problem)
+}
+
+impl ConfigError {
+    /// The error for a failed read of a configuration file. Not a stable interface.
+    #[doc(hidden)]
+    pub fn from_io(path: &Path, error: &io::Error) -> Self {
+        match error.kind() {
+            // The disk's limit for all input files is higher than that for configuration files.
+            io::ErrorKind::FileTooLarge => too_large(path),
+            _ => Self::unreadable(path, error),
+        }
+    }
+}
+
 /// The text of a configuration file: UTF-8, or UTF-16 with a byte order mark. Properties that are neither are Latin-1, as for Kafka.
 ///
 /// # Errors
 /// If it is no such text, if it exceeds 4 MiB or 10,000 properties, or if a security setting in properties would mean something else to Kafka.
 pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
     if bytes.len() > FILE_BYTES_MAX {
-        let problem = format!("the file is larger than the limit of {} MiB", FILE_BYTES_MAX >> 20);
-        return Err(ConfigError::unreadable(path, problem));
+        return Err(too_large(path));
     }
     let (encoding, mark_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
     let bytes = &bytes[mark_bytes..];
@@ -87,7 +103,7 @@ pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
     }
     let is_properties = Format::of(path, &text) == Format::Properties;
     if is_properties && let Some(excess) = properties::read(path, &text).into_iter().nth(SETTINGS_MAX) {
-        let problem = format!("the file has more than {SETTINGS_MAX} settings");
+        let problem = format!("the file has more than {SETTINGS_MAX} settings; {SIZE_REMEDY}");
         return Err(ConfigError::Syntax { source: excess.source, problem });
     }
     match (is_properties && encoding == UTF_8, is_damaged) {

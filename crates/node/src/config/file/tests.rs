@@ -162,7 +162,7 @@ fn refusals_name_line_and_cause_but_no_secret() {
         ("a.yaml", "\nnum:\n  partition: 3", "(a.yaml, line 3); did you mean num.partitions?"),
         ("a.yaml", "a: &a [*a]", "line 1: an alias is inside its own anchor"),
         ("a.yaml", "<<: hunter2", "line 1: << takes mappings"),
-        ("a.yaml", &format!("a0: &a0 b\n{doubling}"), "too large"),
+        ("a.yaml", &format!("a0: &a0 b\n{doubling}"), "aliases repeat; use fewer aliases"),
         ("a.yaml", &"- ".repeat(10_000), "levels deep"),
         ("a.toml", "\ncluster.secret = hunter2", "line 2: not valid TOML"),
         ("a.toml", "\ncluster.secret = ['hunter2']", "has the type array (a.toml, line 2)"),
@@ -185,8 +185,8 @@ fn files_past_a_limit_are_refused() {
     };
     let many: String = (0..=super::SETTINGS_MAX).map(|number| format!("k{number}=1\n")).collect();
     for (name, text, expected) in [
-        ("a.toml", many.clone(), "more than 10000 settings"),
-        ("a.properties", many, "more than 10000 settings"),
+        ("a.toml", many.clone(), "more than 10000 settings; check that"),
+        ("a.properties", many, "more than 10000 settings; check that"),
         ("a.toml", format!("[{}]\nk=1", "x".repeat(300)), "more than 256 bytes"),
         ("a.yaml", "#".repeat(super::FILE_BYTES_MAX + 1), "limit of 4 MiB"),
     ] {

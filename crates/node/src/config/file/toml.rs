@@ -4,7 +4,7 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::{KEY_BYTES_MAX, SETTINGS_MAX, join};
+use super::{KEY_BYTES_MAX, SETTINGS_MAX, SIZE_REMEDY, join};
 use crate::config::{ConfigError, Setting, Source};
 
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
@@ -46,7 +46,7 @@ fn flatten(
             return Err(ConfigError::Syntax { source: source_here, problem });
         }
         if settings.len() == SETTINGS_MAX {
-            let problem = format!("the file has more than {SETTINGS_MAX} settings");
+            let problem = format!("the file has more than {SETTINGS_MAX} settings; {SIZE_REMEDY}");
             return Err(ConfigError::Syntax { source: source_here, problem });
         }
         let text = match value.get_ref() {

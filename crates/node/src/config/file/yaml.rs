@@ -227,7 +227,8 @@ impl<'a> Reader<'a> {
     fn weigh(&mut self, more: usize) -> Result<(), ConfigError> {
         self.weight += more;
         match self.weight > WEIGHT_MAX {
-            true => Err(self.refuse(self.line, "the file is too large, with what its aliases repeat")),
+            true => Err(self
+                .refuse(self.line, "the file is too large, with what its aliases repeat; use fewer aliases")),
             false => Ok(()),
         }
     }

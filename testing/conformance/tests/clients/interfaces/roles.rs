@@ -185,9 +185,11 @@ fn acl_check_names_the_deciding_rule() {
         ("alice read topic:red.salaries", 0, "Role:red"),
         ("bob write topic:blue.orders --group finance", 0, "Role:blue"),
         ("bob write topic:blue.orders --group Group:finance", 0, "Role:blue"),
-        ("alice read topic:red.salaries --group everyone --group contractors", 1, "Group:contractors"),
-        ("alice read topic:blue.orders", 1, ""),
-        ("bob write topic:blue.orders", 1, ""),
+        ("alice read topic:red.salaries --group everyone --group contractors", 2, "Group:contractors"),
+        ("alice read topic:blue.orders", 2, ""),
+        ("bob write topic:blue.orders", 2, ""),
+        // An error has another status than a denial.
+        ("bob fly topic:blue.orders", 1, ""),
     ] {
         let check = broker.cli(&format!("acl check {question}"));
         let text = output(&check);
