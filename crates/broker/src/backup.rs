@@ -145,7 +145,7 @@ impl Caller {
         }
         let on = resource_name(resource);
         let why = format!("{} lacks the right {} on {on}", self.principal, operation.name());
-        self.broker.log_backup_denial(&self.principal, self.peer, &why);
+        self.broker.log_backup_denial(&self.principal, self.peer, &why, &on);
         Err(Failure::fatal(format!("{why}; `klamm acl allow` grants it")))
     }
 

@@ -7,6 +7,7 @@ mod audit_topic;
 pub(crate) mod loggers;
 pub(crate) mod metrics;
 pub(crate) mod ocsf;
+pub(crate) mod outside_commits;
 pub(crate) mod repeats;
 pub(crate) mod request_log;
 pub(crate) mod share_counts;

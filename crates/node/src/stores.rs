@@ -261,6 +261,21 @@ impl Stores {
         env
     }
 
+    /// Passes the operators' requests for changes of the cluster to the broker's audit topic.
+    pub(crate) fn audit_cluster_changes(&self, broker: &Arc<klamm_broker::Broker>) {
+        let (Some(replicas), broker) = (&self.replicas, Arc::downgrade(broker)) else { return };
+        replicas.on_change_request(Box::new(move |request: klamm_store_raft::ChangeRequest| {
+            if let Some(broker) = broker.upgrade() {
+                broker.queue_cluster_change(
+                    request.change,
+                    request.broker,
+                    &request.address,
+                    request.time_ms,
+                );
+            }
+        }));
+    }
+
     /// Takes the folders and connects to the remote stores.
     #[klamm_env::boxed]
     pub(crate) async fn open(

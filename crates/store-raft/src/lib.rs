@@ -111,6 +111,7 @@ use crate::{
     shard::Shards,
 };
 
+pub use audit::ChangeRequest;
 pub use operator::{Operator, Seated, Settlement, VerifyError};
 pub use seed::Seed;
 pub use survivor::{Forced, LocalReplica, LogFiles, RaftLogs, Survivor};
@@ -242,6 +243,12 @@ impl Replicas {
     pub fn rank(&self) -> usize {
         let (Some(cluster), Some(own)) = (self.node.known_cluster(), self.number()) else { return 0 };
         cluster.nodes.values().filter(|info| info.broker < own).count()
+    }
+
+    /// Calls `subscriber` with each request of an operator for a change, beginning with those that have already arrived.
+    /// The subscriber must not block.
+    pub fn on_change_request(&self, subscriber: Box<dyn Fn(ChangeRequest) + Send>) {
+        self.node.change_requests.subscribe(subscriber);
     }
 
     /// Changes [`Settings::copy_rate`] for the replicas that this broker gets.

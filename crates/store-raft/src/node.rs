@@ -23,6 +23,7 @@ use tokio::{
 
 use crate::{
     Settings,
+    audit::ChangeRequests,
     cluster::{Cluster, Identity, Introduction},
     group::Group,
     group_log::Index,
@@ -77,6 +78,7 @@ pub(crate) struct Node {
     /// Whoever holds a large value in memory, to copy or verify it, takes a permit.
     pub(crate) large_values: Semaphore,
     pub(crate) verifications: Verifications,
+    pub(crate) change_requests: ChangeRequests,
     /// Votes and heartbeats do not wait behind entries.
     pub(crate) control: Peers,
     pub(crate) bulk: Peers,
@@ -118,6 +120,7 @@ impl Node {
             large_put: tokio::sync::Mutex::default(),
             large_values: Semaphore::new(settings.copies_max),
             verifications: Verifications::default(),
+            change_requests: ChangeRequests::default(),
             control,
             bulk,
             groups: Mutex::default(),

@@ -122,7 +122,9 @@ pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Resul
         }
     }
     let groups: Result<Vec<String>, Failure> = join_all(commits).await.into_iter().collect();
-    Ok(api::Committed { groups: groups? })
+    let groups = groups?;
+    groups.iter().for_each(|group| caller.audit("group offsets restored", group));
+    Ok(api::Committed { groups })
 }
 
 /// Makes a group an empty consumer group (KIP-848): a member joins without a subscription, and leaves.

@@ -1,13 +1,14 @@
-//! The audit lines of logins and denials. Clients can cause them at will, so repeats are counted.
+//! The audit lines of logins, denials and commits by non-members. Clients can cause them at will, so repeats are counted.
 
 use std::{net::SocketAddr, time::Duration};
 
-use klamm_protocol::ApiKey;
+use klamm_protocol::{ApiKey, ErrorCode};
 use tracing::field::display;
 
 use crate::{
     Broker, Operation, Principal, Resource,
     observability::{audit_queue::report, repeats::Count},
+    request::context::Incoming,
 };
 
 /// Longer names, which clients choose, are cut.
@@ -37,6 +38,35 @@ pub(crate) fn resource_name(resource: Resource<'_>) -> String {
         Resource::User(name) => ("user", name),
     };
     format!("{kind}:{}", cut(name))
+}
+
+/// Audits a commit by a non-member, which may be an offset reset, if it starts a series. `results` has a code for each partition.
+pub(crate) fn log_outside_commit(incoming: &Incoming, group: &str, results: &[ErrorCode]) {
+    let Incoming { broker, principal, peer, .. } = incoming;
+    let partitions = results.iter().filter(|code| code.is_ok()).count();
+    // REST and gRPC audit their own resets, and the commits of a mirror are its ordinary work.
+    if incoming.is_passed_on
+        || partitions == 0
+        || !incoming.outside_commits.starts_series(group, broker.env.clock.monotonic())
+    {
+        return;
+    }
+    let (group, client) = (cut(group), cut(&incoming.client.name));
+    let event = format!("offsets of group {group} committed by a non-member from {}", peer.ip());
+    if broker.is_new_event(principal.as_str(), &event) {
+        report!(
+            broker.audit,
+            info,
+            Change,
+            "offsets committed by a non-member",
+            group,
+            partitions,
+            principal = display(principal),
+            client,
+            address = display(peer),
+            api = incoming.api.name()
+        );
+    }
 }
 
 impl Broker {
@@ -79,7 +109,13 @@ impl Broker {
     }
 
     /// A call of a backup or of a restore lacked a right, which `why` names.
-    pub(crate) fn log_backup_denial(&self, principal: &Principal, address: SocketAddr, why: &str) {
+    pub(crate) fn log_backup_denial(
+        &self,
+        principal: &Principal,
+        address: SocketAddr,
+        why: &str,
+        resource: &str,
+    ) {
         if self.is_new_event(principal.as_str(), &format!("{why}, for a backup from {}", address.ip())) {
             report!(
                 self.audit,
@@ -87,6 +123,7 @@ impl Broker {
                 Denial,
                 "backup or restore denied",
                 why,
+                resource,
                 principal = display(&principal),
                 address = display(&address)
             );
@@ -94,7 +131,13 @@ impl Broker {
     }
 
     /// A request to the schema registry lacked a right, which `why` names.
-    pub(crate) fn log_registry_denial(&self, principal: &Principal, address: SocketAddr, why: &str) {
+    pub(crate) fn log_registry_denial(
+        &self,
+        principal: &Principal,
+        address: SocketAddr,
+        why: &str,
+        resource: &str,
+    ) {
         if self.is_new_event(principal.as_str(), &format!("{why}, for the registry from {}", address.ip())) {
             report!(
                 self.audit,
@@ -102,6 +145,7 @@ impl Broker {
                 Denial,
                 "schema registry request denied",
                 why,
+                resource,
                 principal = display(&principal),
                 address = display(&address)
             );

@@ -128,7 +128,7 @@ pub fn reload_requested(by: &Identity) {
     );
 }
 
-/// A group's offsets were set. In Kafka's protocol, that looks like the commit of a consumer that chose its own partitions.
+/// A group's offsets were set by REST or gRPC. `outside_commits` has the rule for Kafka's protocol.
 pub fn offsets_reset(by: &Identity, group: &str, partitions: usize) {
     report!(
         by.audit,

@@ -77,7 +77,11 @@ impl AuditQueue {
     }
 
     pub(super) fn push(&self, event: &Event) {
-        let (time_ms, mut state) = (self.clock.wall_ms(), self.state.lock());
+        self.push_at(event, self.clock.wall_ms());
+    }
+
+    pub(super) fn push_at(&self, event: &Event, time_ms: i64) {
+        let mut state = self.state.lock();
         if state.bytes >= QUEUE_BYTES_MAX {
             state.dropped += 1;
             return;

@@ -7,12 +7,16 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use klamm_cluster::topic_config::Configs;
 use klamm_env::LogLimit;
-use klamm_model::{PartitionId, TopicName};
-use klamm_protocol::Uuid;
-use klamm_records::{BatchBuilder, Compression, Limits, single, validate};
+use klamm_model::{BrokerId, PartitionId, TopicName};
+use klamm_protocol::{ErrorCode, Uuid};
+use klamm_records::{BatchBuilder, BatchError, Compression, Limits, single, validate};
+use serde_json::Map;
 
-use super::audit_queue::report;
-use crate::{Broker, offsets_topic};
+use super::{
+    audit_queue::report,
+    ocsf::{Event, Kind},
+};
+use crate::{Broker, cluster::topics::TopicError, offsets_topic};
 
 const BATCH_BYTES: usize = 256 << 10;
 const BACKOFF: Duration = Duration::from_millis(500);
@@ -20,6 +24,28 @@ const BACKOFF: Duration = Duration::from_millis(500);
 const FAILURES_BEFORE_WARNING: u32 = 20;
 /// The retention of a new audit topic: 90 days.
 const RETENTION_MS: i64 = 90 * 24 * 60 * 60 * 1000;
+
+/// The reason why events did not reach the audit topic.
+#[derive(Debug, thiserror::Error)]
+enum WriteError {
+    #[error("the controller has not created the topic; set audit.topic on all brokers")]
+    NotCreated,
+    #[error("Kafka reserves that name; choose another audit.topic")]
+    ReservedName,
+    /// The topic can't be created, or is read-only.
+    #[error("{why} ({})", .code.name())]
+    Refused { code: ErrorCode, why: String },
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error("the append got {0}")]
+    Append(ErrorCode),
+}
+
+impl From<TopicError> for WriteError {
+    fn from((code, why): TopicError) -> Self {
+        Self::Refused { code, why }
+    }
+}
 
 impl Broker {
     /// The name of the audit topic, if there is one (`audit.topic`).
@@ -33,6 +59,20 @@ impl Broker {
         Box::pin(Arc::clone(self).write_audit_events(name))
     }
 
+    /// Queues the event of an operator's request for a change of the cluster. The store that received the request has logged it.
+    pub fn queue_cluster_change(&self, change: &str, broker: Option<BrokerId>, address: &str, time_ms: i64) {
+        let mut fields = Map::new();
+        fields.insert("change".to_owned(), change.into());
+        fields.insert("address".to_owned(), address.into());
+        if let Some(broker) = broker {
+            fields.insert("broker".to_owned(), broker.into());
+        }
+        if self.audit.topic().is_some() {
+            let event = Event { kind: Kind::Request, message: "cluster change requested", fields };
+            self.audit.push_at(&event, time_ms);
+        }
+    }
+
     /// Waits until all queued audit events are in the topic.
     pub async fn flush_audit_events(&self) {
         self.audit.wait_until(false).await;
@@ -44,9 +84,10 @@ impl Broker {
         loop {
             match self.write_audit_batch(&name).await {
                 Ok(()) => failures = 0,
-                Err(why) => {
+                Err(error) => {
                     failures = failures.saturating_add(1);
                     if failures >= FAILURES_BEFORE_WARNING && warnings.allows(self.env.clock.monotonic()) {
+                        let why = error.to_string();
                         tracing::warn!(topic = %name, why, "audit events can't be written; trying again");
                     }
                     tokio::time::sleep(BACKOFF).await;
@@ -56,18 +97,17 @@ impl Broker {
     }
 
     /// Waits for events, and appends one batch of them.
-    async fn write_audit_batch(self: &Arc<Self>, name: &TopicName) -> Result<(), String> {
+    async fn write_audit_batch(self: &Arc<Self>, name: &TopicName) -> Result<(), WriteError> {
         if self.topic(name.as_str(), Uuid::ZERO).is_err() {
             self.create_audit_topic(name).await?;
         }
         self.audit.wait_until(true).await;
-        let topic = self.topic(name.as_str(), Uuid::ZERO).map_err(|code| code.text().to_owned())?;
-        self.require_writable(&topic).map_err(|(_, why)| why)?;
+        let topic = self.topic(name.as_str(), Uuid::ZERO).map_err(WriteError::Append)?;
+        self.require_writable(&topic)?;
         let events = self.audit.oldest(BATCH_BYTES);
-        let batch = batch_of(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()));
-        let batch = batch.map_err(|error| error.to_string())?;
+        let batch = batch_of(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()))?;
         let partition = PartitionId { topic: topic.id, index: 0 };
-        self.append_own(partition, batch).await.map_err(|code| format!("the append got {}", code.name()))?;
+        self.append_own(partition, batch).await.map_err(WriteError::Append)?;
         let count = self.audit.remove(events.len());
         if count > 0 {
             report!(self.audit, warn, Count, "audit events are only in the log", count);
@@ -75,9 +115,9 @@ impl Broker {
         Ok(())
     }
 
-    async fn create_audit_topic(self: &Arc<Self>, name: &TopicName) -> Result<(), String> {
+    async fn create_audit_topic(self: &Arc<Self>, name: &TopicName) -> Result<(), WriteError> {
         if self.parts.cluster().is_err() {
-            return Err("the controller has not created the topic; set audit.topic on all brokers".to_owned());
+            return Err(WriteError::NotCreated);
         }
         let configs = Configs::from([
             ("cleanup.policy".to_owned(), "delete".to_owned()),
@@ -85,16 +125,15 @@ impl Broker {
             ("retention.ms".to_owned(), RETENTION_MS.to_string()),
         ]);
         if offsets_topic::is_reserved(name.as_str()) {
-            return Err("Kafka reserves that name; choose another audit.topic".to_owned());
+            return Err(WriteError::ReservedName);
         }
-        let mut topic =
-            self.plan_topic(name.as_str(), 1, configs, self.config.storage_class).map_err(|(_, why)| why)?;
+        let mut topic = self.plan_topic(name.as_str(), 1, configs, self.config.storage_class)?;
         self.set_factor(&mut topic, None);
-        self.create_topic(topic).await.map_err(|(_, why)| why)
+        Ok(self.create_topic(topic).await?)
     }
 }
 
-fn batch_of(events: &[(i64, Bytes)]) -> Result<Bytes, klamm_records::BatchError> {
+fn batch_of(events: &[(i64, Bytes)]) -> Result<Bytes, BatchError> {
     let mut batch = BatchBuilder::new(Compression::default());
     for (time_ms, json) in events {
         batch.push(*time_ms, None, Some(json), &[]);

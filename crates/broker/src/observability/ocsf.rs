@@ -18,7 +18,7 @@ const OTHER: u32 = 99;
 /// The fields that name a resource of their own type.
 const RESOURCE_FIELDS: [&str; 6] = ["topic", "group", "subject", "role", "mirror", "transactional_id"];
 
-/// What kind of event a line reports.
+/// A kind determines the class, the activity and the status of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Login,
@@ -26,6 +26,8 @@ pub(crate) enum Kind {
     Logout,
     Change,
     Denial,
+    /// A request for a change, whose outcome is not known yet.
+    Request,
     /// A count of events that have no record of their own.
     Count,
 }
@@ -46,7 +48,7 @@ impl Event {
             Kind::Logout => (AUTHENTICATION, 2, (1, "Success")),
             Kind::Change => (API_ACTIVITY, OTHER, (1, "Success")),
             Kind::Denial => (API_ACTIVITY, OTHER, (2, "Failure")),
-            Kind::Count => (API_ACTIVITY, OTHER, (0, "Unknown")),
+            Kind::Request | Kind::Count => (API_ACTIVITY, OTHER, (0, "Unknown")),
         };
         let mut event = json!({
             "category_uid": class / 1000,

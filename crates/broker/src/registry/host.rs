@@ -109,7 +109,7 @@ impl Host for Caller {
             right(action, subject).unwrap_or((Operation::Describe, Resource::Cluster));
         let on = resource_name(resource);
         let why = format!("{} lacks the right {} on {on}", self.principal, operation.name());
-        self.broker.log_registry_denial(&self.principal, self.address, &why);
+        self.broker.log_registry_denial(&self.principal, self.address, &why, &on);
         format!("{why}; `klamm acl allow` grants it")
     }
 

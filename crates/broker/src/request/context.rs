@@ -22,7 +22,7 @@ use crate::{
         authorizer::{Operation, Resource},
         sasl::Login,
     },
-    observability::access_log::Requester,
+    observability::{access_log::Requester, outside_commits::OutsideCommits},
     produce::inflate_budget::{ExtraMemory, InflateBudget},
     produce::order::ProduceOrder,
     request::{client_id::ClientId, listener::Endpoint, quotas::Muted},
@@ -78,6 +78,7 @@ pub(crate) struct Incoming {
     /// Has the batches of a connection keep their order.
     pub(crate) turns: Arc<ProduceOrder>,
     pub(crate) share_sessions: Arc<ConnectionSessions>,
+    pub(crate) outside_commits: Arc<OutsideCommits>,
     pub(crate) waited_us: AtomicU64,
     /// Whether the client did more than it may.
     pub(crate) muted: Arc<Muted>,

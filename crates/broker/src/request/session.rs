@@ -27,6 +27,7 @@ use crate::{
     backup,
     cluster::peer_rpc::Forwarded,
     handlers, mirror,
+    observability::outside_commits::OutsideCommits,
     produce::{inflate_budget::ExtraMemory, order::ProduceOrder},
     registry::{self, wire},
     request::{
@@ -160,6 +161,7 @@ pub struct Session {
     muted: Arc<Muted>,
     turns: Arc<ProduceOrder>,
     share_sessions: Arc<ConnectionSessions>,
+    outside_commits: Arc<OutsideCommits>,
     /// Whether requests come by HTTP or through another broker.
     is_passed_on: bool,
 }
@@ -177,6 +179,7 @@ impl Session {
             muted: Arc::default(),
             turns: Arc::default(),
             share_sessions: Arc::default(),
+            outside_commits: Arc::default(),
             is_passed_on: false,
         }
     }
@@ -396,6 +399,7 @@ impl Session {
             extra_memory: self.extra_memory.clone(),
             turns: Arc::clone(&self.turns),
             share_sessions: Arc::clone(&self.share_sessions),
+            outside_commits: Arc::clone(&self.outside_commits),
             waited_us: AtomicU64::new(0),
             muted: Arc::clone(&self.muted),
             is_passed_on: self.is_passed_on,

@@ -161,6 +161,7 @@ impl Klamm {
         let broker = Arc::new(broker);
         if let Some(topic) = audit_topic {
             tasks.spawn(broker.start_audit_topic(topic));
+            stores.audit_cluster_changes(&broker);
         }
         if !config.replica_selector_class.is_empty() {
             if stores.plan.allows_read_replicas() {

@@ -134,6 +134,22 @@ fn disks_are_lost_and_brokers_come_and_go() {
 }
 
 #[test]
+fn a_request_from_before_the_start_reaches_the_audit_topic() {
+    let cluster = Cluster::new(3);
+    let waiting: Vec<_> = (0..3).map(|number| cluster.launch(number, &["-c", "audit.topic=audit"])).collect();
+    for place in &cluster.places {
+        wait_until("it listens", || TcpStream::connect(place).is_ok());
+    }
+    cluster.change(&["init", "--expect", "3"]);
+    let brokers: Vec<_> = waiting.into_iter().map(ready).collect();
+    let parts = [r#""message":"cluster change requested""#, r#""change":"init""#, r#""ip":"127.0.0.1""#];
+    wait_until("the audit topic has the event", || {
+        let events = brokers[0].run("klamm consume audit -e 2> /dev/null || true");
+        events.lines().any(|event| parts.iter().all(|part| event.contains(part)))
+    });
+}
+
+#[test]
 fn an_old_copy_of_a_disk_is_refused() {
     let cluster = Cluster::new(3);
     let begin = ["--bootstrap-expect", "3"];

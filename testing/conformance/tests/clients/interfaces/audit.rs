@@ -1,6 +1,6 @@
 //! Administrative changes leave audit lines that say who made them. Those of clusters are in `crates/klamm/tests/stores`.
 
-use klamm_conformance::{Raw, run_klamm};
+use klamm_conformance::{Raw, TempDir, run_klamm};
 use klamm_protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use klamm_protocol::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
 use klamm_protocol::update_features::FeatureUpdateKey;
@@ -9,6 +9,7 @@ use klamm_protocol::{
     DeleteRecordsRequest, IncrementalAlterConfigsRequest, UpdateFeaturesRequest, WriteTxnMarkersRequest,
 };
 
+use super::secured::{connect, to_commit};
 use super::wire::{OK, field};
 use super::{Fixture, basic};
 
@@ -125,4 +126,44 @@ fn forks_share_groups_and_deleted_users_are_audited() {
             "user deleted user=bob principal=User:admin",
         ],
     );
+}
+
+#[test]
+fn resets_by_kafkas_protocol_are_audited_and_a_series_of_commits_only_once() {
+    let broker = Fixture::secured(&[]).with_orders();
+    broker.cli("group reset shipping --topic orders --to latest --execute").expect_success("the reset");
+    let mut raw = connect(&broker, &broker.token("admin"));
+    for offset in 0..20 {
+        assert!(raw.ask(8, &to_commit("assigned", offset)).topics[0].partitions[0].error_code.is_ok());
+    }
+    let denied = connect(&broker, &broker.token("alice")).ask(8, &to_commit("billing", 1));
+    assert!(denied.topics[0].partitions[0].error_code.is_err());
+    assert_audited_once(
+        &broker,
+        &[
+            "offsets committed by a non-member group=shipping partitions=1 principal=User:admin",
+            "offsets committed by a non-member group=assigned partitions=1 principal=User:admin",
+        ],
+    );
+    // The reset by REST in `with_orders` has only its own event, and the denied commit changed nothing.
+    let log = broker.server.whole_log();
+    assert!(!log.contains("non-member group=billing"), "{log}");
+}
+
+#[test]
+fn a_denial_of_the_registry_or_a_backup_is_one_event() {
+    let (broker, folder) = (Fixture::secured(&[]), TempDir::new());
+    broker.admin(r#"PUT /api/v1/users/bob {"password":"builder"}"#);
+    let register = r#"POST /subjects/orders-key/versions {"schema":"\"long\""}"#;
+    assert_eq!(broker.http(&broker.token("alice"), register).0, 403);
+    let location = folder.file("backups").display().to_string();
+    run_klamm(&["backup", "create", &location, "-b", broker.server.addr(), "--as", "bob:builder"], &[]);
+    let log = broker.server.whole_log();
+    let denials: Vec<_> = log
+        .lines()
+        .filter(|line| line.contains("klamm_broker::audit: ") && line.contains(" denied "))
+        .collect();
+    assert_eq!(denials.len(), 2, "{log}");
+    assert!(denials[0].contains("resource=topic:orders principal=User:alice"), "{log}");
+    assert!(denials[1].contains("resource=cluster principal=User:bob"), "{log}");
 }

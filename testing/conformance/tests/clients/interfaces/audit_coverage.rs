@@ -3,6 +3,7 @@
 
 mod grpc;
 mod kafka;
+mod private;
 mod registry;
 mod rest;
 
@@ -26,7 +27,7 @@ enum Class {
     Read,
     /// The operation is the ordinary work of producers and consumers, which is not audited.
     Traffic,
-    /// The operation has an event with this message.
+    /// The operation has an event with this message. The message of a backup's event is followed by its `step`.
     Change(&'static str),
     /// The operation is a change that needs another setup, so another test checks its event.
     Elsewhere,
@@ -35,11 +36,16 @@ enum Class {
 type Table = &'static [(Class, &'static [&'static str])];
 
 /// A broker with the audit topic, on which [`USER`] may do everything.
-fn start() -> Fixture {
+fn start_empty() -> Fixture {
     let settings = [AUDIT_TOPIC, "http.trusted.proxies=127.0.0.1", "auto.create.topics.enable=true"];
-    let broker = Fixture::secured(&settings).with_orders();
+    let broker = Fixture::secured(&settings);
     broker.acls(USER, "allow", "all:topic all:group all:transactionalid all:cluster");
     broker
+}
+
+/// [`start_empty`], with a topic and a group.
+fn start() -> Fixture {
+    start_empty().with_orders()
 }
 
 /// Whether an audit line in `log` has this message, and names [`USER`] at this address.
@@ -89,7 +95,16 @@ impl<'a> Trail<'a> {
             thread::sleep(Duration::from_millis(20));
         }
         self.performed.insert(operation.to_owned());
-        self.messages.push(message);
+        self.messages.push(message.split_once(" step=").map_or(message, |(message, _)| message));
+    }
+
+    /// Waits for the audit lines of operations that one command has performed, in any order.
+    fn expect_all(&mut self, operations: &[&str]) {
+        let start = self.log_bytes;
+        for operation in operations {
+            self.log_bytes = start;
+            self.expect(operation, "the command succeeded");
+        }
     }
 
     /// Sends `METHOD PATH [BODY]` as [`USER`] behind a proxy, and waits for the audit line of `operation`.

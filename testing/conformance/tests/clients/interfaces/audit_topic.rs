@@ -14,6 +14,8 @@ use super::{Fixture, basic, eventually};
 
 const AUTHENTICATION: u32 = 3002;
 const API_ACTIVITY: u32 = 6003;
+/// The timestamp with which ListOffsets asks for a partition's first offset.
+const EARLIEST: i64 = -2;
 
 /// Waits for an event with this message, and with `value` at the JSON pointer.
 fn await_event(broker: &Fixture, message: &str, pointer: &str, value: &str) -> Value {
@@ -189,4 +191,32 @@ fn a_right_on_the_cluster_does_not_create_the_topic() {
     let broker = Fixture::secured(&[AUDIT_TOPIC]);
     let created = connect(&broker, &broker.token("admin")).ask(7, &to_create("audit"));
     assert_eq!(created.topics[0].error_code, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+}
+
+#[test]
+fn retention_removes_old_events_and_its_change_is_audited() {
+    let broker = Fixture::secured(&[AUDIT_TOPIC, "log.retention.check.interval.ms=100"]).with_orders();
+    let retain = |ms: &str| {
+        broker.admin(&format!("PATCH /api/v1/topics/audit {}", json!({"configs": {"retention.ms": ms}})));
+    };
+    let old = await_event(&broker, "topic created", "/resources/0/name", "orders");
+    let end = connect(&broker, &broker.token("admin")).end("audit", 0);
+
+    retain("1");
+    eventually("the old events are deleted", || {
+        connect(&broker, &broker.token("admin")).offset("audit", 0, EARLIEST, -1).offset >= end
+    });
+    retain("3600000");
+    broker.admin(r#"POST /api/v1/topics {"name":"later"}"#);
+    await_event(&broker, "topic created", "/resources/0/name", "later");
+    assert!(!audit_events(&broker).contains(&old));
+
+    retain("7200000");
+    let change =
+        await_event(&broker, "topic configuration changed", "/unmapped/configs", "retention.ms=7200000");
+    assert_eq!(change["resources"], json!([{"type": "topic", "name": "audit"}]), "{change}");
+    assert_eq!(change["actor"]["user"]["name"], "admin", "{change}");
+    // The short retention may have deleted the event of its own change, but the log keeps the line.
+    let line = "topic configuration changed topic=audit configs=\"retention.ms=1\" principal=User:admin";
+    assert!(broker.server.whole_log().contains(line));
 }

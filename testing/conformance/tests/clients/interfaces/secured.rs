@@ -6,9 +6,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use klamm_conformance::{Raw, to_produce};
 use klamm_protocol::add_partitions_to_txn::AddPartitionsToTxnTopic;
 use klamm_protocol::create_topics::CreatableTopic;
+use klamm_protocol::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use klamm_protocol::{
-    AddPartitionsToTxnRequest, CreateTopicsRequest, ErrorCode, InitProducerIdRequest, ProduceRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest,
+    AddPartitionsToTxnRequest, CreateTopicsRequest, ErrorCode, InitProducerIdRequest, OffsetCommitRequest,
+    ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
 use klamm_testing::servers::free_port;
@@ -80,6 +81,18 @@ pub(super) fn to_create(name: &str) -> CreateTopicsRequest<'_> {
     let topic =
         CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: -1, ..Default::default() };
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, validate_only: false }
+}
+
+/// The commit of a non-member for partition 0 of `orders`.
+pub(super) fn to_commit(group: &str, committed_offset: i64) -> OffsetCommitRequest<'_> {
+    let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+    let topics = vec![OffsetCommitRequestTopic { name: "orders".into(), partitions, ..Default::default() }];
+    OffsetCommitRequest {
+        group_id: group.into(),
+        generation_id_or_member_epoch: -1,
+        topics,
+        ..Default::default()
+    }
 }
 
 pub(super) fn to_result(code: ErrorCode) -> Result<(), ErrorCode> {

@@ -31,7 +31,7 @@ use klamm_protocol::{
 use super::Class::{Change, Elsewhere, Read, Traffic};
 use super::{DIRECT, Table, Trail, USER, has_line, start};
 use crate::interfaces::eventually;
-use crate::interfaces::secured::{cluster, connect, to_create};
+use crate::interfaces::secured::{cluster, connect, to_commit, to_create};
 
 const APIS: Table = &[
     (Read, &["ApiVersions", "SaslHandshake", "FindCoordinator", "DescribeCluster", "DescribeQuorum"]),
@@ -44,7 +44,7 @@ const APIS: Table = &[
     (Read, &["DescribeDelegationToken"]),
     // These two change nothing in Klamm, as the headers of their handlers explain.
     (Read, &["AlterReplicaLogDirs", "ElectLeaders"]),
-    (Traffic, &["Produce", "Fetch", "OffsetCommit", "ShareFetch", "ShareAcknowledge"]),
+    (Traffic, &["Produce", "Fetch", "ShareFetch", "ShareAcknowledge"]),
     (Traffic, &["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup"]),
     (Traffic, &["ConsumerGroupHeartbeat", "ShareGroupHeartbeat"]),
     (Traffic, &["InitProducerId", "AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn"]),
@@ -59,6 +59,8 @@ const APIS: Table = &[
     (Change("topic deleted"), &["DeleteTopics"]),
     (Change("records deleted"), &["DeleteRecords"]),
     (Change("transaction marker written"), &["WriteTxnMarkers"]),
+    // The commits of a group's members are traffic.
+    (Change("offsets committed by a non-member"), &["OffsetCommit"]),
     (Change("committed offsets deleted"), &["OffsetDelete"]),
     (Change("group deleted"), &["DeleteGroups"]),
     (Change("share group offsets reset"), &["AlterShareGroupOffsets"]),
@@ -140,6 +142,7 @@ fn change_records(client: &mut Audited<'_>) {
 }
 
 fn change_groups(client: &mut Audited<'_>) {
+    client.ask(8, &to_commit("billing", 1));
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
     let topics = vec![OffsetDeleteRequestTopic { name: "orders".into(), partitions }];
     client.ask(0, &OffsetDeleteRequest { group_id: "billing".into(), topics });

@@ -1,0 +1,60 @@
+//! Chooses the commits by non-members of a group that are audited. Pure: the caller gives the time.
+//!
+//! Kafka's protocol has one form for an administrator's offset reset and for the commits of a consumer that uses `assign()`. Such a
+//! consumer commits again and again, so only the start of a series is audited.
+//!
+//! Invariant: a commit that starts no series follows one of the same connection for the same group within [`PAUSE`].
+
+use std::{
+    hash::{DefaultHasher, Hasher as _},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+
+/// A series ends after this time without a commit.
+const PAUSE: Duration = Duration::from_secs(60);
+/// The most series of one connection. Each commit for a further group starts a series.
+const SERIES_MAX: usize = 64;
+
+/// The series of one connection: the hash of each group's id, and the time of its last commit.
+#[derive(Default)]
+pub(crate) struct OutsideCommits(Mutex<Vec<(u64, Duration)>>);
+
+impl OutsideCommits {
+    /// Records a commit, and returns whether it starts a series.
+    pub(crate) fn starts_series(&self, group: &str, now: Duration) -> bool {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(group.as_bytes());
+        let (hash, mut series) = (hasher.finish(), self.0.lock());
+        series.retain(|(_, last)| now < *last + PAUSE);
+        if let Some((_, last)) = series.iter_mut().find(|(known, _)| *known == hash) {
+            *last = now;
+            return false;
+        }
+        if series.len() < SERIES_MAX {
+            series.push((hash, now));
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_ends_a_series() {
+        let commits = OutsideCommits::default();
+        let starts = [("a", 0), ("a", 59), ("b", 60), ("a", 118), ("a", 178)]
+            .map(|(group, seconds)| commits.starts_series(group, Duration::from_secs(seconds)));
+        assert_eq!(starts, [true, false, true, false, true]);
+    }
+
+    #[test]
+    fn memory_is_bounded() {
+        let commits = OutsideCommits::default();
+        assert!((0..1000).all(|group| commits.starts_series(&group.to_string(), Duration::ZERO)));
+        assert_eq!(commits.0.lock().len(), SERIES_MAX);
+    }
+}
