@@ -2,6 +2,7 @@
 
 pub(crate) mod alter;
 pub(crate) mod broker_configs;
+pub(crate) mod dead_letter_owner;
 pub(crate) mod dynamic;
 pub(crate) mod entries;
 pub(crate) mod group_configs;

@@ -4,9 +4,10 @@
 //! change the registry runs to its end, audit line included, even if its caller leaves.
 //!
 //! Code map: `host` has the rights and the audit lines, `controller` the calls to the controller, `wire` the private API of the Kafka
-//! listeners, and `metrics` the counters.
+//! listeners, `external` the rights at another registry, and `metrics` the counters.
 
 pub(crate) mod controller;
+mod external;
 mod host;
 pub(crate) mod metrics;
 pub(crate) mod wire;
@@ -14,4 +15,4 @@ pub(crate) mod wire;
 pub use klamm_registry_api::{BODY_BYTES_MAX, CONTENT_TYPE, ROOTS, Request, Response};
 
 pub(crate) use self::host::topic_of;
-pub use self::{host::Caller, metrics::RegistryMetrics};
+pub use self::{external::MayReadAny, host::Caller, metrics::RegistryMetrics};

@@ -55,6 +55,8 @@ impl FormatLevel {
     pub const ROLES: Self = Self(3);
     /// The record and the call that end a console session on all brokers (`docs/adr/0055`).
     pub const SHARED_SESSIONS: Self = Self(3);
+    /// The entry of a group's configuration that names the owner of its dead letters.
+    pub const DEAD_LETTER_OWNERS: Self = Self(3);
 
     /// Lets a feature demand a level of a cluster that is at this one.
     ///

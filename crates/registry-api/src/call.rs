@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use klamm_registry::{Command, Content, Outcome, Registry, Version, names};
+use klamm_registry::{Command, Content, Outcome, Reference, Registry, Version, names};
 use klamm_schema::Schema;
 
 use crate::{
     error::{Code, Error, Result},
     host::{Action, Host},
     query::Query,
+    references::hidden_subject,
 };
 
 pub(crate) struct Call<'a> {
@@ -73,7 +74,23 @@ impl Call<'_> {
         }
     }
 
+    /// Denies the request unless the caller may read all schemas that `references` lead to.
+    pub(crate) fn require_references(&self, registry: &Registry, references: &[Reference]) -> Result<()> {
+        let may_read = |subject: &str| self.may_read(subject);
+        let Some(hidden) = hidden_subject(registry, references, &may_read) else { return Ok(()) };
+        // The host's reason names the subject, which is for the audit line only.
+        self.host.deny(Action::Read, Some(names::split(hidden).1));
+        Err(Code::Denied.with("a schema's references, at any depth, need the right to read their subjects"))
+    }
+
+    /// A stored schema for a comparison, whose reasons quote the schemas that it refers to.
     pub(crate) fn parsed(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
+        self.require_references(registry, &content.references)?;
+        self.parsed_unchecked(registry, content)
+    }
+
+    /// A stored schema for a response that shows nothing of the schemas that it refers to.
+    pub(crate) fn parsed_unchecked(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
         let parsed = self.host.schemas().parsed(registry, content);
         parsed.map_err(|why| Code::Store.with(format!("a stored schema can't be parsed: {why}")))
     }

@@ -137,6 +137,7 @@ impl Submitted {
         let invalid = |why: String| Code::InvalidSchema.with(format!("Invalid schema: {why}"));
         let mut references = self.resolve(call, registry, names::split(subject).0, deleted)?;
         let imports = call.host.schemas().imports(registry, &references).map_err(invalid)?;
+        call.require_references(registry, &references)?;
         let parse = |text: &str, imports: Vec<Import>| {
             let kind = schema_type(self.format);
             let parsed = match Schema::parse_new(kind, text, imports.clone()) {

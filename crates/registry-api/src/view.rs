@@ -59,7 +59,7 @@ impl<'a> View<'a> {
     ) -> Result<Self> {
         let schema = match call.query.form {
             Form::Serialized if content.format == Format::Protobuf => {
-                let parsed = call.parsed(registry, content)?;
+                let parsed = call.parsed_unchecked(registry, content)?;
                 parsed.serialized().map_or(Cow::Borrowed(&*content.text), Cow::Owned)
             }
             Form::Resolved if content.format == Format::Avro && !content.references.is_empty() => {

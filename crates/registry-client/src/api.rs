@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     error::{Error, found, offered},
+    rights::Rights,
     subject::{context_named, escaped},
     transport::Transport,
     wire::{Definition, Listed, Registered, SubjectVersion, Verdict},
@@ -43,7 +44,7 @@ impl Setting {
 
 /// The routes of one registry. Each call fails if the registry does not respond, or refuses.
 #[derive(Debug, Clone)]
-pub struct Api(pub(crate) Arc<Transport>);
+pub struct Api(pub(crate) Arc<Transport>, pub(crate) Option<Rights>);
 
 fn version_target(subject: &str, version: Option<i32>) -> String {
     let version = version.map_or("latest".to_owned(), |version| version.to_string());
@@ -51,7 +52,7 @@ fn version_target(subject: &str, version: Option<i32>) -> String {
 }
 
 impl Api {
-    async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
         self.0.call(Method::GET, target, Bytes::new()).await
     }
 
@@ -130,7 +131,7 @@ impl Api {
 
     /// The schema with an id of this context, which is a prefix such as `:.east:`, or empty.
     pub(crate) async fn definition(&self, context: &str, id: SchemaId) -> Result<Option<Definition>, Error> {
-        match id {
+        let definition: Option<Definition> = match id {
             SchemaId::Guid(guid) => offered(self.get(&format!("/schemas/guids/{guid}")).await),
             SchemaId::Id(..0) => Ok(None),
             // Some registries demand that the schema is one of a named subject's, and that of a record need not be.
@@ -138,7 +139,11 @@ impl Api {
             SchemaId::Id(id) => {
                 found(self.get(&format!("/schemas/ids/{id}?subject={}", escaped(context))).await)
             }
+        }?;
+        if let (Some(rights), true) = (&self.1, definition.is_some()) {
+            rights.require_schema(self, context, id).await?;
         }
+        Ok(definition)
     }
 
     /// The schema with an id of a context, such as `.east`; `.` is the default one.
@@ -153,6 +158,9 @@ impl Api {
         version: Option<i32>,
         deleted: bool,
     ) -> Result<Option<SubjectVersion>, Error> {
+        if let Some(rights) = &self.1 {
+            rights.require_subject(subject)?;
+        }
         found(self.get(&format!("{}?deleted={deleted}", version_target(subject, version))).await)
     }
 

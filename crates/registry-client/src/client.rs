@@ -13,6 +13,7 @@ use crate::{
     error::Error,
     http::Endpoint,
     references,
+    rights::{MayReadAny, Rights},
     subject::context_of,
     transport::Transport,
     wire::{Definition, SubjectVersion},
@@ -39,7 +40,7 @@ pub struct RegistryClient {
 
 impl RegistryClient {
     fn new(clock: Arc<dyn Clock>, transport: Transport) -> Self {
-        Self { api: Api(Arc::new(transport)), clock, cache: Arc::new(Mutex::new(Cache::new())) }
+        Self { api: Api(Arc::new(transport), None), clock, cache: Arc::new(Mutex::new(Cache::new())) }
     }
 
     /// The registry of the cluster that `client` talks to, with that client's rights.
@@ -61,6 +62,18 @@ impl RegistryClient {
     /// If the URL or the certificates are malformed.
     pub fn at_url_trusting(url: &str, ca: Option<&[u8]>, env: &Env) -> Result<Self, Error> {
         Ok(Self::new(Arc::clone(&env.clock), Transport::Http(Box::new(Endpoint::new(url, ca, env)?))))
+    }
+
+    /// A client that reads only the schemas that a caller may read, if the caller has limits. It shares the connections, but not the
+    /// cache, whose schemas were read for others.
+    #[must_use]
+    pub fn restricted_to(&self, rights: Option<MayReadAny>) -> Self {
+        let Some(rights) = rights else { return self.clone() };
+        Self {
+            api: Api(Arc::clone(&self.api.0), Some(Rights(rights))),
+            clock: Arc::clone(&self.clock),
+            cache: Arc::new(Mutex::new(Cache::new())),
+        }
     }
 
     /// The registry's routes.

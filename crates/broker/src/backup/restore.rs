@@ -18,7 +18,7 @@ use super::{
     catalog::{cluster_id, retention},
     no_space, registry, share_groups, tables, topic_id,
 };
-use crate::{Broker, Operation, Resource, observability::telemetry};
+use crate::{Broker, Operation, Resource, config::dead_letter_owner::OWNER_KEY, observability::telemetry};
 
 /// Changes of security in one record.
 const SECURED_AT_ONCE: usize = 1000;
@@ -202,8 +202,16 @@ fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (
     }
     // A group's values depend on each other, so it gets all of them or none.
     for api::GroupConfigs { group, configs } in &catalog.group_configs {
-        match broker.check_group_change(group, ConfigsChange::Replace(configs.clone())) {
-            Ok(change) => {
+        // The check refuses the owner of the dead letters, which no client may set.
+        let mut configs = configs.clone();
+        let dead_letter_owner = configs.remove_entry(OWNER_KEY);
+        match broker.check_group_change(group, ConfigsChange::Replace(configs)) {
+            Ok(mut change) => {
+                if let (ConfigsChange::Replace(configs), Some((key, owner))) =
+                    (&mut change, dead_letter_owner)
+                {
+                    configs.insert(key, owner);
+                }
                 commands.push(Command::Configure { owner: ConfigOwner::Group(group.clone()), change })
             }
             Err((_, why)) => {

@@ -3,17 +3,15 @@
 
 use std::{collections::HashSet, sync::Arc};
 
-use klamm_cluster::{
-    Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Standing, Topic, topic_config::Configs,
-};
+use klamm_cluster::{Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Standing, Topic};
 use klamm_model::{BrokerId, TopicName};
 use klamm_protocol::{ErrorCode, Str, Uuid};
 
 use crate::{
     auth::authorizer::{Operation, Resource},
     cluster::mover,
+    config::dead_letter_owner,
     config::entries::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC},
-    config::group_keys::{DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC},
     observability::{audit, loggers, telemetry},
     request::{context::Incoming, errors, occurrences::Occurrences},
 };
@@ -160,34 +158,8 @@ pub(crate) fn of_group(incoming: &Incoming, group: &str, change: ConfigsChange) 
     let owner = ConfigOwner::Group(group.to_owned());
     let image = incoming.broker.parts.image.load();
     let after = image.configs_after(&owner, &change).map_err(|why| (ErrorCode::INVALID_CONFIG, why))?;
-    authorize_dead_letters(incoming, group, &image.configs_of(&owner), &after)?;
+    let change = dead_letter_owner::with_owner(incoming, group, change, &image.configs_of(&owner), &after)?;
     Ok(Change::Owner(owner, change))
-}
-
-/// The broker writes dead letters on behalf of the user who configures them, so that user needs the rights for it.
-fn authorize_dead_letters(
-    incoming: &Incoming,
-    group: &str,
-    before: &Configs,
-    after: &Configs,
-) -> Result<(), Refusal> {
-    let Some(topic) = after.get(DEAD_LETTER_TOPIC.name).filter(|topic| !topic.is_empty()) else {
-        return Ok(());
-    };
-    let copies =
-        |configs: &Configs| configs.get(DEAD_LETTER_COPIES.name).is_some_and(|value| value == "true");
-    if before.get(DEAD_LETTER_TOPIC.name) == Some(topic) && (copies(before) || !copies(after)) {
-        return Ok(());
-    }
-    if !incoming.authorize(Operation::Write, Resource::Topic(topic)) {
-        let why = format!("Dead letters need the right Write on the topic '{}'.", topic.escape_debug());
-        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, why));
-    }
-    if copies(after) && !incoming.authorize(Operation::Read, Resource::Group(group)) {
-        let why = "Copying records into dead letters needs the right Read on the group.".to_owned();
-        return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, why));
-    }
-    Ok(())
 }
 
 /// The wish to drain a broker, or to have it back.

@@ -1,5 +1,8 @@
 //! What holds for a share group, from its configuration and the broker's.
 
+use std::sync::Arc;
+
+use klamm_cluster::topic_config::Configs;
 use klamm_group::DeliveryRules;
 
 use super::group_keys::{
@@ -27,6 +30,8 @@ pub(crate) struct DeadLetterTopic {
     /// What the broker wants its name to begin with.
     pub(crate) prefix: String,
     pub(crate) copies_records: bool,
+    /// The group's configuration, which names the owner of the dead letters.
+    pub(crate) group_configs: Arc<Configs>,
 }
 
 /// How a share group takes records.
@@ -87,6 +92,7 @@ impl Broker {
                     .unwrap_or("dlq.")
                     .to_owned(),
                 copies_records: values.text(&DEAD_LETTER_COPIES) == "true",
+                group_configs: Arc::clone(&values.own),
             });
         ShareSettings {
             rules: DeliveryRules {

@@ -9,7 +9,7 @@ use klamm_env::Clock;
 use klamm_protocol::ErrorCode;
 use klamm_records::Record;
 use klamm_registry::Registry;
-use klamm_registry_api::{SchemaCache, has_schema};
+use klamm_registry_api::{SchemaCache, has_schema, may_read_references};
 use klamm_schema::{Framed, Mismatch, Schema, SchemaId, SchemaType, Side};
 
 use crate::{
@@ -194,10 +194,12 @@ impl SideCheck<'_> {
         };
         match (&self.registered[at], self.rule.validation) {
             (Registered { schema: Some(schema), is_visible, .. }, SchemaValidation::Payload) => {
-                let misfit = |mismatch| match *is_visible {
-                    true => Fault::Misfit(framed.id, mismatch),
-                    false => Fault::HiddenMisfit(framed.id),
-                };
+                let RegistryView { registry, may_read, .. } = self.view;
+                let misfit =
+                    |mismatch| match *is_visible && may_read_references(registry, framed.id, may_read) {
+                        true => Fault::Misfit(framed.id, mismatch),
+                        false => Fault::HiddenMisfit(framed.id),
+                    };
                 framed.check_header(schema.kind() == SchemaType::Protobuf).map_err(misfit)?;
                 schema.validate(&framed.body()).map_err(misfit)?;
             }
@@ -253,7 +255,9 @@ impl SideCheck<'_> {
             }
             Fault::Misfit(id, mismatch) => format!("the {side} does not fit schema {id}: {mismatch}"),
             Fault::HiddenMisfit(id) => {
-                format!("the {side} does not fit schema {id}; the reason needs the right to read its subject")
+                format!(
+                    "the {side} does not fit schema {id}; the reason needs the right to read it and its references"
+                )
             }
             Fault::Unreadable(id, why) => format!("the {side} has schema {id}, which can't be parsed: {why}"),
         }

@@ -19,8 +19,8 @@ use klamm_shard::Room;
 
 use super::{cursor::Cursor, leading::Leading};
 use crate::{
-    Broker,
-    config::share_settings::DeadLetterTopic,
+    Broker, Operation,
+    config::{dead_letter_owner::authorize_owner, share_settings::DeadLetterTopic},
     fetch::filtered::{Stored, batches},
     produce::schemas::{RegistryView, SchemaCheck},
     request::errors,
@@ -94,7 +94,7 @@ async fn dispose(
     if let Some(wanted) = wanted {
         match destination(broker, wanted) {
             Ok(topic) => {
-                return copy(broker, (group, leading), waiting, (&topic, wanted.copies_records)).await;
+                return copy(broker, (group, leading), waiting, (&topic, wanted)).await;
             }
             Err(why) if broker.share_sessions.lines.allows(broker.env.clock.monotonic()) => {
                 let (topic, partition) = (&wanted.name, leading.view.id.index);
@@ -118,6 +118,9 @@ fn destination(broker: &Broker, wanted: &DeadLetterTopic) -> Result<Arc<Topic>, 
     if broker.audit_topic() == Some(wanted.name.as_str()) {
         return Err("is the audit topic".to_owned());
     }
+    if !authorize_owner(broker, &wanted.group_configs, Operation::Write, &wanted.name) {
+        return Err("may not be written by the user who configured the dead letters".to_owned());
+    }
     let topic = broker.topic(&wanted.name, Uuid::ZERO).map_err(|_| "does not exist".to_owned())?;
     broker.require_writable(&topic).map_err(|_| "is a read-only mirror".to_owned())?;
     match broker.tunables().log.with(&topic.configs).accepts_dead_letters {
@@ -131,10 +134,12 @@ async fn copy(
     broker: &Broker,
     (group, leading): (&GroupId, &Leading),
     waiting: &[DeadLetters],
-    (topic, copies_records): (&Topic, bool),
+    (topic, wanted): (&Topic, &DeadLetterTopic),
 ) -> Result<Vec<Range<Offset>>, ErrorCode> {
     let id = leading.view.id;
     let source = broker.topic("", Uuid(id.topic.0))?;
+    let copies_records = wanted.copies_records
+        && authorize_owner(broker, &wanted.group_configs, Operation::Read, source.name.as_str());
     let origin = [source.name.to_string(), id.index.to_string(), group.to_string()];
     let batch = BatchBuilder::new(Compression::default());
     let mut letters = Letters {

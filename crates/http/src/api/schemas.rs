@@ -1,4 +1,4 @@
-//! The schemas that records are encoded and decoded with: the cluster's own, with the caller's rights, or those of `registry.url`.
+//! The schemas that records are encoded and decoded with: the cluster's own, or those of `registry.url`. Both need the caller's rights.
 
 use std::{
     future::poll_fn,
@@ -6,8 +6,6 @@ use std::{
     time::Duration,
 };
 
-use axum::http::StatusCode;
-use klamm_broker::{Operation, Resource};
 use klamm_registry_client::{Encoders, RegistryClient, SchemaChoice};
 use klamm_schema::Side;
 use serde::{
@@ -56,7 +54,11 @@ pub(super) fn object<'de, D: Deserializer<'de>, T: DeserializeOwned>(
 }
 
 pub(super) fn registry(caller: &Caller) -> RegistryClient {
-    caller.watched.external_registry.clone().unwrap_or_else(|| RegistryClient::of_cluster(caller.client()))
+    let Some(external) = &caller.watched.external_registry else {
+        return RegistryClient::of_cluster(caller.client());
+    };
+    let principal = caller.identity.principal.clone();
+    external.restricted_to(caller.watched.broker.subject_rights(principal, caller.identity.address))
 }
 
 /// Decodes one record off the I/O threads. With a cached schema that is a single offloaded job. Otherwise the job ends when the registry
@@ -79,25 +81,10 @@ impl Encode {
             if subject.is_empty() || version.is_some_and(|version| version < 1) {
                 return Err(Problem::bad("a subject must not be empty, and versions begin at 1"));
             }
-            // Another registry sees the broker's login, not the caller's.
-            let owner = topic_of(&subject);
-            if caller.watched.external_registry.is_some()
-                && !caller.authorize(Operation::Describe, Resource::Topic(owner))
-            {
-                let why = format!("subject {subject} needs the right to describe topic {owner}");
-                return Err(Problem::new(StatusCode::FORBIDDEN, why));
-            }
             encoders.add(&registry, side, SchemaChoice { subject, version, message }).await?;
         }
         Ok(encoders)
     }
-}
-
-/// The topic whose access control lists a subject has.
-fn topic_of(subject: &str) -> &str {
-    let name =
-        subject.strip_prefix(":.").and_then(|rest| rest.split_once(':')).map_or(subject, |(_, name)| name);
-    name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)
 }
 
 #[cfg(test)]

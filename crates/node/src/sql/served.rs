@@ -129,8 +129,9 @@ impl Host for InBroker {
         ))
     }
 
-    fn registry(&self, _: &Caller) -> Option<RegistryClient> {
-        self.registry.clone()
+    fn registry(&self, caller: &Caller) -> Option<RegistryClient> {
+        let registry = self.registry.as_ref()?;
+        Some(registry.restricted_to(self.broker.subject_rights(principal(caller), (caller.from, 0).into())))
     }
 
     fn allows(&self, caller: &Caller, access: Access, name: &str) -> bool {

@@ -103,3 +103,25 @@ fn choosing_an_id_needs_the_right_to_configure_the_context() {
         assert_eq!(*b.audit.lock(), ["own: set mode=IMPORT", "no Configure on the registry"]);
     });
 }
+
+#[test]
+fn references_need_the_right_to_read_at_any_depth() {
+    check(|admin| {
+        admin.register("hidden", &record("secret"));
+        admin.register("own", &referring("A", &[("Row", "hidden", 1)]));
+        let b = limited(admin);
+        let through_own = referring("B", &[("A", "own", 1)]);
+        // The first is compared with the stored version. The second refers to it.
+        for body in [record("x"), through_own.clone()] {
+            for line in
+                ["POST /compatibility/subjects/own/versions?verbose=true", "POST /subjects/own/versions"]
+            {
+                assert!(!b.fails(40301, line, &body).contains("hidden"));
+                assert_eq!(b.audit.lock().pop().unwrap(), "no Read on hidden");
+            }
+        }
+        b.fails(40301, "POST /subjects/drop/versions", &through_own);
+        admin.register("drop", &through_own);
+        assert_eq!(b.get("/subjects/own/versions/1")["references"][0]["subject"], "hidden");
+    });
+}

@@ -47,6 +47,59 @@ fn dead_letters_need_the_rights_of_their_configurer() {
     assert_eq!(set("topic.name", ""), 200);
 }
 
+/// Has the share group `workers` give up a new record of `jobs`. The consumer rejects a record that it can't decode.
+fn reject(broker: &Fixture, value: &str) {
+    broker.admin(&format!("POST /api/v1/topics/jobs/records {}", json!({"records": [{"value": value}]})));
+    broker.cli("consume jobs --share-group workers -c 1 --decode");
+}
+
+#[test]
+fn dead_letters_follow_the_current_rights_of_their_owner() {
+    let broker = Fixture::secured(&[]);
+    for line in [
+        "topic create dlq.jobs -c errors.deadletterqueue.group.enable=true",
+        "topic create jobs",
+        "group config set workers share.auto.offset.reset=earliest",
+    ] {
+        broker.cli(line).expect_success(line);
+    }
+    broker.acls("alice", "allow", "describe:cluster alterconfigs:group read:group");
+    allow(&broker, "write topic:dlq.jobs");
+    let change = json!({
+        "errors.deadletterqueue.topic.name": "dlq.jobs",
+        "errors.deadletterqueue.copy.record.enable": "true",
+    });
+    let configure = format!("PATCH /api/v1/groups/workers/configs {change}");
+    let (status, configs) = broker.http(&broker.token("alice"), &configure);
+    assert!(status == 200 && !configs.contains("alice"), "{status} {configs}");
+    // Neither repeating the settings nor deleting the owner's entry ends the checks.
+    broker.admin(&configure);
+    let removal = r#"PATCH /api/v1/groups/workers/configs {"klamm.deadletterqueue.owner":null}"#;
+    broker.http(&broker.token("alice"), removal);
+
+    let letters = || broker.admin("GET /api/v1/topics/dlq.jobs/partitions/0/records");
+    let count = || letters().matches("__dlq.errors.offset").count();
+    reject(&broker, "unreadable");
+    eventually("the first letter is written", || count() == 1);
+    allow(&broker, "read topic:jobs");
+    reject(&broker, "granted");
+    eventually("the second letter is written", || count() == 2);
+    broker.acls("alice", "deny", "read:topic");
+    reject(&broker, "revoked");
+    eventually("the third letter is written", || count() == 3);
+    assert_eq!(
+        ["unreadable", "granted", "revoked"].map(|value| letters().contains(value)),
+        [false, true, false]
+    );
+
+    broker.acls("alice", "deny", "write:topic");
+    reject(&broker, "unwritable");
+    eventually("the record is given up", || {
+        broker.server.whole_log().contains("may not be written by the user")
+    });
+    assert_eq!(count(), 3);
+}
+
 #[test]
 fn dead_letters_obey_the_schema_of_their_topic() {
     let broker = Fixture::secured(&[]);
@@ -92,6 +145,55 @@ fn a_record_with_an_unreadable_schema_spares_its_neighbours() {
     let (status, body) =
         broker.http(&broker.token("alice"), "GET /api/v1/topics/orders/partitions/0/records/decoded");
     assert!(status == 200 && body.contains("needs the right to read"), "{status} {body}");
+}
+
+#[test]
+fn a_refusal_hides_a_referenced_schema_that_is_not_readable() {
+    let broker = Fixture::secured(&[]);
+    let outer = json!({"$ref": "bonus.json"}).to_string();
+    let references = json!([{"name": "bonus.json", "subject": "hr.Bonus", "version": 1}]);
+    register_bonus(&broker, "hr.Bonus");
+    broker.admin(&format!(
+        "POST /subjects/mine-value/versions {}",
+        json!({"schemaType": "JSON", "schema": outer, "references": references})
+    ));
+    broker.cli(&format!("topic create mine {VALIDATED}")).expect_success("creating");
+    allow(&broker, "describe cluster");
+    allow(&broker, "all topic:mine");
+    let value = BASE64_STANDARD.encode(b"\0\0\0\0\x02{}");
+    let produce =
+        format!("POST /api/v1/topics/mine/records {}", json!({"records": [{"value_base64": value}]}));
+    let refusal = || broker.http(&broker.token("alice"), &produce).1;
+    let hidden = refusal();
+    assert!(hidden.contains("does not fit schema 2") && !hidden.contains("hidden_field"), "{hidden}");
+    allow(&broker, "describe topic:hr.Bonus");
+    assert!(refusal().contains("hidden_field"));
+}
+
+#[test]
+fn another_registry_has_the_same_rights_on_subjects() {
+    let registry = Fixture::secured(&[]);
+    register_bonus(&registry, "bonuses-value");
+    let url = format!("registry.url=http://admin:secret@{}", registry.address("http"));
+    let broker = Fixture::secured(&[url.as_str()]).with_orders();
+    broker.admin(&produce_framed("orders", r#"{"hidden_field":1}"#));
+    allow(&broker, "describe cluster");
+    allow(&broker, "all topic:orders");
+    let alice = broker.token("alice");
+    let decode = "GET /api/v1/topics/orders/partitions/0/records/decoded";
+    let encoded = json!({"encode": {"value": {"subject": "bonuses-value"}}, "records": [{"value": {"hidden_field": 2}}]});
+    let encode = format!("POST /api/v1/topics/orders/records {encoded}");
+    // The schema that was fetched for another user is no help.
+    assert!(broker.admin(decode).contains("hidden_field"));
+    let (status, body) = broker.http(&alice, decode);
+    assert!(
+        status == 200 && body.contains("needs the right to read") && !body.contains("hidden_field"),
+        "{body}"
+    );
+    assert_eq!(broker.http(&alice, &encode).0, 403);
+    allow(&broker, "describe topic:bonuses");
+    assert!(broker.http(&alice, decode).1.contains("hidden_field"));
+    assert_eq!(broker.http(&alice, &encode).0, 200);
 }
 
 fn has_text(path: &Path, text: &str) -> bool {

@@ -1,0 +1,86 @@
+//! The user on whose behalf a group's dead letters are written: the last one who named their topic or turned copying on.
+//!
+//! The owner is an entry of the group's stored configuration that clients can neither see nor change. A configuration has none if it was
+//! made without ACLs or below [`FormatLevel::DEAD_LETTER_OWNERS`]. Its dead letters are then written without further checks.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use klamm_cluster::{ConfigChange, ConfigsChange, topic_config::Configs};
+use klamm_model::FormatLevel;
+use klamm_protocol::ErrorCode;
+
+use super::{
+    entries::Refusal,
+    group_keys::{DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC},
+};
+use crate::{Broker, Operation, Principal, Resource, request::context::Incoming};
+
+/// The key of the entry. Its value is the owner's IP address, a space, and [`Principal::to_text`].
+pub(crate) const OWNER_KEY: &str = "klamm.deadletterqueue.owner";
+
+/// Whether the owner in a group's configuration has a right now; true if there is no owner. A denial gets an audit event.
+pub(crate) fn authorize_owner(broker: &Broker, configs: &Configs, operation: Operation, topic: &str) -> bool {
+    let Some(owner) = configs.get(OWNER_KEY) else { return true };
+    let (ip, principal) = owner.split_once(' ').unwrap_or_default();
+    let address = SocketAddr::new(ip.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
+    broker.authorize(&Principal::from_text(principal), address, operation, Resource::Topic(topic))
+}
+
+/// Authorizes what a change does to a group's dead letters, and returns the change with their owner.
+pub(super) fn with_owner(
+    incoming: &Incoming,
+    group: &str,
+    change: ConfigsChange,
+    before: &Configs,
+    after: &Configs,
+) -> Result<ConfigsChange, Refusal> {
+    let owner = owner_after(incoming, group, before, after)?;
+    let keys = [DEAD_LETTER_TOPIC.name, DEAD_LETTER_COPIES.name, OWNER_KEY];
+    Ok(match change {
+        ConfigsChange::Replace(mut configs) => {
+            if let Some(owner) = owner {
+                configs.insert(OWNER_KEY.to_owned(), owner);
+            }
+            ConfigsChange::Replace(configs)
+        }
+        ConfigsChange::Each(mut changes) => {
+            // The three entries change together. Otherwise a concurrent change could pair one user's topic with another's rights.
+            if changes.iter().any(|(name, _)| keys.contains(&name.as_str())) {
+                changes.retain(|(name, _)| !keys.contains(&name.as_str()));
+                for key in keys {
+                    let value = if key == OWNER_KEY { owner.clone() } else { after.get(key).cloned() };
+                    changes.push((key.to_owned(), value.map_or(ConfigChange::Delete, ConfigChange::Set)));
+                }
+            }
+            ConfigsChange::Each(changes)
+        }
+    })
+}
+
+/// The value of [`OWNER_KEY`] after a change. A user who only repeats the settings does not become their owner.
+fn owner_after(
+    incoming: &Incoming,
+    group: &str,
+    before: &Configs,
+    after: &Configs,
+) -> Result<Option<String>, Refusal> {
+    let Some(topic) = after.get(DEAD_LETTER_TOPIC.name).filter(|topic| !topic.is_empty()) else {
+        return Ok(None);
+    };
+    let copies =
+        |configs: &Configs| configs.get(DEAD_LETTER_COPIES.name).is_some_and(|value| value == "true");
+    if before.get(DEAD_LETTER_TOPIC.name) == Some(topic) && (copies(before) || !copies(after)) {
+        return Ok(before.get(OWNER_KEY).cloned());
+    }
+    if !incoming.authorize(Operation::Write, Resource::Topic(topic)) {
+        let why = format!("Dead letters need the right Write on the topic '{}'.", topic.escape_debug());
+        return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, why));
+    }
+    if copies(after) && !incoming.authorize(Operation::Read, Resource::Group(group)) {
+        let why = "Copying records into dead letters needs the right Read on the group.".to_owned();
+        return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, why));
+    }
+    let level = incoming.broker.parts.image.load().format_level();
+    let is_recorded = incoming.broker.authorizer.has_acls() && level >= FormatLevel::DEAD_LETTER_OWNERS;
+    Ok(is_recorded.then(|| format!("{} {}", incoming.peer.ip(), incoming.principal.to_text())))
+}
