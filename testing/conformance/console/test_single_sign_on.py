@@ -1,6 +1,7 @@
 """Logins by OpenID Connect: in a browser against a real provider, and by plain requests against one that issues bad tokens."""
 
 import contextlib
+import hashlib
 import json
 import pathlib
 import subprocess
@@ -11,7 +12,7 @@ import pytest
 from conftest import SECURED, end
 from harness import CACHE, MARKUP, Broker, claim_port, eventually
 from playwright.sync_api import expect
-from web import SESSION, cookies_set_by, create_key, send, serving, session_of, sign, user_of
+from web import SESSION, base64url, cookies_set_by, create_key, send, serving, session_of, sign, user_of
 
 CALLBACK = f"{SESSION}/oidc/callback"
 CLIENT = ["http.oidc.client.id=console", "http.oidc.client.secret=console-secret", "sasl.oauthbearer.groups.claim.name=groups"]
@@ -124,9 +125,13 @@ class Forger:
         self.jwks = create_key(self.key)
         create_key(self.other_key)
         self.issuer = self.broker = self.id_token = self.userinfo = None
+        # The parameters of the latest authorization request and token request.
+        self.authorization = self.token_request = None
 
     def respond(self, request):
-        request.rfile.read(int(request.headers.get("Content-Length", 0)))
+        form = request.rfile.read(int(request.headers.get("Content-Length", 0)))
+        if request.path == "/token":
+            self.token_request = dict(urllib.parse.parse_qsl(form.decode()))
         endpoints = {f"{name}_endpoint": f"{self.issuer}/{name}" for name in ["authorization", "token", "userinfo"]}
         supported = {"response_types": ["code"], "subject_types": ["public"], "id_token_signing_alg_values": ["RS256"]}
         discovery = {"issuer": self.issuer, "jwks_uri": f"{self.issuer}/jwks", **endpoints}
@@ -139,20 +144,27 @@ class Forger:
         body = json.dumps(bodies[request.path]).encode()
         return 200, [("Content-Type", "application/json"), ("Content-Length", str(len(body))), ("Connection", "close")], body
 
-    def begin(self, changes=None, key="key", userinfo=None, view="#/topics"):
+    def begin(self, changes=None, key="key", userinfo=None, view="#/topics", broker=None):
         """Begins a login, and prepares its ID token. A claim that is changed to None is left out. Returns the state and the cookie."""
-        response = send(self.broker, "GET", f"{SESSION}/oidc?{urllib.parse.urlencode({'return': view})}")
+        response = send(broker or self.broker, "GET", f"{SESSION}/oidc?{urllib.parse.urlencode({'return': view})}")
         assert response.status == 303, response.body
-        query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(response.headers["Location"]).query))
+        self.authorization = query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(response.headers["Location"]).query))
         now = int(time.time())
-        claims = {"iss": self.issuer, "aud": "console", "sub": "dave", "groups": ["finance"], "nonce": query["nonce"]}
+        claims = {"iss": self.issuer, "aud": query["client_id"], "sub": "dave", "groups": ["finance"], "nonce": query["nonce"]}
         claims |= {"iat": now, "exp": now + 3600}
         claims = {name: value for name, value in (claims | (changes or {})).items() if value is not None}
         self.id_token, self.userinfo = sign(key and getattr(self, key), claims), userinfo or {"sub": "dave"}
         return query["state"], cookies_set_by(response)
 
-    def finish(self, state, cookie, **parameters):
-        return send(self.broker, "GET", f"{CALLBACK}?{urllib.parse.urlencode({'state': state} | (parameters or {'code': 'code'}))}", cookie)
+    def finish(self, state, cookie, broker=None, **parameters):
+        query = urllib.parse.urlencode({"state": state} | (parameters or {"code": "code"}))
+        return send(broker or self.broker, "GET", f"{CALLBACK}?{query}", cookie)
+
+    def log_in(self, broker):
+        """Returns the cookie of a new session."""
+        response = self.finish(*self.begin(broker=broker), broker)
+        assert response.status == 303, response.body
+        return cookies_set_by(response)
 
 
 @pytest.fixture(scope="module")
@@ -211,6 +223,56 @@ def test_a_login_returns_only_to_the_console(forger):
         target = urllib.parse.urljoin(forger.broker.url + CALLBACK, forger.finish(*forger.begin(view=view)).headers["Location"])
         assert target.split("#")[0] == f"{forger.broker.url}/"
         assert target.endswith(view) or not view.startswith("#")
+
+
+def test_a_login_begins_on_one_broker_and_finishes_on_another(forger, start):
+    """The brokers are behind one public URL, which the provider must get in both requests."""
+    claims = [claim_port() for _ in range(2)]
+    peers = ",".join(f"127.0.0.1:{claim.getsockname()[1]}" for claim in claims)
+    configs = [*SECURED, *CLIENT, f"http.oidc.issuer={forger.issuer}", "http.oidc.console.url=https://kafka.example.com/console"]
+    configs += [f"cluster.brokers={peers}", "cluster.secret=the-secret-of-these-brokers"]
+    first, second = brokers = [start(*configs, f"node.id={id}", login="admin:admin-secret", wait=False) for id in (1, 2)]
+    for broker in brokers:
+        broker.wait_until_ready()
+    eventually(lambda: [broker.request("GET", "/api/v1/topics")[0] for broker in brokers], [200] * 2)
+
+    response = forger.finish(*forger.begin(broker=first), second)
+    assert (response.status, response.headers["Location"]) == (303, "../../../../#/topics"), response.body
+    eventually(lambda: [user_of(broker, cookies_set_by(response)) for broker in brokers], ["dave"] * 2)
+    authorization, token_request = forger.authorization, forger.token_request
+    assert authorization["redirect_uri"] == token_request["redirect_uri"] == f"https://kafka.example.com/console{CALLBACK}"
+    assert authorization["code_challenge"] == base64url(hashlib.sha256(token_request["code_verifier"].encode()).digest())
+
+
+def test_a_session_ends_after_its_configured_time(forger, start):
+    """The ID token is valid for an hour."""
+    broker = start(*SECURED, *CLIENT, f"http.oidc.issuer={forger.issuer}", "http.oidc.session.ms=1000")
+    cookie = {}
+
+    def has_new_session():
+        cookie.update(forger.log_in(broker))
+        return user_of(broker, cookie) == "dave"
+
+    # On a busy machine, a session may end before its first use.
+    eventually(has_new_session)
+    eventually(lambda: user_of(broker, cookie), None)
+    assert send(broker, "GET", "/api/v1/topics", cookie).status == 401
+
+
+def test_a_session_ends_when_its_provider_is_changed_or_removed(forger, start):
+    broker = start(*SECURED, *CLIENT, f"http.oidc.issuer={forger.issuer}")
+    original, cookie = broker.configs, forger.log_in(broker)
+    for changes, expected in [
+        # The first row shows that a restart alone ends no session.
+        ({"http.oidc.client.secret": "another-secret"}, ("dave", 200)),
+        ({"http.oidc.issuer": f"{forger.issuer}/another-realm"}, (None, 401)),
+        ({"http.oidc.client.id": "another-client"}, (None, 401)),
+        ({f"http.oidc.{key}": "" for key in ["issuer", "client.id", "client.secret"]}, (None, 401)),
+    ]:
+        broker.kill()
+        broker.configs = original | changes
+        broker.start()
+        assert (user_of(broker, cookie), send(broker, "GET", "/api/v1/topics", cookie).status) == expected, changes
 
 
 def test_without_a_provider(secured, start):

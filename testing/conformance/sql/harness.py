@@ -84,14 +84,20 @@ class Broker:
     def records(self, topic):
         return [json.loads(line) for line in self.klamm("consume", topic, "-e", "--json").splitlines()]
 
-    def post(self, sql, login=None, **more):
+    def request(self, method, path, body, login=None):
+        """`login` is USER:PASSWORD or $token:TOKEN, as in `connect`."""
         headers = {"Content-Type": "application/json"}
         if login := login or self.login:
-            headers["Authorization"] = "Basic " + base64.b64encode(login.encode()).decode()
+            user, _, secret = login.partition(":")
+            headers["Authorization"] = f"Bearer {secret}" if user == "$token" else "Basic " + base64.b64encode(login.encode()).decode()
+        request = urllib.request.Request(f"http://{self.http}{path}", json.dumps(body).encode(), headers, method=method)
         try:
-            return urllib.request.urlopen(urllib.request.Request(f"http://{self.http}/api/v1/sql", json.dumps({"sql": sql} | more).encode(), headers))
+            return urllib.request.urlopen(request)
         except urllib.error.HTTPError as error:
             raise Refused(f"{error.code} {json.load(error)['error']}") from None
+
+    def post(self, sql, login=None, **more):
+        return self.request("POST", "/api/v1/sql", {"sql": sql} | more, login)
 
     def objects(self, sql, **more):
         return json.load(self.post(sql, **more))["rows"]

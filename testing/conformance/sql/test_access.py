@@ -78,27 +78,35 @@ STATEMENTS = [
 
 
 @pytest.mark.parametrize("way", ["http", "postgres"])
-def test_each_statement_needs_its_rights(broker, way):
-    """It fails with every right but one of its own, and succeeds with only those."""
-    def acl(verb, *rights):
-        for operation, topic in (right.split(":") for right in rights):
-            broker.klamm("acl", verb, "bob", operation, f"topic:{topic}")
+@pytest.mark.parametrize("holder, other", [("User:bob", "User:bob"), ("Group:finance", "Role:of-bob"), ("Role:of-bob", "Group:finance"),
+                                           ("Role:of-finance", "User:bob")])
+def test_each_statement_needs_its_rights(by_token, way, holder, other):
+    """A statement fails if `holder` is denied one of its rights while `other` has all rights. It succeeds if `holder` has just those."""
+    def acls(method, principal, permission, *rights):
+        rules = [{"principal": principal, "permission": permission, "operation": operation, "resource": f"topic:{topic}"}
+                 for operation, topic in (right.split(":") for right in rights)]
+        broker.request(method, "/api/v1/acls", rules).close()
 
-    broker.klamm("user", "set", "bob", input="builder\n")
+    broker = by_token
+    broker.login = f"$token:{broker.token(600)}"
+    for path, body in [("roles/of-bob/members", ["User:bob"]), ("roles/of-finance/members", ["Group:finance"]),
+                       ("topics", {"name": "open"}), ("topics/open/records", {"records": [{"value": '{"n": 1}'}]})]:
+        broker.request("POST", f"/api/v1/{path}", body).close()
     broker.sql("CREATE MATERIALIZED VIEW m AS SELECT * FROM open")
-    ask = broker.connect("bob:builder").execute if way == "postgres" else lambda sql: broker.sql(sql, login="bob:builder")
+    bob = f"$token:{broker.token(600, sub='bob', groups=['staff', 'finance'])}"
+    ask = broker.connect(bob).execute if way == "postgres" else lambda sql: broker.sql(sql, login=bob)
     for sql, rights in STATEMENTS:
-        acl("allow", "all:*")
+        acls("POST", other, "allow", "all:*")
         for right in rights.split():
-            acl("deny", right)
+            acls("POST", holder, "deny", right)
             with pytest.raises((Refused, psycopg.Error), match="(?i)lacks the right|no table or topic|authoriz"):
                 ask(sql)
                 pytest.fail(f"{sql} does not need {right}")
-            acl("remove", right)
-        acl("remove", "all:*")
-        acl("allow", *rights.split())
+            acls("DELETE", holder, "deny", right)
+        acls("DELETE", other, "allow", "all:*")
+        acls("POST", holder, "allow", *rights.split())
         ask(sql)
-        acl("remove", *rights.split())
+        acls("DELETE", holder, "allow", *rights.split())
     with pytest.raises((Refused, psycopg.Error), match="lacks the right Read for files"):
         ask("SELECT onnx_predict('files/a.csv', 1.0)")
     audited = [line.split("change=")[1].split()[0] for line in broker.log().splitlines() if "SQL catalog changed" in line and "User:bob" in line]
@@ -107,15 +115,15 @@ def test_each_statement_needs_its_rights(broker, way):
 
 @pytest.fixture
 def by_token(folder, start):
-    """A broker that takes only tokens. `token(seconds)` issues one."""
+    """A broker that takes only tokens. `token(seconds, **claims)` issues one, by default for admin."""
     def openssl(*arguments, input=None):
         return subprocess.run(["openssl", *arguments], cwd=folder, input=input, capture_output=True, check=True).stdout
 
     def encoded(data):
         return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
-    def token(seconds):
-        parts = [{"alg": "RS256", "kid": "one"}, {"sub": "admin", "aud": "klamm", "exp": int(time.time()) + seconds}]
+    def token(seconds, **claims):
+        parts = [{"alg": "RS256", "kid": "one"}, {"sub": "admin", "aud": "klamm", "exp": int(time.time()) + seconds} | claims]
         signed = ".".join(encoded(json.dumps(part).encode()) for part in parts)
         return signed + "." + encoded(openssl("dgst", "-sha256", "-sign", "key.pem", input=signed.encode()))
 
@@ -129,7 +137,7 @@ def by_token(folder, start):
     modulus = bytes.fromhex(openssl("rsa", "-in", "key.pem", "-noout", "-modulus").decode().split("=")[1])
     (folder / "keys").write_text(json.dumps({"keys": [{"kty": "RSA", "kid": "one", "n": encoded(modulus), "e": "AQAB"}]}))
     broker = start(*SECURED, "sasl.enabled.mechanisms=OAUTHBEARER", f"sasl.oauthbearer.jwks.endpoint.url=file://{folder}/keys",
-                   "sasl.oauthbearer.expected.audience=klamm")
+                   "sasl.oauthbearer.expected.audience=klamm", "sasl.oauthbearer.groups.claim.name=groups", "sql.files=files")
     broker.token = token
     eventually(has_keys)
     return broker

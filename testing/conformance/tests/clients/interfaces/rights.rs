@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 
 use klamm_conformance::{Raw, Server, run_klamm};
 use klamm_protocol::{ErrorCode, GetTelemetrySubscriptionsRequest, PushTelemetryRequest};
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use self::holders::for_each_holder;
-use super::Fixture;
+use self::holders::{for_each_holder, rules, token_with_groups};
 use super::wire::{OK, PERMISSION_DENIED, UNAUTHENTICATED, field};
+use super::{Fixture, eventually};
 
 const RULES: &str =
     r#"[{"principal":"User:x","permission":"allow","operation":"read","resource":"topic:x"}]"#;
@@ -207,6 +207,32 @@ fn only_the_user_of_a_stream_acknowledges() {
         |login: String| grpc.call(&login, "Acknowledge", &first[5..][..usize::from(first[4])]).status();
     let logins = [String::new(), broker.token("bob"), broker.token("admin")];
     assert_eq!(logins.map(acknowledge), [UNAUTHENTICATED, PERMISSION_DENIED, OK]);
+}
+
+#[test]
+fn a_user_acknowledges_with_the_rights_of_a_group() {
+    let broker = holders::start().with_orders();
+    let acls = rules("Group:finance", "allow", "read:group read:topic");
+    broker.admin(&format!("POST /api/v1/acls {}", json!(acls)));
+    let grpc = broker.grpc();
+    let login = token_with_groups(&broker, "alice", &["finance", "staff"]);
+    let mut stream = grpc.call(&login, "Consume", &field(2, "billing"));
+    let mut received: Vec<u8> = Vec::new();
+    while !String::from_utf8_lossy(&received).contains("pen") {
+        received.extend_from_slice(&stream.read().unwrap());
+    }
+    // The first response has the consumer's name. The position is offset 0 of partition 0, which are the defaults.
+    let consumer = received[5..][..usize::from(received[4])].to_vec();
+    let request = [consumer, field(2, field(1, "orders"))].concat();
+    let acknowledge = |user: &str, groups: &[&str]| {
+        grpc.call(&token_with_groups(&broker, user, groups), "Acknowledge", &request).status()
+    };
+    assert_eq!(acknowledge("bob", &["finance", "staff"]), PERMISSION_DENIED, "another member of the group");
+    assert_eq!(acknowledge("alice", &["staff"]), PERMISSION_DENIED, "the user without the group");
+    assert_eq!(acknowledge("alice", &["staff", "finance"]), OK, "a new token with the same groups");
+    eventually("the offset is committed", || {
+        broker.admin("GET /api/v1/groups/billing/offsets").contains(r#""committed":1"#)
+    });
 }
 
 #[test]

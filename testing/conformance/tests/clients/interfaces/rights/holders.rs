@@ -57,7 +57,7 @@ pub(super) fn token_with_groups(broker: &Fixture, user: &str, groups: &[&str]) -
 }
 
 /// `rights` are such as `read:topic describe:cluster`, each for all resources of its type.
-fn rules(principal: &str, permission: &str, rights: &str) -> Vec<Value> {
+pub(super) fn rules(principal: &str, permission: &str, rights: &str) -> Vec<Value> {
     let rule = |right: &str| {
         let (operation, kind) = right.split_once(':').unwrap();
         let resource = if kind == "cluster" { kind.to_owned() } else { format!("{kind}:*") };
