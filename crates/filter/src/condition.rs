@@ -18,16 +18,29 @@ pub(crate) enum Condition {
 
 impl Condition {
     pub(crate) fn holds(&self, record: &Record<'_>) -> Option<bool> {
+        self.evaluate(&mut |field, predicate| compare(field, predicate, record))
+    }
+
+    /// Combines the results of the comparisons. It asks for them from left to right, and only for those that it needs.
+    pub(crate) fn evaluate<'a>(
+        &'a self,
+        compare: &mut impl FnMut(&'a Field, &'a Predicate) -> Option<bool>,
+    ) -> Option<bool> {
         match self {
-            Self::All(all) => decide(all.iter().map(|one| one.holds(record)), false),
-            Self::Any(any) => decide(any.iter().map(|one| one.holds(record)), true),
-            Self::Not(not) => not.holds(record).map(|holds| !holds),
-            Self::Is(Field::Key, predicate) => predicate.of(record.key.into_iter()),
-            Self::Is(Field::Value, predicate) => predicate.of(record.value.into_iter()),
-            Self::Is(Field::Header(name), predicate) => {
-                let named = record.headers.filter(|(key, _)| *key == name.as_bytes());
-                predicate.of(named.filter_map(|(_, value)| value))
-            }
+            Self::All(all) => decide(all.iter().map(|one| one.evaluate(compare)), false),
+            Self::Any(any) => decide(any.iter().map(|one| one.evaluate(compare)), true),
+            Self::Not(not) => not.evaluate(compare).map(|holds| !holds),
+            Self::Is(field, predicate) => compare(field, predicate),
+        }
+    }
+
+    /// How often [`Self::may_hold_in`] reads the payload at most.
+    pub(crate) fn searches(&self) -> usize {
+        match self {
+            Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::searches).sum(),
+            Self::Not(_) => 0,
+            Self::Is(_, predicate) if let Predicate::OneOf(texts) = &**predicate => texts.len(),
+            Self::Is(..) => 1,
         }
     }
 
@@ -48,6 +61,12 @@ impl Condition {
             Self::Is(_, predicate) => predicate.may_pass_in(payload),
         }
     }
+}
+
+/// Evaluates one comparison.
+#[inline]
+pub(crate) fn compare(field: &Field, predicate: &Predicate, record: &Record<'_>) -> Option<bool> {
+    predicate.of(field.values(record))
 }
 
 /// The first answer that decides, None if one is missing, else the other one.

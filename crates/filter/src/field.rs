@@ -1,9 +1,42 @@
 //! The parts of a record that a condition can name.
 
+use klamm_records::{Headers, Record};
+
 /// A part of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Field {
     Key,
     Value,
     Header(String),
+}
+
+/// The values of a field in one record, without nulls.
+pub(crate) enum Values<'a> {
+    Single(Option<&'a [u8]>),
+    Named(&'a str, Headers<'a>),
+}
+
+impl Field {
+    #[inline]
+    pub(crate) fn values<'a>(&'a self, record: &Record<'a>) -> Values<'a> {
+        match self {
+            Self::Key => Values::Single(record.key),
+            Self::Value => Values::Single(record.value),
+            Self::Header(name) => Values::Named(name, record.headers),
+        }
+    }
+}
+
+impl<'a> Iterator for Values<'a> {
+    type Item = &'a [u8];
+
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        match self {
+            Self::Single(value) => value.take(),
+            Self::Named(name, headers) => {
+                headers.find_map(|(key, value)| value.filter(|_| key == name.as_bytes()))
+            }
+        }
+    }
 }

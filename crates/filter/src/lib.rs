@@ -5,21 +5,25 @@
 //! in an uncompressed payload, the bytes that a wanted record must have are searched for.
 //!
 //! Code map: `token` splits the text, `parse` builds a `condition`, which decides; `predicate` compares a `field` with text, `like` with a pattern.
+//! `records` reads a batch, and `steps` filters it in steps.
 
 mod condition;
 mod field;
 mod like;
 mod parse;
 mod predicate;
+mod records;
+mod steps;
 mod token;
 
 use std::{fmt, str::FromStr};
 
 use bytes::Bytes;
-use klamm_records::{BatchError, BatchHeader, Record, RecordFault, RecordIter, without_in};
+use klamm_records::{BatchError, BatchHeader, Record};
 use winnow::stream::Offset;
 
-use crate::condition::Condition;
+pub use crate::steps::Picking;
+use crate::{condition::Condition, records::Candidates};
 
 /// The longest text of a condition, in bytes.
 pub const TEXT_BYTES_MAX: usize = 4096;
@@ -87,13 +91,18 @@ impl Filter {
     /// # Errors
     /// If the batch is damaged.
     pub fn pick(&self, header: &BatchHeader, plain: &[u8], from: i64) -> Result<Picked, BatchError> {
-        let wanted = self.wanted(header, plain, from).collect::<Result<Vec<_>, BatchError>>()?;
-        if !wanted.contains(&true) {
-            return Ok(Picked::Nothing);
-        }
-        let mut wanted = wanted.into_iter();
-        let some = without_in(header, plain, None, |_, _| wanted.next() == Some(true))?;
-        Ok(some.map_or(Picked::All, Picked::Some))
+        records::keep(header, plain, self.wanted(header, plain, from).collect::<Result<_, _>>()?)
+    }
+
+    /// [`Self::pick`] in short steps, for batches that may take long. With `whole_batches`, one wanted record gives [`Picked::All`].
+    pub fn pick_in_steps<'a>(
+        &'a self,
+        header: &'a BatchHeader,
+        plain: &'a [u8],
+        from: i64,
+        whole_batches: bool,
+    ) -> Picking<'a> {
+        Picking::new(&self.condition, (header, plain), from, whole_batches, steps::STEP_BYTES)
     }
 
     /// Whether a batch has a wanted record.
@@ -112,17 +121,9 @@ impl Filter {
         plain: &'a [u8],
         from: i64,
     ) -> impl Iterator<Item = Result<bool, BatchError>> + 'a {
-        let count = if self.condition.may_hold_in(plain) { header.record_count } else { 0 };
-        let records = if count > 0 { plain } else { &[] };
-        let (header, mut last) = (*header, -1);
-        // Brokers take compressed batches unseen, whatever their records' offsets are.
-        (0..).zip(RecordIter::new(records, count)).map(move |(index, record)| {
-            let record = record?;
-            if record.offset_delta <= last || record.offset_delta > header.last_offset_delta {
-                return Err(BatchError::Record { index, fault: RecordFault::OffsetDelta });
-            }
-            last = record.offset_delta;
-            Ok(record.offset(&header) >= from && self.wants(&record))
+        let header = *header;
+        Candidates::new(&self.condition, &header, plain).map(move |candidate| {
+            candidate.map(|(record, _)| record.offset(&header) >= from && self.wants(&record))
         })
     }
 }

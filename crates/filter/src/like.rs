@@ -33,6 +33,14 @@ pub(crate) struct Like {
     literal: Finder<'static>,
 }
 
+/// A match in progress.
+pub(crate) struct Search<'a> {
+    like: &'a Like,
+    /// The text that has not been read yet.
+    text: &'a [u8],
+    states: States,
+}
+
 impl States {
     fn insert(&mut self, state: usize) {
         self.0[state / 64] |= 1 << (state % 64);
@@ -96,19 +104,16 @@ impl Like {
         self.literal.find(bytes).is_some()
     }
 
-    pub(crate) fn matches(&self, mut text: &[u8]) -> bool {
-        if !self.may_match_in(text) {
-            return false;
+    pub(crate) fn matches(&self, text: &[u8]) -> bool {
+        self.search(text).resume(usize::MAX) == Some(true)
+    }
+
+    pub(crate) fn search<'a>(&'a self, text: &'a [u8]) -> Search<'a> {
+        let mut states = States::default();
+        if self.may_match_in(text) {
+            states.insert(0);
         }
-        let (mut states, ends_with_any) = (States::default(), self.looping.contains(self.end));
-        states.insert(0);
-        while !text.is_empty() && states != States::default() && !(ends_with_any && states.contains(self.end))
-        {
-            let (character, rest) = text.split_at(character_bytes(text));
-            states = states.step(self.accepting[usize::from(self.class(character))], self.looping);
-            text = rest;
-        }
-        states.contains(self.end)
+        Search { like: self, text, states }
     }
 
     fn class(&self, character: &[u8]) -> u16 {
@@ -117,6 +122,26 @@ impl Like {
         }
         let found = self.other_classes.binary_search_by(|(named, _)| named.as_bytes().cmp(character));
         found.map_or(0, |index| self.other_classes[index].1)
+    }
+}
+
+impl Search<'_> {
+    /// Reads about `bytes` more of the text. Returns whether it matches, or None if that is not known yet.
+    #[inline]
+    pub(crate) fn resume(&mut self, bytes: usize) -> Option<bool> {
+        let Self { like, mut text, mut states } = *self;
+        let (ends_with_any, pause_at) = (like.looping.contains(like.end), text.len().saturating_sub(bytes));
+        while !text.is_empty() && states != States::default() && !(ends_with_any && states.contains(like.end))
+        {
+            if text.len() <= pause_at {
+                (self.text, self.states) = (text, states);
+                return None;
+            }
+            let (character, rest) = text.split_at(character_bytes(text));
+            states = states.step(like.accepting[usize::from(like.class(character))], like.looping);
+            text = rest;
+        }
+        Some(states.contains(like.end))
     }
 }
 

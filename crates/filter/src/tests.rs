@@ -1,8 +1,8 @@
 //! Conditions against batches as brokers have them.
 
 use klamm_records::{
-    BatchBuilder, Codec, Compression, DecompressCap, HEAD_BYTES, HeaderRef, Limits, decompress, single,
-    validate,
+    BatchBuilder, Codec, Compression, DecompressCap, HEAD_BYTES, HeaderRef, Limits, RecordIter, decompress,
+    single, validate,
 };
 use proptest::prelude::*;
 
@@ -33,10 +33,41 @@ fn picked(text: &str, bytes: &Bytes) -> Vec<i64> {
     let plain = decompress(codec, &bytes.slice(HEAD_BYTES..), DecompressCap::default()).unwrap();
     let all = filter.pick(&header, &plain, 0).unwrap();
     assert_eq!(filter.is_in(&header, &plain, 0), Ok(all != Picked::Nothing));
+    for step_bytes in [1, 20, steps::STEP_BYTES] {
+        let in_steps =
+            |whole| finish(Picking::new(&filter.condition, (&header, &plain), 0, whole, step_bytes)).0;
+        assert_eq!(in_steps(false), all, "{text}");
+        assert_eq!(
+            in_steps(true),
+            if all == Picked::Nothing { Picked::Nothing } else { Picked::All },
+            "{text}"
+        );
+    }
     match all {
         Picked::All => offsets(bytes),
         Picked::Nothing => vec![],
         Picked::Some(some) => offsets(&some),
+    }
+}
+
+/// The result, and the number of steps.
+fn finish(mut picking: Picking<'_>) -> (Picked, usize) {
+    (1..).find_map(|steps| Some((picking.step()?.unwrap(), steps))).unwrap()
+}
+
+#[test]
+fn steps_end_inside_a_record_and_between_records() {
+    let filter: Filter = "value like '%a_b%' or header.h like '%a_b%'".parse().unwrap();
+    let text = vec![b'a'; 100_000];
+    let headers: Vec<HeaderRef<'_>> = text.chunks(10).map(|part| (&b"h"[..], Some(part))).collect();
+    let small_records = text.chunks(100).map(|part| (None, Some(part), vec![])).collect();
+    for mut records in [vec![(None, Some(&text[..]), vec![])], vec![(None, None, headers)], small_records] {
+        records.push((None, Some(b"a-b"), vec![]));
+        let bytes = batch(Codec::None, &records);
+        let (header, plain) = (*single(&bytes).unwrap().header(), &bytes[HEAD_BYTES..]);
+        let (picked, steps) = finish(Picking::new(&filter.condition, (&header, plain), 0, false, 1000));
+        assert_eq!(picked, filter.pick(&header, plain, 0).unwrap());
+        assert!(matches!(picked, Picked::Some(_)) && steps > 80, "{steps}");
     }
 }
 

@@ -38,7 +38,7 @@ const PUBLIC: [&str; 8] = [
 
 static REFUSAL_LINES: LogLimit = LogLimit::of_clients();
 
-/// Logs the caller in, and runs the handler for as long as the login holds.
+/// Logs the caller in, and runs the handler for as long as the login holds. The handler's time counts for the caller's quota.
 pub(crate) async fn admit(
     State(watched): State<Watched>,
     request: Request,
@@ -51,9 +51,10 @@ pub(crate) async fn admit(
     let identity = log_in(&watched, &head).await?;
     head.extensions.insert(identity.clone());
     head.extensions.insert(watched.console.guard(&head.headers));
+    let handler = Box::pin(next.run(Request::from_parts(head, body)));
     tokio::select! { biased;
         expired = identity.expired() => Err(expired.into()),
-        response = next.run(Request::from_parts(head, body)) => Ok(response),
+        response = watched.broker.within_request_quota(&identity.principal, CLIENT_ID, handler) => Ok(response),
     }
 }
 

@@ -78,6 +78,12 @@ impl<'a> RecordIter<'a> {
         RecordIter { rest: Reader(payload), next: 0, count: u32::try_from(record_count).unwrap_or(0) }
     }
 
+    /// The bytes of the records that have not been read yet.
+    #[inline]
+    pub fn remaining_bytes(&self) -> usize {
+        self.rest.0.len()
+    }
+
     /// The [`record_length`] of the next record.
     #[inline]
     pub(crate) fn next_length(&self) -> usize {

@@ -14,7 +14,7 @@ use quick_cache::{OptionsBuilder, Weighter, sync::Cache};
 
 /// The estimated memory of all entries.
 const CAPACITY_BYTES: u64 = 128 << 20;
-/// The estimated memory of a parsed schema: so much for each byte of its text and of its references' texts, and a fixed part.
+/// The estimated memory of a parsed schema: so much for each byte of its text and of its references' texts, a fixed part, and its patterns.
 const BYTES_PER_TEXT_BYTE: u64 = 10;
 const BYTES_PER_ENTRY: u64 = 4096;
 const _: () = assert!(CLOSURE_BYTES_MAX as u64 * BYTES_PER_TEXT_BYTE < CAPACITY_BYTES * 3 / 4);
@@ -26,8 +26,11 @@ type Entry = (Arc<Schema>, usize);
 struct ByText;
 
 impl Weighter<[u8; 32], Entry> for ByText {
-    fn weight(&self, _: &[u8; 32], (_, text_bytes): &Entry) -> u64 {
-        BYTES_PER_ENTRY + *text_bytes as u64 * BYTES_PER_TEXT_BYTE
+    fn weight(&self, _: &[u8; 32], (schema, text_bytes): &Entry) -> u64 {
+        let bytes =
+            BYTES_PER_ENTRY + *text_bytes as u64 * BYTES_PER_TEXT_BYTE + schema.pattern_bytes() as u64;
+        // A heavier entry would not be admitted, and would be parsed for each use.
+        bytes.min(CAPACITY_BYTES * 3 / 4)
     }
 }
 

@@ -12,6 +12,9 @@ use crate::{
     message::Response,
 };
 
+/// No further version is compared after this much work. The wait for other clients' jobs does not count.
+const COMPARE_MS_MAX: i64 = 30_000;
+
 /// POST /compatibility/subjects/{subject}/versions, and /{version} below it
 pub(crate) async fn test(call: &Call<'_>, subject: &str, number: Option<&str>) -> Result {
     let (subject, number) = (call.subject(subject, Action::Read)?, number.map(version_number).transpose()?);
@@ -59,8 +62,17 @@ pub(crate) async fn reasons(
     if level == Level::None {
         return Ok(reasons);
     }
-    for Version { number, content, .. } in versions {
+    let mut spent_ms = 0;
+    for (compared, Version { number, content, .. }) in versions.iter().enumerate() {
+        if spent_ms > COMPARE_MS_MAX {
+            return Err(Code::Unprocessable.with(format!(
+                "the compatibility check reached its limit of {} s after {compared} of {} versions; delete old versions, or use a level that is not transitive",
+                COMPARE_MS_MAX / 1000,
+                versions.len()
+            )));
+        }
         let job = || -> Result<()> {
+            let began_ms = call.host.now_ms();
             let old = call.parsed(registry, content)?;
             if level.is_backward() {
                 let lead = format!(
@@ -74,6 +86,7 @@ pub(crate) async fn reasons(
                 );
                 reasons.extend(compare(&old, new).iter().map(|why| format!("{lead}: {why}")));
             }
+            spent_ms += (call.host.now_ms() - began_ms).max(0);
             Ok(())
         };
         offload(call.host, job).await?;

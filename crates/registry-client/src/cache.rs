@@ -11,7 +11,7 @@ use quick_cache::{Equivalent, Weighter, unsync};
 
 use crate::error::Error;
 
-/// The bytes of the cached schemas' texts, with their references.
+/// The bytes of the cached schemas' texts, with their references and their compiled patterns.
 const BYTES_MAX: u64 = 32 << 20;
 /// What an entry costs besides its texts.
 const ENTRY_BYTES: usize = 2 << 10;
@@ -38,8 +38,9 @@ impl Equivalent<Key> for KeyRef<'_> {
 struct ByBytes;
 
 impl Weighter<Key, (Arc<Schema>, usize)> for ByBytes {
-    fn weight(&self, _: &Key, (_, bytes): &(Arc<Schema>, usize)) -> u64 {
-        (bytes + ENTRY_BYTES) as u64
+    fn weight(&self, _: &Key, (schema, bytes): &(Arc<Schema>, usize)) -> u64 {
+        // A heavier entry would not be admitted, and would be fetched for each record.
+        ((bytes + ENTRY_BYTES + schema.pattern_bytes()) as u64).min(BYTES_MAX * 3 / 4)
     }
 }
 

@@ -60,6 +60,10 @@ impl Parsed {
         &self.text
     }
 
+    pub(crate) fn pattern_bytes(&self) -> usize {
+        self.model.patterns.used_bytes
+    }
+
     pub(crate) fn canonical(&self) -> String {
         self.text.clone()
     }

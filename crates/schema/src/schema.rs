@@ -163,6 +163,14 @@ impl Schema {
         }
     }
 
+    /// An estimate of the memory of its compiled regular expressions, for caches. A short text can compile to megabytes.
+    pub fn pattern_bytes(&self) -> usize {
+        match &self.parsed {
+            Parsed::Json(parsed) => parsed.pattern_bytes(),
+            _ => 0,
+        }
+    }
+
     /// Its format.
     pub fn kind(&self) -> SchemaType {
         match self.parsed {

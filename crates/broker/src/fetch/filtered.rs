@@ -9,15 +9,20 @@ use klamm_env::offload;
 use klamm_filter::{Filter, Picked};
 use klamm_model::Offset;
 use klamm_records::{
-    BatchBuilder, BatchError, BatchHeader, Compression, ControlType, DecompressCap, HEAD_BYTES, RecordIter,
-    decompress,
+    BatchBuilder, BatchError, BatchHeader, Codec, Compression, ControlType, DecompressCap, HEAD_BYTES,
+    RecordIter, decompress,
 };
 use klamm_shard::{Fetched, PartitionView, Partitions, ReadError, Room};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// The key of a marker of a committed transaction: a version and a type.
 const COMMIT: &[u8] = &[0, 0, 0, 1];
 /// What is read at a time. Others have their turn in between.
 const STEP_BYTES: usize = 1 << 20;
+/// The memory of all decompressed batches above [`STEP_BYTES`] that are being filtered.
+const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+
+static DECOMPRESSED: Semaphore = Semaphore::const_new(DECOMPRESSED_BYTES_MAX);
 
 /// Which records a client wants.
 pub(crate) struct Selection {
@@ -160,15 +165,11 @@ impl Selection {
             .then(|| decompress(codec, &payload, DecompressCap::of_bytes(inline_bytes_max)));
         let (plain_bytes, picked) = match small {
             Some(Ok(plain)) => (plain.len(), self.select(header, &plain, from)),
-            _ => {
-                let cap = DecompressCap::default();
-                offload(|| match decompress(codec, &payload, cap) {
-                    Ok(plain) => (plain.len(), self.select(header, &plain, from)),
-                    // It may have been decompressed up to the cap.
-                    Err(error) => (cap.limit_bytes(payload.len()), Err(error)),
-                })
-                .await
-            }
+            _ => match Box::pin(decompress_large(codec, &payload)).await {
+                Ok((plain, _memory)) => (plain.len(), self.select_in_steps(header, &plain, from).await),
+                // It may have been decompressed up to the cap.
+                Err(error) => (DecompressCap::default().limit_bytes(payload.len()), Err(error)),
+            },
         };
         *budget = budget.saturating_sub(plain_bytes.saturating_sub(payload.len()));
         match picked {
@@ -179,6 +180,22 @@ impl Selection {
         }
     }
 
+    /// Other clients' jobs run between the steps, and a connection that has closed drops the rest.
+    async fn select_in_steps(
+        &self,
+        header: &BatchHeader,
+        plain: &[u8],
+        from: Offset,
+    ) -> Result<Picked, BatchError> {
+        let mut picking = self.filter.pick_in_steps(header, plain, from, self.whole_batches);
+        loop {
+            if let Some(picked) = offload(|| picking.step()).await {
+                return picked;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
     fn select(&self, header: &BatchHeader, plain: &[u8], from: Offset) -> Result<Picked, BatchError> {
         match self.whole_batches {
             true if self.filter.is_in(header, plain, from)? => Ok(Picked::All),
@@ -186,6 +203,29 @@ impl Selection {
             false => self.filter.pick(header, plain, from),
         }
     }
+}
+
+/// Decompresses a batch off the I/O threads. A large result comes with a reservation of its memory.
+async fn decompress_large(
+    codec: Codec,
+    payload: &Bytes,
+) -> Result<(Bytes, Option<SemaphorePermit<'static>>), BatchError> {
+    if codec == Codec::None {
+        return Ok((payload.clone(), None));
+    }
+    let job = || decompress(codec, payload, DecompressCap::default());
+    let plain = offload(job).await?;
+    if plain.len() <= STEP_BYTES {
+        return Ok((plain, None));
+    }
+    let bytes = plain.len().min(DECOMPRESSED_BYTES_MAX) as u32;
+    if let Ok(memory) = DECOMPRESSED.try_acquire_many(bytes) {
+        return Ok((plain, Some(memory)));
+    }
+    // Only now is the size known. The fetch must not hold the memory while it waits.
+    drop(plain);
+    let memory = DECOMPRESSED.acquire_many(bytes).await.expect("the semaphore is never closed");
+    Ok((offload(job).await?, Some(memory)))
 }
 
 impl Stored {

@@ -3,18 +3,24 @@
 //! Contract: the subjects `T-key` and `T-value` have the access control lists of the topic T. Any other subject has those of a topic of
 //! its own name. Every caller that was let in may read the settings of the whole registry; changing them needs AlterConfigs on the cluster.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{cell::Cell, net::SocketAddr, sync::Arc};
 
 use async_trait::async_trait;
 use klamm_protocol::Uuid;
 use klamm_registry::{Command, Outcome, Registry};
 use klamm_registry_api::{Action, BODY_BYTES_MAX, Host, HostError, Request, Response, SchemaCache};
+use tokio::sync::oneshot;
 
 use crate::{
     Broker, Operation, Principal, Resource,
     observability::{access_log::resource_name, audit},
-    request::{restoring, throttling},
+    request::restoring,
 };
+
+tokio::task_local! {
+    /// Whether the request of this task has submitted a command.
+    static HAS_SUBMITTED: Cell<bool>;
+}
 
 /// Somebody who asks the registry, and is logged in where that is required.
 pub struct Caller {
@@ -30,13 +36,27 @@ pub struct Caller {
 
 impl Caller {
     /// Responds to a request of Confluent's REST API.
+    ///
+    /// Dropping the future stops the request, unless it has submitted a change. Then it goes on, so that the change is audited.
     #[klamm_env::boxed]
     pub async fn respond(self, request: Request) -> Response {
         if request.method == "GET" {
             return self.respond_and_count(request).await;
         }
-        let task = tokio::spawn(async move { self.respond_and_count(request).await });
-        task.await.unwrap_or_else(|error| Response::error(500, &format!("the request failed: {error}")))
+        let (mut sender, receiver) = oneshot::channel();
+        tokio::spawn(HAS_SUBMITTED.scope(Cell::new(false), async move {
+            let response = tokio::select! { biased;
+                () = async {
+                    sender.closed().await;
+                    if HAS_SUBMITTED.with(Cell::get) {
+                        std::future::pending::<()>().await;
+                    }
+                } => return,
+                response = self.respond_and_count(request) => response,
+            };
+            drop(sender.send(response));
+        }));
+        receiver.await.unwrap_or_else(|_| Response::error(500, "the request failed; see the broker's log"))
     }
 
     async fn respond_and_count(&self, request: Request) -> Response {
@@ -44,7 +64,7 @@ impl Caller {
             Some(refusal) => refusal,
             None => {
                 let work = Box::pin(klamm_registry_api::respond(self, request));
-                throttling::within_quota(&self.broker, &self.principal, &self.client, work).await
+                self.broker.within_request_quota(&self.principal, &self.client, work).await
             }
         };
         self.broker.count_registry_response(response.status);
@@ -95,7 +115,15 @@ impl Host for Caller {
     }
 
     async fn submit(&self, command: Command) -> Result<Outcome, HostError> {
+        // A caller of this trait need not be in such a task.
+        HAS_SUBMITTED.try_with(|has_submitted| has_submitted.set(true)).ok();
         self.broker.submit_to_registry(command).await
+    }
+
+    async fn offload(&self, job: &mut (dyn FnMut() + Send)) {
+        klamm_env::offload(job).await;
+        // A request whose client has left ends here.
+        tokio::task::yield_now().await;
     }
 
     fn may(&self, action: Action, subject: Option<&str>) -> bool {

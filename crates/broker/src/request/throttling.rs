@@ -72,31 +72,32 @@ fn account(broker: &Broker, quota: Quota, principal: &Principal, client: &str) -
     Some((owner, found.rate.get()))
 }
 
-/// Charges the work of a request whose response has no throttle time. The request waits first if its client is in debt.
-pub(crate) async fn within_quota<F: Future>(
-    broker: &Broker,
-    principal: &Principal,
-    client: &str,
-    mut work: Pin<Box<F>>,
-) -> F::Output {
-    let Some((owner, rate)) = account(broker, Quota::Requests, principal, client) else {
-        return work.await;
-    };
-    let clock = &broker.env.clock;
-    let debt = broker.accounts.charge(owner.clone(), 0.0, rate, clock.monotonic());
-    if !debt.is_zero() {
-        tokio::time::sleep(debt.min(WORK_WAIT_MAX)).await;
+impl Broker {
+    /// Charges the work of a request whose response has no throttle time. The request waits first if its client is in debt.
+    /// Each poll is charged, so a request that is dropped pays too.
+    pub async fn within_request_quota<F: Future>(
+        &self,
+        principal: &Principal,
+        client: &str,
+        mut work: Pin<Box<F>>,
+    ) -> F::Output {
+        let Some((owner, rate)) = account(self, Quota::Requests, principal, client) else {
+            return work.await;
+        };
+        let clock = &self.env.clock;
+        let debt = self.accounts.charge(owner.clone(), 0.0, rate, clock.monotonic());
+        if !debt.is_zero() {
+            tokio::time::sleep(debt.min(WORK_WAIT_MAX)).await;
+        }
+        poll_fn(|cx| {
+            let began = clock.monotonic();
+            let polled = work.as_mut().poll(cx);
+            let now = clock.monotonic();
+            self.accounts.charge(owner.clone(), now.saturating_sub(began).as_secs_f64() * 100.0, rate, now);
+            polled
+        })
+        .await
     }
-    let mut busy = Duration::ZERO;
-    let timed = poll_fn(|cx| {
-        let began = clock.monotonic();
-        let polled = work.as_mut().poll(cx);
-        busy += clock.monotonic().saturating_sub(began);
-        polled
-    });
-    let done = timed.await;
-    broker.accounts.charge(owner, busy.as_secs_f64() * 100.0, rate, clock.monotonic());
-    done
 }
 
 impl Incoming {

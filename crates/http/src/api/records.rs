@@ -34,6 +34,8 @@ pub(super) const BODY_BYTES_MAX: usize = 32 << 20;
 const RECORDS_MAX: usize = 1_000_000;
 /// The bytes of a request's records after encoding. A schema's defaults can make a record far larger than its JSON.
 const ENCODED_BYTES_MAX: usize = 256 << 20;
+/// A request's records may take this long to encode. The wait for other clients' jobs does not count.
+const ENCODE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Parsing gives way to other requests after this time.
 const PARSE_SLICE: Duration = Duration::from_millis(10);
 
@@ -302,9 +304,10 @@ async fn parse_all(
     now: impl Fn() -> Duration,
 ) -> Result<Vec<(Record, Option<i32>)>, Problem> {
     let (mut texts, mut records, mut bytes) = (texts.into_iter(), Vec::new(), 0);
-    loop {
+    let mut spent = Duration::ZERO;
+    while spent <= ENCODE_TIME_MAX {
         let mut parse_slice = || {
-            let end = now() + PARSE_SLICE;
+            let began = now();
             for text in texts.by_ref() {
                 let refuse = |why: String| Problem::bad(format!("record {}: {why}", records.len()));
                 let (record, partition) = encoders.parse(text.get().as_bytes()).map_err(refuse)?;
@@ -315,7 +318,9 @@ async fn parse_all(
                     )));
                 }
                 records.push((record, partition));
-                if now() >= end {
+                let elapsed = now().saturating_sub(began);
+                if elapsed >= PARSE_SLICE {
+                    spent += elapsed;
                     break;
                 }
             }
@@ -331,6 +336,22 @@ async fn parse_all(
         }
         tokio::task::yield_now().await;
     }
+    Err(Problem::bad(format!(
+        "record {}: a request's records may take {ENCODE_TIME_MAX:?} to encode; send fewer at once",
+        records.len()
+    )))
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn the_time_limit_holds_across_slices() {
+    let texts = |count| vec![RawValue::from_string(r#"{"value":"x"}"#.to_owned()).unwrap(); count];
+    let ticks = std::cell::Cell::new(0);
+    let now = || Duration::from_secs(16) * ticks.replace(ticks.get() + 1);
+    let encoders = Encoders::default();
+    assert!(parse_all(texts(2), &encoders, usize::MAX, now).await.is_ok());
+    let (_, why) = parse_all(texts(3), &encoders, usize::MAX, now).await.unwrap_err().into_parts();
+    assert!(why.starts_with("record 2: a request's records may take 30s"), "{why}");
 }
 
 #[cfg(test)]

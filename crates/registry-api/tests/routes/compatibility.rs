@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::host::{NONE, check, record};
+use crate::host::{Broker, NONE, check, record};
 
 #[test]
 fn each_level_checks_its_versions_and_directions() {
@@ -175,4 +175,20 @@ fn each_compared_version_is_an_offloaded_job() {
         assert_eq!(jobs("POST /subjects/a/versions"), 2 + 3);
         assert_eq!(jobs("POST /subjects/a"), 1);
     });
+}
+
+#[test]
+fn the_check_of_a_long_history_has_a_time_limit() {
+    let b = Broker::default();
+    b.set_level("a", "FULL_TRANSITIVE");
+    for fields in ["a?", "a? b?", "a? b? c?"] {
+        b.register("a", &record(fields));
+    }
+    *b.tick_ms.lock() = 16_000;
+    for line in ["POST /compatibility/subjects/a/versions", "POST /subjects/a/versions"] {
+        let message = b.fails(422, line, &record("d?"));
+        assert!(message.contains("limit of 30 s after 2 of 3 versions"), "{message}");
+    }
+    b.set_level("a", "FULL");
+    b.register("a", &record("d?"));
 }

@@ -29,6 +29,9 @@ pub(crate) struct Broker {
     pub(crate) outcomes: Mutex<Vec<Outcome>>,
     /// How many jobs were offloaded.
     pub(crate) jobs: Mutex<usize>,
+    /// How far the clock advances each time that it is read.
+    pub(crate) tick_ms: Mutex<i64>,
+    pub(crate) elapsed_ms: Mutex<i64>,
 }
 
 /// Runs a test with a plain broker and with an awkward one. What it leaves must survive a snapshot and a backup.
@@ -159,7 +162,9 @@ impl Host for Broker {
     }
 
     fn now_ms(&self) -> i64 {
-        1_700_000_000_000
+        let mut elapsed_ms = self.elapsed_ms.lock();
+        *elapsed_ms += *self.tick_ms.lock();
+        1_700_000_000_000 + *elapsed_ms
     }
 
     fn cluster_id(&self) -> Option<String> {

@@ -22,6 +22,8 @@ use crate::{
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Budget {
     bytes: usize,
+    /// An estimate of what all automata use.
+    pub(super) used_bytes: usize,
 }
 
 /// An upper bound, from their text, on what parsing patterns costs. The limit on an automaton's size applies only after that work.
@@ -73,6 +75,28 @@ fn may_ignore_case(pattern: &str) -> bool {
     pattern.split("(?").skip(1).any(has_flag)
 }
 
+/// Estimates the memory of a compiled pattern from its text, because the regex library does not report it.
+fn estimate_bytes(pattern: &str) -> usize {
+    const FIXED_BYTES: usize = 4 << 10;
+    const BYTES_PER_CHARACTER: usize = 32;
+    const BYTES_PER_UNICODE_CLASS: usize = 48 << 10;
+    // A repetition copies what it repeats, and those of groups may be nested.
+    let (mut copies, mut group_copies, mut start) = (1, 1, 0);
+    while let Some(open) = pattern[start..].find('{').map(|index| start + index) {
+        start = open + 1;
+        let bounds = pattern[start..].split(|next: char| next != ',' && !next.is_ascii_digit()).next();
+        let counts = bounds.unwrap_or_default().split(',').filter_map(|bound| bound.parse::<usize>().ok());
+        let count = counts.max().unwrap_or(1).max(1);
+        match pattern[..open].ends_with([')', '}']) {
+            true => group_copies = count.saturating_mul(group_copies),
+            false => copies = count.max(copies),
+        }
+    }
+    let unicode_classes = pattern.matches("\\p").count() + pattern.matches("\\P").count();
+    let once = pattern.len() * BYTES_PER_CHARACTER + unicode_classes.saturating_mul(BYTES_PER_UNICODE_CLASS);
+    once.saturating_mul(copies).saturating_mul(group_copies).saturating_add(FIXED_BYTES)
+}
+
 impl Budget {
     pub(super) fn of(subschemas: &Subschemas, origin: Origin) -> Result<Self, InvalidSchema> {
         let (mut patterns, mut cost) = (HashSet::new(), ParseCost::default());
@@ -91,7 +115,10 @@ impl Budget {
         }
         // Only braces make an automaton much larger than its text, and lookaround may put each pair into an automaton of its own.
         let shares: usize = patterns.iter().map(|pattern| pattern.matches('{').count().max(1)).sum();
-        Ok(Self { bytes: JSON_PATTERN_MEMORY_BYTES_MAX / shares.max(4) })
+        let bytes = JSON_PATTERN_MEMORY_BYTES_MAX / shares.max(4);
+        let used_bytes =
+            patterns.iter().map(|pattern| estimate_bytes(pattern)).fold(0, usize::saturating_add);
+        Ok(Self { bytes, used_bytes: used_bytes.min(JSON_PATTERN_MEMORY_BYTES_MAX) })
     }
 
     pub(super) fn options(self) -> PatternOptions<FancyRegex> {

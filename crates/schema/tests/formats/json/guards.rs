@@ -185,3 +185,12 @@ fn deep_definitions_in_a_row_compile_up_to_the_limit() {
     assert!(fits(&schema(unevaluated(49)), "{}"));
     assert_refused(unevaluated(50), "nest deeper than 100, counted through");
 }
+
+#[test]
+fn the_memory_of_patterns_is_estimated() {
+    let bytes = |pattern: &str| schema(json!({"pattern": pattern})).pattern_bytes();
+    assert_eq!(schema(json!({"type": "string"})).pattern_bytes(), 0);
+    assert!(bytes("^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$") < 100_000);
+    assert!(bytes(r"\p{L}{20}") > 500_000);
+    assert!(bytes("((a{20}){20}){1,20}") > 500_000);
+}

@@ -1,0 +1,127 @@
+//! Filters a batch in short steps, so that the caller can run other work in between, or stop. A step can end inside a record.
+//!
+//! A future holds the progress. It waits for nothing: each poll is one step.
+
+use std::{
+    future::poll_fn,
+    mem,
+    pin::Pin,
+    task::{Context, Poll, Waker},
+};
+
+use klamm_records::{BatchError, BatchHeader, Record};
+
+use crate::{
+    Picked,
+    condition::{Condition, compare},
+    field::Field,
+    predicate::Predicate,
+    records::{Candidates, keep},
+};
+
+/// The bytes that the comparisons of one step read together. `like` takes some tens of milliseconds for them at worst.
+pub(crate) const STEP_BYTES: usize = 1 << 20;
+
+/// The filtering of one batch, from [`crate::Filter::pick_in_steps`].
+pub struct Picking<'a>(Pin<Box<dyn Future<Output = Result<Picked, BatchError>> + Send + 'a>>);
+
+/// Counts the work of the current step.
+struct Budget {
+    step_bytes: usize,
+    spent_bytes: usize,
+}
+
+impl<'a> Picking<'a> {
+    pub(crate) fn new(
+        condition: &'a Condition,
+        (header, plain): (&'a BatchHeader, &'a [u8]),
+        from: i64,
+        whole_batches: bool,
+        step_bytes: usize,
+    ) -> Self {
+        Self(Box::pin(async move {
+            let (comparisons, mut wanted) = (condition.comparisons(), Vec::new());
+            let mut budget = Budget { step_bytes, spent_bytes: 0 };
+            for candidate in Candidates::new(condition, header, plain) {
+                let (record, bytes) = candidate?;
+                let cost = bytes.saturating_mul(comparisons);
+                let holds = if record.offset(header) < from {
+                    None
+                } else if cost <= step_bytes {
+                    budget.spend(cost).await;
+                    condition.holds(&record)
+                } else {
+                    holds_in_steps(condition, &record, bytes, &mut budget).await
+                };
+                if whole_batches && holds == Some(true) {
+                    return Ok(Picked::All);
+                }
+                wanted.push(holds == Some(true));
+            }
+            keep(header, plain, wanted)
+        }))
+    }
+
+    /// Does one step, and returns the result after the last one. It must not be called after that.
+    pub fn step(&mut self) -> Option<Result<Picked, BatchError>> {
+        match self.0.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(picked) => Some(picked),
+            Poll::Pending => None,
+        }
+    }
+}
+
+impl Budget {
+    /// Counts work that is about to be done. If the current step is full, it ends first.
+    #[inline]
+    fn spend(&mut self, bytes: usize) -> impl Future<Output = ()> + use<> {
+        let mut must_pause = self.spent_bytes >= self.step_bytes;
+        self.spent_bytes = bytes + if must_pause { 0 } else { self.spent_bytes };
+        poll_fn(move |_| if mem::take(&mut must_pause) { Poll::Pending } else { Poll::Ready(()) })
+    }
+}
+
+/// Evaluates the condition with the results that are known so far, which shows the comparison that it needs next.
+async fn holds_in_steps(
+    condition: &Condition,
+    record: &Record<'_>,
+    record_bytes: usize,
+    budget: &mut Budget,
+) -> Option<bool> {
+    let mut results = Vec::new();
+    loop {
+        let (mut known, mut needed) = (results.iter().copied(), None);
+        let holds = condition.evaluate(&mut |field, predicate| {
+            known.next().unwrap_or_else(|| {
+                needed.get_or_insert((field, predicate));
+                None
+            })
+        });
+        let Some((field, predicate)) = needed else { return holds };
+        // Finding a header reads the whole record. A key or value is only searched for a literal, which is much faster than a match.
+        budget.spend(if matches!(field, Field::Header(_)) { record_bytes } else { record_bytes / 16 }).await;
+        results.push(compare_in_steps(field, predicate, record, budget).await);
+    }
+}
+
+async fn compare_in_steps(
+    field: &Field,
+    predicate: &Predicate,
+    record: &Record<'_>,
+    budget: &mut Budget,
+) -> Option<bool> {
+    let Predicate::Like(like) = predicate else { return compare(field, predicate, record) };
+    let mut result = None;
+    for value in field.values(record) {
+        let (mut search, part_bytes) = (like.search(value), value.len().min(budget.step_bytes.div_ceil(16)));
+        result = None;
+        while result.is_none() {
+            budget.spend(part_bytes).await;
+            result = search.resume(part_bytes);
+        }
+        if result == Some(true) {
+            break;
+        }
+    }
+    result
+}
