@@ -2,9 +2,12 @@
 
 use std::{
     num::NonZero,
-    sync::{Arc, LazyLock},
+    sync::{
+        Arc, LazyLock,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use tokio::{
@@ -17,6 +20,10 @@ static JOBS: LazyLock<Semaphore> = LazyLock::new(|| {
     Semaphore::new((thread::available_parallelism().map_or(1, NonZero::get) / 2).clamp(1, 16))
 });
 
+/// Whether the last job took more than [`LONG_JOB`].
+static WAS_LONG: AtomicBool = AtomicBool::new(false);
+const LONG_JOB: Duration = Duration::from_millis(1);
+
 /// A waiter that is not polled within this time of its turn goes to the back of the queue.
 const CLAIM_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -28,7 +35,17 @@ pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
         return work();
     }
     let _permit = acquire(&JOBS).await;
-    tokio::task::block_in_place(work)
+    tokio::task::block_in_place(|| {
+        // The thread that takes over this one's tasks has just been woken, often on the same core, where it would wait for the next
+        // tick of the scheduler. Short jobs don't delay it, and a yield for each would slow them down on a loaded machine.
+        if WAS_LONG.load(Ordering::Relaxed) {
+            thread::yield_now();
+        }
+        let began = Instant::now();
+        let result = work();
+        WAS_LONG.store(began.elapsed() > LONG_JOB, Ordering::Relaxed);
+        result
+    })
 }
 
 /// A semaphore assigns a permit to a waiter even if nothing polls it, such as a request on a connection whose client does not read. That

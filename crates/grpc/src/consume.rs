@@ -82,7 +82,7 @@ impl Consumers {
         let (owner, member) = of.ok_or_else(gone)?;
         if owner.to_text() != caller.to_text() {
             return Err(Status::permission_denied(
-                "the stream belongs to another user: acknowledge as that one",
+                "the stream belongs to another user, or to other groups of this one: acknowledge with the same login",
             ));
         }
         member.send(told).await.map_err(|_| gone())?;

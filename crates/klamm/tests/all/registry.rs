@@ -2,6 +2,7 @@
 
 mod access;
 mod cluster;
+mod disconnects;
 mod http;
 mod listeners;
 

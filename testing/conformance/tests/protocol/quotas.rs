@@ -3,12 +3,13 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use klamm_conformance::{Raw, Server, batch, records, run_klamm, to_fetch, to_produce};
+use klamm_conformance::{Raw, Server, batch, records, run, run_klamm, to_fetch, to_produce};
 use klamm_protocol::{
     ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ErrorCode,
     MetadataRequest, create_partitions::CreatePartitionsTopic, create_topics::CreatableTopic,
 };
 use klamm_testing::servers::free_port;
+use serde_json::{Value, json};
 
 /// Bytes a second. Ten seconds' worth may come at once.
 const RATE: usize = 10_000;
@@ -160,6 +161,40 @@ fn http_refuses_changes_and_keeps_no_reader_waiting() {
     assert_eq!(status(&["--json", r#"{"name": "second"}"#]), "429");
     assert_eq!([(); 10].map(|()| status(&[])), ["200"; 10]);
     assert!(began.elapsed() < Duration::from_secs(30), "each wait would take 5 s: {:?}", began.elapsed());
+}
+
+#[test]
+fn encoding_by_rest_counts_for_the_request_quota() {
+    let http = format!("127.0.0.1:{}", free_port());
+    let server = Server::start(&["-c", &format!("http={http}")]);
+    let post = |path: &str, body: Value| {
+        let mut curl = Command::new("curl");
+        curl.args(["-s", "--json", "@-", &format!("{http}{path}")]);
+        let response = run(curl, body.to_string().into_bytes(), Duration::from_secs(60));
+        String::from_utf8(response.expect_success(path)).unwrap()
+    };
+    let mut other = connect(&server, "other");
+    other.create("numbers", 1, &[]);
+    let minimums: Vec<Value> = (0..40).map(|number| json!({"minimum": -number})).collect();
+    let schema = json!({"type": "array", "items": {"allOf": minimums}}).to_string();
+    post("/subjects/numbers-value/versions", json!({"schemaType": "JSON", "schema": schema}));
+    // The last record is refused, so there is no produce request that could be charged instead.
+    let encode = |valid_count: usize| {
+        let mut records = vec![json!({"value": vec![1; 10_000]}); valid_count];
+        records.push(json!({"value": [-1]}));
+        let refusal =
+            post("/api/v1/topics/numbers/records", json!({"encode": {"value": {}}, "records": records}));
+        assert!(refusal.contains(&format!("record {valid_count}: ")), "{refusal}");
+    };
+    // The broker parses the schema before the quota applies.
+    encode(0);
+
+    // The burst is 20 ms of work: more than the lookup of the schema takes, and far less than the encoding.
+    klamm(&server, "quota set --client http --requests 0.2");
+    encode(20);
+    assert!(connect(&server, "http").ask(9, &MetadataRequest::default()).throttle_time_ms > 0);
+    assert_eq!(other.ask(9, &MetadataRequest::default()).throttle_time_ms, 0);
+    assert_eq!(other.end("numbers", 0), 0);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use klamm_conformance::{Raw, Server, batch, records, to_fetch, unique};
 use klamm_protocol::fetch::PartitionData;
 use klamm_protocol::{ErrorCode, FetchRequest};
-use klamm_records::{Codec, Compression, HEAD_BYTES, batches_lenient, compress, crc32c};
+use klamm_records::{BatchBuilder, Codec, Compression, HEAD_BYTES, batches_lenient, compress, crc32c};
 
 use crate::pair;
 
@@ -109,4 +109,63 @@ fn a_condition_that_is_none_is_told() {
     assert_eq!(told.responses[0].partitions[0].error_code, ErrorCode::INVALID_REQUEST);
     let line = "the condition in a client id can't be read error=\"region is not a record field";
     assert!(server.log().contains(line), "{}", server.log());
+}
+
+#[test]
+fn large_compressed_batches_are_filtered() {
+    let (broker, mut raw) = pair();
+    // The batch has 1.5 MB of small records, and a record that is filtered in several steps.
+    let mut values: Vec<String> = (0..3000).map(|number| format!("{number:x<500}")).collect();
+    values[2000] = "y".repeat(600_000) + "end";
+    for codec in [Codec::Gzip, Codec::Lz4] {
+        let topic = unique("compressed");
+        raw.create(&topic, 1, &[]);
+        let mut builder = BatchBuilder::new(Compression::of(codec));
+        for value in &values {
+            builder.push(1_790_000_000_000, None, Some(value.as_bytes()), &[]);
+        }
+        raw.append(&topic, 0, builder.build().unwrap());
+        let offsets = |client_id: &str, from| -> Vec<i64> {
+            let data = named(broker.addr(), client_id).fetch(&topic, 0, from);
+            let found = shown(&data);
+            assert_eq!(next(&data), Some(3000), "{codec} {client_id}");
+            assert!(found.iter().all(|(offset, value)| *value == values[*offset as usize]), "{codec}");
+            found.iter().map(|(offset, _)| *offset).collect()
+        };
+        let some = "?where=value like '7x%' or value like 'y%end' or value like '2999x%'";
+        assert_eq!(offsets(some, 0), [7, 2000, 2999], "{codec}");
+        assert_eq!(offsets(some, 2001), [2999], "{codec}");
+        assert_eq!(offsets("?batches-where=value like '2999x%'", 0).len(), 3000, "{codec}");
+        assert!(offsets("?batches-where=value like 'x%'", 0).is_empty(), "{codec}");
+    }
+}
+
+#[test]
+fn a_slow_filter_on_one_record_does_not_block_other_clients() {
+    let server = Server::start(&[]);
+    let mut raw = Raw::connect(server.addr());
+    raw.create("huge", 1, &[("max.message.bytes", "20000000")]);
+    raw.append("huge", 0, batch(&["a".repeat(16_000_000)]));
+    // This batch is too large to be filtered on an I/O thread.
+    raw.create("large", 1, &[]);
+    raw.append("large", 0, batch(&["b".repeat(500_000), "wanted".to_owned()]));
+
+    // Each pattern reads the whole record, so the fetches outlast the test. They are as many as the jobs that the broker runs at once.
+    let condition = vec![format!("value like '%{}b%'", "a_".repeat(30)); 50].join(" or ");
+    let jobs_max = (thread::available_parallelism().unwrap().get() / 2).clamp(1, 16);
+    let mut slow_clients: Vec<Raw> =
+        (0..jobs_max).map(|_| named(server.addr(), &format!("slow?where={condition}"))).collect();
+    for client in &mut slow_clients {
+        client.send(12, &to_fetch("huge", 0, 0));
+    }
+    // The slow fetches start during this wait.
+    assert!(slow_clients[0].is_silent_for(Duration::from_millis(200)), "the slow fetch has ended");
+
+    let mut other = named(server.addr(), "other?where=value = 'wanted'");
+    for _ in 0..2 {
+        assert_eq!(shown(&other.fetch("large", 0, 0)), [(1, "wanted".to_owned())]);
+    }
+    for client in &mut slow_clients {
+        assert!(client.is_silent_for(Duration::from_millis(10)), "a slow fetch has ended first");
+    }
 }

@@ -54,8 +54,8 @@ impl Connection {
         Ok(Self { stream: BufReader::new(stream), authorization: None })
     }
 
-    /// `line` is the method and the target. `Host` is `localhost`, unless `headers` has it.
-    pub(super) fn send(&mut self, line: &str, headers: &[&str], body: &str) -> io::Result<Response> {
+    /// [`Self::send`] without reading the response.
+    pub(super) fn write(&mut self, line: &str, headers: &[&str], body: &str) -> io::Result<()> {
         let mut request = format!("{line} HTTP/1.1\r\nContent-Length: {}\r\n", body.len());
         let host = (!headers.iter().any(|header| header.starts_with("Host:"))).then_some("Host: localhost");
         let authorization = self.authorization.map(|value| format!("Authorization: {value}"));
@@ -63,7 +63,12 @@ impl Connection {
             request.extend([header, "\r\n"]);
         }
         request.extend(["\r\n", body]);
-        self.stream.get_mut().write_all(request.as_bytes())?;
+        self.stream.get_mut().write_all(request.as_bytes())
+    }
+
+    /// `line` is the method and the target. `Host` is `localhost`, unless `headers` has it.
+    pub(super) fn send(&mut self, line: &str, headers: &[&str], body: &str) -> io::Result<Response> {
+        self.write(line, headers, body)?;
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             if self.stream.read_line(&mut head)? == 0 {
