@@ -13,6 +13,7 @@ from comparison import tools, usage
 from comparison.errors import BenchError
 
 from .broker import running
+from .bystanders import BYSTANDERS
 from .measure import FAILURES, Result, measure
 from .rows import ROWS
 
@@ -31,6 +32,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--binary", type=Path, metavar="PATH", help="a Klamm build, instead of building one")
     add("--rows", type=lambda text: text.split(","), default=list(ROWS), metavar="NAME,…", help="the rows to run (default: all)")
     add("--seconds", type=float, default=5, metavar="N", help="the length of each of a row's two measurements (default: %(default)s)")
+    add("--bystander", choices=BYSTANDERS, default="librdkafka", help="the measured producer (default: %(default)s)")
     add("--rate", type=int, default=500, metavar="N", help="the bystander's records per second (default: %(default)s)")
     add("--offenders", type=int, default=len(os.sched_getaffinity(0)), metavar="N", help="how many (default: one for each core)")
     add("--memory-mib", type=int, default=512, metavar="N", help="the broker's klamm.memory.bytes (default: %(default)s)")
@@ -76,14 +78,14 @@ def main() -> int:
         sys.exit(f"bench/isolation: {error}")
     settings = [f"klamm.memory.bytes={arguments.memory_mib}MiB", *arguments.set]
 
-    print(f"{usage.machine()}; {arguments.offenders} offenders; {arguments.rate} records/s for {arguments.seconds:g} s\n")
+    print(f"{usage.machine()}; {arguments.offenders} offenders; {arguments.bystander}, {arguments.rate} records/s for {arguments.seconds:g} s\n")
     print_line("row", COLUMNS)
     print_line("-" * NAME_WIDTH, [":".rjust(len(column), "-") for column in COLUMNS])
-    failures = []
+    failures, bystander = [], BYSTANDERS[arguments.bystander]
     for name in arguments.rows:
         try:
             with running(binary, settings, arguments.folder) as broker:
-                result = measure(broker, ROWS[name], arguments.offenders, arguments.rate, arguments.seconds)
+                result = measure(broker, ROWS[name], bystander, arguments.offenders, arguments.rate, arguments.seconds)
         except FAILURES as error:
             print_line(name, ["-"] * len(COLUMNS))
             failures.append(f"- {name} failed: {error}")

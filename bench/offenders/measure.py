@@ -2,7 +2,6 @@
 
 import math
 import multiprocessing
-import select
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -14,12 +13,12 @@ from multiprocessing.process import BaseProcess
 from comparison import usage
 from comparison.errors import BenchError
 
-from . import wire
-from .broker import Broker, Client, expect
-from .rows import TAG, Request, Row, batch
+from . import bystanders, wire
+from .broker import Broker, Client
+from .bystanders import Bystander
+from .rows import TAG, Request, Row
 
 FAILURES = (BenchError, OSError, HTTPException)
-BYSTANDER_TOPIC = "bystander"
 WARM_UP_S = 0.5
 
 
@@ -47,26 +46,9 @@ class Result:
         return self.loaded_p99_ms / self.alone_p99_ms
 
 
-def bystander_p99_ms(broker: Broker, rate: int, seconds: float) -> float:
-    """Produces on a schedule, without waiting for responses. Latency runs from the planned time, so a stall counts for each record."""
-    request = wire.produce(BYSTANDER_TOPIC, [batch(wire.record(bytes(100)))], wire.ACKS_ALL)
+def bystander_p99_ms(bystander: Bystander, broker: Broker, rate: int, seconds: float) -> float:
     warm_up = math.ceil(rate * WARM_UP_S)
-    total, sent = warm_up + math.ceil(rate * seconds), 0
-    latencies: list[float] = []
-    with closing(wire.Connection(broker.kafka_port)) as connection:
-        start = time.monotonic()
-        while len(latencies) < total:
-            wait_s = start + sent / rate - time.monotonic() if sent < total else wire.TIMEOUT_S
-            if select.select([connection.socket], [], [], max(wait_s, 0))[0]:
-                errors = wire.produce_errors(connection.receive())
-                latencies.append(time.monotonic() - start - len(latencies) / rate)
-                expect(errors == [0], "that the bystander's record is written", errors)
-            elif sent < total:
-                connection.socket.sendall(request)
-                sent += 1
-            else:
-                raise BenchError(f"the bystander got no response for {wire.TIMEOUT_S} s")
-    counted = sorted(latencies[warm_up:])
+    counted = sorted(bystander(broker, rate, warm_up + math.ceil(rate * seconds))[warm_up:])
     return counted[math.ceil(len(counted) * 0.99) - 1] * 1000
 
 
@@ -114,18 +96,18 @@ def stop(pipes: list[Connection]) -> list[Report]:
     return reports
 
 
-def measure(broker: Broker, row: Row, offender_count: int, rate: int, seconds: float) -> Result:
+def measure(broker: Broker, row: Row, bystander: Bystander, offender_count: int, rate: int, seconds: float) -> Result:
     with closing(Client(broker)) as client:
-        client.create_topic(BYSTANDER_TOPIC)
+        client.create_topic(bystanders.TOPIC)
         request = row(client)
 
     cpu_before_s = usage.cpu_s(broker.pid)
-    alone_p99_ms = bystander_p99_ms(broker, rate, seconds)
+    alone_p99_ms = bystander_p99_ms(bystander, broker, rate, seconds)
     alone_cpu_s = usage.cpu_s(broker.pid) - cpu_before_s
 
     start, cpu_before_s = time.monotonic(), usage.cpu_s(broker.pid)
     with offenders(broker, request, offender_count) as pipes:
-        loaded_p99_ms = bystander_p99_ms(broker, rate, seconds)
+        loaded_p99_ms = bystander_p99_ms(bystander, broker, rate, seconds)
         reports = stop(pipes)
         elapsed_s, loaded_cpu_s = time.monotonic() - start, usage.cpu_s(broker.pid) - cpu_before_s
 

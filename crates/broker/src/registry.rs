@@ -1,7 +1,7 @@
 //! The schema registry in the broker (`docs/adr/0043`): what `klamm-registry-api` needs to respond to Confluent's REST API.
 //!
-//! Contract: any broker responds, and a caller has the same rights by HTTP and on a Kafka listener. A request that was begun and may
-//! change the registry runs to its end, audit line included, even if its caller leaves.
+//! Contract: any broker responds, and a caller has the same rights by HTTP and on a Kafka listener. A request that has submitted a
+//! change runs to its end, audit line included, even if its caller leaves.
 //!
 //! Code map: `host` has the rights and the audit lines, `controller` the calls to the controller, `wire` the private API of the Kafka
 //! listeners, `external` the rights at another registry, and `metrics` the counters.

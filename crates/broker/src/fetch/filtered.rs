@@ -19,10 +19,13 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const COMMIT: &[u8] = &[0, 0, 0, 1];
 /// What is read at a time. Others have their turn in between.
 const STEP_BYTES: usize = 1 << 20;
-/// The memory of all decompressed batches above [`STEP_BYTES`] that are being filtered.
-const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+/// A decompressed batch above this size may take a minute to filter. It has a pool of its own, so that usual batches don't wait for it.
+const USUAL_BYTES_MAX: usize = 8 << 20;
+/// Each pool has this much memory for the decompressed batches above [`STEP_BYTES`] that are being filtered.
+const POOL_BYTES: usize = 64 << 20;
 
-static DECOMPRESSED: Semaphore = Semaphore::const_new(DECOMPRESSED_BYTES_MAX);
+static USUAL_POOL: Semaphore = Semaphore::const_new(POOL_BYTES);
+static HUGE_POOL: Semaphore = Semaphore::const_new(POOL_BYTES);
 
 /// Which records a client wants.
 pub(crate) struct Selection {
@@ -218,13 +221,14 @@ async fn decompress_large(
     if plain.len() <= STEP_BYTES {
         return Ok((plain, None));
     }
-    let bytes = plain.len().min(DECOMPRESSED_BYTES_MAX) as u32;
-    if let Ok(memory) = DECOMPRESSED.try_acquire_many(bytes) {
+    let pool = if plain.len() <= USUAL_BYTES_MAX { &USUAL_POOL } else { &HUGE_POOL };
+    let bytes = plain.len().min(POOL_BYTES) as u32;
+    if let Ok(memory) = pool.try_acquire_many(bytes) {
         return Ok((plain, Some(memory)));
     }
     // Only now is the size known. The fetch must not hold the memory while it waits.
     drop(plain);
-    let memory = DECOMPRESSED.acquire_many(bytes).await.expect("the semaphore is never closed");
+    let memory = pool.acquire_many(bytes).await.expect("the semaphore is never closed");
     Ok((offload(job).await?, Some(memory)))
 }
 

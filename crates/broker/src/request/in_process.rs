@@ -14,12 +14,13 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use klamm_env::{Connection, Env, Listener as Listening, Net};
 use klamm_model::BrokerId;
+use klamm_protocol::ApiKey;
 use tokio::{
     io::{
         AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf, WriteHalf,
         duplex, split,
     },
-    sync::mpsc,
+    sync::{mpsc, oneshot},
 };
 
 use crate::{
@@ -115,7 +116,9 @@ impl Caller {
     async fn serve(self, stream: DuplexStream) {
         let (mut reader, writer) = split(stream);
         let (frames, came) = mpsc::channel(1);
+        let (is_reading, closed) = oneshot::channel();
         let reading = async move {
+            let _is_reading = is_reading;
             while let Ok(length) = reader.read_u32().await {
                 let mut frame = vec![0; length as usize];
                 if reader.read_exact(&mut frame).await.is_err() || frames.send(frame.into()).await.is_err() {
@@ -123,37 +126,47 @@ impl Caller {
                 }
             }
         };
-        tokio::join!(reading, self.answer(came, writer));
+        tokio::join!(reading, self.answer(came, closed, writer));
     }
 
     /// Answers in the order of the requests. Those that may run together do, as on the network.
-    async fn answer(self, mut came: mpsc::Receiver<Bytes>, mut writer: WriteHalf<DuplexStream>) {
+    /// `closed` ends when the client is gone, which cancels a fetch. Other requests may make changes, and run to their end.
+    async fn answer(
+        self,
+        mut came: mpsc::Receiver<Bytes>,
+        mut closed: oneshot::Receiver<()>,
+        mut writer: WriteHalf<DuplexStream>,
+    ) {
         let Endpoint { listener, local } = self.endpoint.clone();
         let mut session =
             Session::open(Arc::clone(&self.broker), listener, local, self.from).of(self.principal.clone());
         let mut under_way = FuturesOrdered::new();
         loop {
             let answer = tokio::select! { biased;
-                Some(answer) = under_way.next() => answer,
-                frame = came.recv(), if under_way.len() < UNDER_WAY_MAX => {
-                    let Some(frame) = frame else { break };
-                    if self.to != self.broker.config.id {
-                        self.pass_on(frame).await
-                    } else {
-                        let (overlaps, answer) = session.call(frame);
-                        if overlaps {
-                            under_way.push_back(answer);
-                            continue;
-                        }
-                        while let Some(earlier) = under_way.next().await {
-                            if write(&mut writer, earlier).await.is_err() {
-                                return;
+                            Some(answer) = under_way.next() => answer,
+                            frame = came.recv(), if under_way.len() < UNDER_WAY_MAX => {
+                                let Some(frame) = frame else { break };
+                                if self.to != self.broker.config.id {
+                                    self.pass_on(frame).await
+                                } else {
+                                    let is_fetch = frame.starts_with(&(ApiKey::Fetch as i16).to_be_bytes());
+            let (overlaps, answer) = session.call(frame);
+                                    if overlaps {
+                                        under_way.push_back(answer);
+                                        continue;
+                                    }
+                                    while let Some(earlier) = under_way.next().await {
+                                        if write(&mut writer, earlier).await.is_err() {
+                                            return;
+                                        }
+                                    }
+                                    tokio::select! { biased;
+                                        answer = answer => answer,
+                                        _ = &mut closed, if is_fetch => return,
+                                    }
+                                }
                             }
-                        }
-                        answer.await
-                    }
-                }
-            };
+                        };
             if write(&mut writer, answer).await.is_err() {
                 return;
             }
