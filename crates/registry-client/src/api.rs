@@ -5,7 +5,10 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 use bytes::Bytes;
 use hyper::Method;
 use klamm_schema::SchemaId;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 
@@ -46,13 +49,26 @@ impl Setting {
 #[derive(Debug, Clone)]
 pub struct Api(pub(crate) Arc<Transport>, pub(crate) Option<Rights>);
 
+/// A version that has a schema.
+#[derive(Deserialize)]
+struct Use {
+    subject: String,
+}
+
+/// An id that a GUID has.
+#[derive(Deserialize)]
+struct IdInContext {
+    context: String,
+    id: i32,
+}
+
 fn version_target(subject: &str, version: Option<i32>) -> String {
     let version = version.map_or("latest".to_owned(), |version| version.to_string());
     format!("/subjects/{}/versions/{version}", escaped(subject))
 }
 
 impl Api {
-    pub(crate) async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
+    async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
         self.0.call(Method::GET, target, Bytes::new()).await
     }
 
@@ -141,9 +157,31 @@ impl Api {
             }
         }?;
         if let (Some(rights), true) = (&self.1, definition.is_some()) {
-            rights.require_schema(self, context, id).await?;
+            rights.require_schema(id, &self.subjects_of(context, id).await?)?;
         }
         Ok(definition)
+    }
+
+    /// The subjects that have a schema, in any context if it is named by a GUID.
+    #[klamm_env::boxed]
+    async fn subjects_of(&self, context: &str, id: SchemaId) -> Result<Vec<String>, Error> {
+        let ids: Vec<IdInContext> = match id {
+            SchemaId::Id(id) => vec![IdInContext { context: context.to_owned(), id }],
+            SchemaId::Guid(guid) => {
+                offered(self.get(&format!("/schemas/guids/{guid}/ids")).await)?.unwrap_or_default()
+            }
+        };
+        let mut subjects = Vec::new();
+        for IdInContext { context, id } in ids {
+            let (context, mut target) =
+                (context_named(&context), format!("/schemas/ids/{id}/versions?deleted=true"));
+            if !context.is_empty() {
+                target = format!("{target}&subject={}", escaped(&context));
+            }
+            let uses: Vec<Use> = offered(self.get(&target).await)?.unwrap_or_default();
+            subjects.extend(uses.into_iter().map(|found| found.subject));
+        }
+        Ok(subjects)
     }
 
     /// The schema with an id of a context, such as `.east`; `.` is the default one.

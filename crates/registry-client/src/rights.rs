@@ -4,13 +4,8 @@
 use std::{fmt, sync::Arc};
 
 use klamm_schema::SchemaId;
-use serde::Deserialize;
 
-use crate::{
-    api::Api,
-    error::{Error, offered},
-    subject::{context_named, escaped},
-};
+use crate::error::Error;
 
 /// Confluent's error code for a denial.
 const DENIED: u32 = 40301;
@@ -21,19 +16,6 @@ pub type MayReadAny = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
 #[derive(Clone)]
 pub(crate) struct Rights(pub(crate) MayReadAny);
 
-/// A version that has a schema.
-#[derive(Deserialize)]
-struct Use {
-    subject: String,
-}
-
-/// An id that a GUID has.
-#[derive(Deserialize)]
-struct IdInContext {
-    context: String,
-    id: i32,
-}
-
 impl Rights {
     pub(crate) fn require_subject(&self, subject: &str) -> Result<(), Error> {
         if (self.0)(&[subject.to_owned()]) {
@@ -43,25 +25,8 @@ impl Rights {
         Err(Error::Refused { code: DENIED, message })
     }
 
-    #[klamm_env::boxed]
-    pub(crate) async fn require_schema(&self, api: &Api, context: &str, id: SchemaId) -> Result<(), Error> {
-        let ids: Vec<IdInContext> = match id {
-            SchemaId::Id(id) => vec![IdInContext { context: context.to_owned(), id }],
-            SchemaId::Guid(guid) => {
-                offered(api.get(&format!("/schemas/guids/{guid}/ids")).await)?.unwrap_or_default()
-            }
-        };
-        let mut subjects = Vec::new();
-        for IdInContext { context, id } in ids {
-            let (context, mut target) =
-                (context_named(&context), format!("/schemas/ids/{id}/versions?deleted=true"));
-            if !context.is_empty() {
-                target = format!("{target}&subject={}", escaped(&context));
-            }
-            let uses: Vec<Use> = offered(api.get(&target).await)?.unwrap_or_default();
-            subjects.extend(uses.into_iter().map(|found| found.subject));
-        }
-        if (self.0)(&subjects) {
+    pub(crate) fn require_schema(&self, id: SchemaId, subjects: &[String]) -> Result<(), Error> {
+        if (self.0)(subjects) {
             return Ok(());
         }
         let message = format!("schema {id} needs the right to read a subject that has it");

@@ -18,7 +18,7 @@ use super::{
     catalog::{cluster_id, retention},
     no_space, registry, share_groups, tables, topic_id,
 };
-use crate::{Broker, Operation, Resource, config::dead_letter_owner::OWNER_KEY, observability::telemetry};
+use crate::{Broker, Operation, Resource, config::group_keys::OWNER_KEY, observability::telemetry};
 
 /// Changes of security in one record.
 const SECURED_AT_ONCE: usize = 1000;

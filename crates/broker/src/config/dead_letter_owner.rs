@@ -3,28 +3,15 @@
 //! The owner is an entry of the group's stored configuration that clients can neither see nor change. A configuration has none if it was
 //! made without ACLs or below [`FormatLevel::DEAD_LETTER_OWNERS`]. Its dead letters are then written without further checks.
 
-use std::net::{Ipv4Addr, SocketAddr};
-
 use klamm_cluster::{ConfigChange, ConfigsChange, topic_config::Configs};
 use klamm_model::FormatLevel;
 use klamm_protocol::ErrorCode;
 
 use super::{
     entries::Refusal,
-    group_keys::{DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC},
+    group_keys::{DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC, OWNER_KEY},
 };
-use crate::{Broker, Operation, Principal, Resource, request::context::Incoming};
-
-/// The key of the entry. Its value is the owner's IP address, a space, and [`Principal::to_text`].
-pub(crate) const OWNER_KEY: &str = "klamm.deadletterqueue.owner";
-
-/// Whether the owner in a group's configuration has a right now; true if there is no owner. A denial gets an audit event.
-pub(crate) fn authorize_owner(broker: &Broker, configs: &Configs, operation: Operation, topic: &str) -> bool {
-    let Some(owner) = configs.get(OWNER_KEY) else { return true };
-    let (ip, principal) = owner.split_once(' ').unwrap_or_default();
-    let address = SocketAddr::new(ip.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
-    broker.authorize(&Principal::from_text(principal), address, operation, Resource::Topic(topic))
-}
+use crate::{Operation, Resource, request::context::Incoming};
 
 /// Authorizes what a change does to a group's dead letters, and returns the change with their owner.
 pub(super) fn with_owner(

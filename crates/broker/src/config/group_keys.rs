@@ -105,6 +105,8 @@ pub(crate) const RENEWAL: TextKey = TextKey {
     form: Form::Bool,
     kind: ConfigType::Boolean,
 };
+/// The hidden entry that names the owner of the dead letters: an IP address, a space, and a principal as text.
+pub(crate) const OWNER_KEY: &str = "klamm.deadletterqueue.owner";
 pub(crate) const DEAD_LETTER_TOPIC: TextKey = TextKey {
     name: "errors.deadletterqueue.topic.name",
     doc: "The topic for the records that a share group gives up. Empty: none.",

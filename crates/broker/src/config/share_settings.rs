@@ -1,15 +1,18 @@
 //! What holds for a share group, from its configuration and the broker's.
 
-use std::sync::Arc;
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+};
 
 use klamm_cluster::topic_config::Configs;
 use klamm_group::DeliveryRules;
 
 use super::group_keys::{
-    DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC, DELIVERY_LIMIT, ISOLATION, LOCK_DURATION, OFFSET_RESET,
+    DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC, DELIVERY_LIMIT, ISOLATION, LOCK_DURATION, OFFSET_RESET, OWNER_KEY,
     RECORD_LOCKS, RENEWAL, SHARE_HEARTBEAT, SHARE_MEMBERS_MAX, SHARE_SESSION, SHARE_SESSIONS_MAX, setting,
 };
-use crate::Broker;
+use crate::{Broker, Operation, Principal, Resource};
 
 /// The first level of `share.version` with dead-letter topics.
 const DEAD_LETTERS_SINCE: i16 = 2;
@@ -32,6 +35,16 @@ pub(crate) struct DeadLetterTopic {
     pub(crate) copies_records: bool,
     /// The group's configuration, which names the owner of the dead letters.
     pub(crate) group_configs: Arc<Configs>,
+}
+
+impl DeadLetterTopic {
+    /// Whether the owner of the dead letters has a right on a topic now; true if there is no owner. A denial gets an audit event.
+    pub(crate) fn authorize_owner(&self, broker: &Broker, operation: Operation, topic: &str) -> bool {
+        let Some(owner) = self.group_configs.get(OWNER_KEY) else { return true };
+        let (ip, principal) = owner.split_once(' ').unwrap_or_default();
+        let address = SocketAddr::new(ip.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
+        broker.authorize(&Principal::from_text(principal), address, operation, Resource::Topic(topic))
+    }
 }
 
 /// How a share group takes records.

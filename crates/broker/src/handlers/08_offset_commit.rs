@@ -11,7 +11,7 @@ use klamm_protocol::{
 use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
-    observability::access_log,
+    observability::audit,
     request::context::{Incoming, Stop},
 };
 
@@ -73,7 +73,7 @@ pub(crate) async fn handle<'a>(
         };
         let results = store(incoming, commit).await;
         if request.generation_id_or_member_epoch < 0 {
-            access_log::log_outside_commit(incoming, &request.group_id, &results);
+            audit::outside_commit(incoming, &request.group_id, &results);
         }
         for (topic, partition, place) in places {
             topics[topic].partitions[partition].error_code = results[place];

@@ -1,14 +1,13 @@
-//! The audit lines of logins, denials and commits by non-members. Clients can cause them at will, so repeats are counted.
+//! The audit lines of logins and denials. Clients can cause them at will, so repeats are counted.
 
 use std::{net::SocketAddr, time::Duration};
 
-use klamm_protocol::{ApiKey, ErrorCode};
+use klamm_protocol::ApiKey;
 use tracing::field::display;
 
 use crate::{
     Broker, Operation, Principal, Resource,
     observability::{audit_queue::report, repeats::Count},
-    request::context::Incoming,
 };
 
 /// Longer names, which clients choose, are cut.
@@ -22,7 +21,7 @@ pub(crate) struct Requester<'a> {
     pub(crate) request: Option<(&'a str, ApiKey)>,
 }
 
-fn cut(name: &str) -> &str {
+pub(super) fn cut(name: &str) -> &str {
     name.char_indices().nth(NAME_CHARS_MAX).map_or(name, |(end, _)| &name[..end])
 }
 
@@ -38,35 +37,6 @@ pub(crate) fn resource_name(resource: Resource<'_>) -> String {
         Resource::User(name) => ("user", name),
     };
     format!("{kind}:{}", cut(name))
-}
-
-/// Audits a commit by a non-member, which may be an offset reset, if it starts a series. `results` has a code for each partition.
-pub(crate) fn log_outside_commit(incoming: &Incoming, group: &str, results: &[ErrorCode]) {
-    let Incoming { broker, principal, peer, .. } = incoming;
-    let partitions = results.iter().filter(|code| code.is_ok()).count();
-    // REST and gRPC audit their own resets, and the commits of a mirror are its ordinary work.
-    if incoming.is_passed_on
-        || partitions == 0
-        || !incoming.outside_commits.starts_series(group, broker.env.clock.monotonic())
-    {
-        return;
-    }
-    let (group, client) = (cut(group), cut(&incoming.client.name));
-    let event = format!("offsets of group {group} committed by a non-member from {}", peer.ip());
-    if broker.is_new_event(principal.as_str(), &event) {
-        report!(
-            broker.audit,
-            info,
-            Change,
-            "offsets committed by a non-member",
-            group,
-            partitions,
-            principal = display(principal),
-            client,
-            address = display(peer),
-            api = incoming.api.name()
-        );
-    }
 }
 
 impl Broker {
@@ -190,7 +160,7 @@ impl Broker {
         }
     }
 
-    fn is_new_event(&self, source: &str, event: &str) -> bool {
+    pub(super) fn is_new_event(&self, source: &str, event: &str) -> bool {
         let now = self.env.clock.monotonic();
         self.log_repeats(now);
         self.audit_repeats.lock().admit(source, event, now)

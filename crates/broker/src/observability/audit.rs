@@ -9,13 +9,16 @@ use std::{
 use klamm_cluster::{ConfigOwner, NewTopic, Topic};
 use klamm_model::BrokerId;
 use klamm_partition::Ending;
-use klamm_protocol::alter_client_quotas::{OpData, RequestEntityData, RequestEntryData};
+use klamm_protocol::{
+    ErrorCode,
+    alter_client_quotas::{OpData, RequestEntityData, RequestEntryData},
+};
 use klamm_security::{Acl, DelegationToken};
 use tracing::field::{debug, display};
 
 use crate::{
     Broker, Identity, Principal,
-    observability::{audit_queue::report, loggers},
+    observability::{access_log::cut, audit_queue::report, loggers},
     request::context::Incoming,
 };
 
@@ -126,6 +129,35 @@ pub fn reload_requested(by: &Identity) {
         principal = display(&by.principal),
         address = display(&by.address)
     );
+}
+
+/// Audits a commit by a non-member, which may be an offset reset, if it starts a series. `results` has a code for each partition.
+pub(crate) fn outside_commit(incoming: &Incoming, group: &str, results: &[ErrorCode]) {
+    let Incoming { broker, principal, peer, .. } = incoming;
+    let partitions = results.iter().filter(|code| code.is_ok()).count();
+    // REST and gRPC audit their own resets, and the commits of a mirror are its ordinary work.
+    if incoming.is_passed_on
+        || partitions == 0
+        || !incoming.outside_commits.starts_series(group, broker.env.clock.monotonic())
+    {
+        return;
+    }
+    let (group, client) = (cut(group), cut(&incoming.client.name));
+    let event = format!("offsets of group {group} committed by a non-member from {}", peer.ip());
+    if broker.is_new_event(principal.as_str(), &event) {
+        report!(
+            broker.audit,
+            info,
+            Change,
+            "offsets committed by a non-member",
+            group,
+            partitions,
+            principal = display(principal),
+            client,
+            address = display(peer),
+            api = incoming.api.name()
+        );
+    }
 }
 
 /// A group's offsets were set by REST or gRPC. `outside_commits` has the rule for Kafka's protocol.

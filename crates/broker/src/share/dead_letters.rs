@@ -20,7 +20,7 @@ use klamm_shard::Room;
 use super::{cursor::Cursor, leading::Leading};
 use crate::{
     Broker, Operation,
-    config::{dead_letter_owner::authorize_owner, share_settings::DeadLetterTopic},
+    config::share_settings::DeadLetterTopic,
     fetch::filtered::{Stored, batches},
     produce::schemas::{RegistryView, SchemaCheck},
     request::errors,
@@ -118,7 +118,7 @@ fn destination(broker: &Broker, wanted: &DeadLetterTopic) -> Result<Arc<Topic>, 
     if broker.audit_topic() == Some(wanted.name.as_str()) {
         return Err("is the audit topic".to_owned());
     }
-    if !authorize_owner(broker, &wanted.group_configs, Operation::Write, &wanted.name) {
+    if !wanted.authorize_owner(broker, Operation::Write, &wanted.name) {
         return Err("may not be written by the user who configured the dead letters".to_owned());
     }
     let topic = broker.topic(&wanted.name, Uuid::ZERO).map_err(|_| "does not exist".to_owned())?;
@@ -138,8 +138,8 @@ async fn copy(
 ) -> Result<Vec<Range<Offset>>, ErrorCode> {
     let id = leading.view.id;
     let source = broker.topic("", Uuid(id.topic.0))?;
-    let copies_records = wanted.copies_records
-        && authorize_owner(broker, &wanted.group_configs, Operation::Read, source.name.as_str());
+    let copies_records =
+        wanted.copies_records && wanted.authorize_owner(broker, Operation::Read, source.name.as_str());
     let origin = [source.name.to_string(), id.index.to_string(), group.to_string()];
     let batch = BatchBuilder::new(Compression::default());
     let mut letters = Letters {
