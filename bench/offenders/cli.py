@@ -78,7 +78,8 @@ def main() -> int:
         sys.exit(f"bench/isolation: {error}")
     settings = [f"klamm.memory.bytes={arguments.memory_mib}MiB", *arguments.set]
 
-    print(f"{usage.machine()}; {arguments.offenders} offenders; {arguments.bystander}, {arguments.rate} records/s for {arguments.seconds:g} s\n")
+    load = f"{arguments.bystander}, {arguments.rate} records/s for {arguments.seconds:g} s"
+    print(f"{usage.machine()}; {arguments.offenders} offenders; {load}\n")
     print_line("row", COLUMNS)
     print_line("-" * NAME_WIDTH, [":".rjust(len(column), "-") for column in COLUMNS])
     failures, bystander = [], BYSTANDERS[arguments.bystander]
