@@ -8,7 +8,7 @@ from binary import Binary
 from common import ROOT, output
 
 LICENCE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)(?!.*\.(rs|py|toml)$)", re.IGNORECASE)
-CONSOLE = ROOT / "crates/http/assets/licenses.txt"
+CONSOLE = ROOT / "crates/server/http/assets/licenses.txt"
 
 
 def licence_files(crate: Path) -> list[Path]:

@@ -18,7 +18,7 @@ use serde_json::Value;
 /// What a broker runs from its start to its first answer, and what writes what is read there.
 const RECOVERY: &[(&str, &[&str])] = &[
     (
-        "crates/store-file/src",
+        "crates/storage/store-file/src",
         &[
             "open",
             "open/active",
@@ -50,11 +50,11 @@ const RECOVERY: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "crates/store/src",
+        "crates/storage/store/src",
         &["acquire", "ahead", "carrier", "chain", "entry", "head", "index", "merge", "segments"],
     ),
     (
-        "crates/shard/src",
+        "crates/machines/shard/src",
         &[
             "recovery",
             "checkpoint",
@@ -65,9 +65,9 @@ const RECOVERY: &[(&str, &[&str])] = &[
             "runtime/background",
         ],
     ),
-    ("crates/partition/src", &["machine", "record", "snapshot", "producer", "epochs", "state"]),
-    ("crates/cluster/src", &["machine", "record", "snapshot", "state"]),
-    ("crates/group/src", &["machine", "record", "snapshot", "state", "codec"]),
+    ("crates/machines/partition/src", &["machine", "record", "snapshot", "producer", "epochs", "state"]),
+    ("crates/machines/cluster/src", &["machine", "record", "snapshot", "state"]),
+    ("crates/machines/group/src", &["machine", "record", "snapshot", "state", "codec"]),
 ];
 
 /// Runs that many seeds and says what of the recovery code they reached.

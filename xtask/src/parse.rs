@@ -1,4 +1,4 @@
-//! Parser of the schema notation (`crates/protocol/schema/README.md`).
+//! Parser of the schema notation (`crates/foundation/protocol/schema/README.md`).
 //! Errors name the line and what was expected there. Indentation, two spaces a level, makes the structure.
 
 use crate::schema::{Api, Default, Field, File, Kind, Struct, Type, Versions};

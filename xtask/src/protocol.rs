@@ -10,13 +10,13 @@ use std::process::{Command, Stdio};
 /// Generated files, by name.
 pub type Files = BTreeMap<String, String>;
 
-/// Writes `crates/protocol/src/generated`, and removes files of schemas that are gone.
+/// Writes `crates/foundation/protocol/src/generated`, and removes files of schemas that are gone.
 ///
 /// # Errors
 /// What is wrong in a schema, or with reading, formatting, writing.
 #[allow(clippy::disallowed_methods, reason = "a developer's tool works on files directly")]
 pub fn write(root: &Path) -> Result<String, String> {
-    let folder = root.join("crates/protocol/src/generated");
+    let folder = root.join("crates/foundation/protocol/src/generated");
     let (wanted, found) = (generate(root)?, committed(root)?);
     for name in found.keys().filter(|name| !wanted.contains_key(*name)) {
         std::fs::remove_file(folder.join(name)).map_err(|e| format!("{name}: {e}"))?;
@@ -52,7 +52,7 @@ pub fn check(root: &Path) -> Result<String, String> {
 pub fn generate(root: &Path) -> Result<Files, String> {
     let mut files = Files::new();
     let mut parsed: Vec<(String, File)> = Vec::new();
-    for (name, text) in texts(&root.join("crates/protocol/schema"), "kmsg")? {
+    for (name, text) in texts(&root.join("crates/foundation/protocol/schema"), "kmsg")? {
         let file = parse::parse(&text).map_err(|what| format!("schema/{name}: {what}"))?;
         let stem = name.trim_end_matches(".kmsg").to_owned();
         if let Some(api) = &file.api
@@ -74,7 +74,7 @@ pub fn generate(root: &Path) -> Result<Files, String> {
 }
 
 fn committed(root: &Path) -> Result<Files, String> {
-    texts(&root.join("crates/protocol/src/generated"), "rs")
+    texts(&root.join("crates/foundation/protocol/src/generated"), "rs")
 }
 
 #[allow(clippy::disallowed_methods, reason = "a developer's tool works on files directly")]

@@ -1,4 +1,4 @@
-//! Drives the cluster machine and the balancer as `crates/member/src/controller.rs` does, on a clock of its own.
+//! Drives the cluster machine and the balancer as `crates/server/member/src/controller.rs` does, on a clock of its own.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -147,7 +147,7 @@ fn tolerate(done: &str, result: Result<(), ProgramError>) -> Result<(), ProgramE
 #[cfg(test)]
 #[test]
 fn the_program_has_the_tolerated_refusals() {
-    assert!(include_str!("../../../crates/store-raft/src/operator.rs").contains(HAS_BEGUN));
+    assert!(include_str!("../../../crates/storage/store-raft/src/operator.rs").contains(HAS_BEGUN));
     let changes = include_str!("../../../crates/klamm/src/cli/cluster/change.rs");
     assert_eq!(changes.matches(NO_BROKER).count(), 2, "one for remove, and one for replace-disk");
 }

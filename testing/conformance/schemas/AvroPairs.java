@@ -1,4 +1,4 @@
-// Judges pairs of schemas with Apache Avro, for avro-pairs. It reads and writes the lines of crates/schema/examples/compatibility.rs.
+// Judges pairs of schemas with Apache Avro, for avro-pairs. It reads and writes the lines of crates/schemas/schema/examples/compatibility.rs.
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;

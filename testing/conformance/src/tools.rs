@@ -27,7 +27,7 @@ pub enum Tool {
     FranzGo,
     /// sarama: Go, the older one.
     Sarama,
-    /// Our own client for Rust: `crates/client`.
+    /// Our own client for Rust: `crates/clients/client`.
     Rust,
     /// Debian's kcat: an old librdkafka.
     Kcat,

@@ -1,4 +1,4 @@
-//! Bugs that are planted in the broker on purpose (`crates/model/src/planted.rs`). The faults must find them;
+//! Bugs that are planted in the broker on purpose (`crates/foundation/model/src/planted.rs`). The faults must find them;
 //! otherwise they would not find similar bugs. The broker must be built with its feature `planted`:
 //! ```text
 //! cargo build -p klamm --features planted --target-dir target/planted

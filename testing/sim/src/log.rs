@@ -317,8 +317,8 @@ mod tests {
     #[test]
     fn replicas_say_in_these_words_what_changes() {
         let (reconciler, log) = (
-            include_str!("../../../crates/store-raft/src/reconciler.rs"),
-            include_str!("../../../crates/store-raft/src/group_log.rs"),
+            include_str!("../../../crates/storage/store-raft/src/reconciler.rs"),
+            include_str!("../../../crates/storage/store-raft/src/group_log.rs"),
         );
         assert!(
             reconciler.contains(&format!("\"{REPLICAS_MOVE}\""))
@@ -338,7 +338,7 @@ mod tests {
 
     #[test]
     fn the_broker_says_in_these_words_that_it_loads_its_groups_again() {
-        let task = include_str!("../../../crates/broker/src/groups/task.rs");
+        let task = include_str!("../../../crates/server/broker/src/groups/task.rs");
         assert!(
             task.contains(&format!("tracing::warn!(\"{GROUPS_RELOADED};")),
             "not in groups/task.rs any more"
@@ -347,7 +347,7 @@ mod tests {
 
     #[test]
     fn the_broker_says_in_these_words_that_a_topic_has_moved() {
-        let mover = include_str!("../../../crates/broker/src/cluster/mover.rs");
+        let mover = include_str!("../../../crates/server/broker/src/cluster/mover.rs");
         assert!(mover.contains(&format!("\"{MOVED}\");")), "not in mover.rs any more");
     }
 

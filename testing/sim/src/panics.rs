@@ -108,7 +108,7 @@ mod tests {
         let library = "panicked at /registry/bytes.rs:1:1:\nno\ncalled by ";
         assert!(is_own(&format!("{library}<klamm_sim::a::B as klamm_store::C>::d")));
         assert!(!is_own(&format!("{library}<klamm_shard::A<klamm_sim::b::C> as D>::e")));
-        assert!(!is_own("panicked at crates/shard/src/view.rs:1:1:\nno"));
+        assert!(!is_own("panicked at crates/machines/shard/src/view.rs:1:1:\nno"));
         assert!(!is_own("broker0: ERROR: panicked"));
     }
 }

@@ -63,7 +63,7 @@ fn each_rule_finds_its_fault() {
         ("crates/x/src/a.rs", "#[cfg(test)]\nmod tests {\n    use std::fs;\n}", None),
         ("crates/x/tests/a.rs", "use std::fs;", None),
         ("crates/x/build.rs", "use std::fs;", None),
-        ("crates/env/src/a.rs", "use std::fs;", None),
+        ("crates/foundation/env/src/a.rs", "use std::fs;", None),
         ("tool/src/a.rs", "use std::fs;", None),
         ("tool/src/a.rs", "fn f() { dbg!(1) }", Some("was left")),
     ] {

@@ -95,7 +95,7 @@ fn row(key: &Key) -> String {
 fn the_configuration_reference() {
     let rows: String = KEYS.iter().map(row).collect();
     let per_listener = LISTENER_KEYS.map(|key| format!("- `{key}`\n")).concat();
-    let source = "This page is generated from `crates/node/src/config/keys.rs`";
+    let source = "This page is generated from `crates/server/node/src/config/keys.rs`";
     let page = format!("{INTRODUCTION}{rows}{PER_LISTENER}{per_listener}\n{source} by\n`{UPDATE}`.\n");
     let path = klamm_testing::in_repository("docs/configuration.md");
     if env::var_os("KLAMM_UPDATE_DOCS").is_some_and(|value| value == "1") {

@@ -19,7 +19,7 @@ pub(crate) struct Api {
 }
 
 static APIS: LazyLock<BTreeMap<String, Api>> = LazyLock::new(|| {
-    let folder = klamm_testing::in_repository("crates/protocol/schema");
+    let folder = klamm_testing::in_repository("crates/foundation/protocol/schema");
     let mut apis = BTreeMap::new();
     for entry in fs::read_dir(folder).expect("the schema folder") {
         let path = entry.expect("an entry").path();

@@ -1,4 +1,4 @@
-//! PKCS12 and JKS for a broker in the environment of Kafka's images, and for the commands. `crates/tls/fixtures/make` wrote the stores.
+//! PKCS12 and JKS for a broker in the environment of Kafka's images, and for the commands. `crates/foundation/tls/fixtures/make` wrote the stores.
 
 use std::{fs, process::Command};
 
@@ -7,7 +7,7 @@ use klamm_testing::{Process, TempDir};
 use super::{Broker, LIMIT, klamm, run};
 
 fn fixture(name: &str) -> String {
-    klamm_testing::in_repository("crates/tls/fixtures").join(name).display().to_string()
+    klamm_testing::in_repository("crates/foundation/tls/fixtures").join(name).display().to_string()
 }
 
 /// An absolute name stands for itself, and not for a file in `/etc/kafka/secrets`.

@@ -70,7 +70,7 @@ fn variants(source: &str) -> Vec<String> {
 
 #[test]
 fn each_private_api_is_classified() {
-    let session = include_str!("../../../../../../crates/broker/src/request/session.rs");
+    let session = include_str!("../../../../../../crates/server/broker/src/request/session.rs");
     let modules: Vec<_> =
         session.lines().filter_map(|line| line.split_once("::is_call(")?.0.rsplit(' ').next()).collect();
     // `wire` carries the registry's routes, which `registry` classifies. The only call of `snapshot::wire` reads metrics.
@@ -80,7 +80,7 @@ fn each_private_api_is_classified() {
 #[test]
 fn each_change_of_a_backup_or_restore_has_an_event() {
     let served: Vec<String> =
-        block(include_str!("../../../../../../crates/backup-api/src/lib.rs"), "\ncalls! {")
+        block(include_str!("../../../../../../crates/clients/backup-api/src/lib.rs"), "\ncalls! {")
             .filter_map(|line| line.split_whitespace().nth(1))
             .map(str::to_owned)
             .collect();
@@ -102,7 +102,7 @@ fn each_change_of_a_backup_or_restore_has_an_event() {
 
 #[test]
 fn each_change_of_a_role_has_an_event() {
-    let served = variants(include_str!("../../../../../../crates/access-api/src/lib.rs"));
+    let served = variants(include_str!("../../../../../../crates/clients/access-api/src/lib.rs"));
     let broker = start_with_password();
     let mut trail = Trail::new(&broker, ACCESS, &served, DIRECT);
     run(&mut trail, &["role", "add", "readers", "User:alice", "Group:finance"], &["AddMembers"]);
@@ -113,7 +113,7 @@ fn each_change_of_a_role_has_an_event() {
 
 #[test]
 fn each_change_of_a_mirror_has_an_event() {
-    let served = variants(include_str!("../../../../../../crates/mirror-api/src/request.rs"));
+    let served = variants(include_str!("../../../../../../crates/clients/mirror-api/src/request.rs"));
     let (broker, source) = (start_with_password(), Server::start(&[]));
     run_klamm(&["topic", "create", "payments", "-b", source.addr()], &[]).expect_success("creating a topic");
     let mut trail = Trail::new(&broker, MIRRORS, &served, DIRECT);

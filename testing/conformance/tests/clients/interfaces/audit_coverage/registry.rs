@@ -13,7 +13,7 @@ const HANDLERS: Table = &[
 ];
 
 fn handlers() -> Vec<String> {
-    let router = include_str!("../../../../../../crates/registry-api/src/routes.rs");
+    let router = include_str!("../../../../../../crates/schemas/registry-api/src/routes.rs");
     let mut handlers = Vec::new();
     for arm in ["\"POST\" => ", "\"PUT\" => ", "\"PATCH\" => ", "\"DELETE\" => "] {
         let called = router.split(arm).skip(1).filter_map(|rest| rest.split('(').next());

@@ -1,4 +1,4 @@
-//! Rows for Kafka's protocol, one or more for each type of resource. `crates/broker/src/tests/authorization.rs` has the rights of all APIs.
+//! Rows for Kafka's protocol, one or more for each type of resource. `crates/server/broker/src/tests/authorization.rs` has the rights of all APIs.
 
 use klamm_conformance::{Raw, batch};
 use klamm_protocol::create_topics::CreatableTopic;

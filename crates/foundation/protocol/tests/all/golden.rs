@@ -6,7 +6,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 
-const GOLDEN: &[u8] = include_bytes!("../../../../testing/conformance/golden/data/messages.tsv.gz");
+const GOLDEN: &[u8] = include_bytes!("../../../../../testing/conformance/golden/data/messages.tsv.gz");
 
 /// The versions of APIs that the library has and the codec leaves out. The README gives the reasons.
 const UNSERVED: [(&str, i16); 5] = [

@@ -6,7 +6,7 @@
 //! _locks/, _gc/           empty objects of statements in progress: see `crate::lock` and `crate::gc`
 //! ```
 //!
-//! Backups know this layout, too (`crates/backup/src/tables.rs`).
+//! Backups know this layout, too (`crates/tools/backup/src/tables.rs`).
 //!
 //! Contract: any number of processes may use one store. A name is taken by a put that succeeds only if its object is absent.
 

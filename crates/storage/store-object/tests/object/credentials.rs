@@ -261,7 +261,7 @@ async fn failed_refresh_keeps_the_last_credentials() {
 /// Opening makes no request, so the file's host is not contacted.
 #[test]
 fn compose_environment_is_accepted() {
-    let compose = include_str!("../../../../deploy/compose/three-brokers.yml");
+    let compose = include_str!("../../../../../deploy/compose/three-brokers.yml");
     let variables: Vec<_> = compose
         .lines()
         .filter_map(|line| line.trim().split_once(": "))

@@ -10,7 +10,7 @@ const STORE: &str = "store-secret";
 const KEY: &str = "key-secret";
 
 fn fixture(name: &str) -> Vec<u8> {
-    std::fs::read(klamm_testing::in_repository("crates/tls/fixtures").join(name)).unwrap()
+    std::fs::read(klamm_testing::in_repository("crates/foundation/tls/fixtures").join(name)).unwrap()
 }
 
 fn open(bytes: &[u8], store: &str, key: &str) -> Result<KeyPair, StoreError> {

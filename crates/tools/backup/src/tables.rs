@@ -1,4 +1,4 @@
-//! Finds the files of SQL's catalog and tables. `crates/sql/src/store.rs` has their layout.
+//! Finds the files of SQL's catalog and tables. `crates/sql/sql/src/store.rs` has their layout.
 //!
 //! A Delta table's files never change. So a table at a version is its log up to that version, and the data files that a
 //! later listing shows. Those of later versions do no harm.

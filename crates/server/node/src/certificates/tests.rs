@@ -1,4 +1,4 @@
-//! Stores and keys under Kafka's keys, with real handshakes. `crates/tls/fixtures/make` wrote the files.
+//! Stores and keys under Kafka's keys, with real handshakes. `crates/foundation/tls/fixtures/make` wrote the files.
 #![allow(clippy::disallowed_methods, reason = "tests read their fixtures")]
 
 use std::fs;

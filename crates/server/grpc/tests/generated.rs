@@ -8,7 +8,7 @@ use prost::Message as _;
 
 #[test]
 fn generated_code_is_up_to_date() {
-    let root = klamm_testing::in_repository("crates/grpc");
+    let root = klamm_testing::in_repository("crates/server/grpc");
     let compiled = protox::compile(["klamm/v1/broker.proto"], [root.join("proto")]).expect("it is valid");
     let folder = TempDir::new();
     // For programs that ask the broker what it serves. They have no use for places in the source.
