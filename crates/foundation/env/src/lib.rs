@@ -3,6 +3,7 @@
 //! Everything else in the workspace is handed an [`Env`]; the simulator hands it one of its own.
 #![allow(clippy::disallowed_methods, reason = "this crate is the adapter that the rule points to")]
 
+mod backoff;
 mod blocks;
 mod buffer_pool;
 mod busy;
@@ -36,6 +37,7 @@ use std::sync::Arc;
 /// The body becomes an `async move` block: an argument, or a field of one, that the body does not use is dropped at the call.
 #[doc(hidden)]
 pub use async_recursion::async_recursion as boxed;
+pub use backoff::{Backoff, Jitter};
 pub use blocks::{BLOCK_BYTES, Blocks, Gate};
 pub use busy::busy;
 pub use clock::{Clock, OsClock};
