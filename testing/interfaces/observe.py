@@ -62,7 +62,7 @@ def chart(folder: Path) -> Snapshot:
 def environment(root: Path) -> Snapshot:
     """The variables that the product's code names, apart from those of configuration keys."""
     snapshot = Snapshot()
-    for file in (each for each in root.glob("crates/*/src/**/*.rs") if "tests" not in (each.stem, each.parent.name)):
+    for file in (each for each in root.glob("crates/**/src/**/*.rs") if "tests" not in (each.stem, each.parent.name)):
         for variable in VARIABLE.findall(file.read_text().partition("#[cfg(test)]\nmod tests {")[0]):
             snapshot.accepts(variable)
     return snapshot

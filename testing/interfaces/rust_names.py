@@ -28,7 +28,7 @@ def walk(module: Module) -> Iterator[Item]:
 class Workspace:
     def __init__(self, root: Path) -> None:
         self.crates: dict[str, Item] = {}
-        for manifest in sorted(root.glob("crates/*/Cargo.toml")):
+        for manifest in sorted(root.glob("crates/**/Cargo.toml")):
             name = tomllib.loads(manifest.read_text())["package"]["name"].replace("-", "_")
             module = read_crate(name, manifest.parent / "src")
             self.crates[name] = Item("mod", name, module, content=module)

@@ -27,11 +27,11 @@ def crates(tmp_path_factory):
 
 
 def test_packages_every_crate_of_the_product(crates):
-    assert set(crates) > {tomllib.loads(path.read_text())["package"]["name"] for path in ROOT.glob("crates/*/Cargo.toml")}
+    assert set(crates) > {tomllib.loads(path.read_text())["package"]["name"] for path in ROOT.glob("crates/**/Cargo.toml")}
 
 
 def test_packages_have_all_sources(crates):
-    for manifest in ROOT.glob("crates/*/Cargo.toml"):
+    for manifest in ROOT.glob("crates/**/Cargo.toml"):
         crate = manifest.parent
         sources = {str(path.relative_to(crate)) for pattern in ("src/**/*.rs", "build.rs") for path in crate.glob(pattern)}
         assert sources - set(crates[tomllib.loads(manifest.read_text())["package"]["name"]]) == set(), manifest

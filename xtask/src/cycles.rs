@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     fs, io,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use crate::tidy::{is_test, members, sources};
@@ -15,15 +15,12 @@ use crate::tidy::{is_test, members, sources};
 /// A module's path within its crate; empty for the root.
 type Module = Vec<String>;
 
-/// The rewrite of its replication is to break its cycles.
-const EXEMPT: &str = "store-raft";
-
-/// Checks all crates in `crates/`.
+/// Checks all crates in `crates/`, and the operator.
 pub fn run(root: &Path) -> Result<String, String> {
-    let crates = fs::read_dir(root.join("crates")).map_err(|error| format!("crates: {error}"))?;
+    let crates = crate_folders(&root.join("crates")).map_err(|error| format!("crates: {error}"))?;
     let (mut found, mut modules) = (Vec::new(), 0);
     for folder in
-        crates.flatten().filter(|entry| entry.file_name() != EXEMPT).map(|entry| entry.path().join("src"))
+        crates.into_iter().chain([root.join("operator")]).map(|folder| folder.join("src"))
     {
         let files = read(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         modules += files.len();
@@ -35,6 +32,21 @@ pub fn run(root: &Path) -> Result<String, String> {
     }
     found.sort();
     Err(format!("{}\nMove what these modules share into one that imports none of them.", found.join("\n")))
+}
+
+/// The folders at or below `folder` that have a manifest.
+fn crate_folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    if folder.join("Cargo.toml").exists() {
+        return Ok(vec![folder.to_owned()]);
+    }
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            found.extend(crate_folders(&path)?);
+        }
+    }
+    Ok(found)
 }
 
 /// The sources below `folder` by their relative paths.

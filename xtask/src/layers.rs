@@ -33,7 +33,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-model",
         ],
     ),
-    // The broker as a library. Alone names concrete backends.
+    // The broker as a library. It opens the storage backends of a running broker.
     (
         "klamm-node",
         &[

@@ -1,7 +1,7 @@
 //! A broker by gRPC, for programs without a Kafka client. It has no semantics of its own: calls become requests of Kafka's protocol, which the broker's
 //! handlers answer, also where another broker of the cluster has to.
 //!
-//! `proto/klamm/v1/broker.proto` has the calls and what they promise. Code map: `caller` knows who calls, `expiry` ends their streams, and `deadline` how long they wait; `topics`, `publish`, `subscribe` and `consume` have the
+//! `crates/grpc/proto/klamm/v1/broker.proto` has the calls and what they promise. Code map: `caller` knows who calls, `expiry` ends their streams, and `deadline` how long they wait; `topics`, `publish`, `subscribe` and `consume` have the
 //! calls; `unacknowledged` knows how far a member of a group has got; `metrics` counts, `health` says whether the broker does its work, and `status` what went wrong.
 
 mod caller;

@@ -1,4 +1,4 @@
-//! The code in `src/generated` is that of `proto/`. It is committed, so that a build needs no compiler for that.
+//! The code in `src/generated` is that of `crates/grpc/proto`. It is committed, so that a build needs no compiler for that.
 #![allow(clippy::disallowed_methods, reason = "a test reads and writes the source")]
 
 use std::fs;
@@ -9,7 +9,8 @@ use prost::Message as _;
 #[test]
 fn generated_code_is_up_to_date() {
     let root = klamm_testing::in_repository("crates/server/grpc");
-    let compiled = protox::compile(["klamm/v1/broker.proto"], [root.join("proto")]).expect("it is valid");
+    let proto = klamm_testing::in_repository("crates/grpc/proto");
+    let compiled = protox::compile(["klamm/v1/broker.proto"], [proto]).expect("it is valid");
     let folder = TempDir::new();
     // For programs that ask the broker what it serves. They have no use for places in the source.
     let mut described = compiled.clone();

@@ -11,7 +11,7 @@ use super::*;
 use crate::config::Inputs;
 
 /// From the package's folder, in which tests run.
-const FIXTURES: &str = "../tls/fixtures";
+const FIXTURES: &str = "../../foundation/tls/fixtures";
 const STORE: &str = "ssl.keystore.location=@/keytool.p12\nssl.keystore.password=store-secret";
 
 fn fixture(name: &str) -> Vec<u8> {
