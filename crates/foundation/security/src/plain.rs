@@ -9,20 +9,40 @@ pub struct Login<'a> {
     pub password: &'a str,
 }
 
-/// Reads a client's message; the error says what is wrong.
-pub fn read(message: &[u8]) -> Result<Login<'_>, &'static str> {
-    let text = std::str::from_utf8(message).map_err(|_| "the PLAIN message is not UTF-8")?;
+/// Why a client's PLAIN message is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidMessage {
+    /// The bytes are not valid UTF-8.
+    #[error("the PLAIN message is not UTF-8")]
+    NotUtf8,
+    /// The message does not consist of an authorization id, a user and a password.
+    #[error("the PLAIN message does not have three parts")]
+    PartCount,
+    /// The user name is empty.
+    #[error("the PLAIN message has no user")]
+    NoUser,
+    /// The password is empty.
+    #[error("the PLAIN message has no password")]
+    NoPassword,
+    /// The client asks to act as another user.
+    #[error("the authorization id differs from the user name")]
+    OtherAuthorizationId,
+}
+
+/// Parses a client's message.
+pub fn read(message: &[u8]) -> Result<Login<'_>, InvalidMessage> {
+    let text = std::str::from_utf8(message).map_err(|_| InvalidMessage::NotUtf8)?;
     let mut parts = text.split('\0');
     match (parts.next(), parts.next(), parts.next(), parts.next()) {
-        (Some(in_name_of), Some(user), Some(password), None) => match () {
-            () if user.is_empty() => Err("the PLAIN message has no user"),
-            () if password.is_empty() => Err("the PLAIN message has no password"),
-            () if !in_name_of.is_empty() && in_name_of != user => {
-                Err("the authorization id differs from the user name")
+        (Some(authorization_id), Some(user), Some(password), None) => match () {
+            () if user.is_empty() => Err(InvalidMessage::NoUser),
+            () if password.is_empty() => Err(InvalidMessage::NoPassword),
+            () if !authorization_id.is_empty() && authorization_id != user => {
+                Err(InvalidMessage::OtherAuthorizationId)
             }
             () => Ok(Login { user, password }),
         },
-        _ => Err("the PLAIN message does not have three parts"),
+        _ => Err(InvalidMessage::PartCount),
     }
 }
 

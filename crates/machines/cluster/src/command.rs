@@ -7,7 +7,8 @@ use klamm_model::{
 
 use crate::{
     ConfigOwner, IdTaken, MirrorChange, Pool, RaiseError, Registration, SecurityChange, Standing,
-    UnsupportedLevel, topic_config::Configs,
+    UnsupportedLevel,
+    topic_config::{Configs, InvalidConfigs},
 };
 
 /// A topic to be made.
@@ -254,8 +255,8 @@ pub enum GrowError {
 pub enum ConfigError {
     /// The topic does not exist.
     UnknownTopic,
-    /// The configurations would be invalid, in Kafka's words.
-    Invalid(String),
+    /// The configurations would be invalid.
+    Invalid(InvalidConfigs),
 }
 
 /// Why a broker is not forgotten.

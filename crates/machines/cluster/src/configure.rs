@@ -7,7 +7,7 @@ use klamm_model::{StorageClass, TopicId};
 
 use crate::{
     Cluster, ClusterRecord, ConfigChange, ConfigError, ConfigsChange, ListItems, Reply, Topic,
-    topic_config::{self, Configs, REPLICATION_FACTOR, STORAGE_CLASS},
+    topic_config::{self, Configs, InvalidConfigs, REPLICATION_FACTOR, STORAGE_CLASS},
 };
 
 impl Cluster {
@@ -23,11 +23,9 @@ impl Cluster {
         let topic = self.topics.get(&id).ok_or(ConfigError::UnknownTopic)?;
         let (configs, class) = apply(topic, change).map_err(ConfigError::Invalid)?;
         let allowed = self.check_config_levels(&topic.configs, &configs);
-        allowed.map_err(|error| ConfigError::Invalid(error.to_string()))?;
+        allowed.map_err(|error| ConfigError::Invalid(error.into()))?;
         if class != topic.class && self.shard_for(class).is_none() {
-            let why =
-                format!("storage class {} is not available: store.log names no such store", class.name());
-            return Err(ConfigError::Invalid(why));
+            return Err(ConfigError::Invalid(InvalidConfigs::StorageClassUnavailable(class)));
         }
         Ok((configs, class))
     }
@@ -52,7 +50,7 @@ impl Cluster {
     }
 }
 
-fn apply(topic: &Topic, change: &ConfigsChange) -> Result<(Configs, StorageClass), String> {
+fn apply(topic: &Topic, change: &ConfigsChange) -> Result<(Configs, StorageClass), InvalidConfigs> {
     let old_class = topic.configs.get(STORAGE_CLASS);
     let configs = match change {
         ConfigsChange::Replace(configs) => {
@@ -68,10 +66,7 @@ fn apply(topic: &Topic, change: &ConfigsChange) -> Result<(Configs, StorageClass
         ConfigsChange::Each(_) => changed(&topic.configs, change),
     };
     if old_class.is_some() && !configs.contains_key(STORAGE_CLASS) {
-        let class = topic.class.name();
-        return Err(format!(
-            "{STORAGE_CLASS} has no default to go back to; the topic has {class}: set another one"
-        ));
+        return Err(InvalidConfigs::StorageClassDeleted(topic.class));
     }
     let mut configs = topic_config::check(&configs)?;
     let class = configs.get(STORAGE_CLASS).and_then(|name| StorageClass::parse(name)).unwrap_or(topic.class);

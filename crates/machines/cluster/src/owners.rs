@@ -9,7 +9,7 @@ use klamm_model::{BrokerId, FormatLevel, use_format_level};
 use crate::{
     Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, Reply,
     configure::changed,
-    topic_config::{CONFIGS_BYTES_MAX, Configs, configs_bytes},
+    topic_config::{CONFIGS_BYTES_MAX, Configs, InvalidConfigs, configs_bytes},
 };
 
 const BROKERS: u8 = 1;
@@ -97,15 +97,18 @@ impl Cluster {
     /// What is configured for an owner after a change.
     ///
     /// # Errors
-    /// If the cluster's format level has no such owner, or the configurations would be too large. The text is for a person.
-    pub fn configs_after(&self, owner: &ConfigOwner, change: &ConfigsChange) -> Result<Configs, String> {
+    /// If the cluster's format level has no such owner, or the configurations would be too large.
+    pub fn configs_after(
+        &self,
+        owner: &ConfigOwner,
+        change: &ConfigsChange,
+    ) -> Result<Configs, InvalidConfigs> {
         if matches!(owner, ConfigOwner::Group(_)) {
-            let allowed = self.format_level().require(FormatLevel::CONSUMER_GROUPS, "a group configuration");
-            allowed.map_err(|error| error.to_string())?;
+            self.format_level().require(FormatLevel::CONSUMER_GROUPS, "a group configuration")?;
         }
         let configs = changed(&self.configs_of(owner), change);
         if configs_bytes(&configs) > CONFIGS_BYTES_MAX {
-            return Err(format!("the configurations would take more than {CONFIGS_BYTES_MAX} bytes in all"));
+            return Err(InvalidConfigs::OwnerTooLarge);
         }
         Ok(configs)
     }

@@ -8,7 +8,9 @@ mod table;
 
 use std::collections::BTreeMap;
 
-pub use form::Form;
+use klamm_model::{LevelTooLow, StorageClass};
+
+pub use form::{Form, InvalidValue};
 pub use table::{CONFIGS, Config, REPLICATION_FACTOR, STORAGE_CLASS};
 
 /// The configurations that a topic sets itself, by name. All others have the broker's defaults.
@@ -33,35 +35,74 @@ pub(crate) fn list(value: &str) -> Vec<&str> {
     form::items(value).into_iter().filter(|item| !item.is_empty()).collect()
 }
 
+const COMPACTION_LAG_MIN: &str = "min.compaction.lag.ms";
+const COMPACTION_LAG_MAX: &str = "max.compaction.lag.ms";
+
+/// Why a set of configurations is rejected. Where Kafka has the same check, the message is Kafka's.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidConfigs {
+    /// Topics have no configuration of this name.
+    #[error("Unknown topic config name: {}", .0.escape_debug())]
+    UnknownName(String),
+    /// A value has the wrong form.
+    #[error(transparent)]
+    Value(#[from] InvalidValue),
+    /// `remote.storage.enable` is true.
+    #[error(
+        "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage."
+    )]
+    TieredStorage,
+    /// The minimum compaction lag exceeds the maximum.
+    #[error(
+        "conflict topic config setting {COMPACTION_LAG_MIN} ({min_ms}) > {COMPACTION_LAG_MAX} ({max_ms})"
+    )]
+    CompactionLags {
+        /// The value of `min.compaction.lag.ms`.
+        min_ms: i64,
+        /// The value of `max.compaction.lag.ms`.
+        max_ms: i64,
+    },
+    /// A topic's configurations exceed [`CONFIGS_BYTES_MAX`].
+    #[error(
+        "the names and values of a topic's configurations may take {} KiB in all; shorten the lists",
+        CONFIGS_BYTES_MAX / 1024
+    )]
+    TopicTooLarge,
+    /// The configurations of a broker, a group or another owner exceed [`CONFIGS_BYTES_MAX`].
+    #[error("the configurations would take more than {CONFIGS_BYTES_MAX} bytes in all")]
+    OwnerTooLarge,
+    /// The change deletes the storage class, which the topic has set to this value.
+    #[error("{STORAGE_CLASS} has no default to go back to; the topic has {}: set another one", .0.name())]
+    StorageClassDeleted(StorageClass),
+    /// No shard has this storage class.
+    #[error("storage class {} is not available: store.log names no such store", .0.name())]
+    StorageClassUnavailable(StorageClass),
+    /// A configuration needs a higher format level than the cluster has.
+    #[error(transparent)]
+    FormatLevel(#[from] LevelTooLow),
+}
+
 /// Brings configurations into their canonical form.
 ///
 /// # Errors
-/// If a name is unknown, a value has the wrong form, values contradict each other, or there are too many bytes. The
-/// text is Kafka's.
-pub fn check(configs: &Configs) -> Result<Configs, String> {
+/// If a name is unknown, a value has the wrong form, values contradict each other, or there are too many bytes.
+pub fn check(configs: &Configs) -> Result<Configs, InvalidConfigs> {
     let mut canonical = Configs::new();
     for (name, value) in configs {
-        let config =
-            find(name).ok_or_else(|| format!("Unknown topic config name: {}", name.escape_debug()))?;
+        let config = find(name).ok_or_else(|| InvalidConfigs::UnknownName(name.clone()))?;
         canonical.insert(name.clone(), config.form.canonical(name, value)?);
     }
     if canonical.get("remote.storage.enable").is_some_and(|value| value == "true") {
-        let why = "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log \
-                   storage.";
-        return Err(why.to_owned());
+        return Err(InvalidConfigs::TieredStorage);
     }
-    let (least, most) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
     let number = |name: &str| canonical.get(name).and_then(|value| value.parse::<i64>().ok());
-    if let (Some(min), Some(max)) = (number(least), number(most))
-        && min > max
+    if let (Some(min_ms), Some(max_ms)) = (number(COMPACTION_LAG_MIN), number(COMPACTION_LAG_MAX))
+        && min_ms > max_ms
     {
-        return Err(format!("conflict topic config setting {least} ({min}) > {most} ({max})"));
+        return Err(InvalidConfigs::CompactionLags { min_ms, max_ms });
     }
     if configs_bytes(&canonical) > CONFIGS_BYTES_MAX {
-        return Err(format!(
-            "the names and values of a topic's configurations may take {} KiB in all; shorten the lists",
-            CONFIGS_BYTES_MAX >> 10
-        ));
+        return Err(InvalidConfigs::TopicTooLarge);
     }
     Ok(canonical)
 }
@@ -91,6 +132,22 @@ mod tests {
                 ("follower.replication.throttled.replicas", &throttled(8000))
             ])
             .is_err()
+        );
+    }
+
+    #[test]
+    fn errors_have_kafkas_messages() {
+        let message = |name: &str, value: &str| {
+            check(&Configs::from([(name.to_owned(), value.to_owned())])).unwrap_err().to_string()
+        };
+        assert_eq!(message("a\nb", "1"), "Unknown topic config name: a\\nb");
+        assert_eq!(
+            message("retention.ms", " -02"),
+            "Invalid value -2 for configuration retention.ms: Value must be at least -1"
+        );
+        assert_eq!(
+            message("cleanup.policy", "delete,"),
+            "Configuration 'cleanup.policy' values must not be empty."
         );
     }
 

@@ -131,7 +131,10 @@ fn a_topic_configuration_demands_its_level() {
     };
     let why = "klamm.validate.compressed needs format level 2, and the cluster is at 1; upgrade all brokers, then run \
                `klamm cluster upgrade`";
-    assert_eq!(story.tell(alter()), Reply::Configured(Err(ConfigError::Invalid(why.to_owned()))));
+    let Reply::Configured(Err(ConfigError::Invalid(error))) = story.tell(alter()) else {
+        panic!("the change was not rejected as invalid")
+    };
+    assert_eq!(error.to_string(), why);
     raise(&mut story, TWO).unwrap();
     assert_eq!(story.tell(alter()), Reply::Configured(Ok(())));
 }

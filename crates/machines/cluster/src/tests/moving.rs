@@ -63,7 +63,7 @@ fn partitions_follow_their_topics_class() {
     assert_eq!(story.place(), []);
     story.deliver();
     assert!(
-        matches!(set_class(&mut story, "object"), Err(ConfigError::Invalid(why)) if why.contains("store.log"))
+        matches!(set_class(&mut story, "object"), Err(ConfigError::Invalid(why)) if why.to_string().contains("store.log"))
     );
     set_class(&mut story, "memory").unwrap();
     assert_eq!(story.place(), [(0, MEMORY), (1, MEMORY), (2, MEMORY)]);

@@ -38,7 +38,10 @@ fn a_group_configuration_demands_its_level() {
         || Command::Configure { owner: owner.clone(), change: ConfigsChange::Replace(configs.clone()) };
     let why = "a group configuration needs format level 2, and the cluster is at 1; upgrade all brokers, then run \
                `klamm cluster upgrade`";
-    assert_eq!(story.tell(configure()), Reply::Configured(Err(ConfigError::Invalid(why.to_owned()))));
+    let Reply::Configured(Err(ConfigError::Invalid(error))) = story.tell(configure()) else {
+        panic!("the change was not rejected as invalid")
+    };
+    assert_eq!(error.to_string(), why);
     assert!(story.0.configs_of(&owner).is_empty());
 
     story.tell(Command::RaiseFormatLevel(FormatLevel::CONSUMER_GROUPS));

@@ -1,5 +1,7 @@
 //! The forms of configuration values: which values Kafka accepts, and how it writes them after parsing.
 
+use std::fmt;
+
 use super::double;
 
 /// The form of a configuration value.
@@ -27,16 +29,48 @@ pub enum Form {
     Text,
 }
 
-/// The error that Kafka reports for a value.
-fn invalid(name: &str, value: impl std::fmt::Display, why: impl std::fmt::Display) -> String {
-    format!("Invalid value {} for configuration {name}: {why}", value.to_string().escape_debug())
+/// A value does not have the form of its configuration. It is displayed with Kafka's message.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub struct InvalidValue {
+    name: String,
+    /// The value, or the offending item of a list, as Kafka quotes it.
+    value: String,
+    violation: Violation,
 }
 
-fn outside(number: i64, least: i64, most: i64) -> Option<String> {
-    match number {
-        _ if number < least => Some(format!("Value must be at least {least}")),
-        _ if number > most => Some(format!("Value must be no more than {most}")),
-        _ => None,
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Violation {
+    NotBool,
+    /// The value is not a number of the type that Kafka gives this name.
+    NotNumber(&'static str),
+    BelowMinimum(i64),
+    AboveMaximum(i64),
+    NotGzipLevel,
+    NotOneOf(&'static [&'static str]),
+    EmptyItem,
+    NotReplicaList,
+}
+
+impl fmt::Display for InvalidValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, value, violation } = self;
+        if *violation != Violation::EmptyItem {
+            write!(f, "Invalid value {} for configuration {name}: ", value.escape_debug())?;
+        }
+        match violation {
+            Violation::NotBool => f.write_str("Expected value to be either true or false"),
+            Violation::NotNumber(kind) => write!(f, "Not a number of type {kind}"),
+            Violation::BelowMinimum(least) => write!(f, "Value must be at least {least}"),
+            Violation::AboveMaximum(most) => write!(f, "Value must be no more than {most}"),
+            Violation::NotGzipLevel => f.write_str("Value must be between 1 and 9 or equal to -1"),
+            Violation::NotOneOf(words) => write!(f, "String must be one of: {}", words.join(", ")),
+            Violation::EmptyItem => write!(f, "Configuration '{name}' values must not be empty."),
+            Violation::NotReplicaList => write!(
+                f,
+                "{name} must be the literal '*' or a list of replicas in the following format: \
+                 [partitionId]:[brokerId],[partitionId]:[brokerId],..."
+            ),
+        }
     }
 }
 
@@ -57,51 +91,54 @@ impl Form {
     /// Parses `raw` and returns the value as Kafka writes it.
     ///
     /// # Errors
-    /// If the value is invalid for the configuration `name`. The text is Kafka's.
-    pub fn canonical(&self, name: &str, raw: &str) -> Result<String, String> {
+    /// If the value is invalid for the configuration `name`.
+    pub fn canonical(&self, name: &str, raw: &str) -> Result<String, InvalidValue> {
         let value = raw.trim();
-        let no_number = |kind: &str| invalid(name, raw, format!("Not a number of type {kind}"));
-        let within = |number: i64, least: i64, most: i64| match outside(number, least, most) {
-            Some(why) => Err(invalid(name, number, why)),
-            None => Ok(number.to_string()),
+        let invalid = |value: &str, violation: Violation| InvalidValue {
+            name: name.to_owned(),
+            value: value.to_owned(),
+            violation,
+        };
+        let no_number = |kind: &'static str| invalid(raw, Violation::NotNumber(kind));
+        let within = |number: i64, least: i64, most: i64| match number.to_string() {
+            text if number < least => Err(invalid(&text, Violation::BelowMinimum(least))),
+            text if number > most => Err(invalid(&text, Violation::AboveMaximum(most))),
+            text => Ok(text),
         };
         let int = || value.parse::<i32>().map(i64::from).map_err(|_| no_number("INT"));
-        let unknown_word = |word: &str, words: &[&str]| {
-            invalid(name, word, format!("String must be one of: {}", words.join(", ")))
-        };
         match self {
             Self::Bool => match value.to_ascii_lowercase() {
                 value if value == "true" || value == "false" => Ok(value),
-                _ => Err(invalid(name, raw, "Expected value to be either true or false")),
+                _ => Err(invalid(raw, Violation::NotBool)),
             },
             Self::Int(least) => within(int()?, *least, i32::MAX.into()),
             Self::Long(least) => within(value.parse().map_err(|_| no_number("LONG"))?, *least, i64::MAX),
             Self::Level(least, most) => within(int()?, *least, *most),
             Self::Gzip => match int()? {
                 level if level == -1 || (1..=9).contains(&level) => Ok(level.to_string()),
-                level => Err(invalid(name, level, "Value must be between 1 and 9 or equal to -1")),
+                level => Err(invalid(&level.to_string(), Violation::NotGzipLevel)),
             },
             Self::Ratio => {
                 let ratio = double::parse(value).ok_or_else(|| no_number("DOUBLE"))?;
                 let text = double::text(ratio);
                 match ratio {
-                    _ if ratio > 1.0 => Err(invalid(name, text, "Value must be no more than 1")),
-                    _ if ratio < 0.0 => Err(invalid(name, text, "Value must be at least 0")),
+                    _ if ratio > 1.0 => Err(invalid(&text, Violation::AboveMaximum(1))),
+                    _ if ratio < 0.0 => Err(invalid(&text, Violation::BelowMinimum(0))),
                     _ => Ok(text),
                 }
             }
             Self::Text => Ok(value.to_owned()),
             Self::OneOf(words) if words.contains(&value) => Ok(value.to_owned()),
-            Self::OneOf(words) => Err(unknown_word(value, words)),
+            Self::OneOf(words) => Err(invalid(value, Violation::NotOneOf(words))),
             Self::SomeOf(words) => {
                 let mut list = Vec::new();
                 let all = items(value);
                 if all.contains(&"") {
-                    return Err(format!("Configuration '{name}' values must not be empty."));
+                    return Err(invalid(value, Violation::EmptyItem));
                 }
                 for item in all {
                     if !words.contains(&item) {
-                        return Err(unknown_word(item, words));
+                        return Err(invalid(item, Violation::NotOneOf(words)));
                     }
                     if !list.contains(&item) {
                         list.push(item);
@@ -117,9 +154,7 @@ impl Form {
                 if list == ["*"] || list.iter().all(|item| item.is_empty() || pair(item)) {
                     return Ok(list.join(","));
                 }
-                let why = "must be the literal '*' or a list of replicas in the following format: \
-                           [partitionId]:[brokerId],[partitionId]:[brokerId],...";
-                Err(invalid(name, format!("[{}]", list.join(", ")), format!("{name} {why}")))
+                Err(invalid(&format!("[{}]", list.join(", ")), Violation::NotReplicaList))
             }
         }
     }
