@@ -7,7 +7,7 @@ use std::{
 
 use klamm_registry::{Content, Format, Guid, Reference, Registry, names};
 use klamm_schema::{
-    Import, Schema, SchemaId, SchemaType,
+    Import, InvalidSchema, Schema, SchemaId, SchemaType,
     limits::{CLOSURE_BYTES_MAX, IMPORTS_MAX},
 };
 use quick_cache::{OptionsBuilder, Weighter, sync::Cache};
@@ -34,6 +34,29 @@ impl Weighter<[u8; 32], Entry> for ByText {
     }
 }
 
+/// Why a schema cannot be loaded from the registry.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoadError {
+    /// The registry has no schema with this id.
+    #[error("there is no schema {0}")]
+    NotFound(SchemaId),
+    /// A reference names a schema that the registry does not have.
+    #[error("a referenced schema is missing")]
+    MissingReference,
+    /// A schema refers to itself, directly or indirectly.
+    #[error("the references form a cycle")]
+    ReferenceCycle,
+    /// The direct and indirect references exceed [`IMPORTS_MAX`].
+    #[error("the schema refers to more than {IMPORTS_MAX} others")]
+    TooManyReferences,
+    /// The referenced schemas together exceed [`CLOSURE_BYTES_MAX`].
+    #[error("the schema and its references have more than {CLOSURE_BYTES_MAX} bytes")]
+    TooLarge,
+    /// The schema or one of its references does not parse.
+    #[error(transparent)]
+    Parse(#[from] InvalidSchema),
+}
+
 /// Parsed schemas, within a bound on their memory.
 pub struct SchemaCache(Cache<[u8; 32], Entry, ByText>);
 
@@ -55,7 +78,7 @@ impl SchemaCache {
     ///
     /// # Errors
     /// If there is no such schema.
-    pub fn get(&self, registry: &Registry, subject: &str, id: SchemaId) -> Result<Arc<Schema>, String> {
+    pub fn get(&self, registry: &Registry, subject: &str, id: SchemaId) -> Result<Arc<Schema>, LoadError> {
         let context = names::split(plain(subject)).0;
         let guid = match id {
             SchemaId::Guid(guid) => Some(registry.own_guid(guid.0)),
@@ -65,11 +88,11 @@ impl SchemaCache {
             }
         };
         let content = guid.and_then(|guid| registry.content(&guid));
-        self.parsed(registry, content.ok_or_else(|| format!("there is no schema {id}"))?)
+        self.parsed(registry, content.ok_or(LoadError::NotFound(id))?)
     }
 
     /// A content of the registry, parsed.
-    pub(crate) fn parsed(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>, String> {
+    pub(crate) fn parsed(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>, LoadError> {
         if let Some((schema, _)) = self.0.get(&content.fingerprint) {
             return Ok(schema);
         }
@@ -84,13 +107,13 @@ impl SchemaCache {
         &self,
         registry: &Registry,
         references: &[Reference],
-    ) -> Result<Vec<Import>, String> {
+    ) -> Result<Vec<Import>, LoadError> {
         let mut parsed = BTreeMap::new();
         let imports_of = |references: &[Reference], parsed: &BTreeMap<Guid, Arc<Schema>>| {
             let import = |to: &Reference| {
                 Some(Import { name: to.name.clone(), schema: parsed.get(&to.guid)?.clone() })
             };
-            references.iter().map(import).collect::<Option<Vec<_>>>().ok_or("the references form a cycle")
+            references.iter().map(import).collect::<Option<Vec<_>>>().ok_or(LoadError::ReferenceCycle)
         };
         for content in closure(registry, references)? {
             let schema = match self.0.get(&content.fingerprint) {
@@ -99,7 +122,7 @@ impl SchemaCache {
             };
             parsed.insert(content.guid(), schema);
         }
-        Ok(imports_of(references, &parsed)?)
+        imports_of(references, &parsed)
     }
 
     fn parse(
@@ -107,33 +130,29 @@ impl SchemaCache {
         registry: &Registry,
         content: &Content,
         imports: Vec<Import>,
-    ) -> Result<Arc<Schema>, String> {
+    ) -> Result<Arc<Schema>, LoadError> {
         let imported = closure(registry, &content.references)?.iter().map(|it| it.text.len()).sum::<usize>();
-        let schema = Arc::new(
-            Schema::parse(schema_type(content.format), &content.text, imports).map_err(|error| error.0)?,
-        );
+        let schema = Arc::new(Schema::parse(schema_type(content.format), &content.text, imports)?);
         self.0.insert(content.fingerprint, (schema.clone(), content.text.len() + imported));
         Ok(schema)
     }
 }
 
 /// All contents that `references` lead to, each once, and each behind those that it refers to.
-fn closure<'a>(registry: &'a Registry, references: &[Reference]) -> Result<Vec<&'a Content>, String> {
+fn closure<'a>(registry: &'a Registry, references: &[Reference]) -> Result<Vec<&'a Content>, LoadError> {
     let (mut ordered, mut seen, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
     let mut stack: Vec<_> = references.iter().map(|to| (to.guid, false)).collect();
     while let Some((guid, has_targets)) = stack.pop() {
-        let content = registry.content(&guid).ok_or("a referenced schema is missing")?;
+        let content = registry.content(&guid).ok_or(LoadError::MissingReference)?;
         if has_targets {
             ordered.push(&**content);
         } else if seen.insert(guid) {
             bytes += content.text.len();
             if seen.len() > IMPORTS_MAX {
-                return Err(format!("the schema refers to more than {IMPORTS_MAX} others"));
+                return Err(LoadError::TooManyReferences);
             }
             if bytes > CLOSURE_BYTES_MAX {
-                return Err(format!(
-                    "the schema and its references have more than {CLOSURE_BYTES_MAX} bytes"
-                ));
+                return Err(LoadError::TooLarge);
             }
             stack.push((guid, true));
             stack.extend(

@@ -36,7 +36,12 @@ impl Call<'_> {
         self.name(written, action, names::check_scope)
     }
 
-    fn name(&self, written: &str, action: Action, check: fn(&str) -> Result<(), String>) -> Result<String> {
+    fn name(
+        &self,
+        written: &str,
+        action: Action,
+        check: fn(&str) -> Result<(), names::InvalidName>,
+    ) -> Result<String> {
         let name = names::qualify(self.context(), written);
         check(&name)
             .map_err(|why| Code::InvalidSubject.with(format!("'{written:.100}' is no valid name: {why}")))?;

@@ -136,7 +136,8 @@ impl Submitted {
     ) -> Result<Candidate> {
         let invalid = |why: String| Code::InvalidSchema.with(format!("Invalid schema: {why}"));
         let mut references = self.resolve(call, registry, names::split(subject).0, deleted)?;
-        let imports = call.host.schemas().imports(registry, &references).map_err(invalid)?;
+        let imports =
+            call.host.schemas().imports(registry, &references).map_err(|error| invalid(error.to_string()))?;
         call.require_references(registry, &references)?;
         let parse = |text: &str, imports: Vec<Import>| {
             let kind = schema_type(self.format);

@@ -37,9 +37,11 @@ pub(crate) async fn delete(call: &Call<'_>, written: &str) -> Result {
 pub(crate) fn parse(written: &str) -> Result<String> {
     let name = written.trim_matches(':');
     let context = names::qualify("", &format!(":.{}:", name.strip_prefix('.').unwrap_or(name)));
-    let checked =
-        if name.contains(':') { Err("it has a colon".into()) } else { names::check_scope(&context) };
-    checked
-        .map(|()| context)
-        .map_err(|why| Code::InvalidSubject.with(format!("'{written:.100}' is no valid context: {why}")))
+    let invalid =
+        |why: &str| Code::InvalidSubject.with(format!("'{written:.100}' is no valid context: {why}"));
+    if name.contains(':') {
+        return Err(invalid("it has a colon"));
+    }
+    names::check_scope(&context).map_err(|error| invalid(&error.to_string()))?;
+    Ok(context)
 }

@@ -17,6 +17,23 @@ pub(crate) enum Form {
     Resolved,
 }
 
+/// Why a query parameter is rejected. The message continues a sentence that names the parameter.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum InvalidParameter {
+    #[error("is a number from 0")]
+    Offset,
+    #[error("is true or false")]
+    NotBool,
+    #[error("is serialized, resolved or empty")]
+    Format,
+    #[error("is qualified or empty")]
+    ReferenceFormat,
+    #[error("is a number; below 1, there is no limit")]
+    Limit,
+    #[error("is not supported")]
+    Unsupported,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Query<'a> {
     pub(crate) default_to_global: bool,
@@ -57,11 +74,11 @@ impl<'a> Query<'a> {
     }
 
     /// The names with an underscore are the Python client's.
-    fn set(&mut self, name: &str, value: Cow<'a, str>) -> Result<(), &'static str> {
+    fn set(&mut self, name: &str, value: Cow<'a, str>) -> Result<(), InvalidParameter> {
         let flag = || match &*value {
             text if text.eq_ignore_ascii_case("true") => Ok(true),
             text if text.eq_ignore_ascii_case("false") || text.is_empty() => Ok(false),
-            _ => Err("is true or false"),
+            _ => Err(InvalidParameter::NotBool),
         };
         match name {
             "defaultToGlobal" => self.default_to_global = flag()?,
@@ -81,19 +98,19 @@ impl<'a> Query<'a> {
                     "" | "default" => Form::Text,
                     "serialized" => Form::Serialized,
                     "resolved" => Form::Resolved,
-                    _ => return Err("is serialized, resolved or empty"),
+                    _ => return Err(InvalidParameter::Format),
                 }
             }
             "referenceFormat" | "reference_format" => {
                 self.qualifies_references = match &*value {
                     "" | "default" => false,
                     "qualified" => true,
-                    _ => return Err("is qualified or empty"),
+                    _ => return Err(InvalidParameter::ReferenceFormat),
                 }
             }
-            "offset" => self.offset = value.parse().map_err(|_| "is a number from 0")?,
+            "offset" => self.offset = value.parse().map_err(|_| InvalidParameter::Offset)?,
             "limit" => {
-                let limit: i64 = value.parse().map_err(|_| "is a number; below 1, there is no limit")?;
+                let limit: i64 = value.parse().map_err(|_| InvalidParameter::Limit)?;
                 self.limit = usize::try_from(limit).ok().filter(|limit| *limit > 0);
             }
             "subject" => self.subject = Some(value),
@@ -102,7 +119,7 @@ impl<'a> Query<'a> {
             "key" => self.keys.push(value),
             "value" => self.values.push(value),
             _ if flag() == Ok(false) => {}
-            _ => return Err("is not supported"),
+            _ => return Err(InvalidParameter::Unsupported),
         }
         Ok(())
     }

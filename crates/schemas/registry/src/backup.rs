@@ -6,19 +6,53 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
-use klamm_machine::PayloadReader;
+use klamm_machine::{Corrupt, PayloadReader};
 
 use crate::{
     change::Edit,
     codec::{Coded, to_bytes},
     content::CONTENT_BYTES_MAX,
-    names::{check_scope, check_subject, qualify, split},
+    guids::GuidConflict,
+    names::{InvalidName, check_scope, check_subject, qualify, split},
     settings::Settings,
     state::Registry,
 };
 
 const PIECE_BYTES_MAX: usize = 2 << 20;
 const _: () = assert!(CONTENT_BYTES_MAX + (64 << 10) <= PIECE_BYTES_MAX);
+
+/// Why a piece of a backup is rejected.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RestoreError {
+    #[error(transparent)]
+    Corrupt(#[from] Corrupt),
+    #[error(transparent)]
+    Name(#[from] InvalidName),
+    #[error(transparent)]
+    Guid(#[from] GuidConflict),
+    #[error("a piece has more than {PIECE_BYTES_MAX} bytes")]
+    PieceTooLarge,
+    #[error("a schema has no version")]
+    UnusedSchema,
+    #[error("a schema is too large, or has the GUID of another")]
+    InvalidSchema,
+    #[error("the id {context}{id} is malformed")]
+    MalformedId { context: String, id: i32 },
+    #[error("the id {context}{id} belongs to another schema in this registry")]
+    IdTaken { context: String, id: i32 },
+    #[error("an imported GUID has no id")]
+    GuidWithoutId,
+    #[error("version {number} of subject '{subject}' lacks its schema or a reference")]
+    IncompleteVersion { subject: String, number: i32 },
+    #[error("version {number} of subject '{subject}' is different in this registry")]
+    VersionDiffers { subject: String, number: i32 },
+    #[error("this registry has another compatibility level or mode")]
+    DefaultSettingsDiffer,
+    #[error("'{scope}' has another compatibility level or mode in this registry")]
+    SettingsDiffer { scope: String },
+    #[error("a backup has no deletions")]
+    Deletion,
+}
 
 impl Registry {
     /// The whole state for a backup, in pieces of at most 2 MiB for [`crate::Command::Restore`], to be restored in this order.
@@ -52,25 +86,25 @@ impl Registry {
     }
 
     /// The edits of a piece that the state lacks.
-    pub(crate) fn edits_to_restore(&self, piece: Bytes) -> Result<Vec<Edit>, String> {
+    pub(crate) fn edits_to_restore(&self, piece: Bytes) -> Result<Vec<Edit>, RestoreError> {
         if piece.len() > PIECE_BYTES_MAX {
-            return Err(format!("a piece has more than {PIECE_BYTES_MAX} bytes"));
+            return Err(RestoreError::PieceTooLarge);
         }
         let (mut input, mut after, mut edits) = (PayloadReader::new(piece), self.clone(), Vec::new());
         while input.remaining() > 0 {
-            let edit = Edit::get(&mut input).map_err(|error| error.to_string())?;
+            let edit = Edit::get(&mut input)?;
             if after.lacks(&edit)? {
-                Arc::make_mut(&mut after.0).apply(&edit).map_err(|error| error.to_string())?;
+                Arc::make_mut(&mut after.0).apply(&edit)?;
                 edits.push(edit);
             }
         }
         let is_unused =
             |edit: &Edit| matches!(edit, Edit::Content(new) if after.uses(new.guid()).next().is_none());
-        if edits.iter().any(is_unused) { Err("a schema has no version".into()) } else { Ok(edits) }
+        if edits.iter().any(is_unused) { Err(RestoreError::UnusedSchema) } else { Ok(edits) }
     }
 
     /// Whether an edit adds something; an error if it contradicts the state or breaks an invariant.
-    fn lacks(&self, edit: &Edit) -> Result<bool, String> {
+    fn lacks(&self, edit: &Edit) -> Result<bool, RestoreError> {
         match *edit {
             Edit::Content(ref content) => match self.content(&content.guid()) {
                 Some(known) if known.fingerprint == content.fingerprint => Ok(false),
@@ -79,22 +113,20 @@ impl Registry {
                 {
                     Ok(true)
                 }
-                _ => Err("a schema is too large, or has the GUID of another".into()),
+                _ => Err(RestoreError::InvalidSchema),
             },
             Edit::Id { ref context, id, guid } => {
                 check_scope(context)?;
                 match self.guid_of(context, id) {
                     None if id >= 0 && split(context).1.is_empty() => Ok(true),
-                    None => Err(format!("the id {context}{id} is malformed")),
+                    None => Err(RestoreError::MalformedId { context: context.clone(), id }),
                     Some(bound) if bound == guid => Ok(false),
-                    Some(_) => {
-                        Err(format!("the id {context}{id} belongs to another schema in this registry"))
-                    }
+                    Some(_) => Err(RestoreError::IdTaken { context: context.clone(), id }),
                 }
             }
             Edit::ImportedGuid { ref context, id, guid } => match self.guid_of(context, id) {
-                Some(own) => self.lacks_guid(context, id, own, guid),
-                None => Err("an imported GUID has no id".into()),
+                Some(own) => Ok(self.lacks_guid(context, id, own, guid)?),
+                None => Err(RestoreError::GuidWithoutId),
             },
             Edit::Version { ref subject, number, id, deleted, .. } => {
                 check_subject(subject)?;
@@ -103,13 +135,9 @@ impl Registry {
                 let is_whole = content.is_some_and(|content| self.has_references(context, content, true));
                 match self.version(subject, number) {
                     None if is_whole && number > 0 => Ok(true),
-                    None => Err(format!(
-                        "version {number} of subject '{subject}' lacks its schema or a reference"
-                    )),
+                    None => Err(RestoreError::IncompleteVersion { subject: subject.clone(), number }),
                     Some(known) if (known.id, known.deleted) == (id, deleted) => Ok(false),
-                    Some(_) => {
-                        Err(format!("version {number} of subject '{subject}' is different in this registry"))
-                    }
+                    Some(_) => Err(RestoreError::VersionDiffers { subject: subject.clone(), number }),
                 }
             }
             Edit::Settings { ref scope, settings } => {
@@ -117,13 +145,11 @@ impl Registry {
                 match self.settings(scope) {
                     known if known == settings => Ok(false),
                     known if known == Settings::default() => Ok(true),
-                    _ if scope.is_empty() => {
-                        Err("this registry has another compatibility level or mode".into())
-                    }
-                    _ => Err(format!("'{scope}' has another compatibility level or mode in this registry")),
+                    _ if scope.is_empty() => Err(RestoreError::DefaultSettingsDiffer),
+                    _ => Err(RestoreError::SettingsDiffer { scope: scope.clone() }),
                 }
             }
-            Edit::Delete { .. } => Err("a backup has no deletions".into()),
+            Edit::Delete { .. } => Err(RestoreError::Deletion),
         }
     }
 }

@@ -123,7 +123,7 @@ coded_struct!(Deletion { subject, versions, permanent });
 pub enum Outcome {
     /// It was carried out, or there was nothing to do.
     Done,
-    /// A piece to restore is malformed, or contradicts the state.
+    /// A piece to restore is malformed, or contradicts the state. Brokers exchange the reason as text.
     NotRestored(String),
     /// The subject has the schema, now or already.
     Registered {
@@ -160,7 +160,7 @@ pub enum Refusal {
     Referenced(i32),
     /// The scope has versions, so an import needs force.
     NotEmpty,
-    /// A name, a number or a size is out of range.
+    /// A name, a number or a size is out of range. Brokers exchange the reason as text.
     Invalid(String),
 }
 

@@ -19,7 +19,7 @@ impl Registry {
         let decided = match command {
             Command::Restore(piece) => Ok(match self.edits_to_restore(piece) {
                 Ok(edits) => (edits, Outcome::Done),
-                Err(why) => (Vec::new(), Outcome::NotRestored(why)),
+                Err(why) => (Vec::new(), Outcome::NotRestored(why.to_string())),
             }),
             Command::Register(registration) => self.register(registration),
             Command::Delete(deletion) => self.delete(deletion),
@@ -76,7 +76,7 @@ impl Registry {
     fn register(&self, new: Registration) -> Decided {
         let (subject, guid) = (new.subject.as_str(), new.content.guid());
         let (context, is_import) = (split(subject).0, new.id.is_some());
-        check_subject(subject).map_err(Refusal::Invalid)?;
+        check_subject(subject).map_err(|error| Refusal::Invalid(error.to_string()))?;
         let known = self.content(&guid);
         if known.is_some_and(|known| known.fingerprint != new.content.fingerprint)
             || self.own_guid(guid) != guid
@@ -128,7 +128,9 @@ impl Registry {
     fn import_guid(&self, new: &Registration) -> Result<Option<Edit>, Refusal> {
         let Some((id, guid)) = new.id.zip(new.guid) else { return Ok(None) };
         let context = split(&new.subject).0;
-        let is_new = self.lacks_guid(context, id, new.content.guid(), guid).map_err(Refusal::Invalid)?;
+        let is_new = self
+            .lacks_guid(context, id, new.content.guid(), guid)
+            .map_err(|error| Refusal::Invalid(error.to_string()))?;
         Ok(is_new.then(|| Edit::ImportedGuid { context: context.to_owned(), id, guid }))
     }
 
@@ -199,7 +201,7 @@ impl Registry {
     }
 
     fn set_settings(&self, scope: String, settings: Settings, allowed: Result<(), Refusal>) -> Decided {
-        check_scope(&scope).map_err(Refusal::Invalid)?;
+        check_scope(&scope).map_err(|error| Refusal::Invalid(error.to_string()))?;
         if self.settings(&scope) == settings {
             return Ok((Vec::new(), Outcome::Done));
         }

@@ -3,6 +3,27 @@
 
 use crate::{content::Guid, state::Registry};
 
+/// Why an id cannot be imported with a GUID.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum GuidConflict {
+    /// The GUID already names another content.
+    #[error("the GUID of id {context}{id} belongs to another schema in this registry")]
+    GuidTaken {
+        /// The context of the id.
+        context: String,
+        /// The imported id.
+        id: i32,
+    },
+    /// The id was imported before, with a different GUID.
+    #[error("the id {context}{id} was imported with another GUID")]
+    AlreadyImported {
+        /// The context of the id.
+        context: String,
+        /// The imported id.
+        id: i32,
+    },
+}
+
 impl Registry {
     /// The own GUID of the content that a client's GUID names.
     pub fn own_guid(&self, guid: Guid) -> Guid {
@@ -18,15 +39,15 @@ impl Registry {
     ///
     /// # Errors
     /// If the GUID names another content, or the id was imported with another GUID.
-    pub fn lacks_guid(&self, context: &str, id: i32, own: Guid, guid: Guid) -> Result<bool, String> {
+    pub fn lacks_guid(&self, context: &str, id: i32, own: Guid, guid: Guid) -> Result<bool, GuidConflict> {
         let named = self.0.own_guids.get(&guid).copied().or_else(|| self.content(&guid).map(|_| guid));
         match self.imported_guid(context, id) {
             _ if named.is_some_and(|named| named != own) => {
-                Err(format!("the GUID of id {context}{id} belongs to another schema in this registry"))
+                Err(GuidConflict::GuidTaken { context: context.to_owned(), id })
             }
             _ if guid == own => Ok(false),
             Some(imported) if imported != guid => {
-                Err(format!("the id {context}{id} was imported with another GUID"))
+                Err(GuidConflict::AlreadyImported { context: context.to_owned(), id })
             }
             imported => Ok(imported.is_none()),
         }

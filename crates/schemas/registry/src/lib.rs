@@ -22,6 +22,7 @@ mod state;
 pub use change::Change;
 pub use command::{Basis, Command, Deletion, Outcome, Refusal, Registration, Wanted};
 pub use content::{CONTENT_BYTES_MAX, Content, Format, Guid, Reference, Version};
+pub use guids::GuidConflict;
 pub use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 pub use settings::{Level, Mode, Settings};
 pub use state::{Counts, Registry, Use};

@@ -28,22 +28,45 @@ pub fn qualify(context: &str, written: &str) -> String {
     }
 }
 
+/// Why the name of a subject or a context is rejected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidName {
+    /// The name contains a control character.
+    #[error("a name can't have control characters")]
+    ControlCharacter,
+    /// The context's name exceeds [`CONTEXT_BYTES_MAX`].
+    #[error("a context's name has at most {CONTEXT_BYTES_MAX} bytes")]
+    ContextTooLong,
+    /// The subject's own name exceeds [`SUBJECT_BYTES_MAX`].
+    #[error("a subject's name has at most {SUBJECT_BYTES_MAX} bytes")]
+    SubjectTooLong,
+    /// The name has a second context or the wildcard context, or is not in qualified form.
+    #[error("a subject is in exactly one context")]
+    AmbiguousContext,
+    /// The name is reserved, or is a subject in the global context.
+    #[error("the names __GLOBAL and __EMPTY are reserved")]
+    Reserved,
+    /// The subject's own name is empty.
+    #[error("a subject's name can't be empty")]
+    EmptySubject,
+}
+
 /// Checks the qualified name of a subject or a context.
 ///
 /// # Errors
 /// The rule that it breaks.
-pub fn check_scope(scope: &str) -> Result<(), String> {
+pub fn check_scope(scope: &str) -> Result<(), InvalidName> {
     let (context, name) = split(scope);
     if scope.contains(char::is_control) {
-        Err("a name can't have control characters".into())
+        Err(InvalidName::ControlCharacter)
     } else if context.len() > CONTEXT_BYTES_MAX + DEFAULT.len() {
-        Err(format!("a context's name has at most {CONTEXT_BYTES_MAX} bytes"))
+        Err(InvalidName::ContextTooLong)
     } else if name.len() > SUBJECT_BYTES_MAX {
-        Err(format!("a subject's name has at most {SUBJECT_BYTES_MAX} bytes"))
+        Err(InvalidName::SubjectTooLong)
     } else if context == DEFAULT || name.starts_with(":.") || name.starts_with(":*:") {
-        Err("a subject is in exactly one context".into())
+        Err(InvalidName::AmbiguousContext)
     } else if matches!(name, "__GLOBAL" | "__EMPTY") || context == GLOBAL && !name.is_empty() {
-        Err("the names __GLOBAL and __EMPTY are reserved".into())
+        Err(InvalidName::Reserved)
     } else {
         Ok(())
     }
@@ -53,7 +76,7 @@ pub fn check_scope(scope: &str) -> Result<(), String> {
 ///
 /// # Errors
 /// The rule that it breaks.
-pub fn check_subject(subject: &str) -> Result<(), String> {
+pub fn check_subject(subject: &str) -> Result<(), InvalidName> {
     check_scope(subject)?;
-    if split(subject).1.is_empty() { Err("a subject's name can't be empty".into()) } else { Ok(()) }
+    if split(subject).1.is_empty() { Err(InvalidName::EmptySubject) } else { Ok(()) }
 }

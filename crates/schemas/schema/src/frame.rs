@@ -54,8 +54,13 @@ impl fmt::Display for Guid {
     }
 }
 
+/// A text is not a GUID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a GUID has 32 hexadecimal digits, in groups of 8-4-4-4-12")]
+pub struct InvalidGuid;
+
 impl FromStr for Guid {
-    type Err = &'static str;
+    type Err = InvalidGuid;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let digits = text.replace('-', "");
@@ -63,9 +68,7 @@ impl FromStr for Guid {
         let dashes = || text.match_indices('-').map(|(index, _)| index);
         let is_grouped = dashes().next().is_none() || dashes().eq([8, 13, 18, 23]);
         let number = u128::from_str_radix(&digits, 16).ok().filter(|_| is_hex && is_grouped);
-        number
-            .map(|number| Self(number.to_be_bytes()))
-            .ok_or("a GUID has 32 hexadecimal digits, in groups of 8-4-4-4-12")
+        number.map(|number| Self(number.to_be_bytes())).ok_or(InvalidGuid)
     }
 }
 

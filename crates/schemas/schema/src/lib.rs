@@ -14,6 +14,6 @@ mod schema;
 mod shape;
 
 pub use error::{InvalidSchema, Mismatch};
-pub use frame::{Framed, Guid, SchemaId, Side, frame};
+pub use frame::{Framed, Guid, InvalidGuid, SchemaId, Side, frame};
 pub use schema::{Import, Schema, SchemaType};
 pub use shape::{Field, Shape, TimeUnit};

@@ -221,6 +221,9 @@ fn records_find_their_schemas() {
         assert!(!has_schema(&b.state(), "t-value", SchemaId::Id(1)));
         assert!(b.cache.get(&b.state(), "t-value", SchemaId::Id(1)).is_ok());
         b.delete("/subjects/t-value?permanent=true");
-        assert_eq!(b.cache.get(&b.state(), "t-value", SchemaId::Id(1)).unwrap_err(), "there is no schema 1");
+        assert_eq!(
+            b.cache.get(&b.state(), "t-value", SchemaId::Id(1)).unwrap_err().to_string(),
+            "there is no schema 1"
+        );
     });
 }

@@ -182,7 +182,7 @@ impl<'a> Graph<'a> {
                             .in_field(name),
                     );
                 }
-                Err(why) => self.fault(at, Mismatch::new(why).in_field(name)),
+                Err(error) => self.fault(at, Mismatch::new(error.to_string()).in_field(name)),
             }
         }
     }

@@ -156,7 +156,7 @@ impl Decoder<'_> {
         depth: usize,
     ) -> Result<(), Mismatch> {
         self.comparisons += to.aliases.len();
-        let Some(source) = from.source(name, to).map_err(Mismatch::new)? else {
+        let Some(source) = from.source(name, to).map_err(|error| Mismatch::new(error.to_string()))? else {
             return self.default(to, depth);
         };
         if let Some(mut passed) = starts.get(source).copied() {

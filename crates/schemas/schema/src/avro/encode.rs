@@ -22,7 +22,7 @@ pub(super) fn encode(table: &Table, json: &str) -> Result<Vec<u8>, Mismatch> {
     if json.len() > JSON_BYTES_MAX {
         return Err(Mismatch::new(format!("the record has more than {JSON_BYTES_MAX} bytes as JSON")));
     }
-    let value = Json::parse(json, Dialect::Strict).map_err(Mismatch::new)?;
+    let value = Json::parse(json, Dialect::Strict).map_err(|error| Mismatch::new(error.to_string()))?;
     let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEPS_MAX + json.len() * STEPS_PER_BYTE };
     encoder.value(table.root, &value, Form::Input, 0)?;
     if table.is_raw() { Ok(Cursor(&encoder.out).bytes()?.to_vec()) } else { Ok(encoder.out) }
@@ -114,6 +114,8 @@ impl Encoder<'_> {
         for ((name, field), value) in record.named_fields().zip(values) {
             let done = match (value, &field.default) {
                 (Some(value), _) => self.value(field.of, value, form, depth),
+                // Only the outermost default is named in an error.
+                (None, Some(default)) if form == Form::Default => self.value(field.of, default, form, depth),
                 (None, Some(default)) => {
                     self.value(field.of, default, Form::Default, depth).map_err(in_default)
                 }
@@ -274,8 +276,7 @@ fn no_branch(table: &Table, branches: &[TypeId], json: &Json) -> Mismatch {
 }
 
 fn in_default(mismatch: Mismatch) -> Mismatch {
-    const PREFIX: &str = "the schema's default is unusable: ";
-    Mismatch { why: format!("{PREFIX}{}", mismatch.why.trim_start_matches(PREFIX)), ..mismatch }
+    Mismatch { why: format!("the schema's default is unusable: {}", mismatch.why), ..mismatch }
 }
 
 fn too_large() -> Mismatch {

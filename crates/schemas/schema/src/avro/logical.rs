@@ -168,7 +168,7 @@ pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: Logical) -> Res
         }
         (Logical::Uuid, Json::String(text)) if is_uuid(text.as_bytes()) => match base {
             Kind::String => Ok(text.as_bytes().to_vec()),
-            _ => Ok(text.parse::<Guid>().map_err(Mismatch::new)?.0.to_vec()),
+            _ => Ok(text.parse::<Guid>().map_err(|error| Mismatch::new(error.to_string()))?.0.to_vec()),
         },
         (Logical::Uuid, _) => Err(expected("a UUID", json)),
         (Logical::Duration, _) => {

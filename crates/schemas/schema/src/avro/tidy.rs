@@ -26,7 +26,10 @@ pub(super) struct Tidier {
 
 impl Tidier {
     pub(super) fn tidy(&mut self, text: &str) -> Result<Json, Mismatch> {
-        self.schema(&Json::parse(text, Dialect::Schema).map_err(Mismatch::new)?, "")
+        self.schema(
+            &Json::parse(text, Dialect::Schema).map_err(|error| Mismatch::new(error.to_string()))?,
+            "",
+        )
     }
 
     pub(super) fn defined(&self) -> &HashSet<String> {

@@ -24,18 +24,50 @@ pub(super) enum Dialect {
     Schema,
 }
 
+/// A syntax error and its position. Lines and columns count from 1.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid JSON at line {line}, column {column}: {cause}")]
+pub(super) struct JsonError {
+    line: usize,
+    column: usize,
+    cause: SyntaxError,
+}
+
+/// Why a text is not valid JSON.
+#[derive(Debug, thiserror::Error)]
+enum SyntaxError {
+    #[error("expected ',' or '{0}'")]
+    ExpectedCommaOr(char),
+    #[error("more text follows the value")]
+    TrailingText,
+    #[error("it nests deeper than {DEPTH_MAX} levels")]
+    TooDeep,
+    #[error("expected ':'")]
+    ExpectedColon,
+    #[error("the key '{key:.50}' is there twice")]
+    DuplicateKey { key: String },
+    #[error("expected a string")]
+    ExpectedString,
+    #[error("a string does not end")]
+    UnterminatedString,
+    #[error("a string has a control character or a bad escape")]
+    InvalidString,
+    #[error("expected a value")]
+    ExpectedValue,
+}
+
 impl Json {
-    pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Self, JsonError> {
         let mut parser = Parser { text, at: 0, dialect };
         let parsed = parser.value(0).and_then(|value| match parser.peek() {
             None => Ok(value),
-            Some(_) => Err("more text follows the value".into()),
+            Some(_) => Err(SyntaxError::TrailingText),
         });
-        parsed.map_err(|why| {
+        parsed.map_err(|cause| {
             let before = &text.as_bytes()[..parser.at];
             let line = before.split(|byte| *byte == b'\n').count();
             let column = before.iter().rev().take_while(|byte| **byte != b'\n').count() + 1;
-            format!("invalid JSON at line {line}, column {column}: {why}")
+            JsonError { line, column, cause }
         })
     }
 
@@ -140,11 +172,9 @@ impl Parser<'_> {
         found
     }
 
-    fn value(&mut self, depth: usize) -> Result<Json, String> {
+    fn value(&mut self, depth: usize) -> Result<Json, SyntaxError> {
         match self.peek() {
-            Some(b'[' | b'{') if depth >= DEPTH_MAX => {
-                Err(format!("it nests deeper than {DEPTH_MAX} levels"))
-            }
+            Some(b'[' | b'{') if depth >= DEPTH_MAX => Err(SyntaxError::TooDeep),
             Some(b'[') => self.array(depth + 1),
             Some(b'{') => self.object(depth + 1),
             Some(b'"') => self.string().map(Json::String),
@@ -153,17 +183,17 @@ impl Parser<'_> {
     }
 
     /// Whether another item comes before the bracket `close`.
-    fn has_next(&mut self, is_first: bool, close: u8) -> Result<bool, String> {
+    fn has_next(&mut self, is_first: bool, close: u8) -> Result<bool, SyntaxError> {
         if self.eat(close) {
             Ok(false)
         } else if is_first || self.eat(b',') {
             Ok(true)
         } else {
-            Err(format!("expected ',' or '{}'", char::from(close)))
+            Err(SyntaxError::ExpectedCommaOr(char::from(close)))
         }
     }
 
-    fn array(&mut self, depth: usize) -> Result<Json, String> {
+    fn array(&mut self, depth: usize) -> Result<Json, SyntaxError> {
         self.at += 1;
         let mut items = Vec::new();
         while self.has_next(items.is_empty(), b']')? {
@@ -172,44 +202,43 @@ impl Parser<'_> {
         Ok(Json::Array(items))
     }
 
-    fn object(&mut self, depth: usize) -> Result<Json, String> {
+    fn object(&mut self, depth: usize) -> Result<Json, SyntaxError> {
         self.at += 1;
         let (mut members, mut positions) = (Vec::new(), HashMap::new());
         while self.has_next(members.is_empty(), b'}')? {
             let key = self.string()?;
             if !self.eat(b':') {
-                return Err("expected ':'".into());
+                return Err(SyntaxError::ExpectedColon);
             }
             let value = self.value(depth)?;
             match *positions.entry(key.clone()).or_insert(members.len()) {
                 position if position == members.len() => members.push((key, value)),
                 position if self.dialect == Dialect::Schema => members[position] = (key, value),
-                _ => return Err(format!("the key '{key:.50}' is there twice")),
+                _ => return Err(SyntaxError::DuplicateKey { key }),
             }
         }
         Ok(Json::Object(members))
     }
 
-    fn string(&mut self) -> Result<String, String> {
+    fn string(&mut self) -> Result<String, SyntaxError> {
         if self.peek() != Some(b'"') {
-            return Err("expected a string".into());
+            return Err(SyntaxError::ExpectedString);
         }
         let mut end = self.at + 1;
         loop {
             match self.text.as_bytes().get(end) {
-                None => return Err("a string does not end".into()),
+                None => return Err(SyntaxError::UnterminatedString),
                 Some(b'"') => break,
                 Some(b'\\') => end += 2,
                 Some(_) => end += 1,
             }
         }
-        let text = serde_json::from_str(&self.text[self.at..=end])
-            .map_err(|_| "a string has a control character or a bad escape")?;
+        let text = serde_json::from_str(&self.text[self.at..=end]).map_err(|_| SyntaxError::InvalidString)?;
         self.at = end + 1;
         Ok(text)
     }
 
-    fn word(&mut self) -> Result<Json, String> {
+    fn word(&mut self) -> Result<Json, SyntaxError> {
         let rest = &self.text[self.at..];
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
         let word = &rest[..rest.bytes().take_while(is_part).count()];
@@ -218,7 +247,7 @@ impl Parser<'_> {
             "true" => Json::Bool(true),
             "false" => Json::Bool(false),
             _ if serde_json::from_str::<IgnoredAny>(word).is_ok() => Json::Number(word.to_owned()),
-            _ => return Err("expected a value".into()),
+            _ => return Err(SyntaxError::ExpectedValue),
         };
         self.at += word.len();
         Ok(value)

@@ -233,18 +233,25 @@ impl Record {
     }
 
     /// The position of the field that a reader's field reads.
-    pub(super) fn source(&self, name: &str, reader: &Field) -> Result<Option<usize>, String> {
+    pub(super) fn source(&self, name: &str, reader: &Field) -> Result<Option<usize>, AmbiguousField<'_>> {
         let names = std::iter::once(name).chain(reader.aliases.iter().map(|alias| &**alias));
         let mut found = names.filter_map(|name| self.field_names.position(name));
         let first = found.next();
         match first.zip(found.find(|other| Some(*other) != first)) {
             None => Ok(first),
-            Some((a, b)) => Err(format!(
-                "the reader's name and aliases match two fields of the writer, {:.200} and {:.200}",
-                self.field_names.list[a], self.field_names.list[b]
-            )),
+            Some((a, b)) => {
+                Err(AmbiguousField { first: &self.field_names.list[a], second: &self.field_names.list[b] })
+            }
         }
     }
+}
+
+/// A reader's field matches more than one field of the writer.
+#[derive(Debug, thiserror::Error)]
+#[error("the reader's name and aliases match two fields of the writer, {first:.200} and {second:.200}")]
+pub(super) struct AmbiguousField<'a> {
+    first: &'a str,
+    second: &'a str,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]

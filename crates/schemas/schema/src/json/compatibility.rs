@@ -8,6 +8,7 @@ use std::collections::{HashMap, HashSet};
 use super::{
     goals::{Comparison, Goal, Policy, Rule},
     model::{Model, ROOT},
+    rules::Blame,
 };
 use crate::limits::{JSON_COMPARISON_STEPS_MAX, REASONS_MAX};
 
@@ -73,12 +74,12 @@ impl Solver<'_> {
                     faults
                 }
                 Rule::Any(alternatives) => match self.comparison.blame(goal, &alternatives) {
-                    Ok(closest) => {
+                    Blame::Alternative(closest) => {
                         goals.push(closest);
                         others.extend(alternatives);
                         continue;
                     }
-                    Err(reason) => vec![reason],
+                    Blame::Reason(reason) => vec![reason],
                 },
             };
             reasons.extend(faults.into_iter().filter(|fault| said.insert(fault.clone())));

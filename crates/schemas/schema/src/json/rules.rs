@@ -63,15 +63,17 @@ impl Comparison<'_> {
         }
     }
 
-    /// Why no alternative holds: the one whose reasons say it best, or else a reason of its own.
-    pub(super) fn blame(&self, goal: Goal, alternatives: &[Goal]) -> Result<Goal, String> {
+    /// Explains why none of a goal's alternatives holds.
+    pub(super) fn blame(&self, goal: Goal, alternatives: &[Goal]) -> Blame {
         let (reader, writer) = self.sides(goal.is_swapped);
         let (ours, theirs) = (reader.kind(goal.reader), writer.kind(goal.writer));
         let why = match (ours, alternatives.first()) {
             (Kind::Not(_), _) if matches!(theirs, Kind::Not(_)) => {
                 "the reader's 'not' excludes values that the writer's does not".to_owned()
             }
-            (_, Some(closest)) if self.distance(*closest) != Distance::OtherKind => return Ok(*closest),
+            (_, Some(closest)) if self.distance(*closest) != Distance::OtherKind => {
+                return Blame::Alternative(*closest);
+            }
             (Kind::Sum(Sum::OneOf, _), _) if matches!(theirs, Kind::Sum(Sum::AnyOf, _)) => {
                 "the reader has oneOf, which refuses a value that fits several branches of the writer's anyOf"
                     .to_owned()
@@ -83,8 +85,16 @@ impl Comparison<'_> {
             ),
             _ => format!("the reader wants {}, and no part of the writer's schema ensures that", ours.name()),
         };
-        Err(format!("{}: {why}", reader.origin(goal.reader).pointer))
+        Blame::Reason(format!("{}: {why}", reader.origin(goal.reader).pointer))
     }
+}
+
+/// The explanation for a goal whose alternatives all fail.
+pub(super) enum Blame {
+    /// The reasons of this alternative, which is the closest one, explain the failure.
+    Alternative(Goal),
+    /// No alternative is close. The text is an entry of the compatibility report.
+    Reason(String),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,8 +12,13 @@ use prost_reflect::{
 };
 use protox::file::File;
 
-use super::{builtin, guard, source, wire::Fields};
-use crate::{InvalidSchema, limits::IMPORT_DEPTH_MAX};
+use super::{
+    builtin,
+    guard::{self, DeclarationError},
+    source::{self, SourceError},
+    wire::Fields,
+};
+use crate::{InvalidSchema, Mismatch, limits::IMPORT_DEPTH_MAX};
 
 /// The name of the schema's own file in the pool. No import has it.
 const OWN_NAME: &str = "";
@@ -21,8 +26,45 @@ const OWN_NAME: &str = "";
 const BUILTIN_DEPTH: usize = 3;
 /// The extensions of a file and all that it imports.
 const EXTENSIONS_MAX: usize = 1000;
+/// An error's message is truncated to this length.
+const MESSAGE_CHARS_MAX: usize = 1000;
 /// The file that declares Confluent's options. Kafka Connect's schemas use them without importing it.
 const META: &str = "confluent/meta.proto";
+
+/// Why a file does not compile.
+#[derive(Debug, thiserror::Error)]
+enum CompileError {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Declaration(#[from] DeclarationError),
+    /// The message of `protox`, which does not expose its kinds of errors.
+    #[error("{0}")]
+    ParserMessage(String),
+    /// The message of `prost-reflect`, which does not expose its kinds of errors.
+    #[error("{0}")]
+    PoolMessage(String),
+    #[error("the schema is neither a .proto file nor a descriptor in Base64: {0}")]
+    NotDescriptor(prost::DecodeError),
+    #[error("the descriptor is malformed: {0}")]
+    MalformedDescriptor(Mismatch),
+    #[error(
+        "the schema is neither a .proto file nor a descriptor in Base64: no descriptor of proto2 or proto3 has a field {number}"
+    )]
+    UnknownDescriptorField { number: u32 },
+    #[error("a chain of imports is longer than {IMPORT_DEPTH_MAX}")]
+    ImportsTooDeep,
+    #[error("the import {name:.200} is neither a reference nor built in")]
+    UnknownImport { name: String },
+    #[error("in {name:.200}: {cause}")]
+    InImport { name: String, cause: Box<CompileError> },
+    #[error("the file '{name:.200}' imports itself")]
+    ImportCycle { name: String },
+    #[error("{name:.200} is imported twice")]
+    DuplicateImport { name: String },
+    #[error("the file and its imports declare more than {EXTENSIONS_MAX} extensions")]
+    TooManyExtensions,
+}
 
 /// A schema's own file, in a pool with all that it imports.
 pub(super) struct Compiled {
@@ -35,7 +77,7 @@ impl Compiled {
     /// The file's encoded descriptor, under the name that Confluent's clients give it.
     pub(super) fn descriptor(&self) -> Result<Vec<u8>, InvalidSchema> {
         let header = FileDescriptorProto { name: Some("default".to_owned()), ..self.header.clone() };
-        with_header(&self.file.encode_to_vec(), &header).map_err(InvalidSchema)
+        with_header(&self.file.encode_to_vec(), &header).map_err(|error| InvalidSchema(error.to_string()))
     }
 }
 
@@ -51,9 +93,7 @@ pub(super) fn descriptor(
     knows_meta: bool,
 ) -> Result<Compiled, InvalidSchema> {
     compile(imports, |loader| {
-        let file = FileDescriptorProto::decode(encoded).map_err(|why| {
-            format!("the schema is neither a .proto file nor a descriptor in Base64: {why}")
-        })?;
+        let file = FileDescriptorProto::decode(encoded).map_err(CompileError::NotDescriptor)?;
         if knows_meta {
             loader.import(META, 1)?;
         }
@@ -63,26 +103,33 @@ pub(super) fn descriptor(
 
 fn compile(
     imports: &[(&str, &str)],
-    add: impl FnOnce(&mut Loader) -> Result<FileDescriptorProto, String>,
+    add: impl FnOnce(&mut Loader) -> Result<FileDescriptorProto, CompileError>,
 ) -> Result<Compiled, InvalidSchema> {
     let mut loader = Loader {
         pool: DescriptorPool::new(),
         texts: imports.iter().copied().collect(),
         exports: HashMap::new(),
     };
-    let header = add(&mut loader).map_err(|why| InvalidSchema(format!("{why:.1000}")))?;
+    let header = add(&mut loader)
+        .map_err(|error| InvalidSchema(error.to_string().chars().take(MESSAGE_CHARS_MAX).collect()))?;
     let file = loader.pool.get_file_by_name(OWN_NAME).expect("the file was added");
     Ok(Compiled { file, header })
 }
 
-fn parse(text: &str) -> Result<FileDescriptorProto, String> {
+fn parse(text: &str) -> Result<FileDescriptorProto, CompileError> {
     let text = source::prepare(text)?;
-    // Only the form for debugging has the place, behind the file's name.
-    let file = File::from_source(OWN_NAME, &text).map_err(|why| match format!("{why:?}").strip_prefix(':') {
-        Some(placed) if placed.starts_with(|first: char| first.is_ascii_digit()) => format!("line {placed}"),
-        _ => why.to_string(),
-    });
-    Ok(file?.into())
+    let file = File::from_source(OWN_NAME, &text).map_err(|error| parser_error(&error))?;
+    Ok(file.into())
+}
+
+/// Converts an error of `protox`, which shows the line and column only in its `Debug` form, after the file's name.
+fn parser_error(error: &protox::Error) -> CompileError {
+    CompileError::ParserMessage(match format!("{error:?}").strip_prefix(':') {
+        Some(located) if located.starts_with(|first: char| first.is_ascii_digit()) => {
+            format!("line {located}")
+        }
+        _ => error.to_string(),
+    })
 }
 
 struct Loader<'a> {
@@ -94,25 +141,25 @@ struct Loader<'a> {
 
 impl Loader<'_> {
     /// Adds a file to the pool unless it is there, and returns what its importers see.
-    fn import(&mut self, name: &str, depth: usize) -> Result<BTreeSet<String>, String> {
+    fn import(&mut self, name: &str, depth: usize) -> Result<BTreeSet<String>, CompileError> {
         if !self.exports.contains_key(name) {
             if depth > IMPORT_DEPTH_MAX + BUILTIN_DEPTH {
-                return Err(format!("a chain of imports is longer than {IMPORT_DEPTH_MAX}"));
+                return Err(CompileError::ImportsTooDeep);
             }
             let file = match self.texts.get(name) {
                 Some(text) => parse(text),
                 None => Ok(builtin::file(name)
-                    .ok_or_else(|| format!("the import {name:.200} is neither a reference nor built in"))?
+                    .ok_or_else(|| CompileError::UnknownImport { name: name.to_owned() })?
                     .into()),
             };
             file.and_then(|file| self.add(name, file, None, depth))
-                .map_err(|why| format!("in {name:.200}: {why}"))?;
+                .map_err(|cause| CompileError::InImport { name: name.to_owned(), cause: Box::new(cause) })?;
         }
         self.exports
             .get(name)
             .cloned()
             .flatten()
-            .ok_or_else(|| format!("the file '{name:.200}' imports itself"))
+            .ok_or_else(|| CompileError::ImportCycle { name: name.to_owned() })
     }
 
     /// Adds a file behind its imports, and returns its header. Only `encoded` has the custom options of a descriptor.
@@ -122,7 +169,7 @@ impl Loader<'_> {
         mut file: FileDescriptorProto,
         encoded: Option<&[u8]>,
         depth: usize,
-    ) -> Result<FileDescriptorProto, String> {
+    ) -> Result<FileDescriptorProto, CompileError> {
         self.exports.insert(name.to_owned(), None);
         let mut has_meta = false;
         guard::file(&mut file, &mut |option| {
@@ -144,7 +191,7 @@ impl Loader<'_> {
             (BTreeSet::new(), BTreeSet::from([name.to_owned()]), HashSet::new());
         for (index, import) in (0..).zip(&header.dependency) {
             if !listed.insert(import) {
-                return Err(format!("{import:.200} is imported twice"));
+                return Err(CompileError::DuplicateImport { name: import.clone() });
             }
             let imported = self.import(import, depth + 1)?;
             if header.public_dependency.contains(&index) {
@@ -158,7 +205,7 @@ impl Loader<'_> {
         }
         let extensions = file.extension.len() + file.message_type.iter().map(extensions).sum::<usize>();
         if self.pool.all_extensions().len() + extensions > EXTENSIONS_MAX {
-            return Err(format!("the file and its imports declare more than {EXTENSIONS_MAX} extensions"));
+            return Err(CompileError::TooManyExtensions);
         }
         // With the places of declarations, the pool's work is quadratic.
         let places = file.source_code_info.take().filter(|_| encoded.is_none());
@@ -174,7 +221,7 @@ impl Loader<'_> {
                 self.pool.add_file_descriptor_proto(FileDescriptorProto { name, syntax, dependency, ..file })
             }
         };
-        added.map_err(|why| placed(&why, places))?;
+        added.map_err(|error| CompileError::PoolMessage(placed(&error, places)))?;
         Ok(header)
     }
 }
@@ -212,18 +259,16 @@ fn placed(why: &DescriptorError, places: Option<SourceCodeInfo>) -> String {
 }
 
 /// An encoded file with the name, imports and syntax of `header`, and without the places of its declarations.
-fn with_header(encoded: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, String> {
+fn with_header(encoded: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, CompileError> {
     /// The last field of a descriptor.
     const SYNTAX: u32 = 12;
     const NAME_IMPORTS_PLACES_SYNTAX: [u32; 6] = [1, 3, 10, 11, 9, SYNTAX];
     let (mut out, mut fields) = (header.encode_to_vec(), Fields(encoded));
     while !fields.0.is_empty() {
         let before = fields.0;
-        let (number, _) = fields.field().map_err(|why| format!("the descriptor is malformed: {why}"))?;
+        let (number, _) = fields.field().map_err(CompileError::MalformedDescriptor)?;
         if number > SYNTAX {
-            return Err(format!(
-                "the schema is neither a .proto file nor a descriptor in Base64: no descriptor of proto2 or proto3 has a field {number}"
-            ));
+            return Err(CompileError::UnknownDescriptorField { number });
         }
         if !NAME_IMPORTS_PLACES_SYNTAX.contains(&number) {
             out.extend_from_slice(&before[..before.len() - fields.0.len()]);

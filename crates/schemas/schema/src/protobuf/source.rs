@@ -29,26 +29,54 @@ impl Token<'_> {
     }
 }
 
-/// The offset of a byte, and what is wrong there.
-type Fault = (usize, String);
+/// An error in the text of a .proto file, and its line, which counts from 1.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: {cause}")]
+pub(super) struct SourceError {
+    line: usize,
+    cause: TokenError,
+}
+
+/// Why a text is rejected before it is parsed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TokenError {
+    #[error("{NO_EDITIONS}")]
+    Editions,
+    #[error("'{closer}' closes no '{opener}'")]
+    UnmatchedBracket { closer: char, opener: char },
+    #[error("a comment has no end, or has /* in it")]
+    UnterminatedComment,
+    #[error("a string does not end in its line")]
+    UnterminatedString,
+    #[error("brackets nest deeper than {depth_max}")]
+    TooDeep { depth_max: usize },
+    #[error("a name has more than {NAME_BYTES_MAX} bytes")]
+    NameTooLong,
+    #[error("ranges of extensions share more than {SHARED_BYTES_MAX} bytes of options")]
+    SharedOptionsTooLarge,
+}
+
+/// A byte offset in the text, and the error at that offset.
+type Fault = (usize, TokenError);
 
 /// Checks a file's text, and returns it as the parser reads it.
-pub(super) fn prepare(text: &str) -> Result<Cow<'_, str>, String> {
+pub(super) fn prepare(text: &str) -> Result<Cow<'_, str>, SourceError> {
     let prepared = tokens(text).and_then(|tokens| {
         if let Some(first) = tokens.first().filter(|first| first.bytes == b"edition") {
-            return Err((first.at, NO_EDITIONS.to_owned()));
+            return Err((first.at, TokenError::Editions));
         }
         brackets(&tokens, b"{[", DEPTH_MAX)?;
         names(&tokens)?;
         ranges(text, &tokens)
     });
-    prepared.map_err(|(at, why)| {
-        format!("line {}: {why}", 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count())
+    prepared.map_err(|(at, cause)| SourceError {
+        line: 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count(),
+        cause,
     })
 }
 
 /// Checks what stands between the braces of an option's value.
-pub(super) fn aggregate(text: &str, depth_max: usize) -> Result<(), String> {
+pub(super) fn aggregate(text: &str, depth_max: usize) -> Result<(), TokenError> {
     tokens(&format!("{{{text}}}"))
         .and_then(|tokens| brackets(&tokens, b"{[<", depth_max))
         .map_err(|(_, why)| why)
@@ -64,13 +92,10 @@ fn tokens(text: &str) -> Result<Vec<Token<'_>>, Fault> {
             [b'/', b'*', comment @ ..] => {
                 match comment.windows(2).position(|pair| pair == b"*/" || pair == b"/*") {
                     Some(end) if comment[end] == b'*' => (end + 4, false),
-                    _ => return Err((at, "a comment has no end, or has /* in it".to_owned())),
+                    _ => return Err((at, TokenError::UnterminatedComment)),
                 }
             }
-            [b'"' | b'\'', ..] => (
-                string_length(rest).ok_or_else(|| (at, "a string does not end in its line".to_owned()))?,
-                true,
-            ),
+            [b'"' | b'\'', ..] => (string_length(rest).ok_or((at, TokenError::UnterminatedString))?, true),
             [b' ' | b'\t'..=b'\r', ..] => (1, false),
             _ => (rest.iter().take_while(|byte| is_word(byte)).count().max(1), true),
         };
@@ -102,7 +127,7 @@ fn brackets(tokens: &[Token], openers: &[u8], depth_max: usize) -> Result<(), Fa
             [b']'] => b'[',
             [b'>'] => b'<',
             [byte] if openers.contains(byte) && open.len() == depth_max => {
-                return Err((*at, format!("brackets nest deeper than {depth_max}")));
+                return Err((*at, TokenError::TooDeep { depth_max }));
             }
             [byte] if openers.contains(byte) => {
                 open.push(*byte);
@@ -111,7 +136,10 @@ fn brackets(tokens: &[Token], openers: &[u8], depth_max: usize) -> Result<(), Fa
             _ => continue,
         };
         if openers.contains(&opener) && open.pop() != Some(opener) {
-            return Err((*at, format!("'{}' closes no '{}'", char::from(bytes[0]), char::from(opener))));
+            return Err((
+                *at,
+                TokenError::UnmatchedBracket { closer: bytes[0].into(), opener: opener.into() },
+            ));
         }
     }
     Ok(())
@@ -128,7 +156,7 @@ fn names(tokens: &[Token]) -> Result<(), Fault> {
         if bytes > NAME_BYTES_MAX
             || name.iter().any(|part| is_word(part) && part.bytes.len() > NAME_BYTES_MAX)
         {
-            return Err((name[0].at, format!("a name has more than {NAME_BYTES_MAX} bytes")));
+            return Err((name[0].at, TokenError::NameTooLong));
         }
     }
     Ok(())
@@ -150,10 +178,7 @@ fn ranges<'a>(text: &'a str, mut tokens: &[Token]) -> Result<Cow<'a, str>, Fault
         let copies = list.iter().filter(|token| token.bytes == b",").count();
         shared = shared.saturating_add(copies.saturating_mul(last.end() - first.at));
         if shared > SHARED_BYTES_MAX {
-            return Err((
-                first.at,
-                format!("ranges of extensions share more than {SHARED_BYTES_MAX} bytes of options"),
-            ));
+            return Err((first.at, TokenError::SharedOptionsTooLarge));
         }
         if let Some([single]) = list.rsplit(|token| token.bytes == b",").next() {
             out.extend([&text[copied..single.end()], " to "]);

@@ -180,3 +180,12 @@ fn the_shape_of_shared_types_is_bounded() {
     assert!(matches!(fields[3].shape, Shape::Record(_)));
     assert_eq!(fields[59].shape, Shape::Json);
 }
+
+#[test]
+fn error_in_nested_defaults_mentions_the_default_once() {
+    let inner = r#"{"type":"record","name":"Inner","fields":[{"name":"g","type":"int","default":"x"}]}"#;
+    let schema = parse(&record(&format!(r#"{{"name":"f","type":{inner},"default":{{}}}}"#)));
+    let message = schema.encode("{}", None).unwrap_err().to_string();
+    assert!(message.starts_with("field f.g: the schema's default is unusable: "), "{message}");
+    assert_eq!(message.matches("default is unusable").count(), 1, "{message}");
+}
