@@ -15,10 +15,12 @@ use datafusion::{
             DataType, Date32Type, Field, Float32Type, Float64Type, Int16Type, Int32Type, Int64Type,
             IntervalMonthDayNano, IntervalMonthDayNanoType, Time64NanosecondType, TimeUnit,
         },
+        error::ArrowError,
     },
     common::ScalarValue,
+    error::DataFusionError,
 };
-use klamm_sql::exact_numbers;
+use klamm_sql::{InexactNumber, exact_numbers};
 use pgwire::{api::Type, error::PgWireResult, messages::extendedquery::Bind};
 
 use crate::{
@@ -31,6 +33,31 @@ use crate::{
 /// A value as it was sent. None is NULL.
 pub(crate) type Cell = Option<Vec<u8>>;
 
+/// Why values cannot be read as the type in which they were sent.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ValueError {
+    #[error("Klamm lacks this type; send a text")]
+    UnsupportedType,
+    #[error(transparent)]
+    Malformed(#[from] MalformedValue),
+    #[error("{0}; expected an array with one dimension")]
+    MalformedArray(MalformedValue),
+    #[error(transparent)]
+    Number(#[from] InexactNumber),
+    #[error(transparent)]
+    Cast(ArrowError),
+    #[error(transparent)]
+    Scalar(DataFusionError),
+}
+
+/// A value does not have the text or binary form of its type.
+#[derive(Debug, thiserror::Error)]
+#[error("\"{}\" is malformed or out of range", .start.escape_ascii())]
+pub(crate) struct MalformedValue {
+    /// The first bytes of the value.
+    start: Vec<u8>,
+}
+
 /// The values of a Bind.
 pub(crate) fn parameters(bind: &Bind, sent: &[Type]) -> PgWireResult<Vec<ScalarValue>> {
     if bind.parameters.len() != sent.len() {
@@ -41,18 +68,19 @@ pub(crate) fn parameters(bind: &Bind, sent: &[Type]) -> PgWireResult<Vec<ScalarV
     let formats = types::formats(&bind.parameter_format_codes, sent.len())?;
     let one = |at: usize| {
         let values = column(&[bind.parameters[at].as_deref().map(<[u8]>::to_vec)], &sent[at], formats[at])?;
-        ScalarValue::try_from_array(&values, 0).map_err(|error| error.to_string())
+        ScalarValue::try_from_array(&values, 0).map_err(ValueError::Scalar)
     };
-    let wrong =
-        |at: usize, why| refusal("22P02", format!("the parameter ${} is no {}: {why}", at + 1, sent[at]));
+    let wrong = |at: usize, why: ValueError| {
+        refusal("22P02", format!("the parameter ${} is no {}: {why}", at + 1, sent[at]))
+    };
     (0..sent.len()).map(|at| one(at).map_err(|why| wrong(at, why))).collect()
 }
 
-pub(crate) fn column(cells: &[Cell], sent: &Type, is_binary: bool) -> Result<ArrayRef, String> {
-    let data_type = types::received(sent).ok_or("Klamm lacks this type; send a text")?;
+pub(crate) fn column(cells: &[Cell], sent: &Type, is_binary: bool) -> Result<ArrayRef, ValueError> {
+    let data_type = types::received(sent).ok_or(ValueError::UnsupportedType)?;
     if let Some(item) = &types::item(sent) {
         let lists: Vec<_> = each(cells, |cell| if is_binary { binary_items(cell) } else { text_items(cell) })
-            .map_err(|why| format!("{why}; expected an array with one dimension"))?;
+            .map_err(ValueError::MalformedArray)?;
         let offsets = OffsetBuffer::from_lengths(lists.iter().map(|list| list.as_ref().map_or(0, Vec::len)));
         let nulls = lists.iter().map(Option::is_some).collect();
         let items = column(&lists.into_iter().flatten().flatten().collect::<Vec<_>>(), item, is_binary)?;
@@ -66,20 +94,18 @@ pub(crate) fn column(cells: &[Cell], sent: &Type, is_binary: bool) -> Result<Arr
 fn each<'a, T, C: FromIterator<Option<T>>>(
     cells: &'a [Cell],
     read: impl Fn(&'a [u8]) -> Option<T>,
-) -> Result<C, String> {
-    let shown = |cell: &[u8]| {
-        format!("\"{}\" is malformed or out of range", cell[..cell.len().min(40)].escape_ascii())
-    };
+) -> Result<C, MalformedValue> {
+    let malformed = |cell: &[u8]| MalformedValue { start: cell[..cell.len().min(40)].to_vec() };
     cells
         .iter()
-        .map(|cell| cell.as_deref().map(|cell| read(cell).ok_or_else(|| shown(cell))).transpose())
+        .map(|cell| cell.as_deref().map(|cell| read(cell).ok_or_else(|| malformed(cell))).transpose())
         .collect()
 }
 
 fn fixed<T: ArrowPrimitiveType, const BYTES: usize>(
     cells: &[Cell],
     read: impl Fn([u8; BYTES]) -> Option<T::Native>,
-) -> Result<ArrayRef, String> {
+) -> Result<ArrayRef, ValueError> {
     let values: Vec<_> = each(cells, |cell| read(cell.try_into().ok()?))?;
     Ok(Arc::new(values.into_iter().collect::<PrimitiveArray<T>>()))
 }
@@ -88,7 +114,7 @@ fn text(cell: &[u8]) -> Option<&str> {
     str::from_utf8(cell).ok()
 }
 
-fn from_binary(cells: &[Cell], sent: &Type, data_type: &DataType) -> Result<ArrayRef, String> {
+fn from_binary(cells: &[Cell], sent: &Type, data_type: &DataType) -> Result<ArrayRef, ValueError> {
     // The smallest and the largest day and time stand for the infinities.
     let is_finite = |count: i64, largest: i64| (-largest..largest).contains(&count);
     let values: ArrayRef = match *sent {
@@ -101,7 +127,7 @@ fn from_binary(cells: &[Cell], sent: &Type, data_type: &DataType) -> Result<Arra
         Type::OID => fixed::<Int64Type, 4>(cells, |bytes| Some(u32::from_be_bytes(bytes).into()))?,
         Type::FLOAT4 => fixed::<Float32Type, 4>(cells, |bytes| Some(f32::from_be_bytes(bytes)))?,
         Type::FLOAT8 => fixed::<Float64Type, 8>(cells, |bytes| Some(f64::from_be_bytes(bytes)))?,
-        Type::NUMERIC => return exact_numbers(&each::<_, Vec<_>>(cells, numeric::decode)?),
+        Type::NUMERIC => return Ok(exact_numbers(&each::<_, Vec<_>>(cells, numeric::decode)?)?),
         Type::BYTEA => Arc::new(each::<_, BinaryArray>(cells, Some)?),
         Type::DATE => fixed::<Date32Type, 4>(cells, |bytes| {
             Some(i32::from_be_bytes(bytes))
@@ -128,13 +154,15 @@ fn from_binary(cells: &[Cell], sent: &Type, data_type: &DataType) -> Result<Arra
         Type::JSONB => Arc::new(each::<_, StringArray>(cells, |cell| text(cell.strip_prefix(&[1])?))?),
         _ => Arc::new(each::<_, StringArray>(cells, text)?),
     };
-    cast(&values, data_type).map_err(|error| error.to_string())
+    cast(&values, data_type).map_err(ValueError::Cast)
 }
 
-fn from_text(cells: &[Cell], sent: &Type, data_type: &DataType) -> Result<ArrayRef, String> {
+fn from_text(cells: &[Cell], sent: &Type, data_type: &DataType) -> Result<ArrayRef, ValueError> {
     let texts: StringArray = match *sent {
         Type::BYTEA => return Ok(Arc::new(each::<_, BinaryArray>(cells, bytes)?)),
-        Type::NUMERIC => return exact_numbers(&each::<_, Vec<_>>(cells, |cell| text(cell.trim_ascii()))?),
+        Type::NUMERIC => {
+            return Ok(exact_numbers(&each::<_, Vec<_>>(cells, |cell| text(cell.trim_ascii()))?)?);
+        }
         _ if data_type.is_string() => each(cells, text)?,
         Type::INTERVAL => each(cells, |cell| {
             Some(text(cell)?.split_whitespace().map(with_units).collect::<Vec<_>>().join(" "))
@@ -155,7 +183,7 @@ fn from_text(cells: &[Cell], sent: &Type, data_type: &DataType) -> Result<ArrayR
         }
         other => other,
     };
-    cast(&(Arc::new(texts) as ArrayRef), data_type).map_err(|error| error.to_string())
+    cast(&(Arc::new(texts) as ArrayRef), data_type).map_err(ValueError::Cast)
 }
 
 /// Spells out a part of an interval such as `-1:02:03.5`, which Arrow does not read.

@@ -7,19 +7,28 @@ const CANCEL: u32 = 80_877_102;
 const SSL: u32 = 80_877_103;
 const GSS: u32 = 80_877_104;
 
+/// Why a client's message is rejected before it is decoded.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum FrameError {
+    #[error("a message has {length} bytes; expected 4 to {bytes_max}")]
+    Length { length: u32, bytes_max: usize },
+    #[error("a message is malformed, or of a kind that is not served")]
+    Malformed,
+}
+
 /// Whether `bytes` begin with a whole message. The first messages of a connection have no byte for their kind.
-pub(crate) fn is_whole(mut bytes: &[u8], has_kind: bool, bytes_max: usize) -> Result<bool, String> {
+pub(crate) fn is_whole(mut bytes: &[u8], has_kind: bool, bytes_max: usize) -> Result<bool, FrameError> {
     let (Ok(kind), Ok(length)) = (has_kind.then(|| bytes.try_get_u8()).transpose(), bytes.try_get_u32())
     else {
         return Ok(false);
     };
     if !(4..=bytes_max).contains(&(length as usize)) {
-        return Err(format!("a message has {length} bytes; expected 4 to {bytes_max}"));
+        return Err(FrameError::Length { length, bytes_max });
     }
     let Some(body) = bytes.get(..length as usize - 4) else { return Ok(false) };
     match Rest(body).message(kind) {
         Some(Rest([])) => Ok(true),
-        _ => Err("a message is malformed, or of a kind that is not served".to_owned()),
+        _ => Err(FrameError::Malformed),
     }
 }
 

@@ -11,7 +11,7 @@ use pgwire::error::PgWireResult;
 
 use crate::{
     copy::{BINARY_HEADER, BINARY_TRAILER, ESCAPES, Form, Layout},
-    decode::{self, Cell},
+    decode::{self, Cell, ValueError},
     encode::cast,
     types,
     wire::refusal,
@@ -96,7 +96,7 @@ impl Upload {
             let read = |cells: &[Cell]| {
                 let values =
                     decode::column(cells, &types::sent(field.data_type()), self.layout.form == Form::Binary)?;
-                cast(&values, field.data_type()).map_err(|error| error.to_string())
+                cast(&values, field.data_type()).map_err(ValueError::Cast)
             };
             read(cells).map_err(|why| {
                 let row = before + 1 + cells.chunks(1).position(|one| read(one).is_err()).unwrap_or(0);

@@ -65,7 +65,7 @@ impl Wire {
 impl Input {
     pub(crate) async fn next(&mut self) -> PgWireResult<Asked> {
         while !is_whole(&self.bytes, !self.expects.awaiting_frontend_startup, self.bytes_max)
-            .map_err(|why| refusal("08P01", why))?
+            .map_err(|error| refusal("08P01", error.to_string()))?
         {
             self.read().await?;
         }

@@ -59,18 +59,18 @@ fn respell(statement: &mut Statement, error: &DataFusionError) -> bool {
                 }) || matches!(spellings[..], [only] if change(&|before, ident| is_meant(before, ident).then(|| only.to_owned())))
             })
         }
-        other => {
-            let message = other.message();
-            let nested =
-                message.strip_prefix("Field ").and_then(|rest| rest.strip_suffix(" not found in struct"));
-            nested.is_some_and(|name| {
-                change(&|before, ident| {
-                    (before.is_some() && ident.value != name && spelled(ident) == name)
-                        .then(|| ident.value.clone())
-                })
+        other => missing_struct_field(other).is_some_and(|name| {
+            change(&|before, ident| {
+                (before.is_some() && ident.value != name && spelled(ident) == name)
+                    .then(|| ident.value.clone())
             })
-        }
+        }),
     }
+}
+
+/// The nested field that DataFusion could not find, if that is the error. DataFusion names the field only in its message.
+fn missing_struct_field(error: &DataFusionError) -> Option<String> {
+    Some(error.message().strip_prefix("Field ")?.strip_suffix(" not found in struct")?.to_owned())
 }
 
 fn spellings<'a>(columns: &'a [Column], table: Option<&str>, name: &str) -> Vec<&'a str> {

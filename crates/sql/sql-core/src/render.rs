@@ -73,12 +73,16 @@ impl Form {
     }
 }
 
-impl FromStr for Form {
-    type Err = String;
+/// A text is not the name of a [`Form`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected one of {}", Form::ALL.map(Form::name).join(", "))]
+pub struct UnknownForm;
 
-    fn from_str(name: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|form| form.name() == name);
-        found.ok_or_else(|| format!("expected one of {}", Self::ALL.map(Self::name).join(", ")))
+impl FromStr for Form {
+    type Err = UnknownForm;
+
+    fn from_str(name: &str) -> Result<Self, UnknownForm> {
+        Self::ALL.into_iter().find(|form| form.name() == name).ok_or(UnknownForm)
     }
 }
 

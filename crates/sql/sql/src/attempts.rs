@@ -10,7 +10,7 @@ use crate::{Error, ErrorKind, scope::Scope, topic::TopicTable};
 /// Widening takes a few steps at most: a whole number, a double, a decimal, text.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// Whether DataFusion has found a text in the place of another type.
+/// Whether DataFusion has found text where it needs another type. It names the offending type only in its message.
 fn is_about_text(error: &DataFusionError) -> bool {
     let root = error.find_root();
     matches!(root, DataFusionError::Plan(_) | DataFusionError::Internal(_) | DataFusionError::Execution(_))

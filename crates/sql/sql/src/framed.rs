@@ -21,7 +21,7 @@ use datafusion::{
     },
 };
 use klamm_registry_client::{Error as RegistryError, RegistryClient};
-use klamm_schema::{Framed, Schema, SchemaId, Side};
+use klamm_schema::{Framed, Mismatch, Schema, SchemaId, Side};
 use klamm_sql_core::{Warnings, bytes::from_text, excerpt};
 
 use crate::{Access, Caller, ErrorKind, error::of_registry, shared::Shared};
@@ -46,7 +46,7 @@ impl Decoding {
     }
 
     /// The inner error is the record's fault.
-    fn schema(&self, topic: &str, side: Side, id: SchemaId) -> Result<Result<Arc<Schema>, String>> {
+    fn schema(&self, topic: &str, side: Side, id: SchemaId) -> Result<Result<Arc<Schema>, Mismatch>> {
         if !self.shared.host.allows(&self.caller, Access::Read, topic) {
             let who = self.caller.name();
             return Err(
@@ -55,7 +55,7 @@ impl Decoding {
         }
         match klamm_env::busy(|| self.shared.threads.block_on(self.registry.schema(&side.subject(topic), id)))
         {
-            Err(RegistryError::Record(why)) => Ok(Err(why.to_string())),
+            Err(RegistryError::Record(why)) => Ok(Err(why)),
             schema => schema.map(Ok).map_err(of_registry),
         }
     }
@@ -105,10 +105,9 @@ impl ScalarUDFImpl for Decode {
                         None => self.decoding.schema(topic, self.side, framed.id)?,
                     };
                     schemas.insert((topic, framed.id), schema.clone());
-                    schema
-                        .and_then(|schema| schema.decode(&framed.body(), None).map_err(|why| why.to_string()))
+                    schema.and_then(|schema| schema.decode(&framed.body(), None))
                 }
-                Err(why) => Err(why.to_string()),
+                Err(why) => Err(why),
             };
             if let Err(why) = &json {
                 let example = format!("{} of {topic}: {why}", excerpt(given.as_bytes()));

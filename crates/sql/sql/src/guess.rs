@@ -162,7 +162,7 @@ impl Guesses {
     }
 }
 
-/// Whether the error is one of a timestamp in the place of a text.
+/// Whether a statement failed because it uses a timestamp as text. DataFusion and Arrow name the offending type only in their messages.
 fn uses_time_as_text(error: &DataFusionError) -> bool {
     let message = error.to_string();
     message.contains("Timestamp(") || message.contains("Error parsing timestamp")

@@ -9,6 +9,20 @@ use klamm_sql_core::{
 };
 use serde_json::{Value, value::RawValue};
 
+/// Why a JSON value cannot be a parameter.
+#[derive(Debug, thiserror::Error)]
+pub enum ParameterError {
+    /// No SQL type holds the number exactly.
+    #[error("no type holds the number {excerpt}; pass it as a string")]
+    NumberOutOfRange {
+        /// The start of the number's text.
+        excerpt: String,
+    },
+    /// The JSON cannot be decoded, such as a string with an unpaired surrogate.
+    #[error(transparent)]
+    Json(serde_json::Error),
+}
+
 /// A JSON value as a parameter. Lists and objects become their text.
 pub fn parameter(value: &Value) -> ScalarValue {
     match value {
@@ -24,14 +38,14 @@ pub fn parameter(value: &Value) -> ScalarValue {
 ///
 /// # Errors
 /// If no type holds the number, or the string is not Unicode.
-pub fn raw_parameter(value: &RawValue) -> Result<ScalarValue, String> {
+pub fn raw_parameter(value: &RawValue) -> Result<ScalarValue, ParameterError> {
     let json = value.get();
     match json.as_bytes() {
         [b'[' | b'{', ..] => Ok(compact(json).into()),
-        [b'-' | b'0'..=b'9', ..] => number(json).ok_or_else(|| {
-            format!("no type holds the number {}; pass it as a string", excerpt(json.as_bytes()))
-        }),
-        _ => serde_json::from_str(json).map(|value| parameter(&value)).map_err(|error| error.to_string()),
+        [b'-' | b'0'..=b'9', ..] => {
+            number(json).ok_or_else(|| ParameterError::NumberOutOfRange { excerpt: excerpt(json.as_bytes()) })
+        }
+        _ => serde_json::from_str(json).map(|value| parameter(&value)).map_err(ParameterError::Json),
     }
 }
 

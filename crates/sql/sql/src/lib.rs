@@ -65,12 +65,12 @@ pub use dialect::{Dialect, Relation};
 pub use error::{Error, ErrorKind};
 pub use file_access::FileAccess;
 pub use host::{Access, Caller, Host, OverClient};
-pub use json_parameter::{parameter, raw_parameter};
+pub use json_parameter::{ParameterError, parameter, raw_parameter};
 pub use klamm_sql_core::{
-    ColumnSchema, Form, Renderer, Statement, TableSchema, as_text, json::values as json_rows, quoted,
-    terminal,
+    ColumnSchema, Form, Renderer, Statement, TableSchema, UnknownForm, as_text, json::values as json_rows,
+    quoted, terminal,
 };
-pub use parameters::exact_numbers;
+pub use parameters::{InexactNumber, exact_numbers};
 pub use progress::Progress;
 pub use scope::CATALOG;
 pub use session::{Answer, Description, Session};

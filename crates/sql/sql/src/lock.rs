@@ -10,6 +10,7 @@ use datafusion::{
     error::Result,
     object_store::{ObjectMeta, path::Path},
 };
+use klamm_env::Backoff;
 use tokio::time::{sleep, timeout};
 
 use crate::{ErrorKind, shared::Shared};
@@ -19,7 +20,8 @@ const LOCKS: &str = "_locks";
 const LEASE_SECONDS: i64 = 60;
 /// A holder gives up well before its ticket expires.
 const HOLD_MAX: Duration = Duration::from_secs(40);
-const BACKOFF_MS_MAX: u64 = 1000;
+/// A contender waits for a random time below this delay.
+const CONTENTION_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_secs(1));
 
 /// Dropping it releases it in the background.
 struct Ticket {
@@ -82,15 +84,16 @@ pub(crate) async fn with_lock<T: Send + 'static>(
     change: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
     let failed = |error: tokio::task::JoinError| ErrorKind::Internal.because(error);
-    let mut backoff_ms = 20;
+    let mut failures = 0;
     let ticket = loop {
         let (owner, name) = (Arc::clone(shared), name.to_owned());
         let attempt = shared.threads.spawn(async move { Ticket::try_acquire(&owner, &name).await });
         if let Some(ticket) = attempt.await.map_err(failed)?? {
             break ticket;
         }
-        sleep(Duration::from_millis(shared.env.entropy.u64() % backoff_ms)).await;
-        backoff_ms = BACKOFF_MS_MAX.min(2 * backoff_ms);
+        failures += 1;
+        let delay_ms_max = CONTENTION_BACKOFF.delay(failures).as_millis() as u64;
+        sleep(Duration::from_millis(shared.env.entropy.u64() % delay_ms_max)).await;
     };
     let changing = shared.threads.spawn(async move {
         let changed = timeout(HOLD_MAX, change).await;

@@ -217,11 +217,18 @@ fn check_assignments(plan: &LogicalPlan, values: &[ScalarValue]) -> Result<()> {
     Ok(())
 }
 
+/// A text is not a number, or no SQL type holds it exactly.
+#[derive(Debug, thiserror::Error)]
+#[error("{excerpt} is no number, or has more than 76 digits; send it as a text")]
+pub struct InexactNumber {
+    excerpt: String,
+}
+
 /// Numbers as the narrowest decimals that have all their digits, or else as doubles that do.
 ///
 /// # Errors
 /// If a text is no number, or no type holds them.
-pub fn exact_numbers(texts: &[Option<impl AsRef<str>>]) -> Result<ArrayRef, String> {
+pub fn exact_numbers(texts: &[Option<impl AsRef<str>>]) -> Result<ArrayRef, InexactNumber> {
     let texts = || texts.iter().map(|text| text.as_ref().map(AsRef::as_ref));
     let decimals = || {
         let numbers = texts().map(|text| text.map_or(Some(None), |text| Number::parse(text).map(Some)));
@@ -246,12 +253,9 @@ pub fn exact_numbers(texts: &[Option<impl AsRef<str>>]) -> Result<ArrayRef, Stri
         return Ok(decimals);
     }
     let double = |text: &str| {
-        not_finite(text).or_else(|| Number::parse(text)?.to_exact_f64()).ok_or_else(|| {
-            format!(
-                "{} is no number, or has more than 76 digits; send it as a text",
-                excerpt(text.as_bytes())
-            )
-        })
+        not_finite(text)
+            .or_else(|| Number::parse(text)?.to_exact_f64())
+            .ok_or_else(|| InexactNumber { excerpt: excerpt(text.as_bytes()) })
     };
     Ok(Arc::new(texts().map(|text| text.map(double).transpose()).collect::<Result<Float64Array, _>>()?))
 }

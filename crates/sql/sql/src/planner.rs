@@ -5,7 +5,7 @@ use std::{ops::ControlFlow, sync::Arc};
 use datafusion::{
     catalog::TableProvider,
     datasource::ViewTable,
-    error::Result,
+    error::{DataFusionError, Result},
     execution::SessionState,
     logical_expr::{LogicalPlan, LogicalPlanBuilder, col},
     sql::{
@@ -140,14 +140,17 @@ impl Scope {
                 self.check_guesses(&state, &plan).map(|()| (plan, windows))
             }
             // A missing name may also be a table function, or what the statement creates.
-            Err(error) => {
-                match missing.iter().find(|name| error.message().contains(&format!(".{name}' not found"))) {
-                    Some(name) => Err(self.not_found(name).await),
-                    None => Err(error),
-                }
-            }
+            Err(error) => match missing.iter().find(|name| is_table_not_found(&error, name)) {
+                Some(name) => Err(self.not_found(name).await),
+                None => Err(error),
+            },
         }
     }
+}
+
+/// Whether planning failed because the table `name` does not exist. DataFusion names the table only in its message.
+fn is_table_not_found(error: &DataFusionError, name: &str) -> bool {
+    error.message().contains(&format!(".{name}' not found"))
 }
 
 /// Breaks at a `VALUES`.

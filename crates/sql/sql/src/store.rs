@@ -35,10 +35,12 @@ pub(crate) use self::bridge::Bridge;
 pub use self::files::StoreFiles;
 use crate::{ErrorKind, delta::Delta, entry::Entry};
 
-/// Opens the bucket that a URL such as `s3://bucket/prefix` names, and tells the prefix. The error is for people.
-pub type OpenStore = dyn Fn(&str) -> Result<(Arc<dyn object_store::ObjectStore>, object_store::path::Path), String>
+/// Opens the bucket that a URL such as `s3://bucket/prefix` names, and returns it with the prefix. The error is shown to the user.
+pub type OpenStore = dyn Fn(&str) -> Result<(Arc<dyn object_store::ObjectStore>, object_store::path::Path), OpenError>
     + Send
     + Sync;
+
+type OpenError = Box<dyn std::error::Error + Send + Sync>;
 
 /// How DataFusion and delta-rs name the store. Delta logs have relative paths only.
 const ROOT: &str = "klamm://tables/";
@@ -49,6 +51,11 @@ pub(crate) fn is_name(name: &str) -> bool {
     (1..250).contains(&name.len())
         && ![".", ".."].contains(&name)
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+}
+
+/// Whether the JSON names an enum variant that this release lacks. `serde_json` reports that only in its message.
+fn is_unknown_variant(error: &serde_json::Error) -> bool {
+    error.is_data() && error.to_string().starts_with("unknown variant")
 }
 
 pub(crate) struct Store {
@@ -107,7 +114,7 @@ impl Store {
             got => got?.bytes().await?,
         };
         let unreadable = |error: serde_json::Error| {
-            let why = match error.to_string().starts_with("unknown variant") {
+            let why = match is_unknown_variant(&error) {
                 true => format!("{} was written by a newer Klamm: {error}; use a newer release", path(name)),
                 false => format!("{} is damaged, or a newer Klamm wrote it: {error}", path(name)),
             };

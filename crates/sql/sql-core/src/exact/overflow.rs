@@ -51,11 +51,7 @@ impl Widening {
 
     /// Whether the statement is to be planned and run again after this error. It is true once at most.
     pub fn widens_after(&self, error: &DataFusionError) -> bool {
-        let mut causes = std::iter::successors(Some(error as &dyn Error), |&cause| cause.source());
-        let message = error.to_string();
-        (causes.any(|cause| cause.is::<Overflow>())
-            || FOREIGN_OVERFLOWS.iter().any(|text| message.contains(text)))
-            && self.0.compare_exchange(OPEN, WIDE, Relaxed, Relaxed).is_ok()
+        is_overflow(error) && self.0.compare_exchange(OPEN, WIDE, Relaxed, Relaxed).is_ok()
     }
 
     /// Whether the statement is a query. Nothing stores the states of its aggregates.
@@ -69,16 +65,19 @@ impl Widening {
 }
 
 /// An error that wider types may cure.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 struct Overflow(String);
 
-impl fmt::Display for Overflow {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
+/// Whether wider types may cure an error.
+///
+/// This crate's overflows are recognized by their type. DataFusion and Arrow report theirs with general variants such as `Execution` and
+/// `CastError`, so only the message identifies them.
+fn is_overflow(error: &DataFusionError) -> bool {
+    let mut causes = std::iter::successors(Some(error as &dyn Error), |&cause| cause.source());
+    let message = error.to_string();
+    causes.any(|cause| cause.is::<Overflow>()) || FOREIGN_OVERFLOWS.iter().any(|text| message.contains(text))
 }
-
-impl Error for Overflow {}
 
 pub(super) fn overflow(message: String) -> DataFusionError {
     DataFusionError::External(Box::new(Overflow(message)))

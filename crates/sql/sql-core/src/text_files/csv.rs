@@ -18,6 +18,17 @@ pub(super) struct Syntax {
     pub(super) skips_spaces: bool,
 }
 
+/// Why a record cannot be split into cells. The messages include the remedy.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+pub(super) enum QuoteError {
+    #[error("a quote is not closed; if quotes are ordinary text, state quote => ''")]
+    Unclosed,
+    #[error(
+        "a quote is not closed, or text follows it; double the quotes within a cell, or state escape => '\\' or quote => ''"
+    )]
+    TextAfterQuote,
+}
+
 impl Syntax {
     pub(super) fn new(delimiter: u8) -> Self {
         Self { delimiter, quote: Some(b'"'), escape: None, skips_spaces: false }
@@ -46,12 +57,8 @@ impl Syntax {
         }
     }
 
-    /// Replaces `cells` by those of a record. An error has the cause and the remedy.
-    pub(super) fn split<'a>(
-        &self,
-        record: &'a str,
-        cells: &mut Vec<Cow<'a, str>>,
-    ) -> Result<(), &'static str> {
+    /// Replaces `cells` by those of a record.
+    pub(super) fn split<'a>(&self, record: &'a str, cells: &mut Vec<Cow<'a, str>>) -> Result<(), QuoteError> {
         cells.clear();
         let mut rest = record;
         loop {
@@ -60,9 +67,7 @@ impl Syntax {
             }
             let bytes = rest.as_bytes();
             if self.quote.is_some() && bytes.first().copied() == self.quote {
-                let (end, has_escapes) = self
-                    .closing(bytes, 0)
-                    .ok_or("a quote is not closed; if quotes are ordinary text, state quote => ''")?;
+                let (end, has_escapes) = self.closing(bytes, 0).ok_or(QuoteError::Unclosed)?;
                 let inner = &rest[1..end];
                 cells.push(if has_escapes { self.unescaped(inner).into() } else { inner.into() });
                 rest = rest[end + 1..].trim_start_matches(|sign| sign == ' ' && self.delimiter != b' ');
@@ -75,9 +80,7 @@ impl Syntax {
                 None => return Ok(()),
                 Some(byte) if *byte == self.delimiter => rest = &rest[1..],
                 Some(_) => {
-                    return Err(
-                        "a quote is not closed, or text follows it; double the quotes within a cell, or state escape => '\\' or quote => ''",
-                    );
+                    return Err(QuoteError::TextAfterQuote);
                 }
             }
         }

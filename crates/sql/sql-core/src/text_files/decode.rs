@@ -55,7 +55,7 @@ impl Dialect {
         if self.header.as_deref() == Some(record.trim_start_matches('\u{feff}')) {
             return Err(NoRow::Header);
         }
-        self.syntax.split(record, cells).map_err(|why| NoRow::Broken(why.to_owned()))?;
+        self.syntax.split(record, cells).map_err(|why| NoRow::Broken(why.to_string()))?;
         let (count, width) = (cells.len(), self.names.len());
         // DOS ends a text with this sign.
         if count == 1 && (width > 1 && record.trim_ascii().is_empty() || record == "\x1a") {

@@ -48,6 +48,16 @@ pub(super) fn wide_encoding(start: &[u8]) -> Option<&'static Encoding> {
     [(1, UTF_16LE), (0, UTF_16BE)].into_iter().find(|(zero, _)| is_mostly(*zero)).map(|(_, found)| found)
 }
 
+/// Why a file cannot be decoded as text.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EncodingError {
+    /// The file has the signature of another format. The description comes from [`foreign_format`].
+    #[error("the file is {description}")]
+    NotText { description: &'static str },
+    #[error("the bytes here are not {encoding}; state the encoding, such as encoding => 'windows-1252'")]
+    Malformed { encoding: &'static str },
+}
+
 pub(super) struct Transcoder {
     stated: Option<&'static Encoding>,
     has_begun: bool,
@@ -64,8 +74,13 @@ impl Transcoder {
         Self { stated, has_begun: false, decoder: None, pending: Vec::new(), has_guessed: false }
     }
 
-    /// Appends to `text`. An error says what the file is or has; the text before that place is appended.
-    pub(super) fn push(&mut self, bytes: &[u8], is_last: bool, text: &mut String) -> Result<(), String> {
+    /// Appends to `text`. After an error, `text` has all that precedes the offending bytes.
+    pub(super) fn push(
+        &mut self,
+        bytes: &[u8],
+        is_last: bool,
+        text: &mut String,
+    ) -> Result<(), EncodingError> {
         if let Some(decoder) = &mut self.decoder {
             return decode(decoder, bytes, is_last, text);
         }
@@ -76,7 +91,7 @@ impl Transcoder {
                 return Ok(());
             }
             if let Some(what) = foreign_format(&self.pending).filter(|_| self.stated.is_none()) {
-                return Err(format!("the file is {what}"));
+                return Err(EncodingError::NotText { description: what });
             }
             let mark = Encoding::for_bom(&self.pending);
             encoding =
@@ -99,7 +114,12 @@ impl Transcoder {
     }
 }
 
-fn decode(decoder: &mut Decoder, bytes: &[u8], is_last: bool, text: &mut String) -> Result<(), String> {
+fn decode(
+    decoder: &mut Decoder,
+    bytes: &[u8],
+    is_last: bool,
+    text: &mut String,
+) -> Result<(), EncodingError> {
     // The decoder touches all spare room, so it gets a text of its own.
     let room = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
     let mut new = String::with_capacity(room.expect("the bytes are in memory"));
@@ -107,9 +127,6 @@ fn decode(decoder: &mut Decoder, bytes: &[u8], is_last: bool, text: &mut String)
     text.push_str(&new);
     match result {
         DecoderResult::InputEmpty => Ok(()),
-        _ => Err(format!(
-            "the bytes here are not {}; state the encoding, such as encoding => 'windows-1252'",
-            decoder.encoding().name()
-        )),
+        _ => Err(EncodingError::Malformed { encoding: decoder.encoding().name() }),
     }
 }

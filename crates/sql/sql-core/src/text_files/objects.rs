@@ -27,6 +27,19 @@ pub(super) enum Step {
     Wait,
 }
 
+/// Why a JSON file cannot be split into objects.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StructureError {
+    #[error("the file ends within a JSON array")]
+    UnclosedArray,
+    #[error("not JSON: this object is not closed")]
+    UnclosedObject,
+    #[error("not JSON: expected , or ]")]
+    ExpectedSeparator,
+    #[error("not a JSON object; a file has objects, one after the other or in an array")]
+    NotObject,
+}
+
 impl Objects {
     /// The state at the start of a file.
     pub(super) fn of(start: &str) -> Self {
@@ -41,12 +54,12 @@ impl Objects {
     }
 
     /// An error is about the start of the text.
-    pub(super) fn step(&mut self, text: &[u8], is_all: bool) -> Result<Step, &'static str> {
+    pub(super) fn step(&mut self, text: &[u8], is_all: bool) -> Result<Step, StructureError> {
         let spaces = text.len() - text.trim_ascii_start().len();
         let next = match (*self, text.first()) {
             _ if spaces > 0 => return Ok(Step::Skip(spaces)),
             (Self::Opened | Self::Item | Self::Comma, None) if is_all => {
-                return Err("the file ends within a JSON array");
+                return Err(StructureError::UnclosedArray);
             }
             (_, None) => return Ok(Step::Wait),
             (Self::Lines, _) => {
@@ -55,7 +68,7 @@ impl Objects {
             }
             (Self::Outside | Self::Opened | Self::Comma, Some(b'{')) => {
                 let Some(end) = value_end(text) else {
-                    return if is_all { Err("not JSON: this object is not closed") } else { Ok(Step::Wait) };
+                    return if is_all { Err(StructureError::UnclosedObject) } else { Ok(Step::Wait) };
                 };
                 if *self != Self::Outside {
                     *self = Self::Item;
@@ -65,8 +78,8 @@ impl Objects {
             (Self::Outside, Some(b'[')) => Self::Opened,
             (Self::Opened | Self::Item, Some(b']')) => Self::Outside,
             (Self::Item, Some(b',')) => Self::Comma,
-            (Self::Item, _) => return Err("not JSON: expected , or ]"),
-            _ => return Err("not a JSON object; a file has objects, one after the other or in an array"),
+            (Self::Item, _) => return Err(StructureError::ExpectedSeparator),
+            _ => return Err(StructureError::NotObject),
         };
         *self = next;
         Ok(Step::Skip(1))

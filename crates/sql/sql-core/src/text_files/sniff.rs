@@ -9,7 +9,7 @@ use csv_nose::Sniffer;
 
 use super::{
     ReadOptions,
-    csv::Syntax,
+    csv::{QuoteError, Syntax},
     spelling::{Spelling, is_typed},
 };
 use crate::{Warnings, excerpt};
@@ -35,7 +35,7 @@ struct Row<'a> {
     next: usize,
     text: &'a str,
     cells: Vec<Cow<'a, str>>,
-    error: Option<&'static str>,
+    error: Option<QuoteError>,
     follows_blank: bool,
 }
 
@@ -47,15 +47,24 @@ struct Table<'a> {
     titles: usize,
 }
 
+/// Why the dialect of a file cannot be determined.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SniffError {
+    #[error("there is no row here, or the first is too long to be a header")]
+    NoRow,
+    #[error(transparent)]
+    Quote(QuoteError),
+}
+
 impl Dialect {
-    /// Also returns how many bytes stand before the first record. An error has its place.
+    /// Returns the dialect and the byte offset of the first record. An error comes with its byte offset.
     pub(super) fn sniff(
         file: &str,
         text: &str,
         is_all: bool,
         options: &ReadOptions,
         warnings: &Warnings,
-    ) -> Result<(Self, usize), (usize, &'static str)> {
+    ) -> Result<(Self, usize), (usize, SniffError)> {
         let (start, declared) = preamble(text, options.skip.unwrap_or(0));
         let warn = |what: &str| warnings.count(what, 1, || file.to_owned());
         let read = |delimiter| Table::best(&text[start..], is_all, delimiter, options);
@@ -68,10 +77,10 @@ impl Dialect {
             }
         };
         let Some((first, below)) = table.rows[table.titles..].split_first() else {
-            return Err((start, "there is no row here, or the first is too long to be a header"));
+            return Err((start, SniffError::NoRow));
         };
         if let Some(why) = first.error {
-            return Err((start + first.start, why));
+            return Err((start + first.start, SniffError::Quote(why)));
         }
         let what = "title rows that were skipped (state their number with skip => …)";
         warnings.count(what, table.titles, || format!("{file}: {}", excerpt(table.rows[0].text.as_bytes())));

@@ -3,7 +3,7 @@
 //! Contract: the file is read from its start, so a line break in quotes is never taken for the end of a record. The dialect does not depend
 //! on how the bytes arrive. Each file gives at least one piece, unless it is blank.
 
-use std::{ops::Range, sync::Arc};
+use std::{fmt::Display, ops::Range, sync::Arc};
 
 use datafusion::{
     common::exec_datafusion_err,
@@ -142,7 +142,7 @@ impl Splitter {
                     None => Step::Wait,
                 }),
             };
-            match step.map_err(|why| self.error(self.start + at, why))? {
+            match step.map_err(|why| self.error(self.start + at, &why))? {
                 Step::Record(record, next) => {
                     records.push(at + record.start..at + record.end);
                     at += next;
@@ -188,7 +188,7 @@ impl Splitter {
         }
         let is_all = self.text.len() < PIECE_BYTES;
         let (dialect, bytes) = Dialect::sniff(&self.file, start, is_all, &self.options, &self.warnings)
-            .map_err(|(at, why)| self.error(at, why))?;
+            .map_err(|(at, why)| self.error(at, &why))?;
         self.records = Some(Records::Csv(Arc::new(dialect)));
         self.advance(bytes);
         Ok(true)
@@ -199,7 +199,7 @@ impl Splitter {
         self.start += bytes;
     }
 
-    fn error(&self, at: usize, why: &str) -> DataFusionError {
+    fn error(&self, at: usize, why: &dyn Display) -> DataFusionError {
         exec_datafusion_err!(
             "{} line {}: {why}",
             self.file,

@@ -9,8 +9,8 @@ use datafusion::{arrow::array::RecordBatch, common::runtime::JoinSet, error::Res
 use super::{Emit, View, checkpoint::results_record, drift, emit::Output, results};
 use crate::{ErrorKind, delta::Delta, scope::Scope};
 
-/// After a write, the table rests so long, or four times as long as the write took.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The least time between two writes to the table. After a slow write, the interval is four times its duration.
+const WRITE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The view waits for its table while so many results wait.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 /// About the size of one record of results in the state's topic.
@@ -87,7 +87,7 @@ impl Outbox {
             self.writing.spawn(async move {
                 results::write(&scope, &table, emit, &waiting).await?;
                 let now = scope.shared.env.clock.monotonic();
-                Ok((waiting.into_keys().collect(), now + PAUSE_MIN.max((now - began) * 4)))
+                Ok((waiting.into_keys().collect(), now + WRITE_INTERVAL_MIN.max((now - began) * 4)))
             });
         }
     }

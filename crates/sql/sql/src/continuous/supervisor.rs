@@ -10,6 +10,7 @@ use std::{
 
 use datafusion::common::runtime::SpawnedTask;
 use klamm_client::Client;
+use klamm_env::Backoff;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -20,9 +21,9 @@ use crate::{Error, ErrorKind, entry::VIEW_PREFIX, shared::Shared};
 
 /// How often the leaders are looked at, if there are views and if there are none.
 const LOOK: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
-/// The pause before a view is tried again doubles from the first time to the last.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const RESTART_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(100), Duration::from_secs(5));
+/// A view that has run for longer than this starts its backoff over, and its next failure is logged again.
+const HEALTHY_RUN: Duration = Duration::from_secs(5);
 
 pub(crate) async fn supervise(shared: Arc<Shared>, client: Client) {
     let mut running = BTreeMap::new();
@@ -51,19 +52,19 @@ pub(crate) async fn supervise(shared: Arc<Shared>, client: Client) {
 
 /// After any failure, a view begins again from its last commit.
 async fn keep_running(shared: Arc<Shared>, client: Client, id: String) {
-    let (clock, mut pause, mut told) = (&shared.env.clock, PAUSE_MIN, None);
+    let (clock, mut failures, mut logged) = (&shared.env.clock, 0_u32, None);
     loop {
         let began = clock.monotonic();
         let ended = SpawnedTask::spawn(Box::pin(Runner::run(Arc::clone(&shared), id.clone()))).await;
-        if clock.monotonic() - began > PAUSE_MAX {
-            (pause, told) = (PAUSE_MIN, None);
+        if clock.monotonic() - began > HEALTHY_RUN {
+            (failures, logged) = (0, None);
         }
         // A view that was paused or dropped ends with an error, too.
         if let Err(error) = ended.map_err(|panic| ErrorKind::Internal.because(panic)).flatten()
             && !matches!(runnable(&shared, &id).await, Ok(None))
         {
             let error = Error::from(error).message;
-            if told.replace(error.clone()).as_ref() != Some(&error) {
+            if logged.replace(error.clone()).as_ref() != Some(&error) {
                 tracing::warn!(
                     view = id,
                     ?error,
@@ -72,7 +73,7 @@ async fn keep_running(shared: Arc<Shared>, client: Client, id: String) {
             }
             checkpoint::note_error(&client, &format!("{VIEW_PREFIX}{id}"), error).await;
         }
-        sleep(pause).await;
-        pause = PAUSE_MAX.min(pause * 2);
+        failures = failures.saturating_add(1);
+        sleep(RESTART_BACKOFF.delay(failures)).await;
     }
 }

@@ -136,21 +136,20 @@ impl Type {
         }
     }
 
-    /// A value as plain JSON. `digits` grow to hold its decimals. The error says why the value has no certain meaning.
-    pub(super) fn plain(&self, json: &str, digits: &mut Digits) -> Result<String, &'static str> {
+    /// A value as plain JSON. `digits` grow to hold its decimals.
+    pub(super) fn plain(&self, json: &str, digits: &mut Digits) -> Result<String, UncertainValue> {
         if let Some((scale, unscaled)) = variable_decimal(json).filter(|_| !matches!(self, Self::Struct(_))) {
             return Self::Decimal(scale).plain(unscaled, digits);
         }
         let (ticks, is_text) = (json.parse::<i64>().ok(), json.starts_with('"'));
-        let far = "is beyond the calendar";
         Ok(match (self, ticks) {
             (Self::Bytes, _) if is_text => {
-                Value::from(to_text(&base64(json).ok_or("is no base64")?)).to_string()
+                Value::from(to_text(&base64(json).ok_or(UncertainValue::NotBase64)?)).to_string()
             }
             (Self::Decimal(scale), _) => {
                 let plain = match is_text {
-                    true => decimal(&base64(json).ok_or("is no base64")?, *scale)
-                        .ok_or("is no decimal that can be read")?,
+                    true => decimal(&base64(json).ok_or(UncertainValue::NotBase64)?, *scale)
+                        .ok_or(UncertainValue::UnreadableDecimal)?,
                     false => json.to_owned(),
                 };
                 if let Some(number) = Number::parse(&plain) {
@@ -159,7 +158,14 @@ impl Type {
                 plain
             }
             (Self::Date, Some(days)) => {
-                format!("\"{}\"", i32::try_from(days).ok().and_then(date32_to_datetime).ok_or(far)?.date())
+                format!(
+                    "\"{}\"",
+                    i32::try_from(days)
+                        .ok()
+                        .and_then(date32_to_datetime)
+                        .ok_or(UncertainValue::DateOutOfRange)?
+                        .date()
+                )
             }
             (Self::Time(unit), Some(ticks)) => time(ticks, *unit),
             (Self::Timestamp(_), Some(ticks))
@@ -173,7 +179,7 @@ impl Type {
                     TimeUnit::Microsecond => timestamp_us_to_datetime(ticks),
                     _ => timestamp_ms_to_datetime(ticks),
                 };
-                format!("\"{:?}\"", time.ok_or(far)?)
+                format!("\"{:?}\"", time.ok_or(UncertainValue::DateOutOfRange)?)
             }
             (Self::List(item), _) if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json) => {
                 let items = items.iter().map(|one| item.plain(one.get(), digits));
@@ -185,21 +191,36 @@ impl Type {
                 let given = given.map(|(name, field, value)| {
                     Ok(format!("{}:{}", Value::from(&**name), field.plain(value.get(), digits)?))
                 });
-                format!("{{{}}}", given.collect::<Result<Vec<_>, &str>>()?.join(","))
+                format!("{{{}}}", given.collect::<Result<Vec<_>, UncertainValue>>()?.join(","))
             }
             (Self::UnsureNumber, _) if base64(json).is_some() => {
-                return Err(
-                    "may be a decimal in base64; declare a DECIMAL with the source's scale, and give the connector's decimal_handling_mode = 'precise' or 'string'",
-                );
+                return Err(UncertainValue::AmbiguousDecimal);
             }
             (Self::UnsureTime, Some(_)) => {
-                return Err(
-                    "has no unit; declare TIMESTAMP(3) for milliseconds, TIMESTAMP(6) for microseconds, or else BIGINT",
-                );
+                return Err(UncertainValue::UnknownTimeUnit);
             }
             _ => json.to_owned(),
         })
     }
+}
+
+/// Why a value has no certain meaning. The message continues a sentence that quotes the value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UncertainValue {
+    #[error("is no base64")]
+    NotBase64,
+    #[error("is no decimal that can be read")]
+    UnreadableDecimal,
+    #[error("is beyond the calendar")]
+    DateOutOfRange,
+    #[error(
+        "may be a decimal in base64; declare a DECIMAL with the source's scale, and give the connector's decimal_handling_mode = 'precise' or 'string'"
+    )]
+    AmbiguousDecimal,
+    #[error(
+        "has no unit; declare TIMESTAMP(3) for milliseconds, TIMESTAMP(6) for microseconds, or else BIGINT"
+    )]
+    UnknownTimeUnit,
 }
 
 /// The names and schemas of a struct's fields.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    connect::{self, Object, Type, field_of, variable_decimal},
+    connect::{self, Object, Type, UncertainValue, field_of, variable_decimal},
     shape::{Described, Shape},
     unseen::Unseen,
 };
@@ -84,6 +84,21 @@ impl Position {
     }
 }
 
+/// Why a record is not a change event.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum EventError {
+    #[error("it is not JSON")]
+    NotJson,
+    #[error("it is not a JSON object")]
+    NotObject,
+    #[error("its field after is no object")]
+    AfterNotObject,
+    #[error("its op is none of c, r, u, d and t")]
+    UnknownOp,
+    #[error("it has no field op; flattened events are read with format = 'json'")]
+    MissingOp,
+}
+
 /// Reads events, and learns their columns.
 pub(super) struct Parser {
     wanted: Fields,
@@ -102,10 +117,10 @@ impl Parser {
         Self { wanted, declared, schemas: Vec::new(), shape, unseen }
     }
 
-    /// The error says why the record is no event.
-    pub(super) fn event(&mut self, value: Option<&[u8]>, record_ns: i64) -> Result<Event, &'static str> {
-        let text = value.map_or(Ok("null"), str::from_utf8).map_err(|_| "it is not JSON")?;
-        let (schema, envelope) = unwrapped(text).ok_or("it is not a JSON object")?;
+    /// Parses a record's value.
+    pub(super) fn event(&mut self, value: Option<&[u8]>, record_ns: i64) -> Result<Event, EventError> {
+        let text = value.map_or(Ok("null"), str::from_utf8).map_err(|_| EventError::NotJson)?;
+        let (schema, envelope) = unwrapped(text).ok_or(EventError::NotObject)?;
         let Some(envelope) = envelope else {
             return Ok(Event {
                 change: Change::Tombstone,
@@ -115,15 +130,15 @@ impl Parser {
         let schema = schema.map(|schema| self.schema(schema));
         let mut row = || {
             let after = envelope.get("after").and_then(|after| object(after.get()));
-            after.map(|after| self.row(&after, schema)).ok_or("its field after is no object")
+            after.map(|after| self.row(&after, schema)).ok_or(EventError::AfterNotObject)
         };
         let change = match envelope.get("op").map(|op| op.get().trim_matches('"')) {
             Some("c" | "r") => Change::Insert(row()?),
             Some("u") => Change::Update(row()?),
             Some("d") => Change::Delete,
             Some("t") => Change::Truncate,
-            Some(_) => return Err("its op is none of c, r, u, d and t"),
-            None => return Err("it has no field op; flattened events are read with format = 'json'"),
+            Some(_) => return Err(EventError::UnknownOp),
+            None => return Err(EventError::MissingOp),
         };
         Ok(Event { change, position: Position::of(&envelope, record_ns) })
     }
@@ -179,7 +194,7 @@ impl Parser {
     }
 }
 
-fn cell(value: &RawValue, plain: impl FnOnce(&str) -> Result<String, &'static str>) -> Cell {
+fn cell(value: &RawValue, plain: impl FnOnce(&str) -> Result<String, UncertainValue>) -> Cell {
     let json = value.get();
     if is_placeholder(json) {
         return Cell::Unchanged;

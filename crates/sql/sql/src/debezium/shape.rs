@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use datafusion::arrow::datatypes::{DataType, Field, Fields};
 use klamm_sql_core::{infer::Inference, number::decimal_type};
 
-use super::connect::{Digits, Type, base64};
+use super::connect::{Digits, Type, UncertainValue, base64};
 
 /// As in PostgreSQL.
 pub(super) const COLUMNS_MAX: usize = 1600;
@@ -70,7 +70,7 @@ impl Shape {
         name: &str,
         kind: Option<&Type>,
         json: &str,
-    ) -> Result<String, &'static str> {
+    ) -> Result<String, UncertainValue> {
         let Some(column) = self.column(name).filter(|_| json != "null") else { return Ok(json.to_owned()) };
         column.has_long_integer = column.has_long_integer || has_long_integer(json);
         if let Some(kind) = kind {

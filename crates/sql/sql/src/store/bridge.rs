@@ -18,7 +18,8 @@ use futures_util::{
 };
 use object_store::{self as new, ObjectStoreExt as _};
 
-const PAUSES_MS: [u64; 4] = [50, 200, 1000, 3000];
+/// The delay before each retry. The delays grow faster than those of a `Backoff`, so that four retries span several seconds.
+const RETRY_DELAYS_MS: [u64; 4] = [50, 200, 1000, 3000];
 /// A call that takes longer has failed.
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -158,15 +159,15 @@ impl MultipartUpload for Upload {
 }
 
 async fn repeat<T, F: Future<Output = new::Result<T>>>(mut call: impl FnMut() -> F) -> Result<T> {
-    let mut pauses = PAUSES_MS.into_iter().map(Duration::from_millis);
+    let mut delays = RETRY_DELAYS_MS.into_iter().map(Duration::from_millis);
     loop {
-        let pause =
-            match (tokio::time::timeout(DEADLINE, call()).await.map_err(generic).flatten(), pauses.next()) {
+        let delay =
+            match (tokio::time::timeout(DEADLINE, call()).await.map_err(generic).flatten(), delays.next()) {
                 // A disk that has failed to sync must not be asked again.
-                (Err(new::Error::Generic { store, .. }), Some(pause)) if store != "LocalFileSystem" => pause,
+                (Err(new::Error::Generic { store, .. }), Some(delay)) if store != "LocalFileSystem" => delay,
                 (outcome, _) => return outcome.map_err(old_error),
             };
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(delay).await;
     }
 }
 

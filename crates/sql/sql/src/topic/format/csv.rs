@@ -57,18 +57,27 @@ fn name(index: usize) -> String {
     format!("column_{}", index + 1)
 }
 
+/// Why a record's value is not a row.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("a header, and no row")]
+    Header,
+    #[error("not one line of CSV with {field_count} fields")]
+    Malformed { field_count: usize },
+}
+
 fn cells<'a>(
     dialect: &LineDialect,
     text: Option<&'a str>,
     count: usize,
     earlier: &[usize],
-) -> Result<Vec<Cow<'a, str>>, String> {
+) -> Result<Vec<Cow<'a, str>>, LineError> {
     match text
         .and_then(|text| dialect.cells(text))
         .filter(|cells| cells.len() == count || earlier.contains(&cells.len()))
     {
-        Some(cells) if dialect.is_header(&cells) => Err("a header, and no row".to_owned()),
-        cells => cells.ok_or_else(|| format!("not one line of CSV with {count} fields")),
+        Some(cells) if dialect.is_header(&cells) => Err(LineError::Header),
+        cells => cells.ok_or(LineError::Malformed { field_count: count }),
     }
 }
 
@@ -88,7 +97,7 @@ pub(super) fn decode<'a>(
     for (row, value) in values.enumerate() {
         let text = value.and_then(|value| dialect.text(value));
         let cells = cells(dialect, text.as_deref(), all.len(), earlier_widths).unwrap_or_else(|why| {
-            decoded.errors.extend(value.map(|_| (row, why)));
+            decoded.errors.extend(value.map(|_| (row, why.to_string())));
             Vec::new()
         });
         for (index, is_number, column) in &mut columns {
