@@ -2,11 +2,10 @@
 
 use serde_json::Value;
 
-use crate::{BadToken, Bearer, Rules};
-
-/// Every authorization may scan a user's groups.
-const GROUPS_MAX: usize = 1000;
-const GROUP_BYTES_MAX: usize = 512;
+use crate::{
+    BadToken, Bearer, Rules, TokenDefect,
+    error::{GROUP_BYTES_MAX, GROUPS_MAX},
+};
 
 /// The claims of a verified token.
 #[derive(Debug, Clone)]
@@ -22,22 +21,20 @@ impl Claims {
     /// If they name no user, or its groups are malformed or incomplete.
     pub fn bearer(&self, rules: &Rules) -> Result<Bearer, BadToken> {
         let user = self.values[&rules.user_claim].as_str().filter(|user| !user.trim().is_empty());
-        let user = user.ok_or_else(|| BadToken::Unfit(format!("the token has no {}", rules.user_claim)))?;
+        let user = user.ok_or_else(|| TokenDefect::MissingClaim(rules.user_claim.clone()))?;
         let groups = rules.groups_claim.as_deref().map(|claim| self.groups(claim)).transpose()?;
         Ok(Bearer { user: user.to_owned(), groups: groups.unwrap_or_default(), expires_ms: self.expires_ms })
     }
 
     /// Checks that this is the ID token of one login at one client (OpenID Connect Core, 3.1.3.7).
     pub(crate) fn check_id_token(&self, client_id: &str, nonce: &str) -> Result<(), BadToken> {
-        let why = match &self.values {
-            claims if claims["nonce"] != nonce => "the token's nonce is not that of this login",
-            claims if !claims["azp"].is_null() && claims["azp"] != client_id => {
-                "the token was issued to another client"
-            }
-            claims if !claims["sub"].is_string() => "the token has no sub",
+        let defect = match &self.values {
+            claims if claims["nonce"] != nonce => TokenDefect::WrongNonce,
+            claims if !claims["azp"].is_null() && claims["azp"] != client_id => TokenDefect::WrongClient,
+            claims if !claims["sub"].is_string() => TokenDefect::MissingClaim("sub".to_owned()),
             _ => return Ok(()),
         };
-        Err(BadToken::Unfit(why.to_owned()))
+        Err(defect.into())
     }
 
     /// Whether the user is named by an email address that the provider has not verified. Anyone can claim such an address.
@@ -64,7 +61,7 @@ impl Claims {
                 }
                 Ok(())
             }
-            _ => Err(BadToken::Unfit("the provider's userinfo is not about the token's user".to_owned())),
+            _ => Err(TokenDefect::WrongUserinfo.into()),
         }
     }
 
@@ -76,25 +73,20 @@ impl Claims {
     }
 
     /// A group that was left out could be one that an ACL denies, so any doubt refuses the token.
-    fn groups(&self, claim: &str) -> Result<Vec<String>, BadToken> {
-        let invalid = |why: &str| BadToken::Unfit(format!("the token's {claim} {why}"));
+    fn groups(&self, claim: &str) -> Result<Vec<String>, TokenDefect> {
         let is_elsewhere = !self.values["_claim_names"][claim].is_null() || self.values["hasgroups"] == true;
         let listed = match self.find(claim) {
-            Value::Null if is_elsewhere => {
-                return Err(invalid("is a link in place of a list; have the provider send fewer groups"));
-            }
+            Value::Null if is_elsewhere => return Err(TokenDefect::GroupsNotInline(claim.to_owned())),
             Value::Null => &[],
             Value::Array(groups) => groups.as_slice(),
             single => std::slice::from_ref(single),
         };
         if listed.len() > GROUPS_MAX {
-            return Err(invalid(&format!("has more than {GROUPS_MAX} groups")));
+            return Err(TokenDefect::TooManyGroups(claim.to_owned()));
         }
         let is_valid = |name: &&str| (1..=GROUP_BYTES_MAX).contains(&name.len()) && !name.contains('\0');
         let names = listed.iter().map(|group| group.as_str().filter(is_valid).map(str::to_owned));
-        names
-            .collect::<Option<_>>()
-            .ok_or_else(|| invalid(&format!("is not a list of names of 1 to {GROUP_BYTES_MAX} bytes")))
+        names.collect::<Option<_>>().ok_or_else(|| TokenDefect::InvalidGroups(claim.to_owned()))
     }
 }
 

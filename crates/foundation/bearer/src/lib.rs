@@ -1,6 +1,7 @@
 //! OAUTHBEARER (RFC 7628): a signed token (a JWT, RFC 7519) says who the client is. Whoever issues tokens publishes the keys for it.
 
 mod claims;
+mod error;
 mod es512;
 mod jwks;
 #[cfg(test)]
@@ -9,6 +10,7 @@ mod token;
 mod verifying;
 
 pub use claims::Claims;
+pub use error::{BadMessage, BadToken, TokenDefect};
 pub use jwks::{BadKeySet, Keys};
 
 /// Among [`Rules::audiences`], turns the check of the audience off.
@@ -40,33 +42,20 @@ pub struct Bearer {
     pub expires_ms: i64,
 }
 
-/// Why a token is not believed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum BadToken {
-    /// Its key is not known (yet).
-    #[error(
-        "the key set has no usable key for the token's kid and alg; check sasl.oauthbearer.jwks.endpoint.url"
-    )]
-    UnknownKey,
-    /// It is none, or does not say what it must.
-    #[error("{0}")]
-    Unfit(String),
-}
-
 /// Reads a client's first message, and gives its token.
 ///
 /// # Errors
-/// What is wrong with the message.
-pub fn read(message: &[u8]) -> Result<&str, &'static str> {
-    let text = std::str::from_utf8(message).map_err(|_| "the OAUTHBEARER message is not UTF-8")?;
+/// If the message is malformed.
+pub fn read(message: &[u8]) -> Result<&str, BadMessage> {
+    let text = std::str::from_utf8(message).map_err(|_| BadMessage::NotUtf8)?;
     let mut parts = text.split('\x01');
     if !parts.next().is_some_and(|head| head.starts_with("n,")) {
-        return Err("the OAUTHBEARER message does not begin with n,");
+        return Err(BadMessage::BadHeader);
     }
     let token = parts.find_map(|part| part.strip_prefix("auth="));
-    let token = token.ok_or("the OAUTHBEARER message has no token")?;
+    let token = token.ok_or(BadMessage::MissingToken)?;
     match token.split_once(' ') {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Ok(token.trim()),
-        _ => Err("the token of the OAUTHBEARER message is not a bearer token"),
+        _ => Err(BadMessage::NotBearer),
     }
 }

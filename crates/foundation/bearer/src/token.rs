@@ -7,7 +7,7 @@ use jsonwebtoken::{
 };
 use serde_json::Value;
 
-use crate::{ANY_AUDIENCE, BadToken, Bearer, Claims, Keys, Rules, es512, verifying};
+use crate::{ANY_AUDIENCE, BadToken, Bearer, Claims, Keys, Rules, TokenDefect, es512, verifying};
 
 impl Keys {
     /// The user that a token authenticates.
@@ -39,24 +39,24 @@ impl Keys {
         token: &str,
         rules: &Rules,
         now_ms: i64,
-        explain: fn(&Error, &Rules) -> BadToken,
+        explain: fn(&Error, &Rules) -> TokenDefect,
     ) -> Result<Claims, BadToken> {
-        let header = header(token).ok_or_else(|| unfit("the token is not a JWT"))?;
+        let header = header(token).ok_or(TokenDefect::NotJwt)?;
         let (id, algorithm) = (header["kid"].as_str(), header["alg"].as_str().unwrap_or_default());
         if !header["crit"].is_null() {
-            return Err(unfit("the token has critical header parameters, which are not supported"));
+            return Err(TokenDefect::CriticalHeader.into());
         }
         let candidates = self.candidates(id, algorithm);
         for key in &candidates {
             match verify(token, algorithm, key, rules) {
                 Ok(claims) => return check_times(claims, rules, now_ms),
                 Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
-                Err(error) => return Err(explain(&error, rules)),
+                Err(error) => return Err(explain(&error, rules).into()),
             }
         }
         match id.is_none() || candidates.is_empty() {
             true => Err(BadToken::UnknownKey),
-            false => Err(unfit("the token's signature is invalid")),
+            false => Err(TokenDefect::InvalidSignature.into()),
         }
     }
 }
@@ -90,41 +90,33 @@ fn verify(token: &str, algorithm: &str, key: &DecodingKey, rules: &Rules) -> Res
 }
 
 fn check_times(claims: Value, rules: &Rules, now_ms: i64) -> Result<Claims, BadToken> {
-    let time_ms = |name: &str| match claims[name].as_f64() {
+    let time_ms = |name: &'static str| match claims[name].as_f64() {
         Some(seconds) => Ok((seconds * 1000.0) as i64),
-        None => Err(BadToken::Unfit(format!("the token's {name} is not a timestamp"))),
+        None => Err(TokenDefect::InvalidTimestamp(name)),
     };
     let expires_ms = time_ms("exp")?;
     if expires_ms.saturating_add(rules.skew_ms) <= now_ms {
-        return Err(unfit("the token has expired"));
+        return Err(TokenDefect::Expired.into());
     }
     if !claims["nbf"].is_null() && time_ms("nbf")?.saturating_sub(rules.skew_ms) > now_ms {
-        return Err(unfit("the token is not valid yet"));
+        return Err(TokenDefect::NotValidYet.into());
     }
     Ok(Claims { values: claims, expires_ms })
 }
 
-fn explain(error: &Error, rules: &Rules) -> BadToken {
+fn explain(error: &Error, rules: &Rules) -> TokenDefect {
     match error.kind() {
-        ErrorKind::InvalidAudience if rules.audiences.is_empty() => unfit(
-            "the token has an audience, but none is expected; set sasl.oauthbearer.expected.audience to it, or to * for any",
-        ),
-        ErrorKind::InvalidAudience => {
-            unfit("the token's audience is not in sasl.oauthbearer.expected.audience")
-        }
-        ErrorKind::InvalidIssuer => unfit("the token's issuer is not sasl.oauthbearer.expected.issuer"),
-        _ => BadToken::Unfit(error.to_string()),
+        ErrorKind::InvalidAudience if rules.audiences.is_empty() => TokenDefect::UnexpectedAudience,
+        ErrorKind::InvalidAudience => TokenDefect::WrongAudience,
+        ErrorKind::InvalidIssuer => TokenDefect::WrongIssuer,
+        _ => TokenDefect::LibraryMessage(error.to_string()),
     }
 }
 
-fn explain_for_id_token(error: &Error, _: &Rules) -> BadToken {
+fn explain_for_id_token(error: &Error, _: &Rules) -> TokenDefect {
     match error.kind() {
-        ErrorKind::InvalidAudience => unfit("the token's audience is not http.oidc.client.id"),
-        ErrorKind::InvalidIssuer => unfit("the token's issuer is not http.oidc.issuer"),
-        _ => BadToken::Unfit(error.to_string()),
+        ErrorKind::InvalidAudience => TokenDefect::WrongIdTokenAudience,
+        ErrorKind::InvalidIssuer => TokenDefect::WrongIdTokenIssuer,
+        _ => TokenDefect::LibraryMessage(error.to_string()),
     }
-}
-
-fn unfit(why: &str) -> BadToken {
-    BadToken::Unfit(why.to_owned())
 }

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use klamm_bearer::{ANY_AUDIENCE, BadToken, Bearer, Keys, Rules};
 use klamm_broker::Tokens;
 use klamm_cluster::Cluster;
-use klamm_env::Env;
-
+use klamm_env::{Backoff, Env};
 use tokio::{
     sync::Notify,
     task::JoinHandle,
@@ -18,10 +17,23 @@ use url::Url;
 
 use crate::{Config, http_client};
 
-/// How long keys may take to arrive.
-const FETCH_MAX: Duration = Duration::from_secs(10);
-/// Strangers can't have the keys read more often.
-const PAUSE: Duration = Duration::from_secs(10);
+/// The deadline for reading the keys.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay after a failure to read the keys.
+const FETCH_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
+/// Tokens with an unknown key, which anyone can send, cause at most one refresh in this time.
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// The reason why the settings for OAUTHBEARER are invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IssuerError {
+    #[error("sasl.enabled.mechanisms has OAUTHBEARER, which needs sasl.oauthbearer.jwks.endpoint.url")]
+    MissingUrl,
+    #[error("sasl.oauthbearer.jwks.endpoint.url {url}: {cause}")]
+    MalformedUrl { url: String, cause: url::ParseError },
+    #[error("sasl.oauthbearer.jwks.endpoint.url {url}: expected https://, http:// or file://")]
+    UnsupportedScheme { url: String },
+}
 
 struct Known {
     env: Env,
@@ -42,20 +54,17 @@ impl Issuer {
     ///
     /// # Errors
     /// If the URL is none, or tokens were asked for without one.
-    pub(crate) fn start(env: &Env, config: &Config, cluster: &Cluster) -> Result<Option<Self>, String> {
+    pub(crate) fn start(env: &Env, config: &Config, cluster: &Cluster) -> Result<Option<Self>, IssuerError> {
         let text = &config.sasl_oauthbearer_jwks_endpoint_url;
         if text.is_empty() {
             let default = Config::default().sasl_enabled_mechanisms;
             let list = &config.sasl_enabled_mechanisms;
             let is_wanted = list.contains("OAUTHBEARER") && *list != default;
-            let why =
-                "sasl.enabled.mechanisms has OAUTHBEARER, which needs sasl.oauthbearer.jwks.endpoint.url";
-            return if is_wanted { Err(why.to_owned()) } else { Ok(None) };
+            return if is_wanted { Err(IssuerError::MissingUrl) } else { Ok(None) };
         }
-        let wrong = |why: String| format!("sasl.oauthbearer.jwks.endpoint.url {text}: {why}");
-        let url = Url::parse(text).map_err(|error| wrong(error.to_string()))?;
+        let url = Url::parse(text).map_err(|cause| IssuerError::MalformedUrl { url: text.clone(), cause })?;
         if !["http", "https", "file"].contains(&url.scheme()) {
-            return Err(wrong("expected https://, http:// or file://".to_owned()));
+            return Err(IssuerError::UnsupportedScheme { url: text.clone() });
         }
         let rules = config.token_rules(
             Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
@@ -87,14 +96,14 @@ impl fmt::Debug for Known {
 }
 
 impl Tokens for Known {
-    fn check(&self, token: &str) -> Result<Bearer, String> {
+    fn check(&self, token: &str) -> Result<Bearer, BadToken> {
         let keys = self.keys.load();
-        let keys = keys.as_ref().ok_or("the token issuer's keys are not loaded yet")?;
+        let keys = keys.as_ref().ok_or(BadToken::KeysNotLoaded)?;
         let checked = keys.check(token, &self.rules, self.env.clock.wall_ms());
         if checked == Err(BadToken::UnknownKey) {
             self.stale.notify_one();
         }
-        checked.map_err(|error| error.to_string())
+        checked
     }
 }
 
@@ -114,10 +123,10 @@ fn audiences(configured: &str, predates_check: bool) -> Vec<String> {
 
 async fn read_always(known: Arc<Known>, url: Url, refresh: Duration) {
     loop {
-        let fetched = timeout(FETCH_MAX, fetch(&known.env, &url)).await;
+        let fetched = timeout(FETCH_TIMEOUT, fetch(&known.env, &url)).await;
         let fetched = fetched.unwrap_or_else(|late| Err(io::Error::other(late)));
         let parse = if url.scheme() == "file" { Keys::read_private } else { Keys::read };
-        let pause = match fetched.and_then(|text| parse(&text).map_err(io::Error::other)) {
+        let delay = match fetched.and_then(|text| parse(&text).map_err(io::Error::other)) {
             Ok(keys) => {
                 if known.keys.load().as_ref().is_none_or(|before| before.problems() != keys.problems()) {
                     for problem in keys.problems() {
@@ -129,11 +138,11 @@ async fn read_always(known: Arc<Known>, url: Url, refresh: Duration) {
             }
             Err(error) => {
                 tracing::warn!(%url, %error, "can't read the token issuer's keys; trying again");
-                PAUSE
+                FETCH_BACKOFF.initial()
             }
         };
-        sleep(PAUSE.min(pause)).await;
-        let _ = timeout(pause.saturating_sub(PAUSE), known.stale.notified()).await;
+        sleep(REFRESH_INTERVAL_MIN.min(delay)).await;
+        let _ = timeout(delay.saturating_sub(REFRESH_INTERVAL_MIN), known.stale.notified()).await;
     }
 }
 
