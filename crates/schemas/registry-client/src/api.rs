@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use bytes::Bytes;
-use hyper::Method;
+use klamm_http_client::Method;
 use klamm_schema::SchemaId;
 use serde::{
     Deserialize,

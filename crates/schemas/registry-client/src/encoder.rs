@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use klamm_client::{Record, json};
-use klamm_schema::{SchemaType, Side, frame};
+use klamm_schema::{Mismatch, SchemaType, Side, frame};
 use serde_json::value::RawValue;
 
 use crate::{
@@ -21,6 +21,31 @@ pub struct SchemaChoice {
     pub version: Option<i32>,
     /// The Protobuf message; none is the first.
     pub message: Option<String>,
+}
+
+/// The reason why a record can't be encoded.
+#[derive(Debug, thiserror::Error)]
+pub enum EncodeError {
+    /// The text does not describe a record. The message comes from [`json::parse`], whose released signature returns only text.
+    #[error("{0}")]
+    RecordSyntax(String),
+    /// The text is not a JSON object.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The key or the value is not UTF-8, so it is not JSON.
+    #[error("the {} is not UTF-8", .0.name())]
+    NotUtf8(Side),
+    /// The key or the value is given in Base64 and not as JSON.
+    #[error("{name}_base64 can't be encoded; give {name} as JSON", name = .0.name())]
+    Base64(Side),
+    /// The key or the value does not fit its schema.
+    #[error("{}: {mismatch}", .side.name())]
+    Mismatch {
+        /// The side that does not fit.
+        side: Side,
+        /// The field, and what is wrong with it.
+        mismatch: Mismatch,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -74,12 +99,13 @@ impl Encoders {
     ///
     /// # Errors
     /// The side and the field that do not fit.
-    pub fn encode(&self, mut record: Record) -> Result<Record, String> {
+    pub fn encode(&self, mut record: Record) -> Result<Record, EncodeError> {
         for Encoder { side, version, message } in &self.0 {
             let Some(bytes) = payload(&mut record, *side) else { continue };
-            let text = std::str::from_utf8(bytes).map_err(|_| format!("the {} is not UTF-8", side.name()))?;
+            let text = std::str::from_utf8(bytes).map_err(|_| EncodeError::NotUtf8(*side))?;
             let body = version.schema.encode(text, message.as_deref());
-            *bytes = frame(version.id, &body.map_err(|why| format!("{}: {why}", side.name()))?).into();
+            let body = body.map_err(|mismatch| EncodeError::Mismatch { side: *side, mismatch })?;
+            *bytes = frame(version.id, &body).into();
             // Readers prefer the header, which names the schema that the record had before.
             record.headers.retain(|(name, _)| name != side.header());
         }
@@ -90,19 +116,15 @@ impl Encoders {
     ///
     /// # Errors
     /// If it is no record, or does not fit.
-    pub fn parse(&self, text: &[u8]) -> Result<(Record, Option<i32>), String> {
-        let (mut record, partition) = json::parse(text)?;
+    pub fn parse(&self, text: &[u8]) -> Result<(Record, Option<i32>), EncodeError> {
+        let (mut record, partition) = json::parse(text).map_err(EncodeError::RecordSyntax)?;
         if self.is_empty() {
             return Ok((record, partition));
         }
-        let members: HashMap<String, &RawValue> =
-            serde_json::from_slice(text).map_err(|error| error.to_string())?;
+        let members: HashMap<String, &RawValue> = serde_json::from_slice(text)?;
         for Encoder { side, .. } in &self.0 {
-            let name = side.name();
             if let Some(bytes) = payload(&mut record, *side) {
-                let json = members
-                    .get(name)
-                    .ok_or_else(|| format!("{name}_base64 can't be encoded; give {name} as JSON"))?;
+                let json = members.get(side.name()).ok_or(EncodeError::Base64(*side))?;
                 *bytes = json.get().to_owned().into();
             }
         }

@@ -3,18 +3,20 @@
 use std::{fmt, time::Duration};
 
 use bytes::Bytes;
-use hyper::Method;
 use klamm_client::Client;
+use klamm_env::Backoff;
+use klamm_http_client::Method;
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::sleep;
 
-use crate::{
-    error::Error,
-    http::{Endpoint, Failure},
-};
+use crate::{error::Error, http::Endpoint};
 
-/// The pause before each retry.
-const PAUSES: [Duration; 3] = [Duration::from_millis(50), Duration::from_millis(250), Duration::from_secs(1)];
+/// The backoff before each of the three retries.
+const RETRY_BACKOFFS: [Backoff; 3] = [
+    Backoff::fixed(Duration::from_millis(50)),
+    Backoff::fixed(Duration::from_millis(250)),
+    Backoff::fixed(Duration::from_secs(1)),
+];
 
 pub(crate) enum Transport {
     /// The private API of Klamm's Kafka listener.
@@ -36,24 +38,42 @@ impl Transport {
         target: &str,
         body: Bytes,
     ) -> Result<T, Error> {
-        let mut pauses = PAUSES.into_iter().filter(|_| method != Method::DELETE);
+        let (status, body) = self.send_with_retries(&method, target, body).await?;
+        self.read(status, &body)
+    }
+
+    /// Returns the status and the body of the last response.
+    #[klamm_env::boxed]
+    async fn send_with_retries(
+        &self,
+        method: &Method,
+        target: &str,
+        body: Bytes,
+    ) -> Result<(u16, Bytes), Error> {
+        let mut backoffs = RETRY_BACKOFFS.into_iter();
         loop {
-            let sent = match self {
+            let (outcome, is_retriable) = match self {
                 Self::Cluster(client) => {
                     let called = Box::pin(client.call_registry(method.as_str(), target, body.clone())).await;
-                    Ok(called
-                        .map_err(|error| Error::Unavailable(error.to_string()))?
-                        .ok_or(Error::NoRegistry)?)
+                    let response = called.map_err(|error| Error::Unavailable(error.to_string()))?;
+                    let (status, body) = response.ok_or(Error::NoRegistry)?;
+                    (Ok((status, body)), is_transient(status))
                 }
-                Self::Http(endpoint) => Box::pin(endpoint.send(&method, target, body.clone())).await,
+                Self::Http(endpoint) => match endpoint.send(method, target, body.clone()).await {
+                    Ok(response) => {
+                        let status = response.status().as_u16();
+                        let is_retriable = is_transient(status) && !endpoint.has_retry_after(&response);
+                        (Ok((status, response.into_body())), is_retriable)
+                    }
+                    Err(error) => (
+                        Err(Error::Unavailable(format!("can't reach {self}: {error}"))),
+                        error.is_transient(),
+                    ),
+                },
             };
-            let is_transient = matches!(sent, Ok((408 | 429 | 500.., _)) | Err(Failure::Broken(_)));
-            match (sent, pauses.next().filter(|_| is_transient)) {
-                (_, Some(pause)) => sleep(pause).await,
-                (Ok((status, body)), None) => return self.read(status, &body),
-                (Err(Failure::Broken(why) | Failure::Final(why)), None) => {
-                    return Err(Error::Unavailable(format!("can't reach {self}: {why}")));
-                }
+            match backoffs.next().filter(|_| is_retriable && method != Method::DELETE) {
+                Some(backoff) => sleep(backoff.initial()).await,
+                None => return outcome,
             }
         }
     }
@@ -80,6 +100,11 @@ impl Transport {
             _ => Error::Refused { code, message },
         })
     }
+}
+
+/// Whether a request with this response status may succeed later.
+fn is_transient(status: u16) -> bool {
+    matches!(status, 408 | 429 | 500..)
 }
 
 impl fmt::Display for Transport {

@@ -4,13 +4,10 @@ use std::io::Write;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full};
-use hyper::{Request, client::conn::http1, header};
-use hyper_util::rt::TokioIo;
 use klamm::Env;
 use klamm_client::{Options, TokenSource};
+use klamm_http_client::{self as http, Body, Client, Proxies, Request, Response, header};
 use klamm_sql::{Form, Statement};
-use klamm_tls::{Connector, Trust};
 use serde_json::{Value, json};
 use url::Url;
 
@@ -18,6 +15,8 @@ use crate::cli::Stop;
 
 /// The header and the trailer with a JSON array of warnings.
 const WARNINGS: &str = "klamm-warnings";
+/// The size limit of an error response. Rows are streamed, and have no limit.
+const ERROR_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Server {
     pub(super) url: Url,
@@ -26,42 +25,51 @@ pub(super) struct Server {
     pub(super) token: Option<TokenSource>,
 }
 
+/// The value of `--server` is not an HTTP or HTTPS address.
+#[derive(Debug, thiserror::Error)]
+#[error("expected a URL such as http://127.0.0.1:8080")]
+pub(super) struct InvalidServerUrl;
+
 /// Reads `HOST:PORT`, or a URL.
-pub(super) fn url(text: &str) -> Result<Url, String> {
+pub(super) fn url(text: &str) -> Result<Url, InvalidServerUrl> {
     let url = Url::parse(&if text.contains("://") { text.to_owned() } else { format!("http://{text}") });
-    url.ok()
-        .filter(|url| ["http", "https"].contains(&url.scheme()))
-        .ok_or("expected a URL such as http://127.0.0.1:8080".to_owned())
+    url.ok().filter(|url| ["http", "https"].contains(&url.scheme())).ok_or(InvalidServerUrl)
 }
 
 impl Server {
-    /// Writes the rows, and returns the warnings.
+    /// Writes the rows, and returns the warnings. There is no deadline, because a query may run until the user stops it.
     pub(super) async fn run(
         &self,
         statement: &Statement,
         form: Form,
         out: &mut impl Write,
     ) -> Result<Vec<String>, Stop> {
-        let host = self.url.host_str().unwrap_or_default();
-        let address = format!("{host}:{}", self.url.port_or_known_default().unwrap_or_default());
-        let unreachable = |error| {
-            Stop::failed(format!(
-                "can't reach {}: {error}; --server takes the address of the broker's --http",
-                self.url
-            ))
+        let options = http::Options {
+            tls: self.options.tls.clone(),
+            proxies: Proxies::from_env(),
+            response_bytes_max: ERROR_BYTES_MAX,
+            ..http::Options::default()
         };
-        let mut stream = Env::os().net.connect(&address).await.map_err(unreachable)?;
-        if self.url.scheme() == "https" {
-            let connector = self
-                .options
-                .tls
-                .clone()
-                .map_or_else(|| Connector::new(Trust::System, None), Ok)
-                .map_err(Stop::failed)?;
-            stream = connector.secure(stream, host.trim_matches(['[', ']'])).await.map_err(unreachable)?;
+        let client = Client::new(&Env::os(), options);
+        let request = self.request(statement, form).await?;
+        let response = client.stream(&self.url, request).await.map_err(|error| self.failure(error))?;
+        if !response.status().is_success() {
+            return Err(self.error_response(response).await);
         }
+        // A proxy may drop the trailer, and the header may be shorter.
+        let mut warnings = response.headers().get(WARNINGS).cloned();
+        let mut body = response.into_body();
+        while let Some(frame) = body.next_frame().await.map_err(|error| self.failure(error))? {
+            out.write_all(frame.data_ref().map_or(&[], |data| data))?;
+            warnings = frame.trailers_ref().and_then(|fields| fields.get(WARNINGS).cloned()).or(warnings);
+        }
+        warnings
+            .map_or(Ok(Vec::new()), |json| serde_json::from_slice(json.as_bytes()))
+            .map_err(|error| Stop::failed(format!("the warnings from {} can't be read: {error}", self.url)))
+    }
+
+    async fn request(&self, statement: &Statement, form: Form) -> Result<Request<Bytes>, Stop> {
         let mut request = Request::post("/api/v1/sql")
-            .header(header::HOST, address)
             .header(header::TE, "trailers")
             .header(header::CONNECTION, "TE")
             .header(header::CONTENT_TYPE, "application/json");
@@ -75,31 +83,36 @@ impl Server {
             );
         }
         let body = json!({"sql": statement.to_string(), "format": form.name()}).to_string();
-        let request = request.body(Full::<Bytes>::from(body)).map_err(Stop::failed)?;
-        let broken = |error| Stop::failed(format!("the response from {} was interrupted: {error}", self.url));
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-        let answered = async move {
-            let (head, mut body) = sender.send_request(request).await.map_err(broken)?.into_parts();
-            if !head.status.is_success() {
-                let told: Value = serde_json::from_slice(&body.collect().await.map_err(broken)?.to_bytes())
-                    .unwrap_or_default();
-                let other = format!(
-                    "{} responded with {}; was that broker built with the feature sql?",
-                    self.url, head.status
-                );
-                return Err(Stop::failed(told["error"].as_str().unwrap_or(&other)));
-            }
-            // A proxy may drop the trailer, and the header may be shorter.
-            let mut warnings = head.headers.get(WARNINGS).cloned();
-            while let Some(frame) = body.frame().await {
-                let frame = frame.map_err(broken)?;
-                out.write_all(frame.data_ref().map_or(&[], |data| data))?;
-                warnings = frame.trailers_ref().and_then(|fields| fields.get(WARNINGS).cloned()).or(warnings);
-            }
-            warnings.map_or(Ok(Vec::new()), |json| serde_json::from_slice(json.as_bytes())).map_err(|error| {
-                Stop::failed(format!("the warnings from {} can't be read: {error}", self.url))
-            })
+        request.body(Bytes::from(body)).map_err(Stop::failed)
+    }
+
+    /// Reads the message of a response whose status is not a success.
+    async fn error_response(&self, response: Response<Body>) -> Stop {
+        let status = response.status();
+        let body: Value = match response.into_body().read_to_end().await {
+            Ok(body) => serde_json::from_slice(&body).unwrap_or_default(),
+            Err(error) => return self.failure(error),
         };
-        tokio::join!(connection, answered).1
+        match body["error"].as_str() {
+            Some(message) => Stop::failed(message),
+            None => Stop::failed(format!(
+                "{} responded with {status}; was that broker built with the feature sql?",
+                self.url
+            )),
+        }
+    }
+
+    fn failure(&self, error: http::Error) -> Stop {
+        let url = &self.url;
+        Stop::failed(match error {
+            http::Error::Connect(_) | http::Error::TlsHandshake(_) => {
+                format!("can't reach {url}: {error}; --server takes the address of the broker's --http")
+            }
+            http::Error::ProxyConnect { .. } | http::Error::ProxyRefused { .. } => {
+                format!("can't reach {url}: {error}")
+            }
+            http::Error::TlsConfig(_) | http::Error::InvalidRequest(_) => error.to_string(),
+            _ => format!("the response from {url} was interrupted: {error}"),
+        })
     }
 }
