@@ -13,13 +13,24 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use klamm_model::{Bug, Epoch, Slot, planted};
 use klamm_store::{
     CompressedSegment, ManifestEntry, SegmentError, SegmentId, SegmentInfo,
-    index::{decode_directory, directory_bytes, encode_directory},
+    index::{IndexError, decode_directory, directory_bytes, encode_directory},
 };
 
 use crate::parts::{self, Part, Written};
 
 /// A pair of a checkpoint: what identifies a segment, and the rest.
 type Pair = (Bytes, Bytes);
+
+/// Why a checkpoint's entry for a segment can't be decoded.
+#[derive(Debug, thiserror::Error)]
+enum EntryError {
+    #[error("the checkpoint's list of segments is cut short")]
+    Truncated,
+    #[error("the parts of segment {0}: {1}")]
+    Parts(SegmentId, IndexError),
+    #[error("the directory of segment {0}: {1}")]
+    Directory(SegmentId, IndexError),
+}
 
 const KEY_BYTES: usize = 12;
 const FIXED_BYTES: usize = 32;
@@ -120,17 +131,16 @@ impl Stored {
         self.info.extents.span_at(range.start).unwrap_or(end..self.data_bytes.max(end))
     }
 
-    fn decode((mut key, mut value): Pair) -> Result<Self, String> {
+    fn decode((mut key, mut value): Pair) -> Result<Self, EntryError> {
         if key.len() != KEY_BYTES || value.len() < FIXED_BYTES {
-            return Err("the checkpoint's list of segments is cut short".to_owned());
+            return Err(EntryError::Truncated);
         }
         let id = SegmentId { first: Slot(key.get_u64()), generation: key.get_u32() };
         let (end, epoch, serial) = (value.get_u64(), Epoch(value.get_u32()), value.get_u32());
         let (data_bytes, index_bytes) = (value.get_u64(), value.get_u64());
-        let parts = parts::decode(&mut value, data_bytes)
-            .map_err(|error| format!("the parts of segment {id}: {error}"))?;
+        let parts = parts::decode(&mut value, data_bytes).map_err(|error| EntryError::Parts(id, error))?;
         let extents = decode_directory(&value, data_bytes.saturating_add(index_bytes))
-            .map_err(|error| format!("the directory of segment {id}: {error}"))?;
+            .map_err(|error| EntryError::Directory(id, error))?;
         let slots = id.first..Slot(end);
         let written = Written { first: slots.start.0, end: slots.end.0, epoch, serial };
         let info = SegmentInfo { id, slots, bytes: data_bytes + index_bytes, extents };
@@ -160,7 +170,8 @@ impl Table {
     pub(crate) fn restore(&mut self, pairs: Vec<Pair>) -> Result<(), SegmentError> {
         for pair in pairs {
             let id = SegmentId::sealed(Slot(0));
-            let stored = Stored::decode(pair).map_err(|what| SegmentError::Damaged { id, what })?;
+            let stored = Stored::decode(pair)
+                .map_err(|error| SegmentError::Damaged { id, what: error.to_string() })?;
             self.head.insert(stored.info.id);
             self.insert(stored, &[]);
         }

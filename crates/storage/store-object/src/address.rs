@@ -6,6 +6,8 @@ use std::{collections::BTreeMap, fmt, net::IpAddr, path::PathBuf};
 use object_store::path::Path;
 use url::{Host, Url};
 
+use crate::error::UrlError;
+
 /// Which kind of store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -54,47 +56,33 @@ impl fmt::Display for Address {
 }
 
 impl Address {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let url = Url::parse(text).map_err(|error| format!("the store's URL is not valid: {error}"))?;
+    pub(crate) fn parse(text: &str) -> Result<Self, UrlError> {
+        let url = Url::parse(text).map_err(UrlError::Syntax)?;
         let kind = match url.scheme() {
             "s3" => Kind::S3,
             "gs" => Kind::Gcs,
             "az" => Kind::Azure,
             "file" => Kind::Folder,
-            other => {
-                return Err(format!("{other}:// is not an object store: use s3://, gs://, az:// or file://"));
-            }
+            other => return Err(UrlError::UnknownScheme(other.to_owned())),
         };
         if !url.username().is_empty() || url.password().is_some() {
-            return Err(
-                "the store's URL has a user or a key in it: give credentials in the environment".to_owned()
-            );
+            return Err(UrlError::HasCredentials);
         }
         let mut parameters = BTreeMap::new();
         for (name, value) in url.query_pairs() {
             if !kind.parameters().contains(&&*name) {
-                let known = match kind.parameters() {
-                    [] => "there are none".to_owned(),
-                    known => format!("there are {}", known.join(", ")),
-                };
-                return Err(format!(
-                    "the store's URL has an unknown parameter, {name}: {known}; credentials belong in the environment"
-                ));
+                return Err(UrlError::UnknownParameter { name: name.into_owned(), known: kind.parameters() });
             }
             parameters.insert(name.into_owned(), value.into_owned());
         }
         if kind == Kind::Folder {
             let folder = url.to_file_path().ok().and_then(|folder| folder.to_str().map(str::to_owned));
-            let bucket =
-                folder.ok_or("the store's URL names no folder of this machine: write file:///folder")?;
+            let bucket = folder.ok_or(UrlError::NoFolder)?;
             return Ok(Self { kind, bucket, prefix: Path::default(), parameters });
         }
         let bucket = url.host_str().filter(|host| !host.is_empty());
-        let bucket = bucket.ok_or_else(|| {
-            format!("the store's URL names no bucket: write {}://bucket/prefix", url.scheme())
-        })?;
-        let prefix = Path::from_url_path(url.path())
-            .map_err(|error| format!("the store's URL has an invalid prefix: {error}"))?;
+        let bucket = bucket.ok_or_else(|| UrlError::NoBucket { scheme: url.scheme().to_owned() })?;
+        let prefix = Path::from_url_path(url.path()).map_err(UrlError::InvalidPrefix)?;
         Ok(Self { kind, bucket: bucket.to_owned(), prefix, parameters })
     }
 
@@ -104,12 +92,12 @@ impl Address {
     }
 
     /// A parameter that is true or false.
-    pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, String> {
+    pub(crate) fn flag(&self, name: &'static str) -> Result<Option<bool>, UrlError> {
         match self.parameter(name) {
             None => Ok(None),
             Some("true") => Ok(Some(true)),
             Some("false") => Ok(Some(false)),
-            Some(_) => Err(format!("the store's URL: {name} is true or false")),
+            Some(_) => Err(UrlError::NotBoolean(name)),
         }
     }
 
@@ -119,22 +107,17 @@ impl Address {
     }
 
     /// The endpoint of the URL, or else this one. Plain HTTP is for this machine, unless the URL or else `allow_http` allows it.
-    pub(crate) fn endpoint(&self, or: Option<&str>, allow_http: bool) -> Result<Option<Url>, String> {
+    pub(crate) fn endpoint(&self, or: Option<&str>, allow_http: bool) -> Result<Option<Url>, UrlError> {
         let Some(text) = self.parameter("endpoint").or(or) else { return Ok(None) };
-        let wrong = "the endpoint is not a URL: write https://host or http://127.0.0.1:9000";
-        let url = Url::parse(text).map_err(|_| wrong)?;
+        let url = Url::parse(text).map_err(|_| UrlError::InvalidEndpoint)?;
         if url.host().is_none() {
-            return Err(wrong.to_owned());
+            return Err(UrlError::InvalidEndpoint);
         }
         match url.scheme() {
             "https" => Ok(Some(url)),
             "http" if is_here(&url) || self.flag("allow_http")?.unwrap_or(allow_http) => Ok(Some(url)),
-            "http" => Err(
-                "the endpoint is not encrypted, and not on this machine: use https, or add allow_http=true \
-                           to the store's URL"
-                    .to_owned(),
-            ),
-            _ => Err(wrong.to_owned()),
+            "http" => Err(UrlError::UnencryptedEndpoint),
+            _ => Err(UrlError::InvalidEndpoint),
         }
     }
 }
@@ -156,7 +139,7 @@ mod tests {
     fn parsed(url: &str) -> String {
         match Address::parse(url) {
             Ok(address) => format!("{address} {:?}", address.parameters),
-            Err(error) => error,
+            Err(error) => error.to_string(),
         }
     }
 
@@ -197,7 +180,8 @@ mod tests {
     #[test]
     fn plain_http_is_for_this_machine() {
         let endpoint = |url: &str, or| {
-            let endpoint = Address::parse(url).unwrap().endpoint(or, false);
+            let endpoint =
+                Address::parse(url).unwrap().endpoint(or, false).map_err(|error| error.to_string());
             endpoint.map(|endpoint| endpoint.map(|endpoint| endpoint.to_string()))
         };
         let found = |text: &str| Ok(Some(text.to_owned()));

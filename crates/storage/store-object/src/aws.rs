@@ -20,6 +20,7 @@ use self::{
 };
 use crate::{
     environment::{Options, flag, variable},
+    error::{ConfigError, ProfileError},
     failure::line,
 };
 
@@ -48,7 +49,7 @@ pub(crate) fn domain(region: &str) -> &'static str {
 }
 
 /// The source that the environment selects, and the profile in use. That is empty if none is.
-pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), String> {
+pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), ConfigError> {
     if let Some(source) = from_environment(options)? {
         return Ok((source, Profile::default()));
     }
@@ -63,7 +64,8 @@ pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), String> {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {}
             // Nobody chose it for Klamm: it may be that of a person who logs in to this instance.
-            Err(why) => {
+            Err(error) => {
+                let why = error.to_string();
                 tracing::warn!(why, "the default AWS profile can't be used; trying the instance's role")
             }
         }
@@ -72,13 +74,13 @@ pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), String> {
 }
 
 /// None if there is none, or it has no credentials.
-fn default_profile(options: &Options) -> Result<Option<(Source, Profile)>, String> {
+fn default_profile(options: &Options) -> Result<Option<(Source, Profile)>, ProfileError> {
     let profiles = Profiles::load(options)?;
     let Ok(profile) = profiles.get("default") else { return Ok(None) };
     Ok(profiles.source("default")?.map(|source| (source, profile.clone())))
 }
 
-fn from_environment(options: &Options) -> Result<Option<Source>, String> {
+fn from_environment(options: &Options) -> Result<Option<Source>, ConfigError> {
     let get = |name: &str| variable(options, &[name]).map(str::to_owned);
     for (one, other) in [
         ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
@@ -86,7 +88,7 @@ fn from_environment(options: &Options) -> Result<Option<Source>, String> {
         ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
     ] {
         if get(one).is_some() && get(other).is_none() {
-            return Err(format!("{one} is set and {other} is not: set both"));
+            return Err(ConfigError::IncompletePair { set: one, unset: other });
         }
     }
     if let Some((key_id, secret_key)) = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY")) {
@@ -109,7 +111,7 @@ pub(crate) struct Providers<'a> {
 
 impl Providers<'_> {
     /// A source's provider. No request is made yet.
-    pub(crate) fn of(&self, source: Source) -> Result<AwsCredentialProvider, String> {
+    pub(crate) fn of(&self, source: Source) -> Result<AwsCredentialProvider, ConfigError> {
         match source {
             Source::Keys(keys) => Ok(Arc::new(StaticCredentialProvider::new(keys))),
             Source::WebIdentity { role, token_file } => self.built_in(&[
@@ -119,7 +121,7 @@ impl Providers<'_> {
                 (Key::StsEndpoint, Some(self.sts().as_str())),
             ]),
             Source::AssumeRole { role, source } => {
-                let endpoint = self.sts().parse().map_err(|_| "AWS_ENDPOINT_URL_STS must be a URL")?;
+                let endpoint = self.sts().parse().map_err(|_| ConfigError::InvalidStsEndpoint)?;
                 let (source, region) = (self.of(*source)?, self.region.to_owned());
                 Ok(self.temporary(Request::AssumeRole { role, source, endpoint, region }))
             }
@@ -129,9 +131,7 @@ impl Providers<'_> {
             Source::Container => self.container(),
             Source::Instance => {
                 if flag(self.options, "AWS_EC2_METADATA_DISABLED")? {
-                    return Err("there are no credentials, and AWS_EC2_METADATA_DISABLED is true: set AWS_ACCESS_KEY_ID \
-                                and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
-                        .to_owned());
+                    return Err(ConfigError::NoCredentials);
                 }
                 let endpoint = self.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
                 self.built_in(&[(Key::MetadataEndpoint, endpoint.map(|url| url.trim_end_matches('/')))])
@@ -139,13 +139,13 @@ impl Providers<'_> {
         }
     }
 
-    fn container(&self) -> Result<AwsCredentialProvider, String> {
+    fn container(&self) -> Result<AwsCredentialProvider, ConfigError> {
         if let Some(uri) = self.variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
             return self.built_in(&[(Key::ContainerCredentialsRelativeUri, Some(uri))]);
         }
-        let wrong = "AWS_CONTAINER_CREDENTIALS_FULL_URI must be the URL of the container's credentials";
-        let uri = self.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").ok_or(wrong)?;
-        let endpoint = uri.parse().map_err(|_| wrong)?;
+        let uri =
+            self.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").ok_or(ConfigError::InvalidContainerUri)?;
+        let endpoint = uri.parse().map_err(|_| ConfigError::InvalidContainerUri)?;
         match self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
             Some(file) => self.built_in(&[
                 (Key::ContainerCredentialsFullUri, Some(uri)),
@@ -172,10 +172,11 @@ impl Providers<'_> {
         Arc::new(Temporary::new(request, self.http.clone()))
     }
 
-    fn built_in(&self, settings: &[(Key, Option<&str>)]) -> Result<AwsCredentialProvider, String> {
+    fn built_in(&self, settings: &[(Key, Option<&str>)]) -> Result<AwsCredentialProvider, ConfigError> {
         let given = settings.iter().filter_map(|(key, value)| Some((*key, (*value)?)));
         let builder =
             given.fold(self.builder.clone(), |builder, (key, value)| builder.with_config(key, value));
-        Ok(Arc::clone(builder.build().map_err(|error| line(&error))?.credentials()))
+        let store = builder.build().map_err(|error| ConfigError::S3Library(line(&error)))?;
+        Ok(Arc::clone(store.credentials()))
     }
 }

@@ -22,6 +22,7 @@ use crate::{
     client::Client,
     cloud,
     environment::Options,
+    error::ConfigError,
     failure::Failure,
     library::LibraryStore,
     simulated::Simulated,
@@ -113,8 +114,8 @@ impl ObjectBackend {
     }
 
     fn open(url: &str, options: &Options) -> Result<Self, ConnectError> {
-        let address = Address::parse(url).map_err(ConnectError::Refused)?;
-        let named = |what: String| ConnectError::Refused(format!("{address}: {what}"));
+        let address = Address::parse(url).map_err(|error| ConnectError::Refused(error.to_string()))?;
+        let named = |error: ConfigError| ConnectError::Refused(format!("{address}: {error}"));
         let usage = Arc::<Usage>::default();
         let opened = match address.kind {
             Kind::S3 => cloud::s3(&address, options, &usage),
@@ -122,7 +123,7 @@ impl ObjectBackend {
             Kind::Azure => cloud::azure(&address, options, &usage),
             Kind::Folder => {
                 let folder = LocalFileSystem::new_with_prefix(address.folder());
-                let folder = folder.map_err(|_| named("there is no such folder: create it".to_owned()))?;
+                let folder = folder.map_err(|_| named(ConfigError::MissingFolder))?;
                 let client = Client::new(Arc::new(folder.with_fsync(true)));
                 return Ok(Self::new(client, address, None, true));
             }

@@ -6,7 +6,7 @@ use std::{future::Future, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream, stream::BoxStream};
-use klamm_env::Clock;
+use klamm_env::{Backoff, Clock};
 use klamm_store::{Small, Value, value_bytes};
 use object_store::{
     Error, GetOptions, GetRange, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions,
@@ -29,9 +29,6 @@ const BYTES_PER_MS_MIN: u64 = 4 << 10;
 /// How often a call that may be repeated is made before its failure counts: a scan makes thousands of them, and one that fails
 /// is the end of it.
 const TRIES: u32 = 5;
-/// The pause before the second try; each further one is twice as long. A store that throttles wants fewer calls.
-const PAUSE: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// GCS and R2 take one write of a name in this time, and respond to others with 429. GCS counts deletes, too.
 pub(crate) const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// How many parts of a value are sent at a time.
@@ -58,18 +55,13 @@ pub(crate) fn transfer(bytes: u64) -> Duration {
     Duration::from_millis(bytes / BYTES_PER_MS_MIN)
 }
 
-/// The pause before a call is made again that failed so many times.
-pub(crate) fn pause(failed: u32) -> Duration {
-    PAUSE.saturating_mul(1 << (failed - 1).min(10)).min(PAUSE_MAX)
+/// The delay after `failures` consecutive failures. It is longer if the last one was a rate limit.
+pub(crate) fn backoff(last: &Failure, failures: u32) -> Duration {
+    Backoff::STORE.delay(failures) + if last.is_rate_limited() { WRITE_INTERVAL } else { Duration::ZERO }
 }
 
-/// The same, but long enough for a rate limit if the last failure was one.
-pub(crate) fn backoff(failure: &Failure, failed: u32) -> Duration {
-    pause(failed) + if failure.is_rate_limited() { WRITE_INTERVAL } else { Duration::ZERO }
-}
-
-/// Makes a call again that failed, unless it was refused. It is one that may be made any number of times.
-pub(crate) async fn again<T, F>(call: impl Fn() -> F + Send) -> Result<T, Failure>
+/// Makes an idempotent call, and retries it with backoff unless the store refuses it.
+pub(crate) async fn retry<T, F>(call: impl Fn() -> F + Send) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>> + Send,
 {
@@ -119,7 +111,7 @@ impl Client {
         bytes: u64,
         call: impl Fn() -> F + Send + Sync,
     ) -> Result<T, Failure> {
-        again(|| async { self.within(what, bytes, call()).await?.map_err(failed(what)) }).await
+        retry(|| async { self.within(what, bytes, call()).await?.map_err(failed(what)) }).await
     }
 
     pub(crate) async fn within<T>(
@@ -171,7 +163,7 @@ impl Client {
                 let payload = PutPayload::from_iter(value);
                 let put =
                     async || self.put_once(path, &payload, PutMode::Overwrite).await?.map_err(failed("put"));
-                again(put).await
+                retry(put).await
             }
         }
     }
@@ -181,7 +173,7 @@ impl Client {
         let bytes = value_bytes(&value) as u64;
         let begin =
             async || self.within("put", 0, store.create_multipart(path)).await?.map_err(failed("put"));
-        let id = again(begin).await?;
+        let id = retry(begin).await?;
         let sent = stream::iter(parts(value).into_iter().enumerate()).map(|(number, part)| {
             let id = &id;
             async move {
@@ -189,7 +181,7 @@ impl Client {
                     let put = store.put_part(path, id, number, part.clone());
                     self.within("put", PART_BYTES as u64, put).await?.map_err(failed("put a part"))
                 };
-                again(send).await
+                retry(send).await
             }
         });
         let ended = async {
@@ -202,7 +194,7 @@ impl Client {
                     ended => ended,
                 }
             };
-            again(end).await
+            retry(end).await
         };
         let ended = ended.await;
         if ended.is_err() {
@@ -228,7 +220,7 @@ impl Client {
         range: Option<Range<u64>>,
         bytes_max: u64,
     ) -> Result<Small, Failure> {
-        again(|| self.get_once(path, range.clone(), bytes_max)).await
+        retry(|| self.get_once(path, range.clone(), bytes_max)).await
     }
 
     /// The answer says how large the object is before its bytes come: those of a larger one are not asked for.
@@ -288,7 +280,7 @@ impl Client {
         after: Option<&Path>,
         wanted: impl Fn(ObjectMeta) -> Option<T> + Send + Sync,
     ) -> Result<Vec<T>, Failure> {
-        again(async || {
+        retry(async || {
             let mut objects: BoxStream<'_, _> = match after {
                 None => self.store.list(Some(folder)),
                 Some(after) => self.store.list_with_offset(Some(folder), after),
@@ -306,7 +298,7 @@ impl Client {
 
     /// Removes objects; those that are not there are fine.
     pub(crate) async fn delete(&self, paths: &[Path]) -> Result<(), Failure> {
-        again(|| self.delete_once(paths)).await
+        retry(|| self.delete_once(paths)).await
     }
 
     pub(crate) async fn delete_once(&self, paths: &[Path]) -> Result<(), Failure> {

@@ -17,6 +17,7 @@ use crate::{
     address::{Address, is_here},
     aws::{self, Providers, Source},
     environment::{Options, flag, settings, variable},
+    error::ConfigError,
     failure::line,
     http::Connections,
     refresh::with_fallback,
@@ -63,7 +64,7 @@ fn once() -> RetryConfig {
 }
 
 /// Opens `s3://bucket/prefix`.
-pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, String> {
+pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, ConfigError> {
     let (source, profile) = aws::resolve(options)?;
     let region = address.parameter("region").or(variable(options, &["AWS_REGION", "AWS_DEFAULT_REGION"]));
     let region = region.or(profile.get("region")).unwrap_or("us-east-1");
@@ -76,13 +77,10 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
     let path_style =
         address.flag("path_style")?.unwrap_or(endpoint.is_some() || address.bucket.contains('.'));
     let regional = || format!("https://s3.{region}.{}", aws::domain(region)).parse::<Url>();
-    let mut endpoint =
-        endpoint.map_or_else(regional, Ok).map_err(|_| "no region has this name: correct AWS_REGION")?;
+    let mut endpoint = endpoint.map_or_else(regional, Ok).map_err(|_| ConfigError::InvalidRegion)?;
     if !path_style {
         let host = format!("{}.{}", address.bucket, endpoint.host_str().unwrap_or_default());
-        endpoint
-            .set_host(Some(&host))
-            .map_err(|_| "the bucket can't be part of the endpoint's name: use path_style=true")?;
+        endpoint.set_host(Some(&host)).map_err(|_| ConfigError::BucketNotInHost)?;
     }
     // TLS guards the bytes on their way, and within this machine there is none. A signature of them takes 0.7 s a GB, as much as
     // all else that a broker does for them.
@@ -99,11 +97,12 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
     let is_given = !matches!(source, Source::Instance);
     let providers = Providers { options, region, http: HttpClient::new(connections), builder: &builder };
     let provider = with_fallback(&providers.of(source)?);
-    Ok(Cloud::new(builder.with_credentials(provider).build().map_err(|error| line(&error))?, is_given))
+    let store = builder.with_credentials(provider).build();
+    Ok(Cloud::new(store.map_err(|error| ConfigError::S3Library(line(&error)))?, is_given))
 }
 
 /// Opens `gs://bucket/prefix`.
-pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, String> {
+pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, ConfigError> {
     let credentials = settings(options, &GCS_CREDENTIALS);
     let emulator = variable(options, &["STORAGE_EMULATOR_HOST"]).map(|host| match host.contains("://") {
         true => host.to_owned(),
@@ -126,17 +125,17 @@ pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> R
         .clone()
         .build()
         .and_then(|plain| builder.with_credentials(with_fallback(plain.credentials())).build())
-        .map_err(|error| format!("Google's credentials can't be used: {}", line(&error)))?;
+        .map_err(|error| ConfigError::GoogleCredentials(line(&error)))?;
     Ok(Cloud::new(store, emulator.is_some() || !credentials.is_empty()))
 }
 
 /// Opens `az://container/prefix`.
-pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, String> {
+pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, ConfigError> {
     let credentials = settings(options, &AZURE_CREDENTIALS);
     let account = address
         .parameter("account")
         .or(variable(options, &["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"]))
-        .ok_or("the storage account is not known: set AZURE_STORAGE_ACCOUNT_NAME, or add account=NAME to the store's URL")?;
+        .ok_or(ConfigError::NoAzureAccount)?;
     let mut builder = MicrosoftAzureBuilder::new()
         .with_container_name(&address.bucket)
         .with_account(account)
@@ -155,7 +154,7 @@ pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) ->
         .clone()
         .build()
         .and_then(|plain| builder.with_credentials(with_fallback(plain.credentials())).build())
-        .map_err(|_| "Azure's credentials can't be used: AZURE_STORAGE_ACCOUNT_KEY is base64")?;
+        .map_err(|_| ConfigError::AzureCredentials)?;
     Ok(Cloud::new(store, !credentials.is_empty()))
 }
 
@@ -167,7 +166,7 @@ mod tests {
     const SECRET: &str = "S3CRETS3CRETS3CRETS3CRET";
 
     /// The environment and the URL of each store.
-    fn opened(open: fn(&Address, &Options, &Arc<Usage>) -> Result<Cloud, String>, url: &str) -> Cloud {
+    fn opened(open: fn(&Address, &Options, &Arc<Usage>) -> Result<Cloud, ConfigError>, url: &str) -> Cloud {
         let names = ["AWS_ACCESS_KEY_ID", "AZURE_STORAGE_ACCOUNT_NAME", "STORAGE_EMULATOR_HOST"];
         let secrets = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AZURE_STORAGE_ACCOUNT_KEY"];
         let known = names.map(|name| (name.to_owned(), "localhost".to_owned()));

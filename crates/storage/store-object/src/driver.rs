@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
+use klamm_env::Backoff;
 use klamm_env::Clock;
 use klamm_model::Slot;
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written};
@@ -11,7 +12,7 @@ use object_store::{ObjectStore, path::Path};
 use tokio::time::sleep;
 
 use crate::{
-    client::{Client, pause, transfer},
+    client::{Client, transfer},
     names,
 };
 
@@ -118,6 +119,6 @@ impl Driver for ObjectDriver {
     }
 
     async fn rest(&self, failed: u32) {
-        sleep(pause(failed)).await;
+        sleep(Backoff::STORE.delay(failed)).await;
     }
 }

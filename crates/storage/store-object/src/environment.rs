@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::error::ConfigError;
+
 /// The environment as it was handed in.
 pub(crate) type Options = BTreeMap<String, String>;
 
@@ -28,11 +30,11 @@ pub(crate) fn variable<'a>(options: &'a Options, names: &[&str]) -> Option<&'a s
 }
 
 /// A boolean variable; false if it is not set.
-pub(crate) fn flag(options: &Options, name: &str) -> Result<bool, String> {
+pub(crate) fn flag(options: &Options, name: &'static str) -> Result<bool, ConfigError> {
     match variable(options, &[name]).map(str::to_ascii_lowercase).as_deref() {
         Some("true" | "1" | "on" | "yes" | "y") => Ok(true),
         Some("false" | "0" | "off" | "no" | "n") | None => Ok(false),
-        Some(_) => Err(format!("{name} must be true or false")),
+        Some(_) => Err(ConfigError::NotBoolean(name)),
     }
 }
 

@@ -45,7 +45,7 @@ impl Failure {
     }
 
     pub(crate) fn is_rate_limited(&self) -> bool {
-        self.answer().is_some_and(|answer| answer.status.starts_with("429"))
+        self.answer().is_some_and(|answer| answer.status == 429)
     }
 
     /// Whether other requests made the store reject this one, which had no effect.
@@ -78,7 +78,7 @@ impl From<Failure> for Error {
     }
 }
 
-/// An error response that did not pass through the library, in the library's words.
+/// An error response that did not pass through the library.
 #[derive(Debug, thiserror::Error)]
 #[error("Server returned non-2xx status code: {status}: {body}")]
 pub(crate) struct StatusError {
@@ -89,8 +89,10 @@ pub(crate) struct StatusError {
 /// An HTTP answer that is an error.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Answer {
+    /// The HTTP status; 0 if it can't be parsed.
+    status: u16,
     /// The status and its reason, such as `403 Forbidden`.
-    status: String,
+    status_line: String,
     /// The store's own code, such as `NoSuchBucket`; empty if there is none.
     code: String,
     /// The store's explanation; empty if there is none.
@@ -98,19 +100,41 @@ struct Answer {
 }
 
 impl Answer {
+    /// Reads the store's code and message from a body in XML or JSON.
+    fn new(status: u16, status_line: String, body: &str) -> Self {
+        let code = between(body, "<Code>", "</Code>").or_else(|| between(body, "\"error\":\"", "\""));
+        let message = between(body, "<Message>", "</Message>")
+            .or_else(|| between(body, "\"error_description\":\"", "\""));
+        let (code, message) = (first_line(code.unwrap_or_default()), first_line(message.unwrap_or_default()));
+        Self { status, status_line, code, message }
+    }
+
+    /// Parses an error message of `object_store`, which exposes a response's status and body only as text.
+    fn from_library_text(text: &str) -> Option<Self> {
+        let (_, response) = text.split_once("Server returned non-2xx status code: ")?;
+        let (status_line, body) = response.split_once(": ").unwrap_or((response.trim_end_matches(':'), ""));
+        let status = status_line.split(' ').next().and_then(|status| status.parse().ok());
+        Some(Self::new(status.unwrap_or(0), status_line.to_owned(), body))
+    }
+
+    /// Whether Azure rejects the account or its key. The response is recognized by its message.
+    fn is_azure_login_failure(&self) -> bool {
+        self.message.starts_with("Server failed to authenticate")
+    }
+
     fn is_contended(&self) -> bool {
-        self.status.starts_with("429")
+        self.status == 429
             || matches!(
                 self.code.as_str(),
                 "ConditionalRequestConflict" | "OperationAborted" | "SlowDown" | "ServerBusy"
             )
-            || (self.status.starts_with("409") && self.code.is_empty())
+            || (self.status == 409 && self.code.is_empty())
     }
 
     fn is_transient(&self) -> bool {
         self.is_contended()
-            || !self.status.starts_with('4')
-            || self.status.starts_with("408")
+            || !(400..500).contains(&self.status)
+            || self.status == 408
             // S3 and STS send these with the status 400.
             || matches!(self.code.as_str(), "RequestTimeout" | "Throttling" | "IDPCommunicationError")
     }
@@ -121,8 +145,8 @@ impl Answer {
 /// The library reports every 409 as `AlreadyExists`. That is right for Azure's `BlobAlreadyExists`. After S3's
 /// `ConditionalRequestConflict` or Azure's `ContainerBeingDeleted`, the name may still be free.
 pub(crate) fn reclassify_conflict(error: Error) -> Error {
-    let is_conflict = answer(&error)
-        .is_some_and(|answer| answer.status.starts_with("409") && !answer.code.ends_with("AlreadyExists"));
+    let is_conflict =
+        answer(&error).is_some_and(|answer| answer.status == 409 && !answer.code.ends_with("AlreadyExists"));
     match error {
         Error::AlreadyExists { source, .. } if is_conflict => {
             Error::Generic { store: "object store", source }
@@ -149,27 +173,21 @@ fn first_line(text: &str) -> String {
     text.lines().next().unwrap_or_default().chars().take(MESSAGE_CHARS_MAX).collect()
 }
 
-/// The HTTP answer in an error. The library offers it as text only.
+/// The HTTP response that caused an error, if there is one.
 fn answer(error: &Error) -> Option<Answer> {
-    let cause = cause(error).to_string();
-    let (_, said) = cause.split_once("Server returned non-2xx status code: ")?;
-    let (status, body) = said.split_once(": ").unwrap_or((said.trim_end_matches(':'), ""));
-    let code = between(body, "<Code>", "</Code>").or_else(|| between(body, "\"error\":\"", "\""));
-    let message =
-        between(body, "<Message>", "</Message>").or_else(|| between(body, "\"error_description\":\"", "\""));
-    Some(Answer {
-        status: status.to_owned(),
-        code: first_line(code.unwrap_or_default()),
-        message: first_line(message.unwrap_or_default()),
-    })
+    let cause = cause(error);
+    match cause.downcast_ref() {
+        Some(StatusError { status, body }) => Some(Answer::new(status.as_u16(), status.to_string(), body)),
+        None => Answer::from_library_text(&cause.to_string()),
+    }
 }
 
 /// An error as one line.
 pub(crate) fn line(error: &Error) -> String {
-    let Some(Answer { status, code, message }) = answer(error) else {
+    let Some(Answer { status_line, code, message, .. }) = answer(error) else {
         return first_line(&cause(error).to_string());
     };
-    [status, code, message].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
+    [status_line, code, message].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
 }
 
 /// Whether there is no such object. A missing bucket is another matter: nothing in it may pass for deleted.
@@ -218,12 +236,12 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
         let what = "its certificate is not trusted: name its CA file in SSL_CERT_FILE or AWS_CA_BUNDLE";
         return ConnectError::Refused(what.to_owned());
     }
-    let Some(Answer { status, code, message }) = answer(error) else {
+    let Some(response) = answer(error) else {
         let line = line(error);
         return if refused(error) { ConnectError::Refused(line) } else { ConnectError::Unreachable(line) };
     };
-    let known = match code.as_str() {
-        _ if message.starts_with("Server failed to authenticate") => {
+    let known = match response.code.as_str() {
+        _ if response.is_azure_login_failure() => {
             "the account or its key is wrong: correct AZURE_STORAGE_ACCOUNT_NAME or AZURE_STORAGE_ACCOUNT_KEY"
         }
         "NoSuchBucket" | "ContainerNotFound" => "there is no such bucket: create it, or correct the URL",
@@ -236,6 +254,7 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
             "it has no conditional puts, without which brokers would overwrite each other's data: use another store"
         }
         "AuthorizationHeaderMalformed" | "IllegalLocationConstraintException" => {
+            let message = &response.message;
             return ConnectError::Refused(format!("the region is wrong: correct AWS_REGION ({message})"));
         }
         _ => "",
@@ -244,8 +263,8 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
         return ConnectError::Refused(known.to_owned());
     }
     let line = line(error);
-    match status.split(' ').next() {
-        Some("401" | "403") => ConnectError::Refused(format!(
+    match response.status {
+        401 | 403 => ConnectError::Refused(format!(
             "these credentials may not {} objects there: allow them to put, get, list and delete ({line})",
             failure.what
         )),
@@ -284,6 +303,15 @@ mod tests {
         ] {
             assert_eq!(failure(said).to_string(), line);
         }
+    }
+
+    #[test]
+    fn own_status_errors_are_classified_by_type() {
+        let response =
+            StatusError { status: StatusCode::TOO_MANY_REQUESTS, body: "<Code>Busy</Code>".to_owned() };
+        let failure = Failure::new("put", Error::Generic { store: "S3", source: Box::new(response) });
+        assert!(failure.is_rate_limited());
+        assert_eq!(failure.to_string(), "put: 429 Too Many Requests: Busy");
     }
 
     #[test]

@@ -25,7 +25,7 @@ use object_store::{
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 
-use crate::{environment::Options, proxy::ProxyConnector};
+use crate::{environment::Options, error::ConfigError, proxy::ProxyConnector};
 
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Stores close connections that are idle; a request on one of them fails.
@@ -56,7 +56,7 @@ impl Connections {
         bucket: &str,
         options: &Options,
         usage: Arc<Usage>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ConfigError> {
         let mut tcp = Tcp::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
@@ -65,8 +65,7 @@ impl Connections {
         #[expect(deprecated, reason = "the other provider is C that takes minutes to build")]
         let crypto = ring::default_provider();
         let tls = ClientConfig::builder_with_provider(Arc::new(crypto))
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
+            .with_safe_default_protocol_versions()?
             .with_root_certificates(roots(trusted)?)
             .with_no_client_auth();
         let connector = HttpsConnectorBuilder::new()
@@ -82,7 +81,7 @@ impl Connections {
     }
 }
 
-fn roots(file: Option<&str>) -> Result<RootCertStore, String> {
+fn roots(file: Option<&str>) -> Result<RootCertStore, ConfigError> {
     let found = match file {
         Some(file) => load_certs_from_paths(Some(file.as_ref()), None),
         // Of SSL_CERT_FILE and SSL_CERT_DIR, or where the system has them.
@@ -91,7 +90,7 @@ fn roots(file: Option<&str>) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(found.certs);
     match file {
-        Some(file) if added == 0 => Err(format!("AWS_CA_BUNDLE: there is no certificate in {file}")),
+        Some(file) if added == 0 => Err(ConfigError::EmptyCaBundle { file: file.to_owned() }),
         // Without any, only plain HTTP works: a machine need not have them.
         _ => Ok(roots),
     }

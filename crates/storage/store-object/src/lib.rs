@@ -42,6 +42,7 @@ mod client;
 mod cloud;
 mod driver;
 mod environment;
+mod error;
 mod failure;
 mod hedge;
 mod http;

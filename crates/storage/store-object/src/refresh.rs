@@ -6,7 +6,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use klamm_env::{Clock as _, OsClock};
+use klamm_env::{Backoff, Clock as _, OsClock};
 use object_store::{CredentialProvider, Result};
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -17,8 +17,8 @@ use crate::failure::line;
 const GRACE: Duration = Duration::from_secs(3 * 60);
 /// How long a request that has valid credentials waits for newer ones.
 const REFRESH_MAX: Duration = Duration::from_secs(2);
-/// The pause after a refresh that failed.
-const BACKOFF: Duration = Duration::from_secs(10);
+/// The delay after a failed refresh.
+const REFRESH_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 
 type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
@@ -77,14 +77,14 @@ impl<T: Send + Sync + 'static> CredentialProvider for Fallback<T> {
             Ok(Err(error)) => line(&error),
             Err(_) => {
                 // A slow source still fills its provider's cache.
-                tokio::spawn(timeout(BACKOFF, refresh));
+                tokio::spawn(timeout(REFRESH_BACKOFF.initial(), refresh));
                 "no response in time".to_owned()
             }
         };
         let mut state = self.state.lock();
         // Of concurrent requests, the first one reports.
         if state.retry_at == retry_at {
-            state.retry_at = self.clock.monotonic() + BACKOFF;
+            state.retry_at = self.clock.monotonic() + REFRESH_BACKOFF.initial();
             tracing::warn!(
                 "the object store's credentials were not refreshed, and expire in minutes: {cause}"
             );

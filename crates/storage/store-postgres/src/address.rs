@@ -46,8 +46,8 @@ impl Address {
         let (server, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = server.split_once('/').unwrap_or((server, ""));
         let Parameters { schema, connections, is_pooled, tls, hosts, others } =
-            Parameters::parse(query).map_err(|what| refused(&what))?;
-        let (ssl_mode, mut tls) = tls.build().map_err(|what| refused(&what))?;
+            Parameters::parse(query).map_err(|error| refused(&error.to_string()))?;
+        let (ssl_mode, mut tls) = tls.build().map_err(|error| refused(&error.to_string()))?;
 
         let mut common = config(&format!("postgres://{credentials}/{database}?{}", others.join("&")))?;
         common.ssl_mode(ssl_mode).target_session_attrs(TargetSessionAttrs::ReadWrite);

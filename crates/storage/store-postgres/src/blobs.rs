@@ -6,7 +6,7 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
-use klamm_store_remote::{Failure, again, within};
+use klamm_store_remote::{Failure, retry, within};
 use tokio_postgres::types::Type;
 
 use crate::{server::Server, session::Arguments};
@@ -90,27 +90,27 @@ impl PostgresBlobs {
 impl Blobs for PostgresBlobs {
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
         let value = flatten(value);
-        Ok(again(|| self.put_once(name, &value)).await?)
+        Ok(retry(|| self.put_once(name, &value)).await?)
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
-        match again(|| self.size_once(name)).await? {
+        match retry(|| self.size_once(name)).await? {
             Some(bytes) => self.get_range(name, 0..bytes).await,
             None => Ok(None),
         }
     }
 
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
-        Ok(again(|| self.get_once(name, &range)).await?)
+        Ok(retry(|| self.get_once(name, &range)).await?)
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
-        Ok(again(|| self.list_once(folder)).await?)
+        Ok(retry(|| self.list_once(folder)).await?)
     }
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
         for some in names.chunks(DELETED_AT_ONCE) {
-            again(|| self.delete_once(some)).await?;
+            retry(|| self.delete_once(some)).await?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
-use klamm_store_remote::{Failure, GETS_AHEAD, again, append_max, rest};
+use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry};
 use tokio_postgres::types::Type;
 
 use crate::{server::Server, session::Arguments};
@@ -122,13 +122,13 @@ impl Driver for PostgresDriver {
     }
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
-        Ok(again(|| self.write_once(CONFIRM, name, prefix)).await?)
+        Ok(retry(|| self.write_once(CONFIRM, name, prefix)).await?)
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         let mut bytes_max = AT_ONCE_BYTES;
         loop {
-            match again(|| self.get_once(name, bytes_max)).await? {
+            match retry(|| self.get_once(name, bytes_max)).await? {
                 Found::Value(value) => return Ok(value),
                 Found::Larger(bytes) => bytes_max = bytes,
             }
@@ -136,19 +136,19 @@ impl Driver for PostgresDriver {
     }
 
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
-        Ok(match again(|| self.get_once(name, bytes_max as u64)).await? {
+        Ok(match retry(|| self.get_once(name, bytes_max as u64)).await? {
             Found::Value(value) => Small::Value(value),
             Found::Larger(_) => Small::Larger,
         })
     }
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        Ok(again(|| self.list_once(listing)).await?)
+        Ok(retry(|| self.list_once(listing)).await?)
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         for some in names.chunks(DELETED_AT_ONCE) {
-            again(|| self.delete_once(some)).await?;
+            retry(|| self.delete_once(some)).await?;
         }
         Ok(())
     }
@@ -162,6 +162,6 @@ impl Driver for PostgresDriver {
     }
 
     async fn rest(&self, failed: u32) {
-        rest(failed).await;
+        backoff(failed).await;
     }
 }

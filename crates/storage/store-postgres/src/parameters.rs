@@ -32,6 +32,19 @@ const RESTRICTED: &[(&str, &[&str], &str)] = &[
     ("require_auth", &[""], "use channel_binding=require, which demands SCRAM"),
 ];
 
+/// Why a query parameter is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ParameterError {
+    #[error("{name} can't be honoured; {remedy}")]
+    Unsupported { name: String, remedy: &'static str },
+    #[error("{name} must be {yes} or {no}")]
+    InvalidFlag { name: String, yes: &'static str, no: &'static str },
+    #[error("schema must be a word of a-z, 0-9 and _ that begins with a letter")]
+    InvalidSchema,
+    #[error("connections must be 2 or more")]
+    InvalidConnections,
+}
+
 /// The parameters, sorted by who takes them.
 #[derive(Default)]
 pub(crate) struct Parameters {
@@ -47,7 +60,7 @@ pub(crate) struct Parameters {
 }
 
 impl Parameters {
-    pub(crate) fn parse(query: &str) -> Result<Self, String> {
+    pub(crate) fn parse(query: &str) -> Result<Self, ParameterError> {
         let others = vec![KEEPALIVE.to_owned()];
         let mut parameters =
             Self { schema: SCHEMA.to_owned(), connections: CONNECTIONS, others, ..Self::default() };
@@ -57,31 +70,29 @@ impl Parameters {
         Ok(parameters)
     }
 
-    fn take(&mut self, pair: &str) -> Result<(), String> {
+    fn take(&mut self, pair: &str) -> Result<(), ParameterError> {
         let (name, encoded) = pair.split_once('=').unwrap_or((pair, ""));
         let value = percent_decode_str(encoded).decode_utf8_lossy().into_owned();
         if let Some((_, accepted, remedy)) = RESTRICTED.iter().find(|(known, ..)| *known == name) {
             if accepted.iter().any(|accepted| accepted.eq_ignore_ascii_case(&value)) {
                 return Ok(());
             }
-            return Err(format!("{name} can't be honoured; {remedy}"));
+            return Err(ParameterError::Unsupported { name: name.to_owned(), remedy });
         }
-        let flag = |yes: &str, no: &str| {
+        let flag = |yes: &'static str, no: &'static str| {
             if value == yes || value == no {
                 Ok(value == yes)
             } else {
-                Err(format!("{name} must be {yes} or {no}"))
+                Err(ParameterError::InvalidFlag { name: name.to_owned(), yes, no })
             }
         };
         let given = (!value.is_empty()).then(|| value.clone());
         match name {
             "schema" if is_name(&value) => self.schema = value,
-            "schema" => {
-                return Err("schema must be a word of a-z, 0-9 and _ that begins with a letter".to_owned());
-            }
+            "schema" => return Err(ParameterError::InvalidSchema),
             "connections" => {
                 let number = value.parse().ok().filter(|number| *number >= CONNECTIONS_MIN);
-                self.connections = number.ok_or("connections must be 2 or more")?;
+                self.connections = number.ok_or(ParameterError::InvalidConnections)?;
             }
             "pool_mode" => self.is_pooled = Some(flag("transaction", "session")?),
             "pgbouncer" => self.is_pooled = flag("true", "false")?.then_some(true).or(self.is_pooled),

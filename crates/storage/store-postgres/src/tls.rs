@@ -2,16 +2,52 @@
 
 use std::sync::Arc;
 
-use klamm_tls::server_verifier;
+use klamm_tls::{BadPem, server_verifier};
 use rustls::{
     ClientConfig, Error, InconsistentKeys, RootCertStore, SupportedProtocolVersion,
-    client::{WebPkiServerVerifier, danger::ServerCertVerifier},
+    client::{VerifierBuilderError, WebPkiServerVerifier, danger::ServerCertVerifier},
     crypto::CryptoProvider,
-    pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, pem::PemObject},
+    pki_types::{
+        CertificateDer, CertificateRevocationListDer, PrivateKeyDer,
+        pem::{self, PemObject},
+    },
     sign::{CertifiedKey, SingleCertAndKey},
     version::{TLS12, TLS13},
 };
 use tokio_postgres::config::SslMode;
+
+/// Why the TLS parameters of a URL, or the files that they name, can't be used.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TlsError {
+    #[error("ssl and sslmode=disable contradict each other")]
+    RequiredAndDisabled,
+    #[error("sslmode must be disable, allow, prefer, require, verify-ca or verify-full")]
+    UnknownMode,
+    #[error("sslmode=verify-ca needs the CA file as sslrootcert")]
+    NoCaFile,
+    #[error("a protocol version is written as TLSv1.2 or TLSv1.3")]
+    UnknownVersion,
+    #[error("the protocol versions must include TLSv1.2 or TLSv1.3")]
+    NoSupportedVersion,
+    #[error("name both sslcert and sslkey, or neither")]
+    IncompleteIdentity,
+    #[error("sslcrl needs sslmode=verify-full and sslrootcert")]
+    CrlWithoutVerification,
+    #[error("no certificate to check the server by; name a file as sslrootcert")]
+    NoRoots,
+    #[error("sslrootcert can't be used: {0}")]
+    InvalidRoots(BadPem),
+    #[error("sslcrl can't be used: {0}")]
+    InvalidCrl(VerifierBuilderError),
+    #[error("{parameter} {path} has nothing of its kind; it must be unencrypted PEM")]
+    EmptyFile { parameter: &'static str, path: String },
+    #[error("{parameter} {path} can't be read: {error}")]
+    UnreadableFile { parameter: &'static str, path: String, error: pem::Error },
+    #[error("sslkey {key} can't be used: {error}")]
+    InvalidKey { key: String, error: Error },
+    #[error("sslkey {key} is not the key of sslcert {certificate}")]
+    KeyMismatch { key: String, certificate: String },
+}
 
 /// The TLS parameters of a URL.
 #[derive(Default)]
@@ -34,29 +70,21 @@ impl TlsOptions {
         deprecated,
         reason = "ring knows no post-quantum algorithms; the other choice is a large C library"
     )]
-    pub(crate) fn build(&self) -> Result<(SslMode, ClientConfig), String> {
+    pub(crate) fn build(&self) -> Result<(SslMode, ClientConfig), TlsError> {
         let mode = self.mode.as_deref().unwrap_or("prefer");
         let ssl_mode = match mode {
-            "disable" if self.is_required => {
-                return Err("ssl and sslmode=disable contradict each other".to_owned());
-            }
+            "disable" if self.is_required => return Err(TlsError::RequiredAndDisabled),
             "disable" => SslMode::Disable,
             "allow" | "prefer" if self.root.is_none() && !self.is_required => SslMode::Prefer,
             // Anybody can get a certificate from a public authority.
-            "verify-ca" if self.root_file().is_none() => {
-                return Err("sslmode=verify-ca needs the CA file as sslrootcert".to_owned());
-            }
+            "verify-ca" if self.root_file().is_none() => return Err(TlsError::NoCaFile),
             "allow" | "prefer" | "require" | "verify-ca" | "verify-full" => SslMode::Require,
-            _ => {
-                return Err(
-                    "sslmode must be disable, allow, prefer, require, verify-ca or verify-full".to_owned()
-                );
-            }
+            _ => return Err(TlsError::UnknownMode),
         };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&self.versions()?)
-            .map_err(|_| "the protocol versions must include TLSv1.2 or TLSv1.3")?
+            .map_err(|_| TlsError::NoSupportedVersion)?
             .dangerous()
             .with_custom_certificate_verifier(self.verifier(mode, &provider)?);
         let mut config = match (&self.certificate, &self.key) {
@@ -64,7 +92,7 @@ impl TlsOptions {
                 builder.with_client_cert_resolver(Arc::new(identity(&provider, certificate, key)?))
             }
             (None, None) => builder.with_no_client_auth(),
-            _ => return Err("name both sslcert and sslkey, or neither".to_owned()),
+            _ => return Err(TlsError::IncompleteIdentity),
         };
         config.enable_sni = !self.omits_sni;
         Ok((ssl_mode, config))
@@ -79,21 +107,24 @@ impl TlsOptions {
         &self,
         mode: &str,
         provider: &Arc<CryptoProvider>,
-    ) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
         let checks_host = mode == "verify-full" || (mode != "verify-ca" && self.root.is_some());
         if checks_host && (self.crl.is_some() || self.root_file().is_none()) {
             let strict = self.web_pki_verifier(provider)?;
             return Ok(strict);
         }
         if self.crl.is_some() {
-            return Err("sslcrl needs sslmode=verify-full and sslrootcert".to_owned());
+            return Err(TlsError::CrlWithoutVerification);
         }
         let trusted = self.root_file().map(|path| read("sslrootcert", path)).transpose()?;
-        server_verifier(trusted, checks_host).map_err(|error| format!("sslrootcert can't be used: {error}"))
+        server_verifier(trusted, checks_host).map_err(TlsError::InvalidRoots)
     }
 
     /// For public authorities and revocation lists. It takes no certificates of version 1.
-    fn web_pki_verifier(&self, provider: &Arc<CryptoProvider>) -> Result<Arc<WebPkiServerVerifier>, String> {
+    fn web_pki_verifier(
+        &self,
+        provider: &Arc<CryptoProvider>,
+    ) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
         let certificates: Vec<CertificateDer<'static>> = match self.root_file() {
             Some(path) => read("sslrootcert", path)?,
             None => rustls_native_certs::load_native_certs().certs,
@@ -101,21 +132,21 @@ impl TlsOptions {
         let mut roots = RootCertStore::empty();
         let (added, _) = roots.add_parsable_certificates(certificates);
         if added == 0 {
-            return Err("no certificate to check the server by; name a file as sslrootcert".to_owned());
+            return Err(TlsError::NoRoots);
         }
         let crls: Vec<CertificateRevocationListDer<'static>> = match &self.crl {
             Some(path) => read("sslcrl", path)?,
             None => Vec::new(),
         };
         let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
-        builder.with_crls(crls).build().map_err(|error| format!("sslcrl can't be used: {error}"))
+        builder.with_crls(crls).build().map_err(TlsError::InvalidCrl)
     }
 
-    fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+    fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, TlsError> {
         let minor = |name: &str| {
             let known = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
             let found = known.iter().position(|known| known.eq_ignore_ascii_case(name));
-            found.ok_or("a protocol version is written as TLSv1.2 or TLSv1.3")
+            found.ok_or(TlsError::UnknownVersion)
         };
         let min = minor(self.version_min.as_deref().unwrap_or("TLSv1.2"))?;
         let max = minor(self.version_max.as_deref().unwrap_or("TLSv1.3"))?;
@@ -125,25 +156,23 @@ impl TlsOptions {
 }
 
 /// The items of a PEM file; at least one.
-fn read<T: PemObject>(parameter: &str, path: &str) -> Result<Vec<T>, String> {
+fn read<T: PemObject>(parameter: &'static str, path: &str) -> Result<Vec<T>, TlsError> {
     match T::pem_file_iter(path).and_then(|items| items.collect::<Result<Vec<T>, _>>()) {
-        Ok(items) if items.is_empty() => {
-            Err(format!("{parameter} {path} has nothing of its kind; it must be unencrypted PEM"))
-        }
+        Ok(items) if items.is_empty() => Err(TlsError::EmptyFile { parameter, path: path.to_owned() }),
         Ok(items) => Ok(items),
-        Err(error) => Err(format!("{parameter} {path} can't be read: {error}")),
+        Err(error) => Err(TlsError::UnreadableFile { parameter, path: path.to_owned(), error }),
     }
 }
 
 /// The client's certificate with its key.
-fn identity(provider: &CryptoProvider, certificate: &str, key: &str) -> Result<SingleCertAndKey, String> {
+fn identity(provider: &CryptoProvider, certificate: &str, key: &str) -> Result<SingleCertAndKey, TlsError> {
     let signer =
         provider.key_provider.load_private_key(read::<PrivateKeyDer<'static>>("sslkey", key)?.remove(0));
-    let signer = signer.map_err(|error| format!("sslkey {key} can't be used: {error}"))?;
+    let signer = signer.map_err(|error| TlsError::InvalidKey { key: key.to_owned(), error })?;
     let certified = CertifiedKey::new(read("sslcert", certificate)?, signer);
     // Anything else is for the server to judge: it accepts certificates of version 1, which rustls can't parse.
     if matches!(certified.keys_match(), Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch))) {
-        return Err(format!("sslkey {key} is not the key of sslcert {certificate}"));
+        return Err(TlsError::KeyMismatch { key: key.to_owned(), certificate: certificate.to_owned() });
     }
     Ok(certified.into())
 }

@@ -8,7 +8,7 @@ use std::{ops::Range, sync::Arc};
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
-use klamm_store_remote::{Failure, Line, again, within};
+use klamm_store_remote::{Failure, Line, retry, within};
 use redis::{Cmd, FromRedisValue, Pipeline, aio::MultiplexedConnection, cmd, pipe};
 
 use crate::server::{Server, Use};
@@ -155,7 +155,7 @@ fn first_word(name: &str) -> &str {
 impl Blobs for RedisBlobs {
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
         let value = flatten(value);
-        Ok(again(|| self.put_once(name, &value)).await?)
+        Ok(retry(|| self.put_once(name, &value)).await?)
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {
@@ -163,18 +163,18 @@ impl Blobs for RedisBlobs {
     }
 
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
-        Ok(again(|| self.get_once(name, &range)).await?)
+        Ok(retry(|| self.get_once(name, &range)).await?)
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
-        Ok(again(|| self.list_once(folder)).await?)
+        Ok(retry(|| self.list_once(folder)).await?)
     }
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
         // The nodes of a cluster have the values of some first words each.
         for alike in names.chunk_by(|one, other| first_word(one) == first_word(other)) {
             for some in alike.chunks(DELETED_AT_ONCE) {
-                again(|| self.delete_once(some)).await?;
+                retry(|| self.delete_once(some)).await?;
             }
         }
         Ok(())

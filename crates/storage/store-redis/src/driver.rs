@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
-use klamm_store_remote::{Failure, GETS_AHEAD, again, append_max, rest, within};
+use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry, within};
 use redis::{Cmd, FromRedisValue, cmd};
 
 use crate::server::{Server, Use};
@@ -120,28 +120,28 @@ impl Driver for RedisDriver {
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
         let mut confirm = cmd("EVAL");
         confirm.arg(CONFIRM).arg(1).arg(self.hash(name)).arg(field(name)).arg(prefix);
-        Ok(again(|| self.write(prefix.len() as u64, &confirm)).await?)
+        Ok(retry(|| self.write(prefix.len() as u64, &confirm)).await?)
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
-        match again(|| self.get_once(name, u64::MAX)).await? {
+        match retry(|| self.get_once(name, u64::MAX)).await? {
             Small::Value(value) => Ok(value),
             Small::Larger => unreachable!("no value is so large"),
         }
     }
 
     async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
-        Ok(again(|| self.get_once(name, bytes_max as u64)).await?)
+        Ok(retry(|| self.get_once(name, bytes_max as u64)).await?)
     }
 
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
-        Ok(again(|| self.list_once(listing)).await?)
+        Ok(retry(|| self.list_once(listing)).await?)
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         for kind in names.chunk_by(|one, other| self.hash(*one) == self.hash(*other)) {
             for some in kind.chunks(DELETED_AT_ONCE) {
-                again(|| self.delete_once(some)).await?;
+                retry(|| self.delete_once(some)).await?;
             }
         }
         Ok(())
@@ -156,6 +156,6 @@ impl Driver for RedisDriver {
     }
 
     async fn rest(&self, failed: u32) {
-        rest(failed).await;
+        backoff(failed).await;
     }
 }

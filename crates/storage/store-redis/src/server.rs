@@ -136,10 +136,15 @@ impl Server {
     }
 }
 
+/// Whether the server has reached `maxclients`. Redis reports this with the generic code `ERR`, so only the text identifies it.
+fn is_at_client_limit(error: &RedisError) -> bool {
+    error.to_string().contains("max number of clients")
+}
+
 /// Whether the server will say the same again, and what to do.
 fn explain(error: &RedisError) -> (bool, &'static str) {
     match (error.kind(), error.code()) {
-        _ if error.to_string().contains("max number of clients") => (false, "raise maxclients"),
+        _ if is_at_client_limit(error) => (false, "raise maxclients"),
         (ErrorKind::AuthenticationFailed, _) | (_, Some("NOAUTH" | "WRONGPASS")) => {
             (true, "set the right user and password in the URL")
         }

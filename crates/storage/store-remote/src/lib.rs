@@ -1,10 +1,11 @@
-//! How carriers call servers: every call has a deadline, and one that may be repeated is tried again after growing pauses.
-//! Invariant: what a server refused is not asked again.
+//! Deadlines and retries for calls to storage servers. Every call has a deadline, and idempotent calls are retried with backoff.
+//! Invariant: a call that the server refused is not retried.
 
 mod lines;
 
 use std::{future::Future, time::Duration};
 
+use klamm_env::Backoff;
 use klamm_store::{BlobError, ConnectError, DriverError, PutError};
 use tokio::time::{sleep, timeout};
 
@@ -20,9 +21,6 @@ const APPEND_MAX: Duration = Duration::from_secs(60);
 const BYTES_PER_MS_MIN: u64 = 4 << 10;
 /// How often a call is made before its failure counts.
 const TRIES: u32 = 5;
-/// The pause before the second try; each further one is twice as long.
-const PAUSE: Duration = Duration::from_millis(25);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Why a call failed. The text is one line, names the server, and holds no secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,13 +66,13 @@ pub fn append_max(bytes: usize) -> Duration {
     APPEND_MAX + 2 * transfer(bytes as u64)
 }
 
-/// Waits after a call that failed so many times in a row.
-pub async fn rest(failed: u32) {
-    sleep(PAUSE.saturating_mul(1 << (failed - 1).min(10)).min(PAUSE_MAX)).await;
+/// Sleeps for the delay that follows `failures` consecutive failures.
+pub async fn backoff(failures: u32) {
+    sleep(Backoff::STORE.delay(failures)).await;
 }
 
-/// Makes a call again that failed, unless it was refused. It must be one that may be made any number of times.
-pub async fn again<T, F>(call: impl Fn() -> F + Send) -> Result<T, Failure>
+/// Makes an idempotent call, and retries it with backoff unless the server refuses it.
+pub async fn retry<T, F>(call: impl Fn() -> F + Send) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>> + Send,
 {
@@ -83,7 +81,7 @@ where
         match call().await {
             Err(failure) if !failure.refused && failed + 1 < TRIES => {
                 failed += 1;
-                rest(failed).await;
+                backoff(failed).await;
             }
             result => return result,
         }
@@ -104,7 +102,7 @@ where
                 result => return result,
             }
             failed += 1;
-            rest(failed).await;
+            backoff(failed).await;
         }
     };
     let result = timeout(DEADLINE, tries).await;
@@ -127,18 +125,18 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn failures_are_tried_again_and_refusals_are_not() {
-        for (refused, works_after, tries, rested_ms) in
+    async fn retries_failures_but_not_refusals() {
+        for (refused, works_after, tries, backoff_ms) in
             [(false, 2, 3, 75), (false, 100, 5, 375), (true, 100, 1, 0)]
         {
             let (start, made) = (Instant::now(), AtomicU32::new(0));
-            let result = again(|| {
+            let result = retry(|| {
                 let works = made.fetch_add(1, Ordering::Relaxed) >= works_after;
                 async move { if works { Ok(()) } else { Err(Failure { text: "no".to_owned(), refused }) } }
             });
             assert_eq!(result.await.is_ok(), works_after < 5);
             assert_eq!(made.load(Ordering::Relaxed), tries);
-            assert_eq!(start.elapsed().as_millis(), rested_ms);
+            assert_eq!(start.elapsed().as_millis(), backoff_ms);
         }
     }
 

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_store_remote::{Failure, again, within};
+use klamm_store_remote::{Failure, retry, within};
 use slatedb::{
     CloseReason, Db, Error, ErrorKind, Settings, WriteBatch,
     admin::AdminBuilder,
@@ -76,7 +76,7 @@ impl Database {
         T: Send,
         F: Future<Output = Result<T, Error>> + Send,
     {
-        again(|| self.ask_once(bytes, &call)).await
+        retry(|| self.ask_once(bytes, &call)).await
     }
 
     /// Writes a batch that moves so many bytes. It is durable then.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use klamm_env::Clock;
 use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
-use klamm_store_remote::{Failure, again};
+use klamm_store_remote::{Failure, retry};
 
 use crate::{
     keys::{PART_BYTES, below},
@@ -35,7 +35,7 @@ impl TikvBlobs {
     }
 
     async fn size(&self, name: &str) -> Result<Option<u64>, Failure> {
-        let size = again(|| self.server.get(self.key("value", name))).await?;
+        let size = retry(|| self.server.get(self.key("value", name))).await?;
         Ok(size.as_deref().and_then(number))
     }
 
@@ -49,12 +49,12 @@ impl TikvBlobs {
         // One part is soon written. A large value says its size, too: it tells how many parts there may be.
         if bytes > PART_BYTES {
             let began = [self.clock.wall_ms().to_be_bytes(), bytes.to_be_bytes()].concat();
-            again(|| self.server.put(note.clone(), began.clone())).await?;
+            retry(|| self.server.put(note.clone(), began.clone())).await?;
         }
         parts::put(&self.server, &self.key("part", name), value).await?;
-        again(|| self.server.put(self.key("value", name), bytes.to_be_bytes().to_vec())).await?;
+        retry(|| self.server.put(self.key("value", name), bytes.to_be_bytes().to_vec())).await?;
         if bytes > PART_BYTES {
-            again(|| self.server.delete(vec![note.clone()])).await?;
+            retry(|| self.server.delete(vec![note.clone()])).await?;
         }
         Ok(())
     }
@@ -62,8 +62,8 @@ impl TikvBlobs {
     async fn delete_one(&self, name: &str) -> Result<(), Failure> {
         let Some(bytes) = self.size(name).await? else { return Ok(()) };
         let parts = self.key("part", name);
-        again(|| parts::delete(&self.server, &parts, bytes)).await?;
-        again(|| self.server.delete(vec![self.key("value", name)])).await
+        retry(|| parts::delete(&self.server, &parts, bytes)).await?;
+        retry(|| self.server.delete(vec![self.key("value", name)])).await
     }
 
     /// Deletes what brokers left that ended while they put a value.
@@ -82,7 +82,7 @@ impl TikvBlobs {
             if self.size(name).await?.is_none() {
                 parts::delete(&self.server, &self.key("part", name), bytes).await?;
             }
-            again(|| self.server.delete(vec![note.clone()])).await?;
+            retry(|| self.server.delete(vec![note.clone()])).await?;
         }
         Ok(())
     }

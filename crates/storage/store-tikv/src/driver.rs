@@ -11,7 +11,7 @@ use klamm_model::ShardId;
 use klamm_store::{
     Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten, value_bytes,
 };
-use klamm_store_remote::{Failure, GETS_AHEAD, again, append_max, rest};
+use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry};
 use twox_hash::XxHash3_128;
 
 use crate::{
@@ -57,7 +57,7 @@ impl TikvDriver {
 
     async fn get_at_most(&self, name: Name, bytes_max: u64) -> Result<Small, Failure> {
         let key = self.keys.of(name);
-        let Some(found) = again(|| self.server.get(key.clone())).await? else {
+        let Some(found) = retry(|| self.server.get(key.clone())).await? else {
             return Ok(Small::Value(None));
         };
         let value = match (read(found), name) {
@@ -98,7 +98,7 @@ impl TikvDriver {
     }
 
     async fn is_there(&self, key: Key) -> Result<bool, Failure> {
-        Ok(again(|| self.server.get(self.keys.of(Name::Entry(key)))).await?.is_some())
+        Ok(retry(|| self.server.get(self.keys.of(Name::Entry(key)))).await?.is_some())
     }
 }
 
@@ -153,7 +153,7 @@ impl Driver for TikvDriver {
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        again(|| self.delete_parts(names)).await?;
+        retry(|| self.delete_parts(names)).await?;
         Ok(self.server.delete_new(names.iter().map(|name| self.keys.of(*name)).collect()).await?)
     }
 
@@ -166,6 +166,6 @@ impl Driver for TikvDriver {
     }
 
     async fn rest(&self, failed: u32) {
-        rest(failed).await;
+        backoff(failed).await;
     }
 }

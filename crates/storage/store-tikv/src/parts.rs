@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use klamm_store_remote::{Failure, again};
+use klamm_store_remote::{Failure, retry};
 
 use crate::{
     keys::{PART_BYTES, part},
@@ -23,7 +23,7 @@ pub(crate) async fn put(server: &Server, of: &str, value: &Bytes) -> Result<(), 
     let puts = (0..count(value.len() as u64)).map(|number| {
         let start = (number * PART_BYTES) as usize;
         let bytes = value.slice(start..value.len().min(start + PART_BYTES as usize));
-        async move { again(|| server.put(part(of, number), bytes.to_vec())).await }
+        async move { retry(|| server.put(part(of, number), bytes.to_vec())).await }
     });
     stream::iter(puts).buffer_unordered(AT_ONCE).try_collect().await
 }
@@ -40,7 +40,7 @@ pub(crate) async fn get(
         return Ok(Some(Bytes::new()));
     }
     let (first, end) = (range.start / PART_BYTES, count(range.end));
-    let gets = (first..end).map(|number| async move { again(|| server.get(part(of, number))).await });
+    let gets = (first..end).map(|number| async move { retry(|| server.get(part(of, number))).await });
     let mut parts = stream::iter(gets).buffered(AT_ONCE);
     let (mut value, mut at) = (BytesMut::new(), first * PART_BYTES);
     while let Some(part) = parts.try_next().await? {

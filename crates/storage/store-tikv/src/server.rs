@@ -3,7 +3,7 @@
 use std::{ops::Range, time::Duration};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use klamm_store_remote::{Failure, Line, Lines, again, within};
+use klamm_store_remote::{Failure, Line, Lines, retry, within};
 use tikv_client::{Config, Error, KvPair, ProtoRegionError, RawClient};
 
 use crate::{
@@ -66,7 +66,7 @@ impl Server {
         // A cluster that is away is waited for once. One that is busy is asked again.
         self.clients.next(|| self.late(), || self.connect()).await?;
         self.put_new(key.clone(), b"klamm".to_vec()).await?;
-        match again(|| self.get(key.clone())).await? {
+        match retry(|| self.get(key.clone())).await? {
             Some(_) => Ok(()),
             None => {
                 let text = format!("{}: it does not return a value just written", self.place);
@@ -78,7 +78,7 @@ impl Server {
     /// Puts a value if the key is free; false if it is taken. It is asked again where an answer was lost, so the key may be taken by
     /// this value.
     pub(crate) async fn put_new(&self, key: String, value: Vec<u8>) -> Result<bool, Failure> {
-        again(|| self.put_new_once(key.clone(), value.clone())).await
+        retry(|| self.put_new_once(key.clone(), value.clone())).await
     }
 
     async fn put_new_once(&self, key: String, value: Vec<u8>) -> Result<bool, Failure> {
@@ -112,7 +112,7 @@ impl Server {
         let delete = |key: String| async move {
             let delete =
                 |client: RawClient, key| async move { client.with_atomic_for_cas().delete(key).await };
-            again(|| self.ask(0, |client| delete(client, key.clone()))).await
+            retry(|| self.ask(0, |client| delete(client, key.clone()))).await
         };
         stream::iter(keys).map(delete).buffer_unordered(DELETES).try_collect().await
     }
@@ -144,7 +144,7 @@ impl Server {
         let (mut all, mut start) = (Vec::new(), range.start);
         loop {
             let page = || self.ask(0, |client| scan(client, start.clone()..range.end.clone()));
-            let mut pairs: Vec<_> = again(page).await?.into_iter().map(|KvPair(k, v)| (text(k), v)).collect();
+            let mut pairs: Vec<_> = retry(page).await?.into_iter().map(|KvPair(k, v)| (text(k), v)).collect();
             pairs.sort_unstable();
             let is_last = pairs.len() < PAGE as usize;
             // Each region gives so many. Behind the first ones of all, some may be missing.
@@ -174,7 +174,9 @@ fn text(key: tikv_client::Key) -> String {
     String::from_utf8_lossy(&Vec::from(key)).into_owned()
 }
 
-/// Whether the cluster will say the same again, what it said, and what to do.
+/// Classifies an error of the TiKV client. Returns whether it is permanent, its message, and advice for the user.
+///
+/// The library has no codes for `KvError` and `InternalError`, so this function, and no other, matches their text.
 fn explain(error: &Error) -> (bool, String, &'static str) {
     match error {
         Error::KvError { message } if message.contains("Api version in request does not match") => {

@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 use object_store::aws::AwsCredential;
 
 use super::{Role, Source};
-use crate::environment::{Options, variable};
+use crate::{
+    environment::{Options, variable},
+    error::ProfileError,
+};
 
 /// The settings of a section. A sub-setting is named like `s3.endpoint_url`.
 #[derive(Default, Clone)]
@@ -26,7 +29,7 @@ pub(super) struct Profiles {
 }
 
 impl Profiles {
-    pub(super) fn load(options: &Options) -> Result<Self, String> {
+    pub(super) fn load(options: &Options) -> Result<Self, ProfileError> {
         let mut profiles = Self::default();
         for (name, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
             let given = variable(options, &[name]);
@@ -39,7 +42,7 @@ impl Profiles {
             let shown = path.display();
             match klamm_env::read_config_file(&path) {
                 Ok(text) => {
-                    let wrong = |line| format!("{shown}, line {line}: expected [section] or key = value");
+                    let wrong = |line| ProfileError::Syntax { path: path.clone(), line };
                     profiles.add(&sections(&text).map_err(wrong)?, file == "config");
                     profiles.files.push(shown.to_string());
                 }
@@ -47,7 +50,7 @@ impl Profiles {
                 Err(error) if given.is_none() || error.kind() == ErrorKind::NotFound => {
                     profiles.files.push(format!("{shown} ({})", error.kind()));
                 }
-                Err(error) => return Err(format!("{name}: {shown} can't be read: {error}")),
+                Err(error) => return Err(ProfileError::Unreadable { variable: name, path, error }),
             }
         }
         Ok(profiles)
@@ -67,32 +70,23 @@ impl Profiles {
         }
     }
 
-    pub(super) fn get(&self, name: &str) -> Result<&Profile, String> {
-        self.by_name.get(name).ok_or_else(|| {
-            let files = self.files.join(", ");
-            format!("there is no AWS profile {name} in [{files}]: correct the name, or set AWS_CONFIG_FILE")
-        })
+    pub(super) fn get(&self, name: &str) -> Result<&Profile, ProfileError> {
+        let not_found = || ProfileError::NotFound { name: name.to_owned(), files: self.files.clone() };
+        self.by_name.get(name).ok_or_else(not_found)
     }
 
     /// A profile's source of credentials, if it has one.
-    pub(super) fn source(&self, name: &str) -> Result<Option<Source>, String> {
+    pub(super) fn source(&self, name: &str) -> Result<Option<Source>, ProfileError> {
         self.source_at(name, 0)
     }
 
     /// `depth` counts the links of `source_profile` that led here.
-    fn source_at(&self, name: &str, depth: usize) -> Result<Option<Source>, String> {
+    fn source_at(&self, name: &str, depth: usize) -> Result<Option<Source>, ProfileError> {
         let profile = self.get(name)?;
         let get = |key: &str| profile.get(key).map(str::to_owned);
-        let wrong = |what: &str| format!("the AWS profile {name} {what}");
-        let interactive = |what: &str| {
-            wrong(&format!(
-                "needs {what}: use another profile with `credential_process = aws configure export-credentials --profile {name}`"
-            ))
-        };
+        let interactive = |needs| ProfileError::Interactive { name: name.to_owned(), needs };
         if depth > self.by_name.len() {
-            return Err(wrong(
-                "is in a cycle of source_profile: end the chain with a profile that has credentials",
-            ));
+            return Err(ProfileError::Cycle(name.to_owned()));
         }
         // The keys of a source profile go before its role, so a profile can be its own source.
         if let Some(arn) = get("role_arn").filter(|_| depth == 0 || get("aws_access_key_id").is_none()) {
@@ -110,23 +104,17 @@ impl Profiles {
                 (None, Some("EcsContainer")) => Some(Source::Container),
                 _ => None,
             };
-            let needs = "needs either a source_profile with credentials, or the credential_source Ec2InstanceMetadata or EcsContainer";
-            return Ok(Some(Source::AssumeRole {
-                role,
-                source: Box::new(source.ok_or_else(|| wrong(needs))?),
-            }));
+            let source = source.ok_or_else(|| ProfileError::RoleWithoutSource(name.to_owned()))?;
+            return Ok(Some(Source::AssumeRole { role, source: Box::new(source) }));
         }
         match (get("aws_access_key_id"), get("aws_secret_access_key"), profile.get("credential_process")) {
             (Some(key_id), Some(secret_key), _) => {
                 Ok(Some(Source::Keys(AwsCredential { key_id, secret_key, token: get("aws_session_token") })))
             }
-            (Some(_), None, _) | (None, Some(_), _) => {
-                Err(wrong("needs both aws_access_key_id and aws_secret_access_key"))
-            }
+            (Some(_), None, _) | (None, Some(_), _) => Err(ProfileError::IncompleteKeys(name.to_owned())),
             (None, None, Some(command)) => {
                 let mut words = shlex::split(command).unwrap_or_default().into_iter();
-                let program =
-                    words.next().ok_or_else(|| wrong("has an unclosed quote in credential_process"))?;
+                let program = words.next().ok_or_else(|| ProfileError::UnclosedQuote(name.to_owned()))?;
                 Ok(Some(Source::Process { program, arguments: words.collect() }))
             }
             _ if ["sso_session", "sso_start_url", "login_session"]
