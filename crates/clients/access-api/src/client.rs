@@ -1,7 +1,7 @@
 //! Calls the controller, and retries while the controller changes.
 
-use klamm_client::Client;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use klamm_client::{Client, JsonRequest};
+use serde::de::DeserializeOwned;
 
 use crate::{API, CLIENT_ID, Check, Decision, Failure, Members, Request, Role};
 
@@ -55,18 +55,20 @@ impl Access {
     }
 
     async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
-        let body = serde_json::to_vec(request).expect("requests are JSON");
-        let (broker, response) =
-            self.0.call_controller_extension(API, body.into(), self.0.timeout(), is_unavailable).await?;
-        let result: Result<T, Failure> =
-            serde_json::from_slice(&response.ok_or(Error::NotServed)?).map_err(|error| {
-                klamm_client::Error::Other(format!("the response of broker {broker} is malformed: {error}"))
-            })?;
-        Ok(result?)
+        self.0.call_controller_json(request, self.0.timeout()).await
     }
 }
 
-fn is_unavailable(response: &[u8]) -> bool {
-    let result = serde_json::from_slice::<Result<IgnoredAny, Failure>>(response);
-    matches!(result, Ok(Err(Failure::Unavailable(_))))
+impl JsonRequest for Request {
+    const API: (i16, i16) = API;
+    type Failure = Failure;
+    type Error = Error;
+
+    fn is_retriable(failure: &Failure) -> bool {
+        matches!(failure, Failure::Unavailable(_))
+    }
+
+    fn not_served(_: &Client) -> Error {
+        Error::NotServed
+    }
 }

@@ -7,18 +7,19 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use bytes::Bytes;
 use klamm_client::{Client, ErrorCode};
+use klamm_env::Backoff;
 use prost::Message;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{API_KEY, API_VERSION, CLIENT_ID, Call as _, Envelope, Failure, REPLY};
+use crate::{CLIENT_ID, CallError, Failure, call_broker};
 
 /// A page ends after this much work, or so many findings.
 const PAGE_WORK: Duration = Duration::from_secs(2);
 const PAGE_FINDINGS: usize = 1000;
 /// A page retries failed calls for this long, which covers a change of leader.
-const RETRY_MAX: Duration = Duration::from_secs(10);
-const RETRY_BACKOFF: Duration = Duration::from_millis(250);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(250));
 /// The timeout of a call.
 const CALL_MAX: Duration = Duration::from_secs(15);
 
@@ -120,6 +121,18 @@ pub enum CheckError {
     BadCursor,
 }
 
+/// Why a call failed that may succeed if it is retried.
+#[derive(Debug, thiserror::Error)]
+enum TransientError {
+    #[error("the partition has no leader")]
+    NoLeader,
+    #[error(transparent)]
+    Client(klamm_client::Error),
+    /// The field is the message in the broker's response.
+    #[error("{0}")]
+    Refused(String),
+}
+
 /// A [`Check`] as the cursor between two pages.
 struct Cursor(Check);
 
@@ -160,7 +173,7 @@ pub async fn check_page(
         None => client.topics().await?,
     };
     let clock = &client.env().clock;
-    let (retry_until, mut work) = (clock.monotonic() + RETRY_MAX, Duration::ZERO);
+    let (retry_until, mut work) = (clock.monotonic() + RETRY_TIMEOUT, Duration::ZERO);
     // The topics are in the order of their names.
     for topic in topics.iter().filter(|topic| !topic.internal) {
         if topic.name > request.topic {
@@ -173,7 +186,7 @@ pub async fn check_page(
             let began = clock.monotonic();
             let result = call(&client, &request).await?;
             if result.is_err() && clock.monotonic() < retry_until {
-                tokio::time::sleep(RETRY_BACKOFF).await;
+                tokio::time::sleep(RETRY_BACKOFF.initial()).await;
                 if is_deleted(&client, &request.topic).await {
                     break;
                 }
@@ -188,7 +201,7 @@ pub async fn check_page(
 
 impl CheckPage {
     /// Takes in the result of a call, and advances its request.
-    fn add(&mut self, request: &mut Check, result: Result<Checked, String>) {
+    fn add(&mut self, request: &mut Check, result: Result<Checked, TransientError>) {
         let mut found = |kind, first_offset, last_offset, message: &str| {
             let (topic, partition) = (request.topic.clone(), request.partition);
             self.findings.push(CheckFinding {
@@ -214,7 +227,7 @@ impl CheckPage {
                     return;
                 }
             }
-            Err(why) => found("unchecked", request.offset, None, &why),
+            Err(error) => found("unchecked", request.offset, None, &error.to_string()),
         }
         self.partitions += 1;
         (request.partition, request.offset, request.end) = (request.partition + 1, 0, i64::MAX);
@@ -227,27 +240,22 @@ async fn is_deleted(client: &Client, topic: &str) -> bool {
     known.topics.get(topic).is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-/// Calls the partition's leader once. The inner error may pass.
-async fn call(client: &Client, request: &Check) -> Result<Result<Checked, String>, CheckError> {
+/// Calls the partition's leader once.
+async fn call(client: &Client, request: &Check) -> Result<Result<Checked, TransientError>, CheckError> {
     let known = client.known();
     let partition =
         known.topics.get(&request.topic).and_then(|topic| topic.partitions.get(request.partition as usize));
     let Some(leader) = partition.map(|partition| partition.leader).filter(|leader| *leader >= 0) else {
-        return Ok(Err("the partition has no leader".to_owned()));
+        return Ok(Err(TransientError::NoLeader));
     };
-    let body = Envelope::encode(Check::METHOD, request, Vec::new());
-    let response: Bytes = match client.call_extension(leader, (API_KEY, API_VERSION), body, CALL_MAX).await {
-        Ok(Some(response)) => response,
-        Ok(None) => return Err(CheckError::Unsupported(leader)),
-        Err(error) => return Ok(Err(error.to_string())),
-    };
-    let malformed = || CheckError::Malformed(leader);
-    let envelope = Envelope::decode(response).ok_or_else(malformed)?;
-    if envelope.tag == REPLY {
-        return Checked::decode(envelope.message).map(Ok).map_err(|_| malformed());
-    }
-    match Failure::decode(envelope.message).map_err(|_| malformed())? {
-        Failure { message, is_retriable: true } => Ok(Err(message)),
-        Failure { message, .. } => Err(CheckError::Refused(message)),
+    match call_broker(client, leader, request, Bytes::new(), CALL_MAX).await {
+        Ok((checked, _)) => Ok(Ok(checked)),
+        Err(CallError::Client(error)) => Ok(Err(TransientError::Client(error))),
+        Err(CallError::Refused(Failure { message, is_retriable: true })) => {
+            Ok(Err(TransientError::Refused(message)))
+        }
+        Err(CallError::Refused(Failure { message, .. })) => Err(CheckError::Refused(message)),
+        Err(CallError::Unsupported) => Err(CheckError::Unsupported(leader)),
+        Err(CallError::Truncated | CallError::Malformed(_)) => Err(CheckError::Malformed(leader)),
     }
 }

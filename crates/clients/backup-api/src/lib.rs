@@ -1,5 +1,5 @@
 //! The broker's private API for what Kafka's protocol lacks for backup and restore (`docs/adr/0026`), and for checks of
-//! stored records. Only [`check_page`] does I/O.
+//! stored records. Only [`call_broker`] and [`check_page`] do I/O.
 //!
 //! A request has Kafka's request header, version 1, with [`API_KEY`]; a response has the correlation id. An [`Envelope`] follows.
 //!
@@ -7,6 +7,7 @@
 //! field that must not be dropped, each side says that it knows it, and the other refuses it otherwise: see [`ReadGroups`] and [`Status`].
 
 mod check;
+mod client;
 mod contents;
 mod export;
 mod import;
@@ -15,6 +16,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
 
 pub use check::{Check, CheckError, CheckFinding, CheckPage, Checked, CheckedRange, check_page};
+pub use client::{CallError, call_broker};
 pub use contents::{
     Aborted, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, OffsetRange, Open, PartitionKey,
     SharePartition, ShareTopic, Subscription, Topic,

@@ -1,29 +1,31 @@
-//! How long to wait before another try, and when to give up. Pure: time comes in as an argument.
+//! The brokers' backoff policy with a deadline. Pure: time comes in as an argument.
 
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_millis(50);
-const LONGEST: Duration = Duration::from_secs(1);
+use klamm_env::Jitter;
 
-/// Waits that double, up to a deadline.
+/// The delay after a failed Fetch or ShareFetch.
+pub(crate) const FETCH_BACKOFF: klamm_env::Backoff =
+    klamm_env::Backoff::linear(Duration::from_millis(100), Duration::from_secs(1));
+
+/// The retry delays of one operation. They double from 50 ms to 1 s, and end at a deadline.
 #[derive(Debug, Clone)]
 pub struct Backoff {
     deadline: Duration,
-    next: Duration,
+    failures: u32,
 }
 
 impl Backoff {
-    /// Until `deadline` on the monotonic clock.
+    /// Allows retries until `deadline` on the monotonic clock.
     pub fn until(deadline: Duration) -> Self {
-        Self { deadline, next: FIRST }
+        Self { deadline, failures: 0 }
     }
 
-    /// How long to wait before the next try; `None` when the deadline would pass meanwhile. `random` spreads clients
-    /// that failed together.
+    /// Counts a failure and returns the delay before the retry, or `None` if the deadline would pass first. `random` supplies the
+    /// jitter, so that clients that failed together do not retry together.
     pub fn wait(&mut self, now: Duration, random: u64) -> Option<Duration> {
-        let spread = self.next / 4;
-        let wait = self.next - spread + spread.mul_f64((random % 1024) as f64 / 512.0);
-        self.next = (self.next * 2).min(LONGEST);
+        self.failures = self.failures.saturating_add(1);
+        let wait = klamm_env::Backoff::BROKER.jittered(self.failures, Jitter::Centered, random);
         (now + wait < self.deadline).then_some(wait)
     }
 

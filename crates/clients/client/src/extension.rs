@@ -4,12 +4,71 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use klamm_env::Backoff;
 use klamm_protocol::{ApiKey, ErrorCode, Request};
+use serde::{
+    Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 
-use crate::{Client, Result, connection::Answer};
+use crate::{Client, Error, Result, connection::Answer};
 
-/// The pause before a call of the controller is retried.
-const CONTROLLER_BACKOFF: Duration = Duration::from_millis(250);
+/// The delay before a call to the controller is retried.
+const CONTROLLER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(250));
+
+/// The request type of a private API that speaks JSON. A response is a `Result` of the reply or a [`Self::Failure`].
+/// Not a stable interface.
+#[doc(hidden)]
+pub trait JsonRequest: Serialize {
+    /// The API's key and version.
+    const API: (i16, i16);
+    /// The subject that the message about a malformed response names, if any.
+    const SUBJECT: Option<&'static str> = None;
+    /// The error in a broker's response.
+    type Failure: DeserializeOwned;
+    /// The error of a call.
+    type Error: From<Error> + From<Self::Failure>;
+
+    /// The bytes that precede the JSON in the request's body.
+    fn prefix(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    /// Whether a call that ended with this failure may succeed if it is retried.
+    fn is_retriable(failure: &Self::Failure) -> bool;
+
+    /// The error for a broker that lacks the API.
+    fn not_served(client: &Client) -> Self::Error;
+}
+
+fn encode<R: JsonRequest>(request: &R) -> Bytes {
+    let mut body = request.prefix();
+    serde_json::to_writer(&mut body, request).expect("requests are JSON");
+    body.into()
+}
+
+fn decode<R: JsonRequest, T: DeserializeOwned>(
+    client: &Client,
+    broker: i32,
+    response: Option<Bytes>,
+) -> std::result::Result<T, R::Error> {
+    let Some(response) = response else { return Err(R::not_served(client)) };
+    match serde_json::from_slice::<std::result::Result<T, R::Failure>>(&response) {
+        Ok(Ok(reply)) => Ok(reply),
+        Ok(Err(failure)) => Err(failure.into()),
+        Err(error) => Err(malformed(broker, R::SUBJECT, &error).into()),
+    }
+}
+
+fn malformed(broker: i32, subject: Option<&str>, error: &serde_json::Error) -> Error {
+    let about = subject.map(|subject| format!(" about {subject}")).unwrap_or_default();
+    Error::Other(format!("the response of broker {broker}{about} is malformed: {error}"))
+}
+
+fn is_retriable_response<R: JsonRequest>(response: &[u8]) -> bool {
+    let result = serde_json::from_slice::<std::result::Result<IgnoredAny, R::Failure>>(response);
+    matches!(result, Ok(Err(failure)) if R::is_retriable(&failure))
+}
 
 impl Client {
     /// Calls a broker, once, with Kafka's request header of version 1 and any body. Returns the body of the response, or None if the
@@ -25,10 +84,35 @@ impl Client {
         self.node(broker).await?.call_extension(key, version, body, wait_max).await
     }
 
-    /// [`Self::call_extension`] at the controller, whose id it also returns. A retriable error, or a response for which `is_retriable`
-    /// holds, is retried until the client's timeout. Not a stable interface.
+    /// Sends a request of a private JSON API to a broker, once. Not a stable interface.
     #[doc(hidden)]
-    pub fn call_controller_extension(
+    pub async fn call_broker_json<R: JsonRequest, T: DeserializeOwned>(
+        &self,
+        broker: i32,
+        request: &R,
+        wait_max: Duration,
+    ) -> std::result::Result<T, R::Error> {
+        let response = self.call_extension(broker, R::API, vec![encode(request)], wait_max).await?;
+        decode::<R, T>(self, broker, response)
+    }
+
+    /// Sends a request of a private JSON API to the controller. Retriable errors and failures are retried until the client's timeout.
+    /// Not a stable interface.
+    #[doc(hidden)]
+    pub async fn call_controller_json<R: JsonRequest, T: DeserializeOwned>(
+        &self,
+        request: &R,
+        wait_max: Duration,
+    ) -> std::result::Result<T, R::Error> {
+        let (broker, response) = self
+            .call_controller_extension(R::API, encode(request), wait_max, is_retriable_response::<R>)
+            .await?;
+        decode::<R, T>(self, broker, response)
+    }
+
+    /// [`Self::call_extension`] at the controller, whose id it also returns. A retriable error, or a response for which `is_retriable`
+    /// holds, is retried until the client's timeout.
+    fn call_controller_extension(
         &self,
         api: (i16, i16),
         body: Bytes,
@@ -55,7 +139,7 @@ impl Client {
                 if !retries || clock.monotonic() >= deadline {
                     return result;
                 }
-                tokio::time::sleep(CONTROLLER_BACKOFF).await;
+                tokio::time::sleep(CONTROLLER_BACKOFF.initial()).await;
             }
         })
     }

@@ -16,7 +16,10 @@ use klamm_protocol::{
 };
 use tokio::task::JoinSet;
 
-use crate::{At, Client, Error, Filter, Record, Result, TopicPartition, connection::Answer, decode};
+use crate::{
+    At, Client, Error, Filter, Record, Result, TopicPartition, backoff::FETCH_BACKOFF, connection::Answer,
+    decode,
+};
 
 /// Which records are shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -224,7 +227,7 @@ impl Fetcher {
                 if !pass || self.failures > 30 {
                     return Err(error);
                 }
-                let pause = Duration::from_millis(100 * u64::from(self.failures.min(10)));
+                let pause = FETCH_BACKOFF.delay(self.failures);
                 (self.retry_at, self.has_moved) = (self.client.env().clock.monotonic() + pause, true);
                 Ok(vec![])
             }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use futures_util::FutureExt as _;
+use klamm_env::Backoff;
 use klamm_protocol::{
     ConsumerGroupHeartbeatRequest, ErrorCode, ShareGroupHeartbeatRequest, Str, Uuid,
     consumer_group_heartbeat::RequestTopicPartitions,
@@ -31,8 +32,8 @@ const LEAVE_EPOCH: i32 = -1;
 const STATIC_LEAVE_EPOCH: i32 = -2;
 /// The last version of both heartbeats that is filled in.
 const VERSION: i16 = 1;
-/// The first pause of a member that waits for partitions. It doubles up to the group's heartbeat interval.
-const EAGER: Duration = Duration::from_millis(50);
+/// The first delay between the heartbeats of a member that waits for partitions. It doubles up to the group's heartbeat interval.
+const ASSIGNMENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// What a coordinator says to a member that it has removed.
 const REMOVED: [ErrorCode; 3] =
     [ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::FENCED_MEMBER_EPOCH, ErrorCode::GROUP_ID_NOT_FOUND];
@@ -239,7 +240,7 @@ impl Heartbeats {
             subscriber,
             shared: Arc::clone(&shared),
             assigned: Vec::new(),
-            eager: EAGER,
+            assignment_polls: 0,
         };
         let pause = task.apply(reply).await;
         Ok(Self { shared, _heart: Heart(tokio::spawn(task.run(pause))) })
@@ -308,8 +309,8 @@ struct Task {
     shared: Arc<Shared>,
     /// The coordinator's last assignment.
     assigned: Vec<PartitionId>,
-    /// The next pause while the member waits for partitions.
-    eager: Duration,
+    /// Consecutive heartbeats after which the member still waited for partitions.
+    assignment_polls: u32,
 }
 
 impl Task {
@@ -343,9 +344,12 @@ impl Task {
         let is_waiting = target.is_empty() || target.len() < self.assigned.len();
         self.shared.set_target(target);
         let interval = Duration::from_millis(u64::try_from(reply.interval_ms).unwrap_or_default().max(1));
-        let pause = if is_waiting { self.eager.min(interval) } else { interval };
-        self.eager = if is_waiting { 2 * pause } else { EAGER };
-        pause
+        if !is_waiting {
+            self.assignment_polls = 0;
+            return interval;
+        }
+        self.assignment_polls = self.assignment_polls.saturating_add(1);
+        Backoff::exponential(ASSIGNMENT_POLL_INTERVAL, interval).delay(self.assignment_polls)
     }
 }
 

@@ -30,6 +30,36 @@ const FIELDS: &[&str] = &[
     "headers_base64",
 ];
 
+/// Why a JSON text is not a record. The public functions return its message, because their signatures are released.
+#[derive(Debug, thiserror::Error)]
+enum ParseError {
+    #[error("not JSON: {}", .0.to_string().replace(" at line 1 column ", " at column "))]
+    Syntax(serde_json::Error),
+    #[error("expected a JSON object, such as {{\"key\":\"k\",\"value\":\"v\"}}")]
+    NotObject,
+    #[error("unknown field {name:?}; known are {}", FIELDS.join(", "))]
+    UnknownField { name: String },
+    #[error("the field {name:?} is given twice; keep one")]
+    DuplicateField { name: String },
+    #[error("{name} is {json}; expected a whole number")]
+    NotInteger { name: Name, json: String },
+    #[error("partition {0} is out of range")]
+    PartitionOutOfRange(i64),
+    #[error("{0} has half of a surrogate pair; give such bytes as {0}_base64")]
+    LoneSurrogate(Name),
+    #[error("{0} is not a string")]
+    NotString(Name),
+    #[error("{0} is not base64: {1}")]
+    NotBase64(Name, base64::DecodeError),
+    #[error("{0} and {1} exclude each other")]
+    Exclusive(Name, Name),
+    #[error("{0} are pairs, such as [[\"name\",\"value\"]], or an object")]
+    NotPairs(Name),
+}
+
+/// The name of one of the [`FIELDS`].
+type Name = &'static str;
+
 /// As [`parse`], for JSON that a program has built. Text that was parsed into a [`Value`] has lost digits and the order of its fields.
 pub fn read(value: &Value) -> Result<(Record, Option<i32>), String> {
     parse(value.to_string().as_bytes())
@@ -37,31 +67,28 @@ pub fn read(value: &Value) -> Result<(Record, Option<i32>), String> {
 
 /// Reads a record and the partition it names. Topic and offset are passed over: what `consume --json` writes is read.
 pub fn parse(json: &[u8]) -> Result<(Record, Option<i32>), String> {
-    let object: Members<'_> = serde_json::from_slice(json).map_err(|error| {
-        if error.is_data() {
-            "expected a JSON object, such as {\"key\":\"k\",\"value\":\"v\"}".to_owned()
-        } else {
-            format!("not JSON: {error}").replace(" at line 1 column ", " at column ")
-        }
-    })?;
+    parse_record(json).map_err(|error| error.to_string())
+}
+
+fn parse_record(json: &[u8]) -> Result<(Record, Option<i32>), ParseError> {
+    let object: Members<'_> = serde_json::from_slice(json)
+        .map_err(|error| if error.is_data() { ParseError::NotObject } else { ParseError::Syntax(error) })?;
     for (index, (name, _)) in object.0.iter().enumerate() {
         if !FIELDS.contains(&name.as_str()) {
-            return Err(format!("unknown field {name:?}; known are {}", FIELDS.join(", ")));
+            return Err(ParseError::UnknownField { name: name.clone() });
         }
         if object.0[..index].iter().any(|(earlier, _)| earlier == name) {
-            return Err(format!("the field {name:?} is given twice; keep one"));
+            return Err(ParseError::DuplicateField { name: name.clone() });
         }
     }
-    let number = |name: &str| match object.get(name) {
+    let number = |name: Name| match object.get(name) {
         None | Some("null") => Ok(None),
         Some(json) => {
-            json.parse::<i64>().map(Some).map_err(|_| format!("{name} is {json}; expected a whole number"))
+            json.parse::<i64>().map(Some).map_err(|_| ParseError::NotInteger { name, json: json.to_owned() })
         }
     };
     let partition = number("partition")?
-        .map(|partition| {
-            i32::try_from(partition).map_err(|_| format!("partition {partition} is out of range"))
-        })
+        .map(|partition| i32::try_from(partition).map_err(|_| ParseError::PartitionOutOfRange(partition)))
         .transpose()?;
     let record = Record {
         offset: -1,
@@ -74,37 +101,34 @@ pub fn parse(json: &[u8]) -> Result<(Record, Option<i32>), String> {
 }
 
 /// Turns the JSON text of a named field into bytes.
-type Decode = fn(name: &str, json: &str) -> Result<Option<Bytes>, String>;
+type Decode = fn(name: Name, json: &str) -> Result<Option<Bytes>, ParseError>;
 
-fn from_text(name: &str, json: &str) -> Result<Option<Bytes>, String> {
+fn from_text(name: Name, json: &str) -> Result<Option<Bytes>, ParseError> {
     match json {
         "null" => Ok(None),
         _ if json.starts_with('"') => serde_json::from_str::<String>(json)
             .map(|text| Some(text.into()))
-            .map_err(|_| format!("{name} has half of a surrogate pair; give such bytes as {name}_base64")),
+            .map_err(|_| ParseError::LoneSurrogate(name)),
         _ => Ok(Some(compact(json).into())),
     }
 }
 
-fn from_base64(name: &str, json: &str) -> Result<Option<Bytes>, String> {
-    let encoded: Option<String> =
-        serde_json::from_str(json).map_err(|_| format!("{name} is not a string"))?;
+fn from_base64(name: Name, json: &str) -> Result<Option<Bytes>, ParseError> {
+    let encoded: Option<String> = serde_json::from_str(json).map_err(|_| ParseError::NotString(name))?;
     let decoded = encoded.map(|encoded| BASE64_STANDARD.decode(encoded).map(Bytes::from));
-    decoded.transpose().map_err(|error| format!("{name} is not base64: {error}"))
+    decoded.transpose().map_err(|error| ParseError::NotBase64(name, error))
 }
 
-fn field(object: &Members<'_>, text: &str, base64: &str) -> Result<Option<Bytes>, String> {
+fn field(object: &Members<'_>, text: Name, base64: Name) -> Result<Option<Bytes>, ParseError> {
     match (object.get(text), object.get(base64)) {
         (None, None) => Ok(None),
         (Some(json), None) => from_text(text, json),
-        (None, Some(json)) => {
-            from_base64(base64, json)?.map(Some).ok_or_else(|| format!("{base64} is not a string"))
-        }
-        (Some(_), Some(_)) => Err(format!("{text} and {base64} exclude each other")),
+        (None, Some(json)) => from_base64(base64, json)?.map(Some).ok_or(ParseError::NotString(base64)),
+        (Some(_), Some(_)) => Err(ParseError::Exclusive(text, base64)),
     }
 }
 
-fn headers(object: &Members<'_>) -> Result<Vec<Header>, String> {
+fn headers(object: &Members<'_>) -> Result<Vec<Header>, ParseError> {
     match (read_pairs(object, "headers", from_text)?, read_pairs(object, "headers_base64", from_base64)?) {
         (Some(text), Some(exact)) => Ok(restore(text, exact)),
         (text, exact) => Ok(exact.or(text).unwrap_or_default()),
@@ -128,7 +152,7 @@ fn restore(mut headers: Vec<Header>, exact: Vec<Header>) -> Vec<Header> {
     headers
 }
 
-fn read_pairs(object: &Members<'_>, name: &str, decode: Decode) -> Result<Option<Vec<Header>>, String> {
+fn read_pairs(object: &Members<'_>, name: Name, decode: Decode) -> Result<Option<Vec<Header>>, ParseError> {
     let pairs = match object.get(name) {
         None | Some("null") => return Ok(None),
         Some(json) if json.starts_with('{') => {
@@ -136,8 +160,7 @@ fn read_pairs(object: &Members<'_>, name: &str, decode: Decode) -> Result<Option
         }
         Some(json) => serde_json::from_str::<Vec<(String, &RawValue)>>(json),
     };
-    let pairs =
-        pairs.map_err(|_| format!("{name} are pairs, such as [[\"name\",\"value\"]], or an object"))?;
+    let pairs = pairs.map_err(|_| ParseError::NotPairs(name))?;
     let headers = pairs.into_iter().map(|(key, value)| decode(name, value.get()).map(|value| (key, value)));
     headers.collect::<Result<Vec<_>, _>>().map(Some)
 }

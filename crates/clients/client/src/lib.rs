@@ -76,6 +76,8 @@ pub use client::{Client, Options};
 #[doc(hidden)]
 pub use connection::Answer;
 pub use error::{Error, Result};
+#[doc(hidden)]
+pub use extension::JsonRequest;
 pub use fetcher::{Fetched, Fetcher, Isolation};
 pub use group::{GroupConsumer, GroupEvent, GroupMetadata, GroupOptions, GroupProtocol};
 pub use klamm_filter::{Filter, FilterError};

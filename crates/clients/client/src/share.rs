@@ -28,10 +28,11 @@ pub use self::{
 };
 use self::{
     inbox::Inbox,
-    session::{Call, RETRY_STEP, Reply, Session},
+    session::{Call, Reply, Session},
 };
 use crate::{
     Client, Error, Result,
+    backoff::FETCH_BACKOFF,
     heartbeats::{Assignment, Health, Heartbeats, PartitionId, Subscriber, new_member_id},
 };
 
@@ -354,7 +355,8 @@ impl ShareConsumer {
     async fn wait(&mut self) {
         let now = self.client.env().clock.monotonic();
         let is_backing_off = self.sessions.values().any(|session| session.is_backing_off(now));
-        let pause = if is_backing_off { RETRY_STEP } else { self.options.wait_max.max(RETRY_STEP) };
+        let step = FETCH_BACKOFF.initial();
+        let pause = if is_backing_off { step } else { self.options.wait_max.max(step) };
         let Some(health) = &mut self.health else { return };
         let done = tokio::select! { biased;
             Some(done) = self.calls.join_next() => done,

@@ -1,10 +1,9 @@
-//! Calls the controller, again while it changes.
+//! Calls the controller, and retries while the controller changes.
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use klamm_client::Client;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use klamm_client::{Client, JsonRequest};
+use serde::de::DeserializeOwned;
 
 use crate::{API, Failure, FailureKind, MirrorStatus, Plan, Promotion, Request, Settings, Verification};
 
@@ -78,9 +77,7 @@ impl Mirrors {
     }
 
     async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
-        let (broker, response) =
-            self.0.call_controller_extension(API, encode(request), CALL_MAX, is_unavailable).await?;
-        self.decode(broker, response)
+        self.0.call_controller_json(request, CALL_MAX).await
     }
 
     /// Calls one broker, once.
@@ -90,27 +87,25 @@ impl Mirrors {
         request: &Request,
         within: Duration,
     ) -> Result<T, Error> {
-        let response = self.0.call_extension(broker, API, vec![encode(request)], within).await?;
-        self.decode(broker, response)
-    }
-
-    fn decode<T: DeserializeOwned>(&self, broker: i32, response: Option<Bytes>) -> Result<T, Error> {
-        let response = response.ok_or_else(|| Error::NotServed(self.0.bootstrap()))?;
-        let malformed =
-            |error| format!("the response of broker {broker} about mirrors is malformed: {error}");
-        let result: Result<T, Failure> = serde_json::from_slice(&response)
-            .map_err(|error| klamm_client::Error::Other(malformed(error)))?;
-        Ok(result?)
+        self.0.call_broker_json(broker, request, within).await
     }
 }
 
-fn encode(request: &Request) -> Bytes {
-    let mut body = vec![u8::from(request.is_read_only())];
-    serde_json::to_writer(&mut body, request).expect("requests are JSON");
-    body.into()
-}
+impl JsonRequest for Request {
+    const API: (i16, i16) = API;
+    const SUBJECT: Option<&'static str> = Some("mirrors");
+    type Failure = Failure;
+    type Error = Error;
 
-fn is_unavailable(response: &[u8]) -> bool {
-    let result = serde_json::from_slice::<Result<IgnoredAny, Failure>>(response);
-    matches!(result, Ok(Err(Failure { kind: FailureKind::Unavailable, .. })))
+    fn prefix(&self) -> Vec<u8> {
+        vec![u8::from(self.is_read_only())]
+    }
+
+    fn is_retriable(failure: &Failure) -> bool {
+        failure.kind == FailureKind::Unavailable
+    }
+
+    fn not_served(client: &Client) -> Error {
+        Error::NotServed(client.bootstrap())
+    }
 }

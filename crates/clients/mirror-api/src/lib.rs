@@ -18,4 +18,6 @@ pub use reports::{
     Verification,
 };
 pub use request::{API, Failure, FailureKind, Request};
-pub use settings::{DEFAULT_NAME, Part, Registry, Sasl, Secret, Settings, Source, Tls, check_name};
+pub use settings::{
+    DEFAULT_NAME, InvalidName, Part, Registry, Sasl, Secret, Settings, Source, Tls, check_name,
+};

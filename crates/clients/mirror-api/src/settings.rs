@@ -8,15 +8,20 @@ use utoipa::ToSchema;
 /// The name of a mirror that nobody named.
 pub const DEFAULT_NAME: &str = "default";
 
+/// A mirror's name is empty, is too long, or has other characters than letters, digits, `-` and `_`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a mirror's name has 1 to 64 letters, digits, - and _")]
+pub struct InvalidName;
+
 /// Checks a mirror's name.
 ///
 /// # Errors
-/// What a name has to look like.
-pub fn check_name(name: &str) -> Result<(), String> {
+/// See [`InvalidName`].
+pub fn check_name(name: &str) -> Result<(), InvalidName> {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     match is_plain && (1..=64).contains(&name.len()) {
         true => Ok(()),
-        false => Err("a mirror's name has 1 to 64 letters, digits, - and _".to_owned()),
+        false => Err(InvalidName),
     }
 }
 

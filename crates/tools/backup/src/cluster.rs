@@ -4,13 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use klamm_backup_api::{
-    API_KEY, API_VERSION, CLIENT_ID, Call, Envelope, Failure, Probe, REPLY, Status, WriteFile,
-};
+use klamm_backup_api::{CLIENT_ID, Call, CallError, Failure, Probe, Status, WriteFile, call_broker};
 use klamm_client::{Client, Options, TokenSource};
-use klamm_env::Env;
+use klamm_env::{Backoff, Env};
 use parking_lot::Mutex;
-use prost::Message as _;
 
 use crate::{Error, Result};
 
@@ -18,12 +15,12 @@ use crate::{Error, Result};
 const CALL_MAX: Duration = Duration::from_secs(60);
 /// The same for a chunk of a file: with the last one, the broker joins them all.
 const WRITE_FILE_MAX: Duration = Duration::from_secs(600);
-/// How long a step is tried again. It covers a broker's failover.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// The pause before a step is tried again doubles from the first time to the second.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
-/// After a slow try the pause is as long, up to this. So cuts that fail leave time for commits.
-const REST_MAX: Duration = Duration::from_secs(10);
+/// How long a step is retried. It covers a broker's failover.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+/// The least delay before a step is retried.
+const STEP_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_secs(2));
+/// The delay after a slow attempt is as long as the attempt, up to this limit. Cuts that fail therefore leave time for commits.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// A running cluster.
 pub(crate) struct Cluster {
@@ -62,21 +59,12 @@ impl Cluster {
     ) -> Result<(C::Reply, Bytes)> {
         let idle = self.idle.lock().get_mut(&broker).and_then(Vec::pop);
         let client = idle.unwrap_or_else(|| self.client.apart());
-        let body = Envelope::encode(C::METHOD, request, vec![payload]);
         let wait_max = if C::METHOD == WriteFile::METHOD { WRITE_FILE_MAX } else { CALL_MAX };
-        let response =
-            Box::pin(client.call_extension(broker, (API_KEY, API_VERSION), body, wait_max)).await?;
-        self.idle.lock().entry(broker).or_default().push(client);
-
-        let envelope = Envelope::decode(response.ok_or(Error::Unsupported(broker))?);
-        let Envelope { tag, message, payload } =
-            envelope.ok_or_else(|| Error::Malformed("it is cut short".to_owned()))?;
-        let malformed = |error: prost::DecodeError| Error::Malformed(error.to_string());
-        if tag == REPLY {
-            return Ok((<C::Reply>::decode(message).map_err(malformed)?, payload));
+        let result = Box::pin(call_broker(&client, broker, request, payload, wait_max)).await;
+        if !matches!(result, Err(CallError::Client(_))) {
+            self.idle.lock().entry(broker).or_default().push(client);
         }
-        let Failure { message, is_retriable } = Failure::decode(message).map_err(malformed)?;
-        Err(Error::Refused { broker, message, is_retriable })
+        result.map_err(|error| call_error(broker, error))
     }
 
     /// Calls all these brokers at the same time, once. It waits for all, also if one fails.
@@ -88,15 +76,16 @@ impl Cluster {
     /// Tries a step until it succeeds, fails for good, or has taken too long.
     pub(crate) async fn retry<T>(&self, step: impl AsyncFn() -> Result<T>) -> Result<T> {
         let clock = &self.env().clock;
-        let (began, mut pause) = (clock.monotonic(), PAUSE.0);
+        let (began, mut failures) = (clock.monotonic(), 0);
         loop {
             let tried = clock.monotonic();
             match Box::pin(step()).await {
-                Err(error) if error.is_retriable() && clock.monotonic() - began < PATIENCE => {}
+                Err(error) if error.is_retriable() && clock.monotonic() - began < RETRY_TIMEOUT => {}
                 outcome => return outcome,
             }
-            tokio::time::sleep((clock.monotonic() - tried).clamp(pause, REST_MAX)).await;
-            pause = PAUSE.1.min(2 * pause);
+            failures += 1;
+            let delay = (clock.monotonic() - tried).clamp(STEP_BACKOFF.delay(failures), RETRY_DELAY_MAX);
+            tokio::time::sleep(delay).await;
             // If this fails, so does the next try.
             let _ = self.refresh().await;
         }
@@ -141,5 +130,17 @@ impl Cluster {
             knows_closed_topics: each.iter().all(|one| one.knows_closed_topics),
             ..status
         })
+    }
+}
+
+fn call_error(broker: i32, error: CallError) -> Error {
+    match error {
+        CallError::Client(error) => error.into(),
+        CallError::Unsupported => Error::Unsupported(broker),
+        CallError::Truncated => Error::Malformed("it is cut short".to_owned()),
+        CallError::Malformed(error) => Error::Malformed(error.to_string()),
+        CallError::Refused(Failure { message, is_retriable }) => {
+            Error::Refused { broker, message, is_retriable }
+        }
     }
 }

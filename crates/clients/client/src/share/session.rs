@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     Error, Result, TopicPartition,
+    backoff::FETCH_BACKOFF,
     connection::Answer,
     decode,
     heartbeats::{PartitionId, by_topic},
@@ -36,8 +37,6 @@ const CLOSE_EPOCH: i32 = -1;
 const RENEW_SINCE: i16 = 2;
 /// After so many failures in a row, a temporary error is reported.
 const FAILURES_MAX: u32 = 30;
-/// The pause after a failure grows by this, up to ten times.
-pub(super) const RETRY_STEP: Duration = Duration::from_millis(100);
 
 /// A request of a session.
 pub(super) enum Call {
@@ -237,7 +236,7 @@ impl Session {
             return;
         };
         self.failures += 1;
-        self.retry_at = now + RETRY_STEP * self.failures.min(10);
+        self.retry_at = now + FETCH_BACKOFF.delay(self.failures);
         inbox.has_moved = true;
         if !is_temporary(&error) || self.failures > FAILURES_MAX {
             inbox.failed.get_or_insert(error);

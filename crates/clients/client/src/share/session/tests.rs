@@ -74,7 +74,7 @@ fn a_lost_session_fails_its_acknowledgements_and_opens_again() {
     let error = session.add(&late, Acknowledgement::Accept).unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::SHARE_SESSION_NOT_FOUND));
     assert!(session.fetch(wanted(&[0]), &options(), Duration::ZERO).is_none(), "it backs off");
-    let Some(Call::Fetch(request)) = session.fetch(wanted(&[0]), &options(), RETRY_STEP) else {
+    let Some(Call::Fetch(request)) = session.fetch(wanted(&[0]), &options(), FETCH_BACKOFF.initial()) else {
         panic!("it fetches");
     };
     assert_eq!((request.share_session_epoch, request.forgotten_topics_data.len()), (OPEN_EPOCH, 0));

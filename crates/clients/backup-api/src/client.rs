@@ -1,0 +1,50 @@
+//! Makes one call of the API: encodes the request, sends it to a broker, and decodes the response. Callers choose the broker, and retry.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use klamm_client::Client;
+use prost::Message as _;
+
+use crate::{API_KEY, API_VERSION, Call, Envelope, Failure, REPLY};
+
+/// Why a call has no reply.
+#[derive(Debug)]
+pub enum CallError {
+    /// The broker did not respond.
+    Client(klamm_client::Error),
+    /// The broker lacks the API.
+    Unsupported,
+    /// The response is shorter than its envelope says.
+    Truncated,
+    /// The response's message can't be decoded.
+    Malformed(prost::DecodeError),
+    /// The broker responded with a failure.
+    Refused(Failure),
+}
+
+/// Calls a broker once, and returns the reply and its payload.
+///
+/// # Errors
+/// See [`CallError`].
+pub async fn call_broker<C: Call>(
+    client: &Client,
+    broker: i32,
+    request: &C,
+    payload: Bytes,
+    wait_max: Duration,
+) -> Result<(C::Reply, Bytes), CallError> {
+    let body = Envelope::encode(C::METHOD, request, vec![payload]);
+    let response = client.call_extension(broker, (API_KEY, API_VERSION), body, wait_max).await;
+    let Envelope { message, payload, .. } = reply_envelope(response)?;
+    Ok((<C::Reply>::decode(message).map_err(CallError::Malformed)?, payload))
+}
+
+fn reply_envelope(response: klamm_client::Result<Option<Bytes>>) -> Result<Envelope, CallError> {
+    let response = response.map_err(CallError::Client)?.ok_or(CallError::Unsupported)?;
+    let envelope = Envelope::decode(response).ok_or(CallError::Truncated)?;
+    if envelope.tag == REPLY {
+        return Ok(envelope);
+    }
+    Err(Failure::decode(envelope.message).map_or_else(CallError::Malformed, CallError::Refused))
+}
