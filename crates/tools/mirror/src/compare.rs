@@ -15,6 +15,23 @@ pub(crate) const KEYS_MAX: usize = 2_000_000;
 /// In place of an offset: the key has no value.
 const DELETED: Offset = -1;
 
+/// The first difference between the two logs of a partition.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Mismatch {
+    #[error("the batch at offset {offset} differs")]
+    Differs { offset: Offset },
+    #[error("the batch at offset {offset} is aborted on one side only")]
+    AbortedOnOneSide { offset: Offset },
+    #[error("the source's batch at offset {offset} is missing here")]
+    MissingHere { offset: Offset },
+    #[error("the source lacks the batch at offset {offset}")]
+    MissingAtSource { offset: Offset },
+    #[error("the batch at offset {offset} can't be read: {error}")]
+    Unreadable { offset: Offset, error: BatchError },
+    #[error("{keys} keys end with other values than at the source; one is at offset {offset}")]
+    LastValues { keys: usize, offset: Offset },
+}
+
 /// A record, by hashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Digest {
@@ -86,7 +103,7 @@ impl Comparison {
     }
 
     /// Takes two batches that share an offset, or one that the other side lacks. The error is the difference.
-    pub(crate) fn add(&mut self, source: Option<&Decided>, here: Option<&Decided>) -> Result<(), String> {
+    pub(crate) fn add(&mut self, source: Option<&Decided>, here: Option<&Decided>) -> Result<(), Mismatch> {
         let Some(first) = source.or(here) else { return Ok(()) };
         let offset = first.batch.header().base_offset;
         let is_compacted = self.keys.is_some();
@@ -95,22 +112,22 @@ impl Comparison {
             (Some(Decided { batch: one, .. }), Some(Decided { batch: other, .. }))
                 if !(is_identical(one, other) || (is_compacted && is_same(one, other))) =>
             {
-                return Err(format!("the batch at offset {offset} differs"));
+                return Err(Mismatch::Differs { offset });
             }
             (Some(source), Some(here)) => {
                 if source.is_aborted != here.is_aborted && !is_void(&source.batch) && !is_void(&here.batch) {
-                    return Err(format!("the batch at offset {offset} is aborted on one side only"));
+                    return Err(Mismatch::AbortedOnOneSide { offset });
                 }
             }
             _ if is_compacted || is_void(&first.batch) => {}
-            (Some(_), None) => return Err(format!("the source's batch at offset {offset} is missing here")),
-            (None, _) => return Err(format!("the source lacks the batch at offset {offset}")),
+            (Some(_), None) => return Err(Mismatch::MissingHere { offset }),
+            (None, _) => return Err(Mismatch::MissingAtSource { offset }),
         }
         let Some(keys) = &mut self.keys else { return Ok(()) };
         for (side, decided) in [source, here].into_iter().enumerate() {
             let counts = |one: &&Decided| !one.is_aborted && !one.batch.header().attributes.is_control();
             let Some(Decided { batch, .. }) = decided.filter(counts) else { continue };
-            let unreadable = |error| format!("the batch at offset {offset} can't be read: {error}");
+            let unreadable = |error| Mismatch::Unreadable { offset, error };
             for record in digests(batch, &self.hasher).map_err(unreadable)? {
                 let Some(key) = record.key else { continue };
                 if keys.len() >= KEYS_MAX && !keys.contains_key(&key) {
@@ -125,13 +142,10 @@ impl Comparison {
     }
 
     /// How the keys' last values differ, if they do. It counts only if neither side has later records.
-    pub(crate) fn difference_of_keys(&self) -> Option<String> {
+    pub(crate) fn difference_of_keys(&self) -> Option<Mismatch> {
         let differing = || self.keys.iter().flat_map(HashMap::values).filter(|[source, here]| source != here);
         let first = differing().map(|[source, here]| source.max(here)).min()?;
-        Some(format!(
-            "{} keys end with other values than at the source; one is at offset {first}",
-            differing().count()
-        ))
+        Some(Mismatch::LastValues { keys: differing().count(), offset: *first })
     }
 }
 
@@ -147,10 +161,10 @@ mod tests {
         for (source, here) in pairs.iter().cloned() {
             if let Err(difference) = comparison.add(source.map(decided).as_ref(), here.map(decided).as_ref())
             {
-                return Some(difference);
+                return Some(difference.to_string());
             }
         }
-        comparison.difference_of_keys()
+        comparison.difference_of_keys().map(|difference| difference.to_string())
     }
 
     #[test]
@@ -165,7 +179,11 @@ mod tests {
         let (mut aborted, committed) = (decided(one(0, "k", "a")), decided(one(0, "k", "a")));
         aborted.is_aborted = true;
         assert!(
-            Comparison::new(false).add(Some(&aborted), Some(&committed)).unwrap_err().contains("aborted")
+            Comparison::new(false)
+                .add(Some(&aborted), Some(&committed))
+                .unwrap_err()
+                .to_string()
+                .contains("aborted")
         );
     }
 

@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 use klamm_broker::mirror::Host;
 use klamm_client::Client;
 use klamm_cluster::{MirrorChange, MirrorPhase, MirroredTopic};
-use klamm_env::Env;
+use klamm_env::{Backoff, Env};
 use klamm_mirror_api::{Failure, FailureKind, MirrorState, Plan, Settings, Verification};
 use klamm_model::{FormatLevel, TopicId};
 use klamm_protocol::Uuid;
@@ -25,6 +25,7 @@ use tokio::{
 
 use self::status::Observed;
 use crate::{
+    error::SyncError,
     peer::Peers,
     source,
     stored::Stored,
@@ -34,8 +35,8 @@ use crate::{
 
 /// Every so many rounds compare the schemas.
 const SCHEMAS_EVERY: u64 = 6;
-/// A round that failed is repeated after this time at the latest.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// The longest delay after a round that failed or was cancelled.
+const ROUND_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 /// While groups are ahead of the copy, rounds come after this time, and take a fifth of the time at most.
 const CATCH_UP_AFTER: Duration = Duration::from_millis(250);
 /// What no mirror copies.
@@ -61,7 +62,7 @@ pub(crate) struct Control {
     verification: Mutex<Option<(Arc<Mutex<Verification>>, Task)>>,
 }
 
-fn unavailable(why: String) -> Failure {
+fn unavailable(why: impl ToString) -> Failure {
     FailureKind::Unavailable.because(why)
 }
 
@@ -110,10 +111,10 @@ impl Control {
             let purpose = Purpose::Follow { with_schemas: number % SCHEMAS_EVERY == 0 };
             let pause = match self.callers.receiver_count() {
                 0 => tokio::select! { biased;
-                    () = cancelled => RETRY_AFTER,
+                    () = cancelled => ROUND_BACKOFF.initial(),
                     pause = Box::pin(self.follow_once(&mut connected, &mut memory, purpose)) => pause,
                 },
-                _ => RETRY_AFTER,
+                _ => ROUND_BACKOFF.initial(),
             };
             drop(memory);
             tokio::select! { biased;
@@ -131,22 +132,22 @@ impl Control {
         purpose: Purpose,
     ) -> Duration {
         // A promotion that an earlier controller began.
-        let unsealed = self.finish_promotion(memory).await.err();
+        let unsealed = self.finish_promotion(memory).await.err().map(|error| error.to_string());
         let stored = Stored::find(&self.host.image(), &self.name).map(|(_, stored)| stored);
         let Some(stored) = stored.ok().filter(|stored| stored.state == MirrorState::Running) else {
             *connected = None;
             self.observed.lock().error = unsealed;
-            return RETRY_AFTER;
+            return ROUND_BACKOFF.initial();
         };
         let settings = &stored.settings.source;
         let known = connected.take().filter(|(known, _)| known == settings).map(|(_, source)| source);
         let began_ms = self.env.clock.wall_ms();
-        let result = match known.map_or_else(|| self.source(&stored), Ok) {
+        let result = match known.map_or_else(|| source::client(&self.env, settings), Ok) {
             Ok(source) => {
                 *connected = Some((settings.clone(), source.clone()));
                 self.round(&stored, &source, purpose).run(memory).await
             }
-            Err(failure) => Err(failure.message),
+            Err(error) => Err(SyncError::InvalidSource(error)),
         };
         match self.note_round(began_ms, &result) {
             true if result.is_ok_and(|outcome| outcome.has_cut_offsets) => {
@@ -154,19 +155,19 @@ impl Control {
                 stored.sync_interval().min(CATCH_UP_AFTER + 4 * took)
             }
             true => stored.sync_interval(),
-            false => stored.sync_interval().min(RETRY_AFTER),
+            false => stored.sync_interval().min(ROUND_BACKOFF.initial()),
         }
     }
 
     /// Whether the round was complete.
-    fn note_round(&self, began_ms: i64, result: &Result<Outcome, String>) -> bool {
+    fn note_round(&self, began_ms: i64, result: &Result<Outcome, SyncError>) -> bool {
         let mut observed = self.observed.lock();
         let error = match result {
             Ok(outcome) => {
                 observed.warnings.clone_from(&outcome.plan.warnings);
                 (!outcome.errors.is_empty()).then(|| crate::sync::some_of(&outcome.errors))
             }
-            Err(why) => Some(why.clone()),
+            Err(error) => Some(error.to_string()),
         };
         match &error {
             None => observed.synced_at_ms = Some(began_ms),

@@ -22,10 +22,10 @@ use self::{
 };
 use crate::{fetch::Wanted, source, stored::Stored, task::Task};
 
-/// How often the partitions are looked at, if nothing says that they changed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The least time between two looks.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+/// How often the partitions are checked without a notification of a change.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The least time between two checks.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The size of a response, and of the responses of all leaders. A worker holds two at a time.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
 const RESPONSES_BYTES_MAX: usize = 32 << 20;
@@ -82,11 +82,11 @@ impl Copier {
                 }
                 (known, is_stale) = (led, !is_complete);
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL_MIN).await;
             tokio::select! { biased;
                 () = self.stale.notified() => is_stale = true,
                 Ok(()) = changes.changed(), if !is_stale => {}
-                () = sleep(LOOK_EVERY) => {}
+                () = sleep(POLL_INTERVAL) => {}
             }
         }
     }
@@ -111,14 +111,14 @@ impl Copier {
         names.dedup();
         let refreshed = match names.is_empty() {
             true => Ok(self.source.known()),
-            false => self.source.refresh(Some(&names), false).await.map_err(|error| source::describe(&error)),
+            false => self.source.refresh(Some(&names), false).await,
         };
         let known = self.source.known();
         let (mut assignments, mut is_complete) = (BTreeMap::<i32, Assignment>::new(), refreshed.is_ok());
         if !known.brokers.is_empty()
             && let Err(why) = source::check_cluster(&known, &self.cluster_id)
         {
-            led.keys().for_each(|id| self.progress.update(*id, |seen| seen.error = Some(why.clone())));
+            led.keys().for_each(|id| self.progress.update(*id, |seen| seen.error = Some(why.to_string())));
             return (assignments, false);
         }
         for (id, (name, source_id)) in led {
@@ -132,8 +132,8 @@ impl Copier {
                 }
                 Err(why) => {
                     is_complete = false;
-                    self.progress
-                        .update(*id, |seen| seen.error = Some(refreshed.clone().err().unwrap_or(why)));
+                    let error = refreshed.as_ref().err().map_or_else(|| why.to_string(), source::describe);
+                    self.progress.update(*id, |seen| seen.error = Some(error));
                 }
             }
         }
@@ -143,18 +143,30 @@ impl Copier {
     }
 }
 
+/// Why the source's metadata names no leader for a partition.
+#[derive(Debug, thiserror::Error)]
+enum LeaderError {
+    #[error("the source no longer has this topic")]
+    TopicDeleted,
+    #[error("the source refuses this topic: {0}")]
+    Refused(ErrorCode),
+    #[error("the source no longer has this partition")]
+    PartitionDeleted,
+    #[error("it has no leader at the source")]
+    Offline,
+}
+
 /// A partition's leader at the source.
-fn find(known: &Metadata, name: &str, index: i32) -> Result<(i32, Wanted), String> {
+fn find(known: &Metadata, name: &str, index: i32) -> Result<(i32, Wanted), LeaderError> {
     let topic = known.topics.get(name).filter(|topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-    let topic = topic.ok_or("the source no longer has this topic")?;
+    let topic = topic.ok_or(LeaderError::TopicDeleted)?;
     if topic.error.is_err() {
-        return Err(format!("the source refuses this topic: {}", topic.error));
+        return Err(LeaderError::Refused(topic.error));
     }
     let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
-    let partition =
-        partition.filter(|one| one.index == index).ok_or("the source no longer has this partition")?;
+    let partition = partition.filter(|one| one.index == index).ok_or(LeaderError::PartitionDeleted)?;
     if partition.leader < 0 {
-        return Err("it has no leader at the source".to_owned());
+        return Err(LeaderError::Offline);
     }
     let (topic_id, leader_epoch) = (topic.id, partition.leader_epoch);
     Ok((partition.leader, Wanted { topic: name.to_owned(), topic_id, index, leader_epoch, offset: 0 }))

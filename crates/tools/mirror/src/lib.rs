@@ -12,6 +12,7 @@
 mod compare;
 mod control;
 mod copy;
+mod error;
 mod fetch;
 #[cfg(test)]
 mod fixtures;

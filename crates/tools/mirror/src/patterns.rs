@@ -24,14 +24,21 @@ pub(crate) fn selects(settings: &Settings, name: &str) -> bool {
     includes(&settings.topics, name) && !settings.exclude_topics.iter().any(|pattern| matches(pattern, name))
 }
 
+/// A pattern that can't match any topic's name.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{pattern:.255?} fits no topic: a pattern has letters, digits, '.', '_' and '-', and '*' for any characters"
+)]
+pub(crate) struct InvalidPattern {
+    pattern: String,
+}
+
 /// Refuses a pattern that no topic can fit, such as a regular expression.
-pub(crate) fn check(pattern: &str) -> Result<(), String> {
+pub(crate) fn check(pattern: &str) -> Result<(), InvalidPattern> {
     let is_plain = pattern.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte));
     match is_plain && (1..=255).contains(&pattern.len()) {
         true => Ok(()),
-        false => Err(format!(
-            "{pattern:.255?} fits no topic: a pattern has letters, digits, '.', '_' and '-', and '*' for any characters"
-        )),
+        false => Err(InvalidPattern { pattern: pattern.to_owned() }),
     }
 }
 

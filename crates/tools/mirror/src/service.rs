@@ -109,8 +109,12 @@ impl Service {
         });
         for (name, mirror) in mirrors {
             if !copiers.contains_key(name) {
-                let copier = self.copier(name).unwrap_or_else(|error| {
-                    tracing::error!(mirror = name, error, "this broker can't copy for a mirror");
+                let copier = self.copier(name).unwrap_or_else(|failure| {
+                    tracing::error!(
+                        mirror = name,
+                        error = failure.message,
+                        "this broker can't copy for a mirror"
+                    );
                     None
                 });
                 copiers.insert(name.clone(), (mirror.settings.clone(), copier));
@@ -131,12 +135,13 @@ impl Service {
         !mirrors.is_empty()
     }
 
-    fn copier(&self, name: &str) -> Result<Option<(Arc<Copier>, Task)>, String> {
-        let (_, stored) = Stored::find(&self.host.image(), name).map_err(|failure| failure.message)?;
+    fn copier(&self, name: &str) -> Result<Option<(Arc<Copier>, Task)>, Failure> {
+        let (_, stored) = Stored::find(&self.host.image(), name)?;
         if stored.state != MirrorState::Running {
             return Ok(None);
         }
-        let source = source::client(&self.env, &stored.settings.source)?;
+        let source = source::client(&self.env, &stored.settings.source)
+            .map_err(|why| FailureKind::Invalid.because(why))?;
         Ok(Some(Copier::start(name, self.host.clone(), source, &stored)))
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use klamm_client::{
-    Client, Connector, Error, ErrorCode, Identity, Login, Metadata, Options, TokenSource, Trust,
+    BadPem, Client, Connector, Error, ErrorCode, Identity, Login, Metadata, Options, TokenSource, Trust,
 };
 use klamm_env::Env;
 use klamm_mirror_api::{Sasl, Source, Tls};
@@ -14,10 +14,37 @@ const CLIENT_ID: &str = "klamm-mirror";
 /// After this time a call gives up.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A client; nothing is connected yet. The error says which setting is wrong.
-pub(crate) fn client(env: &Env, source: &Source) -> Result<Client, String> {
+/// A wrong setting of the source.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidSource {
+    #[error("the source has no address")]
+    NoAddress,
+    #[error("each address of the source must be HOST:PORT")]
+    MalformedAddress,
+    #[error("the SASL mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")]
+    UnknownMechanism,
+    #[error("the login at the source has no user")]
+    NoUser,
+    #[error("a client certificate and its key come together")]
+    IncompleteIdentity,
+    #[error("TLS towards the source: {0}")]
+    Tls(BadPem),
+}
+
+/// The source's address leads to a different cluster than when the mirror started.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the source is cluster {found}, and this mirror copies {expected}: it was created anew, or the address is another's"
+)]
+pub(crate) struct WrongCluster {
+    found: String,
+    expected: String,
+}
+
+/// Creates a client of the source, without connecting.
+pub(crate) fn client(env: &Env, source: &Source) -> Result<Client, InvalidSource> {
     if source.bootstrap.is_empty() {
-        return Err("the source has no address".to_owned());
+        return Err(InvalidSource::NoAddress);
     }
     // A wrong one is not quoted: it may be a URL with a password.
     let is_address = |address: &String| {
@@ -25,7 +52,7 @@ pub(crate) fn client(env: &Env, source: &Source) -> Result<Client, String> {
         address.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok())
     };
     if !source.bootstrap.iter().all(is_address) {
-        return Err("each address of the source must be HOST:PORT".to_owned());
+        return Err(InvalidSource::MalformedAddress);
     }
     let mut options = Options {
         bootstrap: source.bootstrap.clone(),
@@ -42,28 +69,25 @@ pub(crate) fn client(env: &Env, source: &Source) -> Result<Client, String> {
             return Ok(Client::new(env.clone(), options).with_token(TokenSource::fixed(&password.0)));
         }
         "PLAIN" => None,
-        other => Some(
-            Mechanism::named(other)
-                .ok_or("the SASL mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")?,
-        ),
+        other => Some(Mechanism::named(other).ok_or(InvalidSource::UnknownMechanism)?),
     };
     if user.is_empty() {
-        return Err("the login at the source has no user".to_owned());
+        return Err(InvalidSource::NoUser);
     }
     options.login = Some(Login { user: user.clone(), password: password.0.clone(), mechanism });
     Ok(Client::new(env.clone(), options))
 }
 
-fn connector(tls: &Tls) -> Result<Connector, String> {
+fn connector(tls: &Tls) -> Result<Connector, InvalidSource> {
     let identity = match (&tls.certificate, &tls.key) {
         (Some(certificate), Some(key)) => {
             Some(Identity { certificates: certificate.as_bytes(), key: key.0.as_bytes() })
         }
         (None, None) => None,
-        _ => return Err("a client certificate and its key come together".to_owned()),
+        _ => return Err(InvalidSource::IncompleteIdentity),
     };
     let trust = tls.ca.as_ref().map_or(Trust::System, |ca| Trust::Only(ca.as_bytes()));
-    Connector::new(trust, identity).map_err(|error| format!("TLS towards the source: {error}"))
+    Connector::new(trust, identity).map_err(InvalidSource::Tls)
 }
 
 /// An error of the source's client, without the advice for the command line.
@@ -86,12 +110,10 @@ pub(crate) fn describe(error: &Error) -> String {
 }
 
 /// Refuses another cluster than the one that a mirror began with.
-pub(crate) fn check_cluster(known: &Metadata, expected: &str) -> Result<(), String> {
+pub(crate) fn check_cluster(known: &Metadata, expected: &str) -> Result<(), WrongCluster> {
     match known.cluster_id.as_deref().unwrap_or_default() {
         id if id == expected => Ok(()),
-        id => Err(format!(
-            "the source is cluster {id}, and this mirror copies {expected}: it was created anew, or the address is another's"
-        )),
+        id => Err(WrongCluster { found: id.to_owned(), expected: expected.to_owned() }),
     }
 }
 

@@ -6,11 +6,26 @@ use klamm_cluster::{Cluster, Mirror, MirrorChange, MirrorSettings};
 use klamm_mirror_api::{Failure, FailureKind, MirrorState, Part, Settings};
 use serde::{Deserialize, Serialize};
 
-use crate::patterns;
+use crate::patterns::{self, InvalidPattern};
 
 const SYNC_INTERVAL_MS: u64 = 5000;
 /// The most bytes of all settings, with certificates and patterns.
 const BYTES_MAX: usize = 512 << 10;
+
+/// Why a mirror can't start with these settings.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidSettings {
+    #[error(transparent)]
+    Pattern(#[from] InvalidPattern),
+    #[error("the throttle must be 1024 bytes per second or more")]
+    ThrottleTooLow,
+    #[error("the sync interval must be between 100 ms and one hour")]
+    SyncIntervalOutOfRange,
+    #[error("a registry is named, but schemas are to be skipped")]
+    UnusedRegistry,
+    #[error("a mirror's settings may take {} KiB in all", BYTES_MAX >> 10)]
+    TooLarge,
+}
 
 /// A mirror's settings and state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -25,20 +40,20 @@ pub(crate) struct Stored {
 
 impl Stored {
     /// A mirror that is about to start. Its source's id is not known yet.
-    pub(crate) fn new(settings: Settings) -> Result<Self, String> {
+    pub(crate) fn new(settings: Settings) -> Result<Self, InvalidSettings> {
         settings
             .topics
             .iter()
             .chain(&settings.exclude_topics)
             .try_for_each(|pattern| patterns::check(pattern))?;
         if settings.throttle.is_some_and(|rate| rate < 1024) {
-            return Err("the throttle must be 1024 bytes per second or more".to_owned());
+            return Err(InvalidSettings::ThrottleTooLow);
         }
         if settings.sync_interval_ms.is_some_and(|ms| !(100..=3_600_000).contains(&ms)) {
-            return Err("the sync interval must be between 100 ms and one hour".to_owned());
+            return Err(InvalidSettings::SyncIntervalOutOfRange);
         }
         if settings.registry.is_some() && settings.skip.contains(&Part::Schemas) {
-            return Err("a registry is named, but schemas are to be skipped".to_owned());
+            return Err(InvalidSettings::UnusedRegistry);
         }
         let security_protocol = match (&settings.source.sasl, &settings.source.tls) {
             (None, None) => "PLAINTEXT",
@@ -50,7 +65,7 @@ impl Stored {
         let stored = Self { state, cluster_id: String::new(), security_protocol, settings };
         match stored.encode().len() <= BYTES_MAX {
             true => Ok(stored),
-            false => Err(format!("a mirror's settings may take {} KiB in all", BYTES_MAX >> 10)),
+            false => Err(InvalidSettings::TooLarge),
         }
     }
 

@@ -15,7 +15,7 @@ use klamm_client::{Client, TopicPartition};
 use klamm_mirror_api::{Part, Plan};
 use klamm_model::Offset;
 
-use crate::{source, stored::Stored};
+use crate::{error::SyncError, source, stored::Stored};
 
 /// Topics or groups that are worked on at once.
 const AT_ONCE: usize = 16;
@@ -71,8 +71,8 @@ pub(crate) struct Outcome {
 
 impl Round<'_> {
     /// The error says why the source is of no use at all.
-    pub(crate) async fn run(&self, memory: &mut Memory) -> Result<Outcome, String> {
-        let known = self.source.refresh(None, false).await.map_err(|error| source::describe(&error))?;
+    pub(crate) async fn run(&self, memory: &mut Memory) -> Result<Outcome, SyncError> {
+        let known = self.source.refresh(None, false).await.map_err(SyncError::Source)?;
         source::check_cluster(&known, &self.stored.cluster_id)?;
         let mut outcome = Outcome::default();
         outcome.plan.source_cluster_id.clone_from(&self.stored.cluster_id);
@@ -85,7 +85,7 @@ impl Round<'_> {
         if self.stored.copies(Part::Groups)
             && let Err(error) = Box::pin(self.groups(&partitions, memory, &mut outcome)).await
         {
-            outcome.errors.push(error);
+            outcome.errors.push(error.to_string());
         }
         shorten(&mut outcome.plan.warnings);
         shorten(&mut outcome.errors);

@@ -8,16 +8,18 @@ use std::{
     time::Duration,
 };
 
+use klamm_broker::mirror::ChangeError;
 use klamm_client::{At, Client, TopicPartition};
 use klamm_cluster::{MirrorChange, MirrorPhase, MirroredTopic};
+use klamm_env::Backoff;
 use klamm_mirror_api::{Failure, Gap, MirrorState, Promotion};
 use klamm_model::Offset;
 use tokio::time::{sleep, timeout};
 
 use super::{Control, status::POLL_MAX, unavailable};
 use crate::{
+    error::SyncError,
     peer::{Ends, PeerCall},
-    source,
     stored::Stored,
     sync::{Memory, Purpose, shorten, some_of},
 };
@@ -28,9 +30,31 @@ const QUIET: Duration = Duration::from_secs(2);
 const FORCED_SYNC_MAX: Duration = Duration::from_secs(10);
 /// How long brokers may take to seal.
 const SEAL_MAX: Duration = Duration::from_secs(5);
+/// The delay before the brokers are asked again to seal the remaining partitions.
+const SEAL_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
 type Topics = Vec<(String, MirroredTopic)>;
+
+/// Why a promotion can't be checked or finished.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PromoteError {
+    #[error("the mirror is stopped, so the source can't be checked; start it again, or use --force")]
+    Stopped,
+    #[error("{0}; --force promotes without the source")]
+    SourceUnavailable(SyncError),
+    /// A request to this cluster failed.
+    #[error(transparent)]
+    Target(klamm_client::Error),
+    /// The mirror's settings or the call's patterns are refused.
+    #[error(transparent)]
+    Refused(#[from] Failure),
+    #[error("the promotion goes on once these partitions have a leader here: {}", some_of(.partitions))]
+    Unsealed { partitions: Vec<String> },
+    /// This cluster's metadata can't be changed.
+    #[error(transparent)]
+    Host(#[from] ChangeError),
+}
 
 /// The partitions in which two sets of offsets differ in this way.
 fn differing(ones: &Offsets, others: &Offsets, differs: impl Fn(Offset, Offset) -> bool) -> Option<String> {
@@ -61,7 +85,7 @@ impl Control {
             } else if let Err(why) =
                 Box::pin(self.check(patterns, &stored, &mut memory, &mut promotion)).await
             {
-                promotion.obstacles.push(why);
+                promotion.obstacles.push(why.to_string());
             }
             if !promotion.obstacles.is_empty() {
                 shorten(&mut promotion.obstacles);
@@ -122,21 +146,18 @@ impl Control {
         stored: &Stored,
         memory: &mut Memory,
         promotion: &mut Promotion,
-    ) -> Result<(), String> {
+    ) -> Result<(), PromoteError> {
         if stored.state == MirrorState::Stopped {
-            return Err(
-                "the mirror is stopped, so the source can't be checked; start it again, or use --force"
-                    .to_owned(),
-            );
+            return Err(PromoteError::Stopped);
         }
-        let source = self.source(stored).map_err(|failure| failure.message)?;
-        let lost = |why: String| format!("{why}; --force promotes without the source");
+        let source = self.source(stored)?;
+        let lost = PromoteError::SourceUnavailable;
         // For topics and partitions that are new.
         self.round(stored, &source, Purpose::Follow { with_schemas: false })
             .run(memory)
             .await
             .map_err(lost)?;
-        let topics = self.pending(patterns).map_err(|failure| failure.message)?;
+        let topics = self.pending(patterns)?;
         let (obstacles, known) = (&mut promotion.obstacles, source.known());
         for (name, topic) in &topics {
             match &topic.phase {
@@ -158,12 +179,12 @@ impl Control {
         let ends =
             async |client: &Client, committed| client.offsets(&partitions, At::Latest, committed).await;
         let source_ends =
-            async |committed| ends(&source, committed).await.map_err(|error| lost(source::describe(&error)));
+            async |committed| ends(&source, committed).await.map_err(|error| lost(SyncError::Source(error)));
         let before = source_ends(false).await?;
         sleep(QUIET).await;
         let stable = source_ends(true).await?;
-        self.target.refresh(None, false).await.map_err(|error| error.to_string())?;
-        let here = ends(&self.target, false).await.map_err(|error| error.to_string())?;
+        self.target.refresh(None, false).await.map_err(PromoteError::Target)?;
+        let here = ends(&self.target, false).await.map_err(PromoteError::Target)?;
         // After the ends here, so that no offset is cut short; before the source's last ends, so that none is beyond them.
         let began_ms = self.env.clock.wall_ms();
         let last = self.round(stored, &source, Purpose::Last).run(memory).await;
@@ -177,7 +198,7 @@ impl Control {
         } else if let Some(some) = differing(&after, &here, |end, here| end != here) {
             obstacles.push(format!("the lag is not zero yet: {some}"));
         }
-        if self.partitions(&self.pending(patterns).map_err(|failure| failure.message)?) != partitions {
+        if self.partitions(&self.pending(patterns)?) != partitions {
             obstacles.push("the source has got new topics or partitions just now; try again".to_owned());
         }
         // A log that was replaced may have the same end.
@@ -207,10 +228,10 @@ impl Control {
         let result = match (stored.state, self.source(stored)) {
             (MirrorState::Running, Ok(source)) => {
                 let round = self.round(stored, &source, Purpose::Follow { with_schemas: true });
-                let late = |_| Err("the source does not respond".to_owned());
+                let late = |_| Err(SyncError::TimedOut);
                 timeout(FORCED_SYNC_MAX, round.run(memory)).await.unwrap_or_else(late)
             }
-            _ => Err("the mirror is stopped".to_owned()),
+            _ => Err(SyncError::Stopped),
         };
         match result {
             Ok(outcome) => promotion.warnings = [outcome.errors, outcome.plan.warnings].concat(),
@@ -254,7 +275,7 @@ impl Control {
     }
 
     /// Finishes the promotions that the cluster has recorded.
-    pub(super) async fn finish_promotion(&self, memory: &mut Memory) -> Result<(), String> {
+    pub(super) async fn finish_promotion(&self, memory: &mut Memory) -> Result<(), PromoteError> {
         let mut topics = self.chosen(&[]).unwrap_or_default();
         topics.retain(|(_, topic)| topic.phase == MirrorPhase::Promoting);
         if topics.is_empty() {
@@ -269,11 +290,11 @@ impl Control {
         let promoted = |(name, topic)| {
             MirrorChange::Topic(name, MirroredTopic { phase: MirrorPhase::Promoted, ..topic })
         };
-        self.host.change(&self.name, topics.into_iter().map(promoted).collect()).await
+        Ok(self.host.change(&self.name, topics.into_iter().map(promoted).collect()).await?)
     }
 
     /// Returns where the source's offsets end in each partition. It tries again for as long as a failover takes.
-    async fn seal(&self, topics: &Topics) -> Result<Offsets, String> {
+    async fn seal(&self, topics: &Topics) -> Result<Offsets, PromoteError> {
         let (partitions, mut sealed) = (self.partitions(topics), Offsets::new());
         let deadline = self.env.clock.monotonic() + 2 * SEAL_MAX;
         loop {
@@ -288,12 +309,9 @@ impl Control {
                 return Ok(sealed);
             }
             if self.env.clock.monotonic() >= deadline || !self.host.is_controller() {
-                return Err(format!(
-                    "the promotion goes on once these partitions have a leader here: {}",
-                    some_of(&open)
-                ));
+                return Err(PromoteError::Unsealed { partitions: open });
             }
-            sleep(Duration::from_millis(200)).await;
+            sleep(SEAL_BACKOFF.initial()).await;
         }
     }
 }

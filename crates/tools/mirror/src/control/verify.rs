@@ -5,14 +5,14 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use futures_util::future::try_join;
 use klamm_client::{At, Client, Error, ErrorCode, TopicPartition};
 use klamm_cluster::MirrorPhase;
-use klamm_env::busy;
+use klamm_env::{Backoff, busy};
 use klamm_mirror_api::{Difference, Failure, FailureKind, MirrorState, Verification};
 use klamm_model::Offset;
 use parking_lot::Mutex;
 
 use super::Control;
 use crate::{
-    compare::{Comparison, KEYS_MAX},
+    compare::{Comparison, KEYS_MAX, Mismatch},
     fetch::{Decided, Wanted, fetch},
     source,
     stored::Stored,
@@ -21,8 +21,25 @@ use crate::{
 };
 
 const RESPONSE_BYTES: usize = 4 << 20;
-/// The pause before a fetch is repeated.
-const PAUSE: Duration = Duration::from_millis(200);
+/// The delay before a fetch is retried.
+const FETCH_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
+
+/// Why a partition fails its verification.
+#[derive(Debug, thiserror::Error)]
+enum VerifyError {
+    #[error(transparent)]
+    Mismatch(#[from] Mismatch),
+    #[error("the source ends at offset {source_end}, and {copied} were copied")]
+    SourceBehind { source_end: Offset, copied: Offset },
+    #[error("the cluster at {address} no longer has this topic")]
+    TopicDeleted { address: String },
+    /// A request to the source failed.
+    #[error("{}", source::describe(.0))]
+    Source(Error),
+    /// A request to this cluster failed.
+    #[error("here: {0}")]
+    Target(Error),
+}
 
 /// A partition to compare.
 struct Job {
@@ -87,16 +104,16 @@ impl Verifier {
         let mut unreachable = None;
         for job in jobs {
             let compared = match &unreachable {
-                Some(why) => Err(String::clone(why)),
+                Some(error) => Err(VerifyError::Source(Error::clone(error))),
                 None => Box::pin(self.compare(&job)).await,
             };
             if compared.is_err() && unreachable.is_none() {
-                unreachable =
-                    self.source.refresh(Some(&[]), false).await.err().map(|error| source::describe(&error));
+                unreachable = self.source.refresh(Some(&[]), false).await.err();
             }
             let (TopicPartition { topic, partition }, mut result) = (job.of, self.result.lock());
             result.compared_partitions += 1;
-            result.differences.extend(compared.err().map(|reason| Difference { topic, partition, reason }));
+            let reason = compared.err().map(|error| error.to_string());
+            result.differences.extend(reason.map(|reason| Difference { topic, partition, reason }));
         }
         let mut result = self.result.lock();
         shorten(&mut result.warnings);
@@ -104,13 +121,13 @@ impl Verifier {
     }
 
     /// The error is the first difference, or why the partition can't be read.
-    async fn compare(&self, job: &Job) -> Result<(), String> {
+    async fn compare(&self, job: &Job) -> Result<(), VerifyError> {
         let of = &job.of;
         // Here first: the source may only be further.
-        let mut here = Side::open(&self.target, of, |error| format!("here: {error}")).await?;
-        let mut source = Side::open(&self.source, of, source::describe).await?;
+        let mut here = Side::open(&self.target, of, VerifyError::Target).await?;
+        let mut source = Side::open(&self.source, of, VerifyError::Source).await?;
         if here.end > source.end && !job.is_promoted {
-            return Err(format!("the source ends at offset {}, and {} were copied", source.end, here.end));
+            return Err(VerifyError::SourceBehind { source_end: source.end, copied: here.end });
         }
         let (from, until) = (here.next.max(source.next), here.stable.min(source.stable));
         if here.next > source.next {
@@ -142,12 +159,12 @@ impl Verifier {
         let Some(difference) = comparison.difference_of_keys() else { return Ok(()) };
         // Later records, or a later log start, explain it.
         let (source, here) = try_join(
-            Side::open(&self.source, of, source.describe),
-            Side::open(&self.target, of, here.describe),
+            Side::open(&self.source, of, source.wrap_error),
+            Side::open(&self.target, of, here.wrap_error),
         )
         .await?;
         if (source.end, here.end, source.next.max(here.next)) == (until, until, from) {
-            return Err(difference);
+            return Err(difference.into());
         }
         self.result
             .lock()
@@ -162,7 +179,7 @@ fn merge(
     comparison: &mut Comparison,
     source: &mut Side<'_>,
     here: &mut Side<'_>,
-) -> Result<(u64, u64), String> {
+) -> Result<(u64, u64), Mismatch> {
     let (mut records, mut bytes, floor) = (0, 0, source.floor.max(here.floor));
     let offsets = |one: &Decided| one.batch.header().base_offset..one.batch.header().next_offset();
     while source.is_ready() && here.is_ready() {
@@ -192,7 +209,7 @@ fn merge(
 struct Side<'a> {
     client: &'a Client,
     of: &'a TopicPartition,
-    describe: fn(&Error) -> String,
+    wrap_error: fn(Error) -> VerifyError,
     /// The offset to fetch, and the one at which reading ends.
     next: Offset,
     stable: Offset,
@@ -207,8 +224,8 @@ impl<'a> Side<'a> {
     async fn open(
         client: &'a Client,
         of: &'a TopicPartition,
-        describe: fn(&Error) -> String,
-    ) -> Result<Self, String> {
+        wrap_error: fn(Error) -> VerifyError,
+    ) -> Result<Self, VerifyError> {
         let offset = async |at, committed| Ok::<_, Error>(client.offsets([of], at, committed).await?[of]);
         let offsets = async {
             client.partitions(&of.topic, Some(of.partition)).await?;
@@ -219,10 +236,10 @@ impl<'a> Side<'a> {
             ))
         };
         let (next, stable, end) = offsets.await.map_err(|error| match error {
-            Error::NoTopic { address, .. } => format!("the cluster at {address} no longer has this topic"),
-            error => describe(&error),
+            Error::NoTopic { address, .. } => VerifyError::TopicDeleted { address },
+            error => wrap_error(error),
         })?;
-        Ok(Self { client, of, describe, next, stable, end, floor: next, batches: VecDeque::new() })
+        Ok(Self { client, of, wrap_error, next, stable, end, floor: next, batches: VecDeque::new() })
     }
 
     /// Whether its next batch is known, or that it has none.
@@ -230,7 +247,7 @@ impl<'a> Side<'a> {
         !self.batches.is_empty() || self.next >= self.stable
     }
 
-    async fn fill(&mut self) -> Result<(), String> {
+    async fn fill(&mut self) -> Result<(), VerifyError> {
         let clock = &self.client.env().clock;
         let deadline = clock.monotonic() + self.client.timeout();
         while !self.is_ready() {
@@ -241,9 +258,9 @@ impl<'a> Side<'a> {
                 Err(error) => error,
             };
             if clock.monotonic() >= deadline {
-                return Err((self.describe)(&why));
+                return Err((self.wrap_error)(why));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(FETCH_BACKOFF.initial()).await;
             let _ = self.client.refresh(Some(std::slice::from_ref(&self.of.topic)), false).await;
         }
         Ok(())

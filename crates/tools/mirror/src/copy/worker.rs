@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::future::{join, join_all};
 use klamm_broker::mirror::WriteError;
 use klamm_client::{ApiKey, At, Client, Error, TopicPartition};
+use klamm_env::Backoff;
 use klamm_model::PartitionId;
 use klamm_protocol::ErrorCode;
 use tokio::{sync::watch, time::sleep};
@@ -23,8 +24,8 @@ use crate::{
 
 /// How long a fetch waits for records, in milliseconds.
 const WAIT_MS: i32 = 500;
-/// How long a partition rests after an error.
-const RETRY_AFTER: Duration = Duration::from_millis(300);
+/// The delay before a partition is retried after an error.
+const PARTITION_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(300));
 /// No more last batches are read while those that wait for their comparison have so many bytes.
 const HELD_BYTES_MAX: usize = 16 << 20;
 /// So many are read at once.
@@ -149,7 +150,7 @@ impl Worker {
 
     async fn fetch(&self, wanted: &[Wanted]) -> Result<(Vec<Option<Read>>, usize), Error> {
         if wanted.is_empty() {
-            sleep(RETRY_AFTER).await;
+            sleep(PARTITION_BACKOFF.initial()).await;
             return Ok(Default::default());
         }
         let (throttle, began) = (&self.copier.throttle, self.now());
@@ -272,7 +273,7 @@ impl Worker {
     }
 
     fn retry(&mut self, id: PartitionId, error: Option<String>) {
-        let retry_at = self.now() + RETRY_AFTER;
+        let retry_at = self.now() + PARTITION_BACKOFF.initial();
         if let Some(slot) = self.slots.get_mut(&id) {
             (slot.cursor, slot.retry_at) = (None, retry_at);
         }

@@ -37,6 +37,17 @@ fn is_local(name: &str) -> bool {
         || name.starts_with("local.retention.")
 }
 
+/// Why a configuration of the source's topic is not copied.
+#[derive(Debug, thiserror::Error)]
+enum NotCopied {
+    #[error("it is about the source's brokers or stores")]
+    Local,
+    #[error("Klamm has no such key")]
+    UnknownKey,
+    #[error(transparent)]
+    Invalid(topic_config::InvalidValue),
+}
+
 /// What a topic sets here, and the keys that it loses, each with the reason.
 pub(super) fn translate(entries: &[Entry], defaults: &Configs) -> (Configs, Vec<String>) {
     let (mut configs, mut lost) = (Configs::new(), Vec::new());
@@ -45,9 +56,9 @@ pub(super) fn translate(entries: &[Entry], defaults: &Configs) -> (Configs, Vec<
             continue;
         }
         let canonical = match topic_config::find(name) {
-            Some(_) if is_local(name) => Err("it is about the source's brokers or stores".to_owned()),
-            Some(config) => config.form.canonical(name, value),
-            None => Err("Klamm has no such key".to_owned()),
+            Some(_) if is_local(name) => Err(NotCopied::Local),
+            Some(config) => config.form.canonical(name, value).map_err(NotCopied::Invalid),
+            None => Err(NotCopied::UnknownKey),
         };
         match canonical {
             Ok(value) if *is_own || defaults.get(name) != Some(&value) => {

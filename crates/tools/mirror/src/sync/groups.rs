@@ -11,7 +11,7 @@ use klamm_model::Offset;
 
 use self::committed::Offsets;
 use super::{AT_ONCE, Memory, Outcome, Purpose, Round, some_of};
-use crate::source;
+use crate::error::SyncError;
 
 /// The refusals of a group that has members, or is of another type.
 const IN_USE: [ErrorCode; 5] = [
@@ -53,16 +53,12 @@ impl Round<'_> {
         partitions: &BTreeSet<TopicPartition>,
         memory: &mut Memory,
         outcome: &mut Outcome,
-    ) -> Result<(), String> {
-        let groups = self.source.groups().await.map_err(|error| source::describe(&error))?;
+    ) -> Result<(), SyncError> {
+        let groups = self.source.groups().await.map_err(SyncError::Source)?;
         let mut ends: BTreeMap<_, _> = partitions.iter().map(|of| (of.clone(), 0)).collect();
         if !self.is_dry() && !groups.is_empty() {
-            self.target.refresh(None, false).await.map_err(|error| error.to_string())?;
-            ends = self
-                .target
-                .offsets(partitions, At::Latest, false)
-                .await
-                .map_err(|error| error.to_string())?;
+            self.target.refresh(None, false).await.map_err(SyncError::Target)?;
+            ends = self.target.offsets(partitions, At::Latest, false).await.map_err(SyncError::Target)?;
         }
         memory.written.retain(|id, _| groups.binary_search_by(|group| group.id.cmp(id)).is_ok());
         let (mut differing, mut denied) = (Vec::new(), Vec::new());
@@ -107,13 +103,13 @@ impl Round<'_> {
         group: &ListedGroup,
         ends: &BTreeMap<TopicPartition, Offset>,
         written: Option<&BTreeMap<TopicPartition, Offset>>,
-    ) -> Result<Synced, String> {
+    ) -> Result<Synced, SyncError> {
         let (id, is_share) = (group.id.as_str(), group.group_type() == Some(GroupType::Share));
         let theirs = read(self.source, id, is_share, self.purpose == Purpose::Last).await;
         if theirs.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)) {
             return Ok(Synced { is_denied: true, ..Synced::default() });
         }
-        let mut wanted = theirs.map_err(|error| source::describe(&error))?;
+        let mut wanted = theirs.map_err(SyncError::Source)?;
         let is_cut = wanted.iter().any(|(of, (offset, _))| ends.get(of).is_some_and(|end| offset > end));
         wanted.retain(|of, (offset, _)| ends.get(of).inspect(|end| *offset = (**end).min(*offset)).is_some());
         let mut synced = Synced {
@@ -125,9 +121,9 @@ impl Round<'_> {
         if wanted.is_empty() || self.is_dry() {
             return Ok(synced);
         }
-        synced.is_active = self.purpose == Purpose::Last
-            && self.is_active(group).await.map_err(|error| source::describe(&error))?;
-        let here = read(self.target, id, is_share, false).await.map_err(|error| error.to_string())?;
+        synced.is_active =
+            self.purpose == Purpose::Last && self.is_active(group).await.map_err(SyncError::Source)?;
+        let here = read(self.target, id, is_share, false).await.map_err(SyncError::Target)?;
         let mut changed = Offsets::new();
         for (of, committed) in wanted {
             let (here, written) = (here.get(&of), written.and_then(|written| written.get(&of)));
@@ -150,7 +146,7 @@ impl Round<'_> {
         match committed {
             Ok(()) => synced.written.extend(offsets),
             Err(error) if error.code().is_some_and(|code| IN_USE.contains(&code)) => synced.differs = true,
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(SyncError::Target(error)),
         }
         Ok(synced)
     }

@@ -13,7 +13,7 @@ use klamm_security::{
 use serde_json::json;
 
 use super::{Outcome, Round, some_of};
-use crate::{patterns, source};
+use crate::{error::SyncError, patterns, source};
 
 /// ACLs in one request.
 const ACLS_AT_ONCE: usize = 500;
@@ -106,12 +106,12 @@ impl Round<'_> {
         keys.filter(|key| key.starts_with(kind)).cloned().collect()
     }
 
-    async fn record(&self, keys: Vec<&String>, is_imported: bool) -> Result<(), String> {
+    async fn record(&self, keys: Vec<&String>, is_imported: bool) -> Result<(), SyncError> {
         let changes = keys.into_iter().map(|key| MirrorChange::Imported(key.clone(), is_imported)).collect();
-        self.host.change(self.name, changes).await
+        Ok(self.host.change(self.name, changes).await?)
     }
 
-    async fn acls(&self, mut theirs: BTreeMap<String, Acl>, outcome: &mut Outcome) -> Result<(), String> {
+    async fn acls(&self, mut theirs: BTreeMap<String, Acl>, outcome: &mut Outcome) -> Result<(), SyncError> {
         let image = self.host.image();
         let is_mirrored = |name: &str| {
             image.mirrors().get(self.name).is_some_and(|mirror| mirror.topics.contains_key(name))
@@ -148,18 +148,17 @@ impl Round<'_> {
         if self.is_dry() {
             return Ok(());
         }
-        let (ours, imported) =
-            (acls(self.target).await.map_err(|error| error.to_string())?, self.imported(ACL_KEYS));
+        let (ours, imported) = (acls(self.target).await.map_err(SyncError::Target)?, self.imported(ACL_KEYS));
         let new: Vec<_> = theirs.keys().filter(|key| !ours.contains_key(*key)).collect();
         let gone: Vec<_> = imported.iter().filter(|key| !theirs.contains_key(*key)).collect();
         self.record(new.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
         for keys in new.chunks(ACLS_AT_ONCE) {
             let acls: Vec<_> = keys.iter().map(|key| theirs[*key].clone()).collect();
-            self.target.add_acls(&acls).await.map_err(|error| error.to_string())?;
+            self.target.add_acls(&acls).await.map_err(SyncError::Target)?;
         }
         for keys in gone.chunks(ACLS_AT_ONCE) {
             let acls: Vec<_> = keys.iter().filter_map(|key| ours.get(*key).cloned()).collect();
-            self.target.remove_acls(&acls).await.map_err(|error| error.to_string())?;
+            self.target.remove_acls(&acls).await.map_err(SyncError::Target)?;
         }
         self.record(gone, false).await
     }
@@ -168,9 +167,9 @@ impl Round<'_> {
         &self,
         theirs: BTreeMap<String, (QuotaOwner, Quota, f64)>,
         outcome: &mut Outcome,
-    ) -> Result<(), String> {
+    ) -> Result<(), SyncError> {
         let (ours, imported) =
-            (quotas(self.target).await.map_err(|error| error.to_string())?, self.imported(QUOTA_KEYS));
+            (quotas(self.target).await.map_err(SyncError::Target)?, self.imported(QUOTA_KEYS));
         let differing = theirs.keys().filter(|key| ours.get(*key) != theirs.get(*key));
         let (kept, changed): (Vec<_>, Vec<_>) =
             differing.partition(|key| ours.contains_key(*key) && !imported.contains(*key));
@@ -189,7 +188,7 @@ impl Round<'_> {
         for key in changed.iter().chain(&gone) {
             let rate = theirs.get(*key).map(|(.., rate)| *rate);
             let Some((owner, quota, _)) = theirs.get(*key).or(ours.get(*key)) else { continue };
-            self.target.alter_quotas(owner, &[(*quota, rate)]).await.map_err(|error| error.to_string())?;
+            self.target.alter_quotas(owner, &[(*quota, rate)]).await.map_err(SyncError::Target)?;
         }
         self.record(gone, false).await
     }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use klamm_broker::mirror::ChangeError;
 use klamm_client::{At, ErrorCode, Metadata, Topic, TopicPartition};
 use klamm_cluster::{Cluster, MirrorChange, MirrorPhase, MirroredTopic, topic_config::Configs};
 use klamm_mirror_api::PlannedTopic;
@@ -15,6 +16,7 @@ use super::{
     some_of,
 };
 use crate::{
+    error::SyncError,
     fetch::{Read, Wanted, fetch},
     patterns, source,
 };
@@ -25,12 +27,28 @@ const SET_BY_TOPIC: i8 = 1;
 /// Topics in one DescribeConfigs.
 const DESCRIBED_AT_ONCE: usize = 200;
 
-/// Why a topic is not as the source has it.
-enum Problem {
-    /// It is not mirrored.
-    Refused(String),
-    /// This round failed.
-    Error(String),
+/// Why a topic does not follow the source's.
+#[derive(Debug, thiserror::Error)]
+enum FollowError {
+    #[error("it exists here already; delete it to have it copied")]
+    Exists,
+    #[error("{}", source::RECREATED)]
+    Recreated,
+    /// This cluster does not accept the topic's name, size or configuration.
+    #[error(transparent)]
+    Rejected(ChangeError),
+    /// A change failed, and the next round retries it. The other variants mean that the topic is not mirrored.
+    #[error(transparent)]
+    Change(ChangeError),
+}
+
+/// Why the source does not return a topic's configuration.
+#[derive(Debug, thiserror::Error)]
+enum DescribeError {
+    #[error("the mirror needs the right DescribeConfigs on it")]
+    Denied,
+    #[error("{0}")]
+    Refused(ErrorCode),
 }
 
 impl Round<'_> {
@@ -48,7 +66,7 @@ impl Round<'_> {
             let described = match self.describe(some).await {
                 Ok(described) => described,
                 Err(error) => {
-                    outcome.errors.push(error);
+                    outcome.errors.push(error.to_string());
                     continue;
                 }
             };
@@ -73,11 +91,11 @@ impl Round<'_> {
                 for ((topic, _), result) in some.iter().zip(results) {
                     match result {
                         Ok(()) => copied.push(*topic),
-                        Err(Problem::Refused(why)) => {
-                            outcome.plan.warnings.push(format!("topic {} is not mirrored: {why}", topic.name))
-                        }
-                        Err(Problem::Error(why)) => {
+                        Err(FollowError::Change(why)) => {
                             outcome.errors.push(format!("topic {}: {why}", topic.name))
+                        }
+                        Err(why) => {
+                            outcome.plan.warnings.push(format!("topic {} is not mirrored: {why}", topic.name))
                         }
                     }
                 }
@@ -88,7 +106,7 @@ impl Round<'_> {
             .map(|(key, topics)| format!("the configuration {key}: topics {}", some_of(&topics)));
         outcome.plan.warnings.extend(lost);
         if let Err(error) = self.measure(&copied, memory, outcome).await {
-            outcome.errors.push(error);
+            outcome.errors.push(error.to_string());
         }
         copied.iter().flat_map(|topic| partitions_of(topic)).collect()
     }
@@ -130,7 +148,7 @@ impl Round<'_> {
     async fn describe(
         &self,
         topics: &[&Topic],
-    ) -> Result<BTreeMap<String, Result<Vec<Entry>, String>>, String> {
+    ) -> Result<BTreeMap<String, Result<Vec<Entry>, DescribeError>>, SyncError> {
         let resource = |topic: &&Topic| DescribeConfigsResource {
             resource_type: TOPIC,
             resource_name: topic.name.clone().into(),
@@ -138,37 +156,32 @@ impl Round<'_> {
         };
         let request =
             DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };
-        let answer =
-            self.source.call(None, &request, i16::MAX).await.map_err(|error| source::describe(&error))?;
+        let answer = self.source.call(None, &request, i16::MAX).await.map_err(SyncError::Source)?;
         let mut described = BTreeMap::new();
-        for result in answer.get().map_err(|error| source::describe(&error))?.results {
+        for result in answer.get().map_err(SyncError::Source)?.results {
             let entries = result.configs.into_iter().filter_map(|config| {
                 let is_own = config.config_source == SET_BY_TOPIC;
                 Some(Entry { name: config.name.into_owned(), value: config.value?.into_owned(), is_own })
             });
             let entries = match result.error_code {
                 ErrorCode::NONE => Ok(entries.collect()),
-                ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-                    Err("the mirror needs the right DescribeConfigs on it".to_owned())
-                }
-                code => Err(code.to_string()),
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(DescribeError::Denied),
+                code => Err(DescribeError::Refused(code)),
             };
             described.insert(result.resource_name.into_owned(), entries);
         }
         Ok(described)
     }
 
-    async fn follow(&self, image: &Cluster, topic: &Topic, configs: &Configs) -> Result<(), Problem> {
+    async fn follow(&self, image: &Cluster, topic: &Topic, configs: &Configs) -> Result<(), FollowError> {
         let (name, count) = (topic.name.as_str(), i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
         let Some((entry, here)) =
             self.entry(image, name).and_then(|entry| Some((entry, image.topic(entry.id)?)))
         else {
             if image.topic_named(name).is_some() {
-                return Err(Problem::Refused(
-                    "it exists here already; delete it to have it copied".to_owned(),
-                ));
+                return Err(FollowError::Exists);
             }
-            self.host.check_topic(name, count, configs.clone()).map_err(Problem::Refused)?;
+            self.host.check_topic(name, count, configs.clone()).map_err(FollowError::Rejected)?;
             if self.is_dry() {
                 return Ok(());
             }
@@ -176,7 +189,7 @@ impl Round<'_> {
                 .host
                 .create_topic(self.name, (name, topic.id.0), count, configs.clone())
                 .await
-                .map_err(Problem::Error);
+                .map_err(FollowError::Change);
         };
         if source::is_recreated(entry.source_id, topic.id.0) {
             if !self.is_dry() {
@@ -187,7 +200,7 @@ impl Round<'_> {
                 self.host
                     .change(self.name, vec![MirrorChange::Topic(name.to_owned(), failed)])
                     .await
-                    .map_err(Problem::Error)?;
+                    .map_err(FollowError::Change)?;
                 tracing::error!(
                     mirror = self.name,
                     topic = name,
@@ -195,17 +208,17 @@ impl Round<'_> {
                     "a mirrored topic has failed"
                 );
             }
-            return Err(Problem::Refused(source::RECREATED.to_owned()));
+            return Err(FollowError::Recreated);
         }
         if self.is_dry() {
             return Ok(());
         }
         let changes = configs::changes(configs, &here.configs);
         if !changes.is_empty() {
-            self.host.configure_topic(here.id, changes).await.map_err(Problem::Error)?;
+            self.host.configure_topic(here.id, changes).await.map_err(FollowError::Change)?;
         }
         if topic.partitions.len() > here.partitions.len() {
-            self.host.grow_topic(here.id, count).await.map_err(Problem::Error)?;
+            self.host.grow_topic(here.id, count).await.map_err(FollowError::Change)?;
         }
         Ok(())
     }
@@ -216,7 +229,7 @@ impl Round<'_> {
         topics: &[&Topic],
         memory: &mut Memory,
         outcome: &mut Outcome,
-    ) -> Result<(), String> {
+    ) -> Result<(), SyncError> {
         let planned = |topic: &&Topic| PlannedTopic {
             name: topic.name.clone(),
             partitions: topic.partitions.len() as u32,
@@ -225,8 +238,7 @@ impl Round<'_> {
         outcome.plan.topics = topics.iter().map(planned).collect();
         let led = topics.iter().filter(|topic| topic.is_led());
         let led: Vec<_> = led.flat_map(|topic| partitions_of(topic)).collect();
-        let offsets =
-            async |at| self.source.offsets(&led, at, false).await.map_err(|error| source::describe(&error));
+        let offsets = async |at| self.source.offsets(&led, at, false).await.map_err(SyncError::Source);
         if self.is_dry() {
             let (starts, ends) = (offsets(At::Earliest).await?, offsets(At::Latest).await?);
             for (planned, topic) in outcome.plan.topics.iter_mut().zip(topics) {
@@ -244,7 +256,7 @@ impl Round<'_> {
         };
         let reserved = ends.iter().filter_map(here).collect();
         memory.ends.extend(ends);
-        self.host.reserve_offsets(reserved).await
+        Ok(self.host.reserve_offsets(reserved).await?)
     }
 
     /// The topics that refuse a fetch at the end of their first partition.
@@ -252,7 +264,7 @@ impl Round<'_> {
         &self,
         topics: &[&Topic],
         ends: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<Vec<String>, String> {
+    ) -> Result<Vec<String>, SyncError> {
         let (mut by_leader, mut refused) = (BTreeMap::<i32, Vec<Wanted>>::new(), Vec::new());
         for (topic, first) in topics.iter().filter_map(|topic| Some((topic, topic.partitions.first()?))) {
             let Some(&offset) = ends.get(&TopicPartition::new(&topic.name, first.index)) else { continue };
@@ -266,8 +278,7 @@ impl Round<'_> {
             by_leader.entry(first.leader).or_default().push(wanted);
         }
         for (leader, wanted) in by_leader {
-            let (reads, _) =
-                fetch(self.source, leader, &wanted, 0, 1).await.map_err(|error| source::describe(&error))?;
+            let (reads, _) = fetch(self.source, leader, &wanted, 0, 1).await.map_err(SyncError::Source)?;
             let is_refused = |read: &Option<Read>| {
                 read.as_ref().is_some_and(|read| read.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
             };

@@ -1,0 +1,27 @@
+//! The errors of a synchronization round, which the controller's tasks and calls share.
+
+use klamm_broker::mirror::ChangeError;
+
+use crate::source::{self, InvalidSource, WrongCluster};
+
+/// Why a round, or one of its steps, failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SyncError {
+    /// A request to the source failed.
+    #[error("{}", source::describe(.0))]
+    Source(klamm_client::Error),
+    /// A request to this cluster failed.
+    #[error(transparent)]
+    Target(klamm_client::Error),
+    /// This cluster's metadata can't be changed.
+    #[error(transparent)]
+    Host(#[from] ChangeError),
+    #[error(transparent)]
+    InvalidSource(#[from] InvalidSource),
+    #[error(transparent)]
+    WrongCluster(#[from] WrongCluster),
+    #[error("the source does not respond")]
+    TimedOut,
+    #[error("the mirror is stopped")]
+    Stopped,
+}
