@@ -13,7 +13,6 @@ use axum::{
 };
 use klamm_broker::{INSIDE, Identity, LoginError, Operation, Resource};
 use klamm_client::{Client, Options};
-use klamm_env::LogLimit;
 
 use crate::{Watched, cross_site::is_cross_origin, peer::Peer, problem::Problem};
 
@@ -35,8 +34,6 @@ const PUBLIC: [&str; 8] = [
     "/api/v1/openapi.json",
     "/sql",
 ];
-
-static REFUSAL_LINES: LogLimit = LogLimit::of_clients();
 
 /// Logs the caller in, and runs the handler for as long as the login holds. The handler's time counts for the caller's quota.
 pub(crate) async fn admit(
@@ -112,7 +109,7 @@ fn peer(head: &Parts) -> &Peer {
 
 fn refuse(watched: &Watched, head: &Parts, why: String) -> Problem {
     // Health probes still pass, so without this line nothing would show that a proxy is locked out.
-    if REFUSAL_LINES.allows(watched.env.clock.monotonic()) {
+    if watched.refusal_log_limit.allows(watched.env.clock.monotonic()) {
         tracing::warn!(why, address = %peer(head).address, "HTTP request refused");
     }
     Problem::new(StatusCode::FORBIDDEN, why)

@@ -51,7 +51,7 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use klamm_broker::Broker;
-use klamm_env::{Connection, Env, Listener};
+use klamm_env::{Connection, Env, Listener, LogLimit};
 use klamm_net::{Server, serve_each};
 use klamm_registry_client::RegistryClient;
 use tokio::task::JoinHandle;
@@ -105,6 +105,8 @@ pub struct Watched {
     pub allowed_hosts: AllowedHosts,
     /// The proxies that may name a client's address.
     pub trusted_proxies: TrustedProxies,
+    /// Limits the log lines about requests that are refused for their host or origin.
+    pub refusal_log_limit: Arc<LogLimit>,
     /// Whether it is called by TLS.
     pub has_tls: bool,
     /// The most partitions, and the most committed offsets and groups, that have series in its metrics.

@@ -310,7 +310,8 @@ async fn parse_all(
             let began = now();
             for text in texts.by_ref() {
                 let refuse = |why: String| Problem::bad(format!("record {}: {why}", records.len()));
-                let (record, partition) = encoders.parse(text.get().as_bytes()).map_err(refuse)?;
+                let (record, partition) =
+                    encoders.parse(text.get().as_bytes()).map_err(|error| refuse(error.to_string()))?;
                 bytes += record.bytes_max();
                 if bytes > bytes_max {
                     return Err(refuse(format!(

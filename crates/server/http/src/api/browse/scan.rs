@@ -23,7 +23,7 @@ const READ_TIME: Duration = Duration::from_secs(4);
 /// A step that has made no progress ends after this time.
 const STALL_TIME: Duration = Duration::from_secs(8);
 /// The pause after a fetch that brought nothing, as when a quota is exceeded.
-const IDLE_PAUSE: Duration = Duration::from_millis(50);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A step ends once it holds so many bytes of records.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
@@ -185,7 +185,7 @@ impl Scan<'_> {
                 }
             }
             if is_idle {
-                tokio::time::sleep(IDLE_PAUSE).await;
+                tokio::time::sleep(IDLE_POLL_INTERVAL).await;
             }
         }
         Ok(Round { is_complete: windows.is_empty(), ..round })
