@@ -4,11 +4,18 @@
 
 use std::time::Duration;
 
-/// A delay that doubles with each consecutive failure, from an initial value up to a maximum.
+/// A delay that grows with each consecutive failure, from an initial value up to a maximum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {
     initial: Duration,
     max: Duration,
+    growth: Growth,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Growth {
+    Linear,
+    Exponential,
 }
 
 impl Backoff {
@@ -19,7 +26,12 @@ impl Backoff {
 
     /// A delay that starts at `initial` and doubles up to `max`.
     pub const fn exponential(initial: Duration, max: Duration) -> Self {
-        Self { initial, max }
+        Self { initial, max, growth: Growth::Exponential }
+    }
+
+    /// A delay that starts at `step` and grows by `step` up to `max`.
+    pub const fn linear(step: Duration, max: Duration) -> Self {
+        Self { initial: step, max, growth: Growth::Linear }
     }
 
     /// The same delay after every failure.
@@ -34,8 +46,13 @@ impl Backoff {
 
     /// The delay after `failures` consecutive failures. It is zero before the first failure.
     pub fn delay(self, failures: u32) -> Duration {
-        let Some(doublings) = failures.checked_sub(1) else { return Duration::ZERO };
-        self.initial.saturating_mul(2u32.saturating_pow(doublings)).min(self.max)
+        let factor = match self.growth {
+            Growth::Linear => failures,
+            Growth::Exponential => {
+                failures.checked_sub(1).map_or(0, |doublings| 2u32.saturating_pow(doublings))
+            }
+        };
+        self.initial.saturating_mul(factor).min(self.max)
     }
 
     /// The [delay](Self::delay) scaled by a factor from `jitter`, so that callers that failed together do not retry together.
@@ -67,6 +84,13 @@ mod tests {
         let delays =
             [0, 1, 2, 3, 5, 6, 33, u32::MAX].map(|failures| Backoff::BROKER.delay(failures).as_millis());
         assert_eq!(delays, [0, 50, 100, 200, 800, 1000, 1000, 1000]);
+    }
+
+    #[test]
+    fn linear_delay_grows_by_its_step() {
+        let backoff = Backoff::linear(Duration::from_millis(100), Duration::from_secs(1));
+        let delays = [0, 1, 3, 10, 11, u32::MAX].map(|failures| backoff.delay(failures).as_millis());
+        assert_eq!(delays, [0, 100, 300, 1000, 1000, 1000]);
     }
 
     #[test]
