@@ -1,4 +1,8 @@
 //! Runs work whose cost a client chooses, away from the I/O threads and on a limited number of cores.
+//!
+//! The limit is deliberately process-wide, because it divides the process's cores. If each broker of an embedded cluster had its own,
+//! two brokers could occupy all cores and starve the I/O threads. The state holds no data of any broker, and a single-threaded runtime,
+//! such as a simulation's, never uses it.
 
 use std::{
     num::NonZero,
@@ -15,13 +19,19 @@ use tokio::{
     sync::{Semaphore, SemaphorePermit, oneshot},
 };
 
-/// Jobs use at most half of the cores, and leave most blocking threads to the disks.
-static JOBS: LazyLock<Semaphore> = LazyLock::new(|| {
-    Semaphore::new((thread::available_parallelism().map_or(1, NonZero::get) / 2).clamp(1, 16))
+/// The cores that the offloaded jobs of all brokers in the process share.
+struct Cores {
+    /// One permit for each running job. Jobs use at most half of the cores, and leave most blocking threads to the disks.
+    permits: Semaphore,
+    /// Whether the last job took more than [`LONG_JOB`]. This is only a hint for scheduling.
+    last_job_was_long: AtomicBool,
+}
+
+static CORES: LazyLock<Cores> = LazyLock::new(|| Cores {
+    permits: Semaphore::new((thread::available_parallelism().map_or(1, NonZero::get) / 2).clamp(1, 16)),
+    last_job_was_long: AtomicBool::new(false),
 });
 
-/// Whether the last job took more than [`LONG_JOB`].
-static WAS_LONG: AtomicBool = AtomicBool::new(false);
 const LONG_JOB: Duration = Duration::from_millis(1);
 
 /// A waiter that is not polled within this time of its turn goes to the back of the queue.
@@ -34,16 +44,16 @@ pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return work();
     }
-    let _permit = acquire(&JOBS).await;
+    let _permit = acquire(&CORES.permits).await;
     tokio::task::block_in_place(|| {
         // The thread that takes over this one's tasks has just been woken, often on the same core, where it would wait for the next
         // tick of the scheduler. Short jobs don't delay it, and a yield for each would slow them down on a loaded machine.
-        if WAS_LONG.load(Ordering::Relaxed) {
+        if CORES.last_job_was_long.load(Ordering::Relaxed) {
             thread::yield_now();
         }
         let began = Instant::now();
         let result = work();
-        WAS_LONG.store(began.elapsed() > LONG_JOB, Ordering::Relaxed);
+        CORES.last_job_was_long.store(began.elapsed() > LONG_JOB, Ordering::Relaxed);
         result
     })
 }
