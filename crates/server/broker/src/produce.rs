@@ -1,9 +1,21 @@
-//! What a batch passes before it is appended: validation, also by schemas, memory limits, and the order of a connection's requests.
+//! The steps of a Produce request. `handlers/00_produce.rs` calls them in this order:
+//!
+//! 1. `order` waits for the connection's earlier requests, and `loading` for shards that are still loading.
+//! 2. `admission` checks each batch, with `validation`, `schemas` and `inflate_budget`. Its result is a `plan`.
+//! 3. `append` submits the plan to the shards and collects their replies.
+//! 4. `response` builds the response.
 
+pub(crate) mod admission;
+pub(crate) mod append;
+mod failed_batches;
 pub(crate) mod inflate_budget;
+pub(crate) mod loading;
 pub(crate) mod order;
+pub(crate) mod plan;
 pub(crate) mod producer_ids;
 pub(crate) mod refusal;
+mod reservation;
+pub(crate) mod response;
 pub(crate) mod schemas;
 pub(crate) mod validation;
 pub(crate) mod window;

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use klamm_records::{BatchError, Codec, DecompressCap, decompress};
 
 use self::scan::ScanBudget;
+pub(crate) use self::scan::SerialLane;
 
 /// How many bad records of a request are reported one by one. Kafka reports all.
 const RECORDS_REPORTED_MAX: usize = 5000;

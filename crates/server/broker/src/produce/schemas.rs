@@ -9,7 +9,7 @@ use klamm_env::Clock;
 use klamm_protocol::ErrorCode;
 use klamm_records::Record;
 use klamm_registry::Registry;
-use klamm_registry_api::{SchemaCache, has_schema, may_read_references};
+use klamm_registry_api::{LoadError, SchemaCache, has_schema, may_read_references};
 use klamm_schema::{Framed, Mismatch, Schema, SchemaId, SchemaType, Side};
 
 use crate::{
@@ -53,7 +53,7 @@ enum Fault {
     /// It does not fit a schema that the producer may not read.
     HiddenMisfit(SchemaId),
     /// The stored schema can't be parsed.
-    Unreadable(SchemaId, String),
+    Unreadable(SchemaId, LoadError),
 }
 
 /// A schema that was found under its subject.
@@ -152,7 +152,7 @@ impl<'a> SchemaCheck<'a> {
                 "the records were not checked against their schemas within {} s; retry, or send smaller batches",
                 CHECK_MAX.as_secs()
             );
-            return Err(Refused { code: ErrorCode::REQUEST_TIMED_OUT, why, records: Vec::new() });
+            return Err(Refused::new(ErrorCode::REQUEST_TIMED_OUT, why));
         }
         let Some((index, first)) = self.bad.first() else { return Ok(()) };
         let why = match self.bad.len() {
@@ -163,7 +163,7 @@ impl<'a> SchemaCheck<'a> {
             count => format!("record {index}: {first} ({count} records are bad)"),
         };
         self.bad.retain(|_| budget.reports());
-        Err(Refused { code: ErrorCode::INVALID_RECORD, why, records: self.bad })
+        Err(Refused { records: self.bad, ..Refused::new(ErrorCode::INVALID_RECORD, why) })
     }
 }
 
@@ -312,8 +312,30 @@ mod tests {
             };
             let mut check = SchemaCheck::new(view, "t", &log);
             RecordIter::new(&plain, 1).for_each(|record| check.add(&record.unwrap()));
-            check.finish(&mut ExtraMemory::default().budget(0)).unwrap_err().code
+            let refused = check.finish(&mut ExtraMemory::default().budget(0)).unwrap_err();
+            assert!(!refused.registry_may_lag, "catching up with the registry would not help");
+            refused.code
         });
         assert_eq!(codes, [ErrorCode::INVALID_RECORD, ErrorCode::REQUEST_TIMED_OUT]);
+    }
+
+    #[test]
+    fn an_unknown_schema_asks_for_a_catch_up_unless_the_registry_is_current() {
+        let mut builder = BatchBuilder::new(Compression::default());
+        builder.push(1, None, Some(&[0, 0, 0, 0, 7, 1]), &[]);
+        let plain =
+            validate(single(&builder.build().unwrap()).unwrap(), &Limits::broker()).unwrap().payload();
+        let value_schema = SchemaRule { validation: SchemaValidation::Id, ..SchemaRule::default() };
+        let log = LogConfig { value_schema, ..LogConfig::default() };
+        let (registry, cache) = (&Registry::default(), &SchemaCache::default());
+        let (clock, arrived) = (&Stopped(Duration::ZERO), Duration::ZERO);
+        let refusals = [false, true].map(|is_current| {
+            let view = RegistryView { registry, cache, is_current, clock, arrived, may_read: &|_| true };
+            let mut check = SchemaCheck::new(view, "t", &log);
+            RecordIter::new(&plain, 1).for_each(|record| check.add(&record.unwrap()));
+            let refused = check.finish(&mut ExtraMemory::default().budget(0)).unwrap_err();
+            (refused.code, refused.registry_may_lag)
+        });
+        assert_eq!(refusals, [(ErrorCode::REQUEST_TIMED_OUT, true), (ErrorCode::INVALID_RECORD, false)]);
     }
 }

@@ -20,30 +20,35 @@ use klamm_records::{
 use crate::{
     LogConfig, SchemaValidation,
     produce::{
-        inflate_budget::InflateBudget,
+        inflate_budget::{InflateBudget, SerialLane},
         refusal::Refused,
         schemas::{RegistryView, SchemaCheck},
     },
 };
 
-/// Bad records of a batch that are told one by one; Kafka tells all.
-const RECORDS_TOLD_MAX: usize = 1000;
+/// The bad records of a batch that are reported one by one. Kafka reports all.
+const RECORD_ERRORS_MAX: usize = 1000;
 /// Bad records in the text for a person, as in Kafka.
 const RECORDS_IN_TEXT: usize = 3;
 
-/// Where a batch is to go, and when.
-pub(crate) struct Admission<'a> {
+/// Validates batches for one partition.
+pub(crate) struct LogValidator<'a> {
     pub(crate) log: &'a LogConfig,
     pub(crate) topic: &'a str,
     pub(crate) index: i32,
     pub(crate) now_ms: i64,
     /// Set if the topic validates schemas.
     pub(crate) registry: Option<RegistryView<'a>>,
+    pub(crate) serial_lane: &'a SerialLane,
 }
 
-impl Admission<'_> {
-    /// The batch as it is appended.
-    pub(crate) fn admit(&self, records: &Bytes, budget: &mut InflateBudget) -> Result<ValidBatch, Refused> {
+impl LogValidator<'_> {
+    /// Returns the batch to append. A converted batch is charged to the budget.
+    pub(crate) fn validate(
+        &self,
+        records: &Bytes,
+        budget: &mut InflateBudget,
+    ) -> Result<ValidBatch, Refused> {
         let batch = self.check(records, budget)?;
         if batch.bytes().as_ptr() != records.as_ptr() {
             budget.hold(batch.bytes().len());
@@ -58,21 +63,21 @@ impl Admission<'_> {
             let is_light = to == batch.codec() && !self.log.validates(SchemaValidation::Payload);
             return match is_light.then(|| budget.decompress_inline(to, &batch.payload())).flatten() {
                 Some(plain) => self.check_plain(batch, &plain, to, budget),
-                None => busy(|| self.look_inside(batch, to, budget)),
+                None => busy(|| self.decompress_and_check(batch, to, budget)),
             };
         }
         if (batch.codec(), to) == (Codec::None, Codec::None) {
-            return self.look_inside(batch, to, budget);
+            return self.decompress_and_check(batch, to, budget);
         }
         if to == batch.codec() {
             let must_validate = self.log.validate_compressed
                 || self.log.cleanup_compact
                 || self.checks_early_times()
                 || self.log.record_bytes_max.is_some();
-            if !must_validate && self.believes(&batch) {
+            if !must_validate && self.has_plausible_timestamps(&batch) {
                 return Ok(batch);
             }
-            let info = budget.streaming.scan(&batch)?;
+            let info = budget.streaming.scan(&batch, self.serial_lane)?;
             self.check_record_sizes(&batch, &info)?;
             // Compaction decompresses batches into memory.
             let bytes = batch.bytes().len() - HEAD_BYTES;
@@ -84,10 +89,10 @@ impl Admission<'_> {
                 return self.correct_max_timestamp(batch, &info);
             }
         }
-        busy(|| self.look_inside(batch, to, budget))
+        busy(|| self.decompress_and_check(batch, to, budget))
     }
 
-    fn look_inside(
+    fn decompress_and_check(
         &self,
         batch: ValidBatch,
         to: Codec,
@@ -111,7 +116,7 @@ impl Admission<'_> {
         };
         self.check_record_sizes(&batch, &info)?;
         if self.may_be_bad(&info) {
-            self.judge(batch.header(), plain, budget)?;
+            self.check_each_record(batch.header(), plain, budget)?;
         }
         schemas.map_or(Ok(()), |schemas| schemas.finish(budget))?;
         let limits = Limits::client(self.log.message_bytes_max);
@@ -127,7 +132,7 @@ impl Admission<'_> {
                     "a record has {} bytes after decompression, and max.decompressed.message.bytes allows {bytes_max}",
                     info.record_bytes_max
                 );
-                Err(Refused { code: ErrorCode::INVALID_RECORD, why, records: Vec::new() })
+                Err(Refused::new(ErrorCode::INVALID_RECORD, why))
             }
             _ => Ok(()),
         }
@@ -161,8 +166,8 @@ impl Admission<'_> {
         self.checks_time() && self.log.timestamp_before_max_ms < i64::MAX
     }
 
-    /// Whether the times in the head can be those of its records.
-    fn believes(&self, batch: &ValidBatch) -> bool {
+    /// Whether the header's timestamps are plausible and within the topic's bounds.
+    fn has_plausible_timestamps(&self, batch: &ValidBatch) -> bool {
         let BatchHeader { base_timestamp, max_timestamp, .. } = *batch.header();
         let is_bad = |time| self.is_out_of_bounds(time);
         !self.checks_time()
@@ -188,8 +193,13 @@ impl Admission<'_> {
         (self.log.cleanup_compact && info.has_keyless) || (self.checks_time() && (hidden || late_or_early))
     }
 
-    /// Refuses a batch with bad records.
-    fn judge(&self, header: &BatchHeader, plain: &Bytes, budget: &mut InflateBudget) -> Result<(), Refused> {
+    /// Checks each record's key and timestamp, and refuses the batch if any is bad.
+    fn check_each_record(
+        &self,
+        header: &BatchHeader,
+        plain: &Bytes,
+        budget: &mut InflateBudget,
+    ) -> Result<(), Refused> {
         let (mut records, mut first, mut count, mut bad_time) = (Vec::new(), Vec::new(), 0usize, false);
         for (index, record) in (0..).zip(RecordIter::new(plain, header.record_count)) {
             let record = record?;
@@ -217,7 +227,7 @@ impl Admission<'_> {
             if first.len() < RECORDS_IN_TEXT {
                 first.push(format!("RecordError(batchIndex={index}, message='{why}')"));
             }
-            if records.len() < RECORDS_TOLD_MAX && budget.reports() {
+            if records.len() < RECORD_ERRORS_MAX && budget.reports() {
                 records.push((index, why));
             }
         }
@@ -235,7 +245,7 @@ impl Admission<'_> {
             );
             (ErrorCode::INVALID_RECORD, why)
         };
-        Err(Refused { code, why, records })
+        Err(Refused { records, ..Refused::new(code, why) })
     }
 }
 
@@ -256,9 +266,13 @@ mod tests {
         builder.build().unwrap()
     }
 
+    fn validator<'a>(log: &'a LogConfig, serial_lane: &'a SerialLane) -> LogValidator<'a> {
+        LogValidator { log, topic: "t", index: 7, now_ms: NOW_MS, registry: None, serial_lane }
+    }
+
     fn admit(log: &LogConfig, batch: &Bytes) -> Result<ValidBatch, Refused> {
         let mut budget = ExtraMemory::default().budget(100 << 20);
-        Admission { log, topic: "t", index: 7, now_ms: NOW_MS, registry: None }.admit(batch, &mut budget)
+        validator(log, &SerialLane::default()).validate(batch, &mut budget)
     }
 
     #[test]
@@ -325,16 +339,17 @@ mod tests {
     fn very_many_bad_records_are_told_in_part() {
         let log = LogConfig { cleanup_compact: true, ..LogConfig::default() };
         let refused = admit(&log, &built(Codec::Gzip, &[(1, None); 5000])).unwrap_err();
-        assert_eq!((refused.code, refused.records.len()), (ErrorCode::INVALID_RECORD, RECORDS_TOLD_MAX));
+        assert_eq!((refused.code, refused.records.len()), (ErrorCode::INVALID_RECORD, RECORD_ERRORS_MAX));
         assert!(refused.why.contains("due to 5000 record errors"), "{}", refused.why);
         // Those of a request together, too.
         let mut budget = ExtraMemory::default().budget(100 << 20);
-        let admission = Admission { log: &log, topic: "t", index: 7, now_ms: NOW_MS, registry: None };
+        let serial_lane = SerialLane::default();
+        let validator = validator(&log, &serial_lane);
         let batch = built(Codec::Gzip, &[(1, None); 5000]);
-        let told = (0..20).map(|_| admission.admit(&batch, &mut budget).unwrap_err().records.len());
+        let told = (0..20).map(|_| validator.validate(&batch, &mut budget).unwrap_err().records.len());
         assert_eq!(told.sum::<usize>(), 5000);
         // What is wrong is said even then.
-        let refused = admission.admit(&batch, &mut budget).unwrap_err();
+        let refused = validator.validate(&batch, &mut budget).unwrap_err();
         assert!(refused.records.is_empty() && refused.why.matches("RecordError").count() == RECORDS_IN_TEXT);
     }
 
@@ -353,7 +368,8 @@ mod tests {
     #[test]
     fn the_batches_of_a_request_inflate_within_its_budget() {
         let log = LogConfig { compression: Some(Codec::None), ..LogConfig::default() };
-        let admission = Admission { log: &log, topic: "t", index: 7, now_ms: NOW_MS, registry: None };
+        let serial_lane = SerialLane::default();
+        let validator = validator(&log, &serial_lane);
         let of = |bytes: usize| {
             let mut builder = BatchBuilder::new(Compression::of(Codec::Zstd));
             builder.push(1, None, Some(&vec![0; bytes]), &[]);
@@ -361,7 +377,8 @@ mod tests {
         };
         let memory = ExtraMemory::default();
         let mut budget = memory.budget(3_500_000);
-        let mut admit = |batch: &Bytes| admission.admit(batch, &mut budget).map(|batch| batch.bytes().len());
+        let mut admit =
+            |batch: &Bytes| validator.validate(batch, &mut budget).map(|batch| batch.bytes().len());
         let kept: usize = (0..3).map(|_| admit(&of(1_000_000)).unwrap()).sum();
         assert_eq!(admit(&of(1_000_000)).unwrap_err().code, ErrorCode::MESSAGE_TOO_LARGE);
         assert_eq!(admit(&of(1000)).unwrap_err().code, ErrorCode::MESSAGE_TOO_LARGE, "the budget is spent");

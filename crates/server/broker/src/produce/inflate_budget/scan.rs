@@ -5,7 +5,7 @@
 //!
 //! 1. on the runtime's worker, for small batches;
 //! 2. on a thread that the runtime replaces meanwhile;
-//! 3. the same, but one batch at a time in the process. Decompression bombs thus share one core and one zstd window.
+//! 3. the same, but one batch at a time in each broker. Decompression bombs thus share one core and one zstd window.
 
 use klamm_env::busy;
 use klamm_protocol::ErrorCode;
@@ -25,10 +25,20 @@ const RATIO_USUAL: usize = 32;
 const INLINE_BYTES_MAX: usize = 32 << 10;
 /// The decompressed size that the second lane takes at any ratio.
 const PARALLEL_BYTES_MAX: usize = 8 << 20;
+/// The batches that may run in the third lane or wait for it. Each holds one of the threads that disk I/O needs, too.
+const SERIAL_BATCHES_MAX: usize = 64;
 
-static SERIAL_LANE: FairMutex<()> = FairMutex::new(());
-/// Each batch that waits for the third lane holds one of the threads that disk I/O needs, too.
-static SERIAL_QUEUE: Semaphore = Semaphore::const_new(64);
+/// A broker's third lane, which validates one batch at a time.
+pub(crate) struct SerialLane {
+    running: FairMutex<()>,
+    queue: Semaphore,
+}
+
+impl Default for SerialLane {
+    fn default() -> Self {
+        Self { running: FairMutex::new(()), queue: Semaphore::new(SERIAL_BATCHES_MAX) }
+    }
+}
 
 /// What the validation of a request may still decompress.
 #[derive(Debug)]
@@ -51,7 +61,11 @@ impl ScanBudget {
     }
 
     /// Validates the records of a compressed batch.
-    pub(crate) fn scan(&mut self, batch: &ValidBatch) -> Result<RecordsInfo, Refused> {
+    pub(crate) fn scan(
+        &mut self,
+        batch: &ValidBatch,
+        serial_lane: &SerialLane,
+    ) -> Result<RecordsInfo, Refused> {
         let bytes = batch.bytes().len();
         let (usual_bytes, own_bytes) = (bytes.saturating_mul(RATIO_USUAL), bytes.saturating_mul(RATIO_MAX));
         let limit_bytes = own_bytes.saturating_add(self.excess_bytes);
@@ -74,15 +88,15 @@ impl ScanBudget {
         }
         let scanned = busy(|| {
             attempt(usual_bytes.max(PARALLEL_BYTES_MAX)).or_else(|| {
-                let _queued = SERIAL_QUEUE.try_acquire().ok()?;
-                let _lane = SERIAL_LANE.lock();
+                let _queued = serial_lane.queue.try_acquire().ok()?;
+                let _running = serial_lane.running.lock();
                 attempt(limit_bytes)
             })
         });
         scanned.unwrap_or_else(|| {
             let why =
                 "too many highly compressed batches wait for validation; retry, or send smaller batches";
-            Err(Refused { code: ErrorCode::REQUEST_TIMED_OUT, why: why.to_owned(), records: Vec::new() })
+            Err(Refused::new(ErrorCode::REQUEST_TIMED_OUT, why))
         })
     }
 }
@@ -96,7 +110,7 @@ fn batches_of_a_request_share_the_excess() {
         let mut builder = BatchBuilder::new(Compression::of(Codec::Zstd));
         builder.push(1, None, Some(&vec![0; bytes]), &[]);
         let batch = validate(single(&builder.build().unwrap()).unwrap(), &Limits::broker()).unwrap();
-        budget.scan(&batch).err().map(|refused| refused.code)
+        budget.scan(&batch, &SerialLane::default()).err().map(|refused| refused.code)
     });
     assert_eq!(codes, [None, None, Some(ErrorCode::MESSAGE_TOO_LARGE), None]);
 }

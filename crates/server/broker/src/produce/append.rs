@@ -1,0 +1,210 @@
+//! Submits the admitted batches of a Produce request to their shards, and turns the replies into partition responses.
+//!
+//! Invariant: the enqueue lock is released only after each submission was polled once. That poll puts the batches into the shard's
+//! queue, or into the line of those who wait for a full queue, so the connection's next request can't overtake them.
+
+use std::{collections::BTreeMap, future::poll_fn, pin::pin, task::Poll, time::Duration};
+
+use futures_util::future::join_all;
+use klamm_model::{PartitionId, ShardId};
+use klamm_partition::{Command, ProduceError, Reply};
+use klamm_protocol::{
+    ErrorCode,
+    produce::{PartitionProduceResponse, TopicProduceResponse},
+};
+use klamm_shard::{Ack, ShardError};
+use tokio::time::timeout;
+
+use crate::{
+    PartitionShard,
+    produce::{
+        failed_batches::{BatchSequence, PREDECESSOR_FAILED},
+        order::EnqueueGuard,
+        plan::{AppendPlan, ShardBatches},
+        reservation::{is_reservation_due, reserve_in_background},
+        response::ResponseIndex,
+        window::InFlight,
+    },
+    request::{context::Incoming, errors},
+};
+
+/// The parameters that a request's submissions share.
+#[derive(Clone, Copy)]
+struct SubmitOptions {
+    ack: Ack,
+    /// Each shard's share of the request's frame. A retained batch pins the whole frame, so the shards are charged for all of it.
+    pinned_bytes: usize,
+    /// How long to wait for the replicas that `min.insync.replicas` requires beyond a majority.
+    replication_timeout: Duration,
+}
+
+/// The outcome of one shard's batches.
+struct ShardResult {
+    targets: Vec<(ResponseIndex, PartitionId)>,
+    /// A reply for each target, in the same order.
+    replies: Result<Vec<Reply>, ShardError>,
+    /// Whether the required replicas received the batches in time.
+    is_replicated: bool,
+}
+
+/// Appends the plan's batches and returns the final response of each partition. If the future is dropped, the batches that are still
+/// queued are revoked.
+pub(crate) async fn append<'a>(
+    incoming: &Incoming,
+    plan: AppendPlan<'a>,
+    mut enqueue_guard: EnqueueGuard<'_>,
+    acks: i16,
+    timeout_ms: i32,
+) -> Vec<TopicProduceResponse<'a>> {
+    let AppendPlan { shards, idempotent, mut responses } = plan;
+    let is_idempotent = !idempotent.is_empty();
+    let completion = is_idempotent.then(|| enqueue_guard.reserve_completion());
+    let blocks_next_request = can_be_overtaken(incoming, &shards);
+    let in_flight = if is_idempotent { enter_window(incoming, &shards) } else { None };
+    let options = SubmitOptions {
+        ack: if acks == -1 { Ack::Durable } else { Ack::Written },
+        pinned_bytes: incoming.frame.len() / shards.len().max(1),
+        replication_timeout: Duration::from_millis(timeout_ms.max(0) as u64),
+    };
+
+    // Queue the batches by polling each submission once. This does not yield.
+    let submissions = join_all(shards.into_values().map(|batches| submit(batches, options)));
+    let mut submissions = pin!(submissions);
+    let first_poll = poll_fn(|context| Poll::Ready(submissions.as_mut().poll(context))).await;
+    if let Some(in_flight) = &in_flight {
+        expedite_stalled_shards(incoming, in_flight);
+    }
+
+    // Release the enqueue lock, unless the next request has to wait for this one's outcome.
+    let enqueue_guard = blocks_next_request.then_some(enqueue_guard);
+
+    // Wait for the shards.
+    let results = match first_poll {
+        Poll::Ready(results) => results,
+        Poll::Pending => submissions.await,
+    };
+    for result in results {
+        apply_shard_result(incoming, result, &mut responses);
+    }
+
+    // The error of an idempotent batch depends on the outcomes of earlier ones, so requests complete in order.
+    if let Some(mut completion) = completion {
+        completion.wait_for_previous().await;
+        record_outcomes(incoming, &idempotent, &mut responses);
+    }
+    drop((enqueue_guard, in_flight));
+    responses
+}
+
+/// Whether the request has a producer's first batch for a partition that may accept any sequence number from that producer (ADR 0010).
+/// If the shard refused that batch, it would append the next one in its place.
+fn can_be_overtaken(incoming: &Incoming, shards: &BTreeMap<ShardId, ShardBatches>) -> bool {
+    shards.values().flat_map(|batches| &batches.commands).any(|command| {
+        let Command::Produce(produce) = command else { return false };
+        let header = produce.batch.header();
+        let is_first = header.has_producer_id() && (header.producer_epoch, header.base_sequence) == (0, 0);
+        is_first && header.producer_id < incoming.broker.parts.image.load().forgotten_below()
+    })
+}
+
+/// Counts the request in its connection's window of in-flight requests, if it writes to a remote store.
+fn enter_window<'r>(
+    incoming: &'r Incoming,
+    shards: &BTreeMap<ShardId, ShardBatches>,
+) -> Option<InFlight<'r>> {
+    let remote = shards.iter().filter(|(_, batches)| batches.shard.shard.is_remote());
+    let remote: Vec<ShardId> = remote.map(|(&id, _)| id).collect();
+    (!remote.is_empty()).then(|| incoming.produce_order.window.enter(incoming.frame.len(), remote))
+}
+
+/// If the producer's window is full, asks the shards that it waits for to write without gathering further batches.
+fn expedite_stalled_shards(incoming: &Incoming, in_flight: &InFlight<'_>) {
+    for id in in_flight.stalled_on() {
+        if let Some(served) = incoming.broker.parts.shards().get(&id) {
+            served.shard.expedite();
+        }
+    }
+}
+
+/// Submits the batches of one shard, and waits for its replies and the required replicas.
+fn submit(batches: ShardBatches, options: SubmitOptions) -> impl Future<Output = ShardResult> {
+    // The future does not keep the shard's view alive.
+    let ShardBatches {
+        shard: PartitionShard { shard, replication, .. },
+        commands,
+        targets,
+        replicas_required,
+    } = batches;
+    async move {
+        let replies = shard.submit_revocable(commands, options.ack, options.pinned_bytes).await;
+        let is_replicated = match &replication {
+            Some(replication) if replicas_required > 0 => {
+                timeout(options.replication_timeout, replication.reach(replicas_required)).await.is_ok()
+            }
+            _ => true,
+        };
+        ShardResult { targets, replies, is_replicated }
+    }
+}
+
+/// Fills in the responses of one shard's partitions.
+fn apply_shard_result(incoming: &Incoming, result: ShardResult, responses: &mut [TopicProduceResponse<'_>]) {
+    let mut replies = result.replies.map(Vec::into_iter);
+    for (at, partition) in result.targets {
+        let response = at.get_mut(responses);
+        match &mut replies {
+            Ok(replies) => apply_reply(incoming, partition, replies.next(), response),
+            Err(error) => response.error_code = errors::of_shard(error),
+        }
+        if !result.is_replicated && response.error_code.is_ok() {
+            response.error_code = ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND;
+        }
+    }
+}
+
+/// Fills in the response of one partition, and reserves more offsets if the partition is running out of them.
+fn apply_reply(
+    incoming: &Incoming,
+    partition: PartitionId,
+    reply: Option<Reply>,
+    response: &mut PartitionProduceResponse<'_>,
+) {
+    match reply {
+        Some(Reply::Produced(Ok(produced))) => {
+            response.base_offset = produced.base_offset;
+            response.log_append_time_ms = produced.append_time_ms;
+            response.log_start_offset = produced.log_start_offset;
+            if is_reservation_due(&produced) {
+                reserve_in_background(&incoming.broker, partition);
+            }
+        }
+        Some(Reply::Produced(Err(error))) => {
+            if error == ProduceError::Unreserved {
+                // An earlier reservation failed or has not finished.
+                reserve_in_background(&incoming.broker, partition);
+            }
+            let (error_code, why) = errors::of_produce(error);
+            response.error_code = error_code;
+            response.error_message = Some(why.into());
+        }
+        _ => response.error_code = ErrorCode::KAFKA_STORAGE_ERROR,
+    }
+}
+
+/// Records the outcome of each idempotent batch. A sequence gap that an earlier retriable error caused gets that error instead.
+fn record_outcomes(
+    incoming: &Incoming,
+    idempotent: &[(ResponseIndex, BatchSequence)],
+    responses: &mut [TopicProduceResponse<'_>],
+) {
+    let mut failed_batches = incoming.produce_order.failed_batches.lock();
+    let now = incoming.broker.env.clock.monotonic();
+    for &(at, sequence) in idempotent {
+        let response = at.get_mut(responses);
+        let code = failed_batches.record_outcome(sequence, response.error_code, now);
+        if code != response.error_code {
+            response.error_code = code;
+            response.error_message = Some(PREDECESSOR_FAILED.into());
+        }
+    }
+}

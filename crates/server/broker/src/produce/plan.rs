@@ -1,0 +1,106 @@
+//! A Produce request between admission and append: its batches grouped by shard, and its response so far.
+
+use std::{collections::BTreeMap, mem, time::Duration};
+
+use klamm_model::{PartitionId, ShardId};
+use klamm_partition::Command;
+use klamm_protocol::produce::TopicProduceResponse;
+
+use crate::{
+    PartitionShard,
+    broker::Located,
+    produce::{failed_batches::BatchSequence, response::ResponseIndex},
+    request::{context::Incoming, errors},
+    transactions,
+};
+
+/// The batches that a request appends, and the responses that their results go into.
+pub(crate) struct AppendPlan<'a> {
+    pub(super) shards: BTreeMap<ShardId, ShardBatches>,
+    /// All idempotent batches of the request, including the refused ones.
+    pub(super) idempotent: Vec<(ResponseIndex, BatchSequence)>,
+    /// A response for each partition. It is final if the batch was refused, and empty otherwise.
+    pub(super) responses: Vec<TopicProduceResponse<'a>>,
+}
+
+/// The batches of a request that go to one shard.
+pub(super) struct ShardBatches {
+    pub(super) shard: PartitionShard,
+    pub(super) commands: Vec<Command>,
+    /// The response and the partition of each command, in the same order.
+    pub(super) targets: Vec<(ResponseIndex, PartitionId)>,
+    /// Replicas that must hold the batches before the response is sent; 0 if it is enough that they are durable.
+    pub(super) replicas_required: usize,
+}
+
+/// A batch that passed admission.
+pub(super) struct AdmittedBatch {
+    pub(super) located: Located,
+    pub(super) command: Command,
+    /// See [`ShardBatches::replicas_required`].
+    pub(super) replicas_required: usize,
+}
+
+impl AppendPlan<'_> {
+    pub(super) fn with_topic_capacity(topics: usize) -> Self {
+        Self { shards: BTreeMap::new(), idempotent: Vec::new(), responses: Vec::with_capacity(topics) }
+    }
+
+    /// Adds a batch whose result goes into the response at `at`.
+    pub(super) fn add(&mut self, at: ResponseIndex, batch: AdmittedBatch) {
+        let AdmittedBatch { located: Located { id, shard_id, shard }, command, replicas_required } = batch;
+        let batches = self.shards.entry(shard_id).or_insert_with(|| ShardBatches {
+            shard,
+            commands: Vec::new(),
+            targets: Vec::new(),
+            replicas_required: 0,
+        });
+        batches.replicas_required = batches.replicas_required.max(replicas_required);
+        batches.commands.push(command);
+        batches.targets.push((at, id));
+    }
+
+    /// Verifies that each transactional batch belongs to an open transaction (KIP-890). The others leave the plan with an error.
+    pub(crate) async fn verify_transaction_partitions(
+        &mut self,
+        incoming: &Incoming,
+        transactional_id: &str,
+    ) {
+        let commands = self.shards.values_mut().flat_map(|batches| {
+            let shard = &batches.shard;
+            batches.commands.iter_mut().map(move |command| (shard, command))
+        });
+        let refused = transactions::join(incoming, transactional_id, commands.collect()).await;
+        if refused.is_empty() {
+            return;
+        }
+        // The keys of `refused` count the commands of all shards, in the order in which they were passed.
+        let mut number = 0;
+        for batches in self.shards.values_mut() {
+            let commands = mem::take(&mut batches.commands).into_iter().zip(mem::take(&mut batches.targets));
+            for (command, (at, partition)) in commands {
+                match refused.get(&number) {
+                    Some(code) => {
+                        let response = at.get_mut(&mut self.responses);
+                        response.error_code = *code;
+                        response.error_message = errors::of_unverified_batch(*code).map(Into::into);
+                    }
+                    None => {
+                        batches.commands.push(command);
+                        batches.targets.push((at, partition));
+                    }
+                }
+                number += 1;
+            }
+        }
+        self.shards.retain(|_, batches| !batches.commands.is_empty());
+    }
+
+    /// Records the idempotent batches that were refused so far. The caller still holds the enqueue lock, so the next request sees them.
+    pub(crate) fn record_failed_batches(&self, incoming: &Incoming, now: Duration) {
+        for &(at, sequence) in &self.idempotent {
+            let code = self.responses[at.topic].partition_responses[at.partition].error_code;
+            incoming.produce_order.failed_batches.lock().record_failure(sequence, code, now);
+        }
+    }
+}

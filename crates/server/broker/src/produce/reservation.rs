@@ -1,0 +1,37 @@
+//! Reserves offsets for partitions in memory. Such a partition uses only offsets that shard 0 has reserved for it, so the next block is
+//! reserved well before the current one runs out.
+
+use std::sync::Arc;
+
+use klamm_model::PartitionId;
+use klamm_partition::Produced;
+
+use crate::Broker;
+
+/// The logger name that users' filters know these lines by.
+const LOG_TARGET: &str = "klamm_broker::handlers::produce";
+/// The next block is reserved when fewer offsets than this are left.
+const RESERVE_BEFORE: i64 = klamm_cluster::OFFSETS_RESERVED / 2;
+
+/// Whether an appended batch triggers the next reservation. The batch that crosses the threshold does, and so does any batch very near
+/// the end of the block.
+pub(super) fn is_reservation_due(produced: &Produced) -> bool {
+    let threshold = produced.reserved_end.saturating_sub(RESERVE_BEFORE);
+    let crosses_threshold = produced.base_offset < threshold && produced.next_offset >= threshold;
+    let is_urgent = produced.next_offset >= produced.reserved_end.saturating_sub(RESERVE_BEFORE / 4);
+    produced.reserved_end != i64::MAX && (crosses_threshold || is_urgent)
+}
+
+/// Starts a task that reserves the next block. It does not retry, because each batch that is refused for lack of offsets starts another.
+pub(super) fn reserve_in_background(broker: &Arc<Broker>, id: PartitionId) {
+    let broker = Arc::clone(broker);
+    tokio::spawn(async move {
+        if let Err(error) = broker.parts.reserve_offsets(id).await
+            && broker.unreserved_lines.allows(broker.env.clock.monotonic())
+        {
+            let image = broker.parts.image.load();
+            let topic = image.topic(id.topic).map(|topic| topic.name.as_str());
+            tracing::warn!(target: LOG_TARGET, topic, partition = id.index, %error, "can't reserve offsets; the partition takes no records until it succeeds");
+        }
+    });
+}
