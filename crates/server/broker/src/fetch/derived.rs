@@ -15,17 +15,17 @@ use crate::{
     GroupShard,
     auth::authorizer::Operation,
     fetch::{
-        racks::{self, Preferred},
-        read::{Bounds, Outcome},
-        sessions::{PartitionKey, Wanted, WantedPartitions},
+        racks::{self, PreferredReplicas},
+        read::{FetchParams, PartitionResult},
+        sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
     },
     offsets_topic::{self, partitions::DerivedLog},
     request::{context::Incoming, errors},
 };
 
-/// A derived partition, and what is asked of it.
-struct Reader {
-    place: usize,
+/// A derived partition, with its fetch position and limit.
+struct DerivedReader {
+    position: usize,
     shard: GroupShard,
     log: Arc<DerivedLog>,
     offset: Offset,
@@ -36,14 +36,14 @@ struct Reader {
 pub(crate) async fn fetch(
     incoming: &Incoming,
     rack: &str,
-    wanted: &WantedPartitions,
-    bounds: &Bounds,
-) -> (Vec<Outcome>, Preferred) {
-    // The usual way refuses all partitions to a client whose condition is invalid.
-    if wanted.keys().any(|key| is_derived(incoming, key)) && incoming.client.selection().is_ok() {
-        Box::pin(fetch_both(incoming, rack, wanted, bounds)).await
+    requested: &RequestedPartitions,
+    params: &FetchParams,
+) -> (Vec<PartitionResult>, PreferredReplicas) {
+    // If the client's filter is invalid, the path for stored partitions fails all partitions, including the derived ones.
+    if requested.keys().any(|key| is_derived(incoming, key)) && incoming.client.selection().is_ok() {
+        Box::pin(fetch_both(incoming, rack, requested, params)).await
     } else {
-        racks::fetch(incoming, rack, wanted, bounds).await
+        racks::fetch(incoming, rack, requested, params).await
     }
 }
 
@@ -55,61 +55,65 @@ fn is_derived(incoming: &Incoming, key: &PartitionKey) -> bool {
 async fn fetch_both(
     incoming: &Incoming,
     rack: &str,
-    wanted: &WantedPartitions,
-    bounds: &Bounds,
-) -> (Vec<Outcome>, Preferred) {
-    let (mut readers, mut outcomes) = (Vec::new(), Vec::new());
-    let (mut places, mut stored) = (Vec::new(), WantedPartitions::new());
-    for (place, (key, wanted)) in wanted.iter().enumerate() {
+    requested: &RequestedPartitions,
+    params: &FetchParams,
+) -> (Vec<PartitionResult>, PreferredReplicas) {
+    let (mut readers, mut results) = (Vec::new(), Vec::new());
+    let (mut positions, mut stored) = (Vec::new(), RequestedPartitions::new());
+    for (position, (key, requested)) in requested.iter().enumerate() {
         if is_derived(incoming, key) {
-            match open(incoming, place, key, wanted).await {
+            match open(incoming, position, key, requested).await {
                 Ok(reader) => readers.push(reader),
-                Err(error) => outcomes.push(Outcome::error(place, error)),
+                Err(error) => results.push(PartitionResult::error(position, error)),
             }
         } else {
-            places.push(place);
-            stored.insert(key.clone(), wanted.clone());
+            positions.push(position);
+            stored.insert(key.clone(), requested.clone());
         }
     }
-    let wait = if outcomes.is_empty() { bounds.wait } else { Duration::ZERO };
-    let waited = incoming.wait_for(timeout(wait, await_records(&readers, bounds.bytes_min)));
-    let half = Bounds { bytes_max: bounds.bytes_max / 2, ..*bounds };
-    let at_once = Bounds { wait: Duration::ZERO, ..half };
+    let wait = if results.is_empty() { params.wait } else { Duration::ZERO };
+    let waited = incoming.wait_for(timeout(wait, await_records(&readers, params.bytes_min)));
+    let half = FetchParams { bytes_max: params.bytes_max / 2, ..*params };
+    let no_wait = FetchParams { wait: Duration::ZERO, ..half };
     let fetched = tokio::select! { biased;
         _ = waited => None,
         fetched = racks::fetch(incoming, rack, &stored, &half), if !stored.is_empty() => Some(fetched),
     };
     let (of_stored, preferred) = match fetched {
         Some(fetched) => fetched,
-        None => racks::fetch(incoming, rack, &stored, &at_once).await,
+        None => racks::fetch(incoming, rack, &stored, &no_wait).await,
     };
-    let stored_bytes = of_stored.iter().flat_map(|outcome| &outcome.pieces).map(Bytes::len).sum();
-    outcomes.extend(read(incoming, &readers, bounds.bytes_max, stored_bytes).await);
-    outcomes.extend(of_stored.into_iter().map(|outcome| Outcome { place: places[outcome.place], ..outcome }));
-    outcomes.sort_unstable_by_key(|outcome| outcome.place);
-    (outcomes, preferred.into_iter().map(|(place, broker)| (places[place], broker)).collect())
+    let stored_bytes = of_stored.iter().flat_map(|result| &result.pieces).map(Bytes::len).sum();
+    results.extend(read(incoming, &readers, params.bytes_max, stored_bytes).await);
+    results.extend(
+        of_stored
+            .into_iter()
+            .map(|result| PartitionResult { position: positions[result.position], ..result }),
+    );
+    results.sort_unstable_by_key(|result| result.position);
+    (results, preferred.into_iter().map(|(position, broker)| (positions[position], broker)).collect())
 }
 
 async fn open(
     incoming: &Incoming,
-    place: usize,
+    position: usize,
     key: &PartitionKey,
-    wanted: &Wanted,
-) -> Result<Reader, ErrorCode> {
+    requested: &RequestedPartition,
+) -> Result<DerivedReader, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
-    let partition = incoming.broker.locate_derived(&topic, key.index, wanted.leader_epoch)?;
+    let partition = incoming.broker.locate_derived(&topic, key.index, requested.leader_epoch)?;
     let log = incoming.broker.derived_log(&partition).await?;
-    if !(0..=log.end()).contains(&wanted.offset) {
+    if !(0..=log.end()).contains(&requested.offset) {
         // The offset may be a successor's, and the client resets its position for this error.
         partition.shard.shard.proven().await.map_err(|error| errors::of_shard(&error))?;
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
-    let bytes_max = wanted.bytes_max.max(0).unsigned_abs();
-    Ok(Reader { place, shard: partition.shard, log, offset: wanted.offset, bytes_max })
+    let bytes_max = requested.bytes_max.max(0).unsigned_abs();
+    Ok(DerivedReader { position, shard: partition.shard, log, offset: requested.offset, bytes_max })
 }
 
 /// Waits until the logs have `bytes_min` bytes for their readers, or a shard has ended.
-async fn await_records(readers: &[Reader], bytes_min: u64) {
+async fn await_records(readers: &[DerivedReader], bytes_min: u64) {
     while !readers.is_empty() {
         let (mut available, mut events) = (0, Vec::with_capacity(readers.len()));
         for reader in readers {
@@ -134,23 +138,25 @@ async fn await_records(readers: &[Reader], bytes_min: u64) {
 /// Fills a response of at most `bytes_max` bytes, which has `stored_bytes` already.
 async fn read(
     incoming: &Incoming,
-    readers: &[Reader],
+    readers: &[DerivedReader],
     bytes_max: usize,
     stored_bytes: usize,
-) -> Vec<Outcome> {
+) -> Vec<PartitionResult> {
     let selection = incoming.client.selection().ok().flatten();
-    let (mut outcomes, mut bytes) = (Vec::with_capacity(readers.len()), stored_bytes);
+    let (mut results, mut bytes) = (Vec::with_capacity(readers.len()), stored_bytes);
     for reader in readers {
         let room = bytes_max.saturating_sub(bytes).min(reader.bytes_max as usize);
         let pieces = match (reader.log.read(reader.offset, room, bytes == 0), selection) {
-            (Some(batch), Some(selection)) => selection.of_batch(batch).await,
+            (Some(batch), Some(selection)) => {
+                selection.filter_batch(&incoming.broker.filter_pools, batch).await
+            }
             (batch, _) => batch.into_iter().collect(),
         };
         bytes += pieces.iter().map(Bytes::len).sum::<usize>();
         // From after the read, so that no record lies beyond it.
         let end = reader.log.end();
-        outcomes.push(Outcome {
-            place: reader.place,
+        results.push(PartitionResult {
+            position: reader.position,
             error: ErrorCode::NONE,
             high_watermark: end,
             last_stable_offset: end,
@@ -160,7 +166,7 @@ async fn read(
         });
     }
     if !incoming.admit_fetched(bytes - stored_bytes) {
-        outcomes.iter_mut().for_each(|outcome| outcome.pieces.clear());
+        results.iter_mut().for_each(|result| result.pieces.clear());
     }
-    outcomes
+    results
 }

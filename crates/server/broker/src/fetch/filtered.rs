@@ -1,62 +1,48 @@
-//! Reads the records that a client wants, and passes over the others.
+//! Reads the records that match a client's filter, and skips the others.
 //!
-//! Contract: records keep their offsets and transactions. A reader gets on although nothing is for it: the last offsets that were passed over
-//! come as a batch with a marker at its end, which clients don't show. (They know batches without records, too, but librdkafka takes ten answers
-//! of nothing else for a mistake, and kafkajs goes on only behind a record.)
+//! Records keep their offsets and transactions. A client advances even if nothing matches: skipped offsets at the end of a read are
+//! returned as a batch with only a transaction marker, which clients don't show. An empty batch would not do, because librdkafka treats
+//! ten responses of only empty batches as an error, and kafkajs advances only past a record.
 
 use bytes::Bytes;
 use klamm_env::offload;
 use klamm_filter::{Filter, Picked};
 use klamm_model::Offset;
-use klamm_records::{
-    BatchBuilder, BatchError, BatchHeader, Codec, Compression, ControlType, DecompressCap, HEAD_BYTES,
-    RecordIter, decompress,
-};
+use klamm_records::{BatchError, BatchHeader, ControlType, DecompressCap, RecordIter, decompress};
 use klamm_shard::{Fetched, PartitionView, Partitions, ReadError, Room};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The key of a marker of a committed transaction: a version and a type.
-const COMMIT: &[u8] = &[0, 0, 0, 1];
-/// What is read at a time. Others have their turn in between.
+use crate::fetch::{
+    batches::{Stored, batches, gap_batch},
+    filter_pools::FilterPools,
+};
+
+/// The bytes that are read at a time. The task yields between two reads.
 const STEP_BYTES: usize = 1 << 20;
-/// A decompressed batch above this size may take a minute to filter. It has a pool of its own, so that usual batches don't wait for it.
-const USUAL_BYTES_MAX: usize = 8 << 20;
-/// Each pool has this much memory for the decompressed batches above [`STEP_BYTES`] that are being filtered.
-const POOL_BYTES: usize = 64 << 20;
 
-static USUAL_POOL: Semaphore = Semaphore::const_new(POOL_BYTES);
-static HUGE_POOL: Semaphore = Semaphore::const_new(POOL_BYTES);
-
-/// Which records a client wants.
+/// A client's filter.
 pub(crate) struct Selection {
     filter: Filter,
-    /// Whether it takes the others of their batches, too.
+    /// Whether a batch with a matching record is returned whole.
     whole_batches: bool,
 }
 
-/// What was read for a client.
+/// The result of a filtered read.
 pub(crate) struct Selected {
-    /// `end` is how far it was read.
+    /// Its `end` is the first offset that was not scanned.
     pub(crate) fetched: Fetched,
-    /// Whether there is a record that the client wants.
+    /// Whether any record matched.
     pub(crate) has_records: bool,
 }
 
-/// Where to read.
-pub(crate) struct Range {
-    /// The first offset that was not looked at yet.
+/// The part of a partition that a filtered read scans.
+pub(crate) struct ScanRange {
+    /// The first offset that was not scanned yet.
     pub(crate) from: Offset,
-    /// The first offset that the client does not know of.
-    pub(crate) known: Offset,
+    /// The offset that the client asked for. It is below `from` if an earlier read of the same fetch found no match.
+    pub(crate) requested: Offset,
     pub(crate) room: Room,
-    /// Whether a record that is larger than the room comes all the same.
+    /// Whether the first match is returned even if it exceeds `room`.
     pub(crate) at_least_one: bool,
-}
-
-/// A stored batch, in one piece or two.
-pub(crate) struct Stored {
-    first: Bytes,
-    second: Bytes,
 }
 
 impl Selection {
@@ -64,17 +50,18 @@ impl Selection {
         Self { filter, whole_batches }
     }
 
-    /// Reads until there is no room, nothing more, or `budget` bytes were looked at, uncompressed.
+    /// Reads until the response is full, the log ends, or `budget` uncompressed bytes were scanned.
     pub(crate) async fn read(
         &self,
+        pools: &FilterPools,
         partitions: &Partitions,
         view: &PartitionView,
-        range: Range,
+        range: ScanRange,
         mut budget: usize,
     ) -> Result<Selected, ReadError> {
-        let Range { from, known, room, at_least_one } = range;
+        let ScanRange { from, requested, room, at_least_one } = range;
         let mut selected = Fetched { end: from, ..Fetched::default() };
-        let (mut given, mut has_records, mut unyielded_bytes) = (known, false, 0);
+        let (mut returned_end, mut has_records, mut unyielded_bytes) = (requested, false, 0);
         while budget > 0 {
             let step = Room {
                 bytes: room.bytes.saturating_sub(selected.bytes).min(STEP_BYTES),
@@ -83,14 +70,14 @@ impl Selection {
             };
             let read = match partitions.read(view, selected.end, step, at_least_one && !has_records).await {
                 Ok(read) if read.bytes > 0 => read,
-                // What came before the trouble is good.
+                // An error after the first step ends the read, which keeps what it has found.
                 Err(error) if selected.end == from => return Err(error),
                 _ => break,
             };
             for batch in batches(read.pieces) {
                 let Some(header) = batch.header() else { continue };
                 let (whole_bytes, before) = (header.batch_bytes(), budget);
-                let picked = self.pick(&header, batch, known, &mut budget).await;
+                let picked = self.pick(pools, &header, batch, requested, &mut budget).await;
                 unyielded_bytes += before - budget;
                 if unyielded_bytes > self.filter.inline_bytes_max() {
                     unyielded_bytes = 0;
@@ -99,12 +86,12 @@ impl Selection {
                 selected.end = header.next_offset();
                 let bytes = picked.iter().map(Bytes::len).sum::<usize>();
                 if bytes > 0 {
-                    given = selected.end;
+                    returned_end = selected.end;
                     has_records |= !header.attributes.is_control();
                     selected.bytes += bytes;
                     let is_new = read.stored_bytes > 0 || bytes < whole_bytes;
                     selected.stored_bytes += if is_new { bytes } else { 0 };
-                    // What was read from a store is one piece of memory: a small part must not keep all of it.
+                    // A read from a store is one allocation, so a small part is copied in order not to pin all of it.
                     let is_part = read.stored_bytes > 0 && bytes < read.bytes / 2;
                     let own = |piece: Bytes| if is_part { Bytes::copy_from_slice(&piece) } else { piece };
                     selected.pieces.extend(picked.into_iter().map(own));
@@ -115,34 +102,25 @@ impl Selection {
             }
             tokio::task::yield_now().await;
         }
-        while given < selected.end {
-            let end = selected.end.min(given + i64::from(i32::MAX));
-            let gap = nothing_in(given, end, -1);
-            selected.bytes += gap.len();
-            selected.pieces.push(gap);
-            given = end;
-        }
+        add_gap_batches(&mut selected, returned_end);
         Ok(Selected { fetched: selected, has_records })
     }
 
-    /// The pieces that the client gets of a batch that is not stored: its records, or a marker at its end.
-    pub(crate) async fn of_batch(&self, batch: Bytes) -> Vec<Bytes> {
-        let batch = Stored { first: batch, second: Bytes::new() };
+    /// Filters a batch that is not stored in a partition. Returns its matching records, or else a marker at its last offset.
+    pub(crate) async fn filter_batch(&self, pools: &FilterPools, batch: Bytes) -> Vec<Bytes> {
+        let batch = Stored::whole(batch);
         let Some(header) = batch.header() else { return Vec::new() };
-        let mut pieces = self.pick(&header, batch, header.base_offset, &mut 0).await;
+        let mut pieces = self.pick(pools, &header, batch, header.base_offset, &mut 0).await;
         if pieces.is_empty() {
-            pieces.push(nothing_in(
-                header.last_offset(),
-                header.next_offset(),
-                header.partition_leader_epoch,
-            ));
+            pieces.push(gap_batch(header.last_offset(), header.next_offset(), header.partition_leader_epoch));
         }
         pieces
     }
 
-    /// The pieces that the client gets of a batch, for records from `from` on. A large batch is filtered off the I/O threads.
+    /// Returns the pieces of a batch that the client gets, from offset `from` on. A large batch is filtered off the I/O threads.
     async fn pick(
         &self,
+        pools: &FilterPools,
         header: &BatchHeader,
         batch: Stored,
         from: Offset,
@@ -168,7 +146,7 @@ impl Selection {
             .then(|| decompress(codec, &payload, DecompressCap::of_bytes(inline_bytes_max)));
         let (plain_bytes, picked) = match small {
             Some(Ok(plain)) => (plain.len(), self.select(header, &plain, from)),
-            _ => match Box::pin(decompress_large(codec, &payload)).await {
+            _ => match Box::pin(pools.decompress(codec, &payload)).await {
                 Ok((plain, _memory)) => (plain.len(), self.select_in_steps(header, &plain, from).await),
                 // It may have been decompressed up to the cap.
                 Err(error) => (DecompressCap::default().limit_bytes(payload.len()), Err(error)),
@@ -178,7 +156,7 @@ impl Selection {
         match picked {
             Ok(Picked::Nothing) => vec![],
             Ok(Picked::Some(some)) => vec![some],
-            // What can't be read here is the client's matter.
+            // A batch that can't be decoded is returned unfiltered, so that the client reports the error.
             Ok(Picked::All) | Err(_) => batch.pieces(),
         }
     }
@@ -208,99 +186,13 @@ impl Selection {
     }
 }
 
-/// Decompresses a batch off the I/O threads. A large result comes with a reservation of its memory.
-async fn decompress_large(
-    codec: Codec,
-    payload: &Bytes,
-) -> Result<(Bytes, Option<SemaphorePermit<'static>>), BatchError> {
-    if codec == Codec::None {
-        return Ok((payload.clone(), None));
-    }
-    let job = || decompress(codec, payload, DecompressCap::default());
-    let plain = offload(job).await?;
-    if plain.len() <= STEP_BYTES {
-        return Ok((plain, None));
-    }
-    let pool = if plain.len() <= USUAL_BYTES_MAX { &USUAL_POOL } else { &HUGE_POOL };
-    let bytes = plain.len().min(POOL_BYTES) as u32;
-    if let Ok(memory) = pool.try_acquire_many(bytes) {
-        return Ok((plain, Some(memory)));
-    }
-    // Only now is the size known. The fetch must not hold the memory while it waits.
-    drop(plain);
-    let memory = pool.acquire_many(bytes).await.expect("the semaphore is never closed");
-    Ok((offload(job).await?, Some(memory)))
-}
-
-impl Stored {
-    pub(crate) fn header(&self) -> Option<BatchHeader> {
-        BatchHeader::parse(self.first.first_chunk()?).ok()
-    }
-
-    /// What follows the head. Copies nothing if the head is a piece of its own, or if there is one piece.
-    pub(crate) fn payload(&self) -> Bytes {
-        match self.first.len() {
-            HEAD_BYTES => self.second.clone(),
-            _ if self.second.is_empty() => self.first.slice(HEAD_BYTES..),
-            _ => [&self.first[HEAD_BYTES..], &self.second[..]].concat().into(),
-        }
-    }
-
-    pub(crate) fn pieces(self) -> Vec<Bytes> {
-        [self.first, self.second].into_iter().filter(|piece| !piece.is_empty()).collect()
-    }
-}
-
-pub(crate) fn batches(pieces: Vec<Bytes>) -> impl Iterator<Item = Stored> {
-    let mut pieces = pieces.into_iter();
-    std::iter::from_fn(move || {
-        let mut batch = Stored { first: pieces.next()?, second: Bytes::new() };
-        if batch.header().is_some_and(|header| batch.first.len() < header.batch_bytes()) {
-            batch.second = pieces.next()?;
-        }
-        Some(batch)
-    })
-}
-
-/// Hides the batches without records that compaction leaves. aiokafka and kafka-python fail on an empty control batch, and other clients
-/// stall on a response of empty batches. If the last batch is empty, a marker at its last offset takes the reader past it.
-pub(crate) fn without_empty_batches(mut fetched: Fetched) -> Fetched {
-    let is_empty = |header: &BatchHeader| header.record_count == 0;
-    let mut heads = fetched.pieces.iter().filter(|piece| piece.len() == HEAD_BYTES);
-    // The record count is the last field of a head.
-    if !heads.any(|head| head.ends_with(&[0; 4])) {
-        return fetched;
-    }
-    let mut last_empty = None;
-    for batch in batches(std::mem::take(&mut fetched.pieces)) {
-        last_empty = batch.header().filter(is_empty);
-        if last_empty.is_none() {
-            fetched.pieces.extend(batch.pieces());
-        }
-    }
-    let marker =
-        |last: BatchHeader| nothing_in(last.last_offset(), last.next_offset(), last.partition_leader_epoch);
-    fetched.pieces.extend(last_empty.map(marker));
-    fetched.bytes = fetched.pieces.iter().map(Bytes::len).sum();
-    fetched
-}
-
-/// A batch that says of these offsets that nothing is there: its only record is a marker of no producer at the end.
-fn nothing_in(from: Offset, end: Offset, leader_epoch: i32) -> Bytes {
-    let last = i32::try_from(end - from - 1).expect("the caller keeps to it");
-    let mut gap =
-        BatchBuilder::new(Compression::default()).base_offset(from).leader_epoch(leader_epoch).control();
-    gap.push_at(last, -1, Some(COMMIT), Some(&[0; 6]), &[]);
-    gap.build().expect("it is small")
-}
-
-#[cfg(test)]
-#[test]
-fn gaps_are_batches() {
-    use klamm_records::{Limits, single, validate};
-    for (from, end) in [(0, 1), (5, 1000), (7, 7 + i64::from(i32::MAX))] {
-        let batch = validate(single(&nothing_in(from, end, -1)).unwrap(), &Limits::broker()).unwrap();
-        assert_eq!((batch.header().base_offset, batch.header().next_offset()), (from, end));
-        assert!(batch.header().attributes.is_control());
+/// Covers the skipped offsets from `from` to the end of a read with batches that have no data.
+fn add_gap_batches(fetched: &mut Fetched, mut from: Offset) {
+    while from < fetched.end {
+        let end = fetched.end.min(from + i64::from(i32::MAX));
+        let gap = gap_batch(from, end, -1);
+        fetched.bytes += gap.len();
+        fetched.pieces.push(gap);
+        from = end;
     }
 }

@@ -22,8 +22,9 @@ use crate::{
     auth::authorizer::Operation,
     broker::Located,
     fetch::{
-        read::{Bounds, Outcome},
-        sessions::{PartitionKey, Wanted, WantedPartitions},
+        long_poll,
+        read::{FetchParams, PartitionResult},
+        sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
     },
     request::context::Incoming,
 };
@@ -34,23 +35,23 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// Errors of a read replica that the leader has to confirm.
 const UNCONFIRMED: [ErrorCode; 2] = [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::KAFKA_STORAGE_ERROR];
 
-/// The brokers that the consumer is to fetch from next, by the places of the partitions.
-pub(crate) type Preferred = BTreeMap<usize, BrokerId>;
+/// The brokers that the consumer is to fetch from next, by the positions of the partitions.
+pub(crate) type PreferredReplicas = BTreeMap<usize, BrokerId>;
 
-/// [`Broker::fetch`] for a consumer in a rack; `rack` is empty if it names none.
+/// Reads each partition from the leader or a read replica, or redirects the consumer. `rack` is empty if the consumer names none.
 pub(crate) async fn fetch(
     incoming: &Incoming,
     rack: &str,
-    wanted: &WantedPartitions,
-    bounds: &Bounds,
-) -> (Vec<Outcome>, Preferred) {
+    requested: &RequestedPartitions,
+    params: &FetchParams,
+) -> (Vec<PartitionResult>, PreferredReplicas) {
     let broker = &incoming.broker;
     if rack.is_empty() || !broker.read_replicas.is_enabled() {
-        (Broker::fetch(incoming, wanted, bounds).await, Preferred::new())
+        (long_poll::fetch(incoming, requested, params).await, PreferredReplicas::new())
     } else if broker.config.rack.as_deref() == Some(rack) {
-        fetch_in_rack(incoming, wanted, bounds).await
+        fetch_in_rack(incoming, requested, params).await
     } else {
-        fetch_across_racks(incoming, rack, wanted, bounds).await
+        fetch_across_racks(incoming, rack, requested, params).await
     }
 }
 
@@ -58,50 +59,50 @@ pub(crate) async fn fetch(
 async fn fetch_across_racks(
     incoming: &Incoming,
     rack: &str,
-    wanted: &WantedPartitions,
-    bounds: &Bounds,
-) -> (Vec<Outcome>, Preferred) {
-    let (mut outcomes, mut preferred, mut by_shard) = (Vec::new(), Preferred::new(), BTreeMap::new());
-    for (place, (key, wanted)) in wanted.iter().enumerate() {
-        let Some((shard, outcome)) = redirectable(incoming, place, key, wanted) else { continue };
+    requested: &RequestedPartitions,
+    params: &FetchParams,
+) -> (Vec<PartitionResult>, PreferredReplicas) {
+    let (mut results, mut preferred, mut by_shard) = (Vec::new(), PreferredReplicas::new(), BTreeMap::new());
+    for (position, (key, requested)) in requested.iter().enumerate() {
+        let Some((shard, result)) = redirectable(incoming, position, key, requested) else { continue };
         let follower =
             *by_shard.entry(shard).or_insert_with(|| incoming.broker.preferred_replica(shard, rack));
         if let Some(follower) = follower {
-            preferred.insert(place, follower);
-            outcomes.push(outcome);
+            preferred.insert(position, follower);
+            results.push(result);
         }
     }
     if preferred.is_empty() {
-        return (Broker::fetch(incoming, wanted, bounds).await, preferred);
+        return (long_poll::fetch(incoming, requested, params).await, preferred);
     }
-    let (mut places, mut rest) = (Vec::new(), WantedPartitions::new());
-    for (place, (key, wanted)) in wanted.iter().enumerate() {
-        if !preferred.contains_key(&place) {
-            places.push(place);
-            rest.insert(key.clone(), wanted.clone());
+    let (mut positions, mut rest) = (Vec::new(), RequestedPartitions::new());
+    for (position, (key, requested)) in requested.iter().enumerate() {
+        if !preferred.contains_key(&position) {
+            positions.push(position);
+            rest.insert(key.clone(), requested.clone());
         }
     }
-    let at_once = Bounds { wait: Duration::ZERO, ..*bounds };
-    for outcome in Broker::fetch(incoming, &rest, &at_once).await {
-        outcomes.push(Outcome { place: places[outcome.place], ..outcome });
+    let no_wait = FetchParams { wait: Duration::ZERO, ..*params };
+    for result in long_poll::fetch(incoming, &rest, &no_wait).await {
+        results.push(PartitionResult { position: positions[result.position], ..result });
     }
-    outcomes.sort_unstable_by_key(|outcome| outcome.place);
-    (outcomes, preferred)
+    results.sort_unstable_by_key(|result| result.position);
+    (results, preferred)
 }
 
 /// The shard of a partition, and a response without records, if this broker leads it and a follower could serve the fetch.
 fn redirectable(
     incoming: &Incoming,
-    place: usize,
+    position: usize,
     key: &PartitionKey,
-    wanted: &Wanted,
-) -> Option<(ShardId, Outcome)> {
+    requested: &RequestedPartition,
+) -> Option<(ShardId, PartitionResult)> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id).ok()?;
     let located = incoming.broker.locate(topic, key.index).ok()?;
-    let (view, _) = located.view(wanted.leader_epoch).ok()?;
+    let (view, _) = located.view(requested.leader_epoch).ok()?;
     let marks = view.watermarks();
-    let outcome = Outcome {
-        place,
+    let result = PartitionResult {
+        position,
         error: ErrorCode::NONE,
         high_watermark: marks.high_watermark,
         last_stable_offset: marks.last_stable_offset,
@@ -109,30 +110,30 @@ fn redirectable(
         aborted: Box::default(),
         pieces: Vec::new(),
     };
-    let is_in_range = (marks.log_start..=marks.high_watermark).contains(&wanted.offset);
-    (is_in_range && view.phase() == Phase::Serving).then_some((located.shard_id, outcome))
+    let is_in_range = (marks.log_start..=marks.high_watermark).contains(&requested.offset);
+    (is_in_range && view.phase() == Phase::Serving).then_some((located.shard_id, result))
 }
 
 /// Reads the partitions that this broker does not lead from its read replicas.
 async fn fetch_in_rack(
     incoming: &Incoming,
-    wanted: &WantedPartitions,
-    bounds: &Bounds,
-) -> (Vec<Outcome>, Preferred) {
+    requested: &RequestedPartitions,
+    params: &FetchParams,
+) -> (Vec<PartitionResult>, PreferredReplicas) {
     let broker = &incoming.broker;
-    let (mut wanted, mut followed, mut behind) = (wanted.clone(), BTreeMap::new(), Vec::new());
-    for (place, (key, wanted)) in wanted.iter_mut().enumerate() {
+    let (mut requested, mut followed, mut behind) = (requested.clone(), BTreeMap::new(), Vec::new());
+    for (position, (key, requested)) in requested.iter_mut().enumerate() {
         let Ok(topic) = incoming.topic(Operation::Read, &key.name, key.id) else { continue };
         let Some(shard) = shard_of(&topic, key.index).filter(|shard| !broker.parts.serves(*shard)) else {
             continue;
         };
-        wanted.from_replica = true;
-        followed.insert(place, (PartitionId { topic: topic.id, index: key.index }, shard));
+        requested.from_replica = true;
+        followed.insert(position, (PartitionId { topic: topic.id, index: key.index }, shard));
         if let Ok(located) = broker.locate_replica(&topic, key.index)
             && let Some(view) = located.shard.view.get(located.id)
-            && view.watermarks().high_watermark < wanted.offset
+            && view.watermarks().high_watermark < requested.offset
         {
-            behind.push((view, wanted.offset));
+            behind.push((view, requested.offset));
         }
     }
     let now = broker.env.clock.monotonic();
@@ -152,22 +153,23 @@ async fn fetch_in_rack(
         };
         let _ = incoming.wait_for(timeout(CATCH_UP_MAX, caught_up)).await;
     }
-    let (mut outcomes, mut preferred) = (Broker::fetch(incoming, &wanted, bounds).await, Preferred::new());
-    for outcome in &mut outcomes {
-        let Some(&(partition, shard)) = followed.get(&outcome.place) else { continue };
-        if outcome.error == ErrorCode::KAFKA_STORAGE_ERROR {
+    let (mut results, mut preferred) =
+        (long_poll::fetch(incoming, &requested, params).await, PreferredReplicas::new());
+    for result in &mut results {
+        let Some(&(partition, shard)) = followed.get(&result.position) else { continue };
+        if result.error == ErrorCode::KAFKA_STORAGE_ERROR {
             broker.read_replicas.fail(shard);
         }
-        if UNCONFIRMED.contains(&outcome.error) {
-            outcome.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        if UNCONFIRMED.contains(&result.error) {
+            result.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
         }
-        if outcome.error == ErrorCode::NOT_LEADER_OR_FOLLOWER
+        if result.error == ErrorCode::NOT_LEADER_OR_FOLLOWER
             && let Some(leader) = other_leader(broker, partition)
         {
-            preferred.insert(outcome.place, leader);
+            preferred.insert(result.position, leader);
         }
     }
-    (outcomes, preferred)
+    (results, preferred)
 }
 
 fn shard_of(topic: &Topic, index: i32) -> Option<ShardId> {
@@ -176,8 +178,8 @@ fn shard_of(topic: &Topic, index: i32) -> Option<ShardId> {
 
 /// The leader of a partition, if it is another broker.
 fn other_leader(broker: &Broker, partition: PartitionId) -> Option<BrokerId> {
-    let place = broker.parts.image.load().partition(partition)?;
-    let (leader, _) = broker.led(partition, &place).leader?;
+    let metadata = broker.parts.image.load().partition(partition)?;
+    let (leader, _) = broker.led(partition, &metadata).leader?;
     (leader != broker.config.id).then_some(leader)
 }
 

@@ -24,26 +24,33 @@ pub(crate) struct PartitionKey {
     pub(crate) index: i32,
 }
 
-/// What is asked of a partition, and what the client knows of it.
+/// The fetch position and limits of one partition.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct RequestedPartition {
     pub(crate) leader_epoch: i32,
     pub(crate) offset: i64,
     pub(crate) bytes_max: i32,
-    /// The high watermark and the log start that the client was told last.
-    pub(crate) told: Option<(i64, i64)>,
+    /// None if no response has contained the partition yet, or if the last one had an error for it.
+    pub(crate) reported: Option<ReportedOffsets>,
     /// Whether this fetch reads it from a read replica; never set in a session.
     pub(crate) from_replica: bool,
 }
 
+/// The offsets of a partition in the last response that contained it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ReportedOffsets {
+    pub(crate) high_watermark: i64,
+    pub(crate) log_start: i64,
+}
+
 /// The partitions of a fetch, in the order in which they are served.
-pub(crate) type WantedPartitions = IndexMap<PartitionKey, Wanted>;
+pub(crate) type RequestedPartitions = IndexMap<PartitionKey, RequestedPartition>;
 
 /// A session's partitions, taken out while a fetch uses them.
 pub(crate) struct FetchSession {
     pub(crate) id: i32,
     pub(crate) epoch: i32,
-    pub(crate) partitions: WantedPartitions,
+    pub(crate) partitions: RequestedPartitions,
 }
 
 struct Kept {
@@ -122,10 +129,10 @@ impl FetchSessions {
     /// Begins a session, if there is room; `random` gives ids. The first incremental fetch has epoch 1.
     pub(crate) fn begin(
         &self,
-        partitions: WantedPartitions,
+        partitions: RequestedPartitions,
         now: Duration,
         mut random: impl FnMut() -> u64,
-    ) -> Result<i32, WantedPartitions> {
+    ) -> Result<i32, RequestedPartitions> {
         let mut slots = self.slots.lock();
         if slots.kept.len() >= self.most || !slots.has_room_for(partitions.len()) {
             let oldest = slots.kept.iter().min_by_key(|(id, slot)| (slot.used, **id));
@@ -170,10 +177,16 @@ mod tests {
         assert_eq!(sessions.take(id, 3).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     }
 
-    fn partitions(indexes: std::ops::Range<i32>) -> WantedPartitions {
-        let wanted = Wanted { leader_epoch: -1, offset: 0, bytes_max: 0, told: None, from_replica: false };
+    fn partitions(indexes: std::ops::Range<i32>) -> RequestedPartitions {
+        let requested = RequestedPartition {
+            leader_epoch: -1,
+            offset: 0,
+            bytes_max: 0,
+            reported: None,
+            from_replica: false,
+        };
         let key = |index| PartitionKey { name: "t".into(), id: Uuid::ZERO, index };
-        indexes.map(|index| (key(index), wanted.clone())).collect()
+        indexes.map(|index| (key(index), requested.clone())).collect()
     }
 
     #[test]

@@ -1,281 +1,116 @@
-//! Fetch v4-18: long polling, sessions (KIP-227), topics by id (v13). With
-//! `read_committed`, records are given up to the last stable offset, and the aborted transactions among them are named (KIP-98).
-//! A consumer that names its rack (v11) may be sent to a broker there (KIP-392).
+//! Fetch v4-18: long polling, sessions (KIP-227), topics by id (v13). With `read_committed`, a response has records up to the last
+//! stable offset, and lists the aborted transactions among them (KIP-98). A consumer that names its rack (v11) may be redirected to a
+//! broker in that rack (KIP-392). v16: errors name the partition's leader (KIP-951).
 //!
-//! Left out: replication by fetches (a replica id is refused), diverging epochs, and requests that name
-//! more than 10,000 unknown partitions.
+//! Left out: replication by fetches (a replica id is refused), diverging epochs, and requests that name more than 10,000 unknown
+//! partitions.
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
-
-use indexmap::IndexMap;
-use klamm_model::{Bug, planted};
-use klamm_protocol::{
-    ErrorCode, FetchRequest, FetchResponse, Records, Str,
-    fetch::{
-        AbortedTransaction, FetchTopic, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
-    },
-};
+use klamm_protocol::{ErrorCode, FetchRequest, FetchResponse};
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    cluster::nodes::{Hints, Node},
     fetch::{
         derived,
-        racks::Preferred,
-        read::{Bounds, Outcome},
-        sessions::{FetchSession, PartitionKey, Wanted, WantedPartitions},
+        incremental::{SessionGuard, has_changed, record_reported, update_partitions},
+        read::FetchParams,
+        request::{fetch_params, requested_partitions},
+        response::{build_response, error_response},
+        sessions::{FetchSession, FetchSessions, RequestedPartitions},
     },
-    request::{
-        context::{Incoming, Stop, TOPIC_IDS_SINCE},
-        response_budget::Unknown,
-    },
+    request::context::{Incoming, Stop},
 };
 
 /// The isolation level of readers that want no records of open and aborted transactions.
 pub(crate) const READ_COMMITTED: i8 = 1;
-/// The session epoch that asks for no session.
-const SESSIONLESS: i32 = -1;
-
-/// What kind of fetch it is.
-enum Mode {
-    /// All partitions are named and answered; a session is begun if the client wants one.
-    Full { begin: bool },
-    /// The partitions of a session, changed by the request; only what changed is answered.
-    Incremental(FetchSession),
-}
+/// The session epoch of a full fetch that asks for a new session.
+const INITIAL_EPOCH: i32 = 0;
+/// The session epoch of a full fetch that asks for no session.
+const FINAL_EPOCH: i32 = -1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     mut request: FetchRequest<'a>,
 ) -> Result<FetchResponse<'a>, Stop> {
-    let broker = &incoming.broker;
-    let mut named = wanted(incoming, &request)?;
-    let refuse = |error_code| Ok(refused(incoming.version, &request, error_code));
-    let follower = request.replica_id >= 0 || request.replica_state.replica_id >= 0;
-    if follower && !incoming.authorize(Operation::ClusterAction, Resource::Cluster) {
-        return refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    // Parse and authorize the request, and find its session.
+    let requested = requested_partitions(incoming, &request)?;
+    if let Err(code) = authorize_replica(incoming, &request) {
+        return Ok(error_response(incoming.version, &request, code));
     }
-    let quota_bytes = incoming.fetch_bytes_max();
-    let bounds = Bounds {
-        wait: Duration::from_millis(request.max_wait_ms.max(0).unsigned_abs().into()),
-        bytes_min: u64::from(request.min_bytes.max(0).unsigned_abs()).min(quota_bytes as u64),
-        committed: request.isolation_level == READ_COMMITTED,
-        bytes_max: (request.max_bytes.max(0).unsigned_abs() as usize)
-            .min(broker.tunables().fetch_bytes_max)
-            .min(quota_bytes),
+    let params = fetch_params(incoming, &request, request.isolation_level == READ_COMMITTED);
+    let session = match take_session(&incoming.broker.fetch_sessions, &request) {
+        Ok(session) => session,
+        Err(code) => return Ok(error_response(incoming.version, &request, code)),
     };
-    let sessions = &broker.fetch_sessions;
-    let now = || broker.env.clock.monotonic();
-    let mode = match (request.session_id, request.session_epoch) {
-        (id, SESSIONLESS | 0) => {
-            sessions.end(id);
-            Mode::Full { begin: request.session_epoch == 0 && !named.is_empty() }
-        }
-        (id, epoch) => match sessions.take(id, epoch) {
-            Ok(session) => Mode::Incremental(session),
-            Err(error_code) => return refuse(error_code),
-        },
-    };
-    // `named` has all of it. A wide fetch needs the memory for its response.
+    // `requested` has replaced the topics. A fetch of many partitions needs their memory for its response.
     request.topics = Vec::new();
-    match mode {
-        Mode::Full { begin } => {
-            let (outcomes, preferred) = derived::fetch(incoming, &request.rack_id, &named, &bounds).await;
-            tell(&mut named, &outcomes);
-            let mut response = respond(incoming, &request, &named, outcomes, &preferred);
-            if begin {
-                let session = sessions.begin(named, now(), || broker.env.entropy.u64());
-                response.session_id = session.unwrap_or(0);
-            }
-            Ok(response)
+
+    // Wait for records, read them, and respond.
+    Ok(match session {
+        None => full_fetch(incoming, &request, requested, &params).await,
+        Some(session) => incremental_fetch(incoming, &request, requested, &params, session).await,
+    })
+}
+
+/// A request with a replica id claims to come from a broker, which requires the right to cluster actions.
+fn authorize_replica(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<(), ErrorCode> {
+    let is_replica = request.replica_id >= 0 || request.replica_state.replica_id >= 0;
+    if is_replica && !incoming.authorize(Operation::ClusterAction, Resource::Cluster) {
+        return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    }
+    Ok(())
+}
+
+/// Takes the session of an incremental fetch. A full fetch has none, and closes the session that it names.
+fn take_session(
+    sessions: &FetchSessions,
+    request: &FetchRequest<'_>,
+) -> Result<Option<FetchSession>, ErrorCode> {
+    match request.session_epoch {
+        INITIAL_EPOCH | FINAL_EPOCH => {
+            sessions.end(request.session_id);
+            Ok(None)
         }
-        Mode::Incremental(mut session) => {
-            change(&mut session.partitions, named, &request);
-            // A fetch that is dropped while it waits leaves the session as it was.
-            let mut borrowed = Borrowed { incoming, session: Some(session) };
-            let session = borrowed.session.as_mut().expect("put back below");
-            let (mut outcomes, preferred) =
-                derived::fetch(incoming, &request.rack_id, &session.partitions, &bounds).await;
-            outcomes.retain(|outcome| {
-                let known = session.partitions[outcome.place].told;
-                if planted(Bug::SessionForgetsChange)
-                    && known.is_some_and(|known| known.1 == outcome.log_start)
-                {
-                    return false;
-                }
-                outcome.error.is_err()
-                    || preferred.contains_key(&outcome.place)
-                    || !outcome.pieces.is_empty()
-                    || known != Some((outcome.high_watermark, outcome.log_start))
-            });
-            tell(&mut session.partitions, &outcomes);
-            let gave: Vec<_> = outcomes
-                .iter()
-                .filter(|outcome| !outcome.pieces.is_empty())
-                .map(|outcome| outcome.place)
-                .collect();
-            let response = respond(incoming, &request, &session.partitions, outcomes, &preferred);
-            // Partitions that gave data are served last next time.
-            for (moved, place) in gave.into_iter().enumerate() {
-                session.partitions.move_index(place - moved, session.partitions.len() - 1);
-            }
-            Ok(FetchResponse { session_id: session.id, ..response })
-        }
+        epoch => sessions.take(request.session_id, epoch).map(Some),
     }
 }
 
-/// The first version that tells who leads a partition instead (KIP-951).
-const HINTS_SINCE: i16 = 16;
-
-/// What is said of partitions that are not there.
-const UNKNOWN: [ErrorCode; 2] = [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::UNKNOWN_TOPIC_ID];
-
-/// Nothing but a code. Versions that know no code but those of partitions get it there (as in Kafka, up to v12).
-fn refused<'a>(version: i16, request: &FetchRequest<'a>, error_code: ErrorCode) -> FetchResponse<'a> {
-    let partition = |index| PartitionData {
-        partition_index: index,
-        error_code,
-        high_watermark: -1,
-        aborted_transactions: Some(Vec::new()),
-        records: Some(Records::default()),
-        ..Default::default()
-    };
-    let topic = |asked: &FetchTopic<'a>| FetchableTopicResponse {
-        topic: asked.topic.clone(),
-        partitions: asked.partitions.iter().map(|asked| partition(asked.partition)).collect(),
-        ..Default::default()
-    };
-    let named = request.topics.iter().filter(|_| version < TOPIC_IDS_SINCE);
-    FetchResponse { error_code, responses: named.map(topic).collect(), ..Default::default() }
-}
-
-/// Puts the session back, also when the fetch is dropped.
-struct Borrowed<'a> {
-    incoming: &'a Incoming,
-    session: Option<FetchSession>,
-}
-
-impl Drop for Borrowed<'_> {
-    fn drop(&mut self) {
-        let broker = &self.incoming.broker;
-        if let Some(session) = self.session.take() {
-            broker.fetch_sessions.put_back(session, broker.env.clock.monotonic());
-        }
-    }
-}
-
-/// The partitions that are named.
-fn wanted(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<WantedPartitions, Stop> {
-    let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let (mut wanted, mut unknown) = (IndexMap::with_capacity(count), Unknown::default());
-    for topic in &request.topics {
-        let name: Arc<str> = Arc::from(&*topic.topic);
-        let known = incoming.topic(Operation::Read, &topic.topic, topic.topic_id);
-        for partition in &topic.partitions {
-            if !known.as_ref().is_ok_and(|topic| topic.has(partition.partition)) {
-                unknown.one()?;
-            }
-            let key =
-                PartitionKey { name: Arc::clone(&name), id: topic.topic_id, index: partition.partition };
-            wanted.insert(
-                key,
-                Wanted {
-                    leader_epoch: partition.current_leader_epoch,
-                    offset: partition.fetch_offset,
-                    bytes_max: partition.partition_max_bytes,
-                    told: None,
-                    from_replica: false,
-                },
-            );
-        }
-    }
-    // A session keeps it, and a partition may be named many times.
-    wanted.shrink_to_fit();
-    Ok(wanted)
-}
-
-/// Changes a session's partitions as the request says.
-fn change(partitions: &mut WantedPartitions, named: WantedPartitions, request: &FetchRequest<'_>) {
-    for (key, new) in named {
-        let told = partitions.get(&key).and_then(|known| known.told);
-        partitions.insert(key, Wanted { told, ..new });
-    }
-    let mut forgotten = HashSet::new();
-    for topic in &request.forgotten_topics_data {
-        let name: Arc<str> = Arc::from(&*topic.topic);
-        for index in &topic.partitions {
-            let key = PartitionKey { name: Arc::clone(&name), id: topic.topic_id, index: *index };
-            if partitions.contains_key(&key) {
-                forgotten.insert(key);
-            }
-        }
-    }
-    // Removing them one by one would shift the others each time.
-    if !forgotten.is_empty() {
-        partitions.retain(|key, _| !forgotten.contains(key));
-    }
-}
-
-fn aborted(transaction: klamm_partition::AbortedTransaction) -> AbortedTransaction {
-    AbortedTransaction { producer_id: transaction.producer, first_offset: transaction.first_offset }
-}
-
-/// Notes what the client is told now.
-fn tell(partitions: &mut WantedPartitions, outcomes: &[Outcome]) {
-    for outcome in outcomes {
-        partitions[outcome.place].told =
-            outcome.error.is_ok().then_some((outcome.high_watermark, outcome.log_start));
-    }
-}
-
-/// The answer, of no session yet.
-fn respond<'a>(
+/// Responds for every requested partition, and creates a session if the client asks for one and there is capacity.
+async fn full_fetch<'a>(
     incoming: &Incoming,
     request: &FetchRequest<'a>,
-    wanted: &WantedPartitions,
-    outcomes: Vec<Outcome>,
-    preferred: &Preferred,
+    mut requested: RequestedPartitions,
+    params: &FetchParams,
 ) -> FetchResponse<'a> {
-    let key = |outcome: &Outcome| wanted.get_index(outcome.place).expect("each outcome was wanted").0;
-    let same = |a: &Outcome, b: &Outcome| (&key(a).name, key(a).id) == (&key(b).name, key(b).id);
-    let runs: Vec<usize> = outcomes.chunk_by(same).map(<[Outcome]>::len).collect();
-    let mut outcomes = outcomes.into_iter();
-    let mut responses: Vec<FetchableTopicResponse<'a>> = Vec::with_capacity(runs.len());
-    for run in runs {
-        let first = key(&outcomes.as_slice()[0]);
-        let (topic, topic_id) = (Str::Owned(first.name.to_string()), first.id);
-        let partition = |outcome: Outcome| PartitionData {
-            partition_index: key(&outcome).index,
-            error_code: outcome.error,
-            high_watermark: outcome.high_watermark,
-            last_stable_offset: outcome.last_stable_offset,
-            log_start_offset: outcome.log_start,
-            // As Kafka: none are told where none were asked for, but of a partition that is not there.
-            aborted_transactions: (request.isolation_level == READ_COMMITTED
-                || UNKNOWN.contains(&outcome.error))
-            .then(|| outcome.aborted.into_iter().map(aborted).collect()),
-            preferred_read_replica: preferred.get(&outcome.place).copied().unwrap_or(-1),
-            records: Some(Records::Segments(outcome.pieces)),
-            ..Default::default()
-        };
-        let partitions = outcomes.by_ref().take(run).map(partition).collect();
-        responses.push(FetchableTopicResponse { topic, topic_id, partitions });
+    let (results, preferred) = derived::fetch(incoming, &request.rack_id, &requested, params).await;
+    record_reported(&mut requested, &results);
+    let mut response = build_response(incoming, params, &requested, results, &preferred);
+    if request.session_epoch == INITIAL_EPOCH && !requested.is_empty() {
+        let (sessions, env) = (&incoming.broker.fetch_sessions, &incoming.broker.env);
+        response.session_id =
+            sessions.begin(requested, env.clock.monotonic(), || env.entropy.u64()).unwrap_or(0);
     }
-    let mut hints = Hints::new(incoming);
-    for topic in responses.iter_mut().filter(|_| incoming.version >= HINTS_SINCE) {
-        for partition in &mut topic.partitions {
-            let index = partition.partition_index;
-            let leader = hints.leader(partition.error_code, &topic.topic, topic.topic_id, index);
-            if let Some((leader_id, leader_epoch)) = leader {
-                partition.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
-            }
-        }
-    }
-    let endpoint = |node: Node| NodeEndpoint {
-        node_id: node.id,
-        host: node.host.into(),
-        port: node.port,
-        rack: node.rack.map(Into::into),
-    };
-    FetchResponse { responses, node_endpoints: hints.nodes().map(endpoint).collect(), ..Default::default() }
+    response
+}
+
+/// Applies the request to its session, reads all of the session's partitions, and responds for those that have changed.
+async fn incremental_fetch<'a>(
+    incoming: &Incoming,
+    request: &FetchRequest<'a>,
+    requested: RequestedPartitions,
+    params: &FetchParams,
+    session: FetchSession,
+) -> FetchResponse<'a> {
+    let session_id = session.id;
+    let mut guard = SessionGuard::new(&incoming.broker, session);
+    let partitions = guard.partitions();
+    update_partitions(partitions, requested, request);
+
+    let (mut results, preferred) = derived::fetch(incoming, &request.rack_id, partitions, params).await;
+    results.retain(|result| has_changed(&partitions[result.position], result, &preferred));
+    record_reported(partitions, &results);
+    let with_records: Vec<usize> =
+        results.iter().filter(|result| !result.pieces.is_empty()).map(|result| result.position).collect();
+    let response = build_response(incoming, params, partitions, results, &preferred);
+    guard.move_to_back(with_records);
+    FetchResponse { session_id, ..response }
 }

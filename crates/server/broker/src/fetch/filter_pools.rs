@@ -1,0 +1,52 @@
+//! Limits the memory that a broker's filtered fetches hold in large decompressed batches.
+
+use bytes::Bytes;
+use klamm_env::offload;
+use klamm_records::{BatchError, Codec, DecompressCap, decompress};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// A decompressed batch up to this size needs no reservation.
+const UNRESERVED_BYTES_MAX: usize = 1 << 20;
+/// A decompressed batch above this size may take a minute to filter. It has a pool of its own, so that usual batches don't wait for it.
+const USUAL_BYTES_MAX: usize = 8 << 20;
+/// The memory of each pool.
+const POOL_BYTES: usize = 64 << 20;
+
+/// The memory for decompressed batches that are being filtered. A permit stands for a byte.
+pub(crate) struct FilterPools {
+    usual: Semaphore,
+    huge: Semaphore,
+}
+
+impl Default for FilterPools {
+    fn default() -> Self {
+        Self { usual: Semaphore::new(POOL_BYTES), huge: Semaphore::new(POOL_BYTES) }
+    }
+}
+
+impl FilterPools {
+    /// Decompresses a batch off the I/O threads. A large result comes with a reservation of its memory.
+    pub(super) async fn decompress(
+        &self,
+        codec: Codec,
+        payload: &Bytes,
+    ) -> Result<(Bytes, Option<SemaphorePermit<'_>>), BatchError> {
+        if codec == Codec::None {
+            return Ok((payload.clone(), None));
+        }
+        let job = || decompress(codec, payload, DecompressCap::default());
+        let plain = offload(job).await?;
+        if plain.len() <= UNRESERVED_BYTES_MAX {
+            return Ok((plain, None));
+        }
+        let pool = if plain.len() <= USUAL_BYTES_MAX { &self.usual } else { &self.huge };
+        let bytes = plain.len().min(POOL_BYTES) as u32;
+        if let Ok(memory) = pool.try_acquire_many(bytes) {
+            return Ok((plain, Some(memory)));
+        }
+        // The size is known only after decompression. The fetch must not hold the memory while it waits, so it decompresses twice.
+        drop(plain);
+        let memory = pool.acquire_many(bytes).await.expect("the semaphore is never closed");
+        Ok((offload(job).await?, Some(memory)))
+    }
+}

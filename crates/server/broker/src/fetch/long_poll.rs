@@ -1,0 +1,172 @@
+//! The long poll of a fetch: it waits until the partitions have `min_bytes`, one of them has an error, or the time is up.
+//!
+//! Each round looks the partitions up again, because leadership and access rights can change during a wait.
+
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+
+use klamm_filter::FilterError;
+use klamm_model::ShardId;
+use klamm_protocol::ErrorCode;
+use klamm_shard::Waiter;
+
+use crate::{
+    PartitionShard,
+    auth::authorizer::Operation,
+    fetch::{
+        read::{FetchParams, Lookup, PartitionResult, ReadOutput, Readable, Reader},
+        sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
+    },
+    observability::traffic::Direction,
+    request::context::Incoming,
+};
+
+/// What the partitions could return now.
+struct Availability {
+    bytes: u64,
+    /// Whether waiting is pointless: a partition has an error or an offset out of range, or there is no partition.
+    must_respond: bool,
+}
+
+/// Returns a result for each requested partition, in order. Records that the client's filter rejects do not end the wait.
+pub(super) async fn fetch(
+    incoming: &Incoming,
+    requested: &RequestedPartitions,
+    params: &FetchParams,
+) -> Vec<PartitionResult> {
+    let selection = match incoming.client.selection() {
+        Ok(selection) => selection,
+        Err(error) => return reject_invalid_filter(incoming, error, requested.len()),
+    };
+    let (clock, filter_pools) = (&incoming.broker.env.clock, &incoming.broker.filter_pools);
+    let timer = tokio::time::sleep(params.wait);
+    tokio::pin!(timer);
+    let deadline = clock.monotonic() + params.wait;
+    let mut timed_out = params.wait.is_zero();
+    let mut waiter = Waiter::default();
+    // The offsets to read from. They advance beyond the requested ones when a filter skips records.
+    let mut cursors = Cow::Borrowed(requested);
+    let mut confirmed_shards = BTreeSet::new();
+    loop {
+        let found = find_partitions(incoming, &cursors);
+        if confirm_log_ends(&found, &cursors, &mut confirmed_shards).await {
+            continue;
+        }
+        let available = availability(&found, &cursors, params);
+        if available.must_respond || timed_out || available.bytes >= params.bytes_min {
+            let reader =
+                Reader { found: &found, requested, cursors: &cursors, params, selection, filter_pools };
+            let output = reader.read().await;
+            timed_out |= clock.monotonic() >= deadline;
+            if available.must_respond || timed_out || !output.scan.skipped_everything() {
+                drop(waiter);
+                return apply_quota(incoming, output);
+            }
+            for (position, end) in output.scan.ends {
+                cursors.to_mut()[position].offset = end;
+            }
+        } else if !waiter.watches(found.iter().flatten().map(|readable| &readable.view)) {
+            // The next round checks the partitions again after they are watched, so no append is missed.
+            waiter = Waiter::default();
+            found.into_iter().flatten().for_each(|readable| waiter.watch(readable.view));
+        } else {
+            let change_or_timeout = async {
+                tokio::select! { biased;
+                    () = waiter.changed() => false,
+                    () = &mut timer => true,
+                }
+            };
+            timed_out = incoming.wait_for(change_or_timeout).await;
+        }
+    }
+}
+
+/// Fails all partitions of a client whose id has a filter that can't be parsed.
+fn reject_invalid_filter(
+    incoming: &Incoming,
+    error: &FilterError,
+    partitions: usize,
+) -> Vec<PartitionResult> {
+    let (broker, client) = (&incoming.broker, &incoming.client.name);
+    broker.request_log.no_condition(broker.env.clock.monotonic(), error, client, incoming.peer);
+    (0..partitions).map(|position| PartitionResult::error(position, ErrorCode::INVALID_REQUEST)).collect()
+}
+
+/// Authorizes and locates each partition.
+fn find_partitions(incoming: &Incoming, partitions: &RequestedPartitions) -> Vec<Lookup> {
+    let mut shards = Vec::new();
+    partitions.iter().map(|(key, partition)| find_partition(incoming, key, partition, &mut shards)).collect()
+}
+
+/// `shards` holds the shards found so far. A shard's handle is large, so its partitions share one.
+fn find_partition(
+    incoming: &Incoming,
+    key: &PartitionKey,
+    partition: &RequestedPartition,
+    shards: &mut Vec<Arc<PartitionShard>>,
+) -> Lookup {
+    let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
+    let located = match partition.from_replica {
+        true => incoming.broker.locate_replica(&topic, key.index)?,
+        false => incoming.broker.locate(topic, key.index)?,
+    };
+    let (view, _) = located.view(partition.leader_epoch)?;
+    let known = shards.iter().position(|shard| Arc::ptr_eq(&shard.view, &located.shard.view));
+    let at = known.unwrap_or_else(|| {
+        shards.push(Arc::new(located.shard));
+        shards.len() - 1
+    });
+    Ok(Readable { shard_id: located.shard_id, shard: Arc::clone(&shards[at]), view })
+}
+
+/// Prevents a false OFFSET_OUT_OF_RANGE, which would make the client reset its position. An offset beyond the high watermark is valid if
+/// its records were acknowledged with `acks=1` and are not durable yet, or if another broker has become the leader. So this waits, once
+/// for each such shard, until its writes are durable and its ownership is confirmed. Returns whether it waited for any.
+async fn confirm_log_ends(
+    found: &[Lookup],
+    cursors: &RequestedPartitions,
+    confirmed_shards: &mut BTreeSet<ShardId>,
+) -> bool {
+    let mut waited = false;
+    for (lookup, cursor) in found.iter().zip(cursors.values()) {
+        let Ok(readable) = lookup else { continue };
+        let is_ahead = cursor.offset > readable.view.watermarks().high_watermark;
+        if is_ahead && confirmed_shards.insert(readable.shard_id) {
+            waited = true;
+            // If the shard has stopped, the next lookup reports that.
+            let _ = readable.shard.shard.proven().await;
+        }
+    }
+    waited
+}
+
+fn availability(found: &[Lookup], cursors: &RequestedPartitions, params: &FetchParams) -> Availability {
+    let mut available = Availability { bytes: 0, must_respond: cursors.is_empty() };
+    for (lookup, cursor) in found.iter().zip(cursors.values()) {
+        let Ok(readable) = lookup else {
+            available.must_respond = true;
+            continue;
+        };
+        let marks = readable.view.watermarks();
+        available.must_respond |= cursor.offset > marks.high_watermark || cursor.offset < marks.log_start;
+        let end = if params.read_committed { marks.last_stable_offset } else { marks.high_watermark };
+        let bytes_max = u64::from(cursor.bytes_max.max(0).unsigned_abs());
+        available.bytes += readable.view.available_bytes(cursor.offset, end, bytes_max).min(bytes_max);
+    }
+    available
+}
+
+/// Charges the records to the client's quota and adds them to the metrics. If the quota is exceeded, the results lose their records.
+fn apply_quota(incoming: &Incoming, output: ReadOutput) -> Vec<PartitionResult> {
+    let ReadOutput { mut results, volumes, .. } = output;
+    if incoming.admit_fetched(volumes.iter().map(|volume| volume.bytes).sum()) {
+        for volume in &volumes {
+            incoming.broker.traffic.count(volume.topic, Direction::Out, volume.bytes, volume.offsets);
+        }
+    } else {
+        for result in &mut results {
+            result.pieces.clear();
+            result.aborted = Box::default();
+        }
+    }
+    results
+}
