@@ -1,15 +1,181 @@
-//! Why a call failed.
+//! The errors of calls and connections.
 
-/// Why a call failed. It says whether the peer can have carried it out.
+use std::{fmt, io, ops::RangeInclusive, time::Duration};
+
+use klamm_machine::Corrupt;
+use klamm_model::BrokerId;
+
+use crate::{PeerAddress, frame::BadFrame};
+
+/// Why a call failed. The variant says whether the peer can have carried it out.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// The call never left: it was not carried out, and may be made again.
+    /// The request never left: the call was not carried out, and may be retried.
     #[error("not sent to {0}")]
-    NotSent(String),
-    /// The call left, and no answer came: it may have been carried out, or may still be.
+    NotSent(Unreachable),
+    /// The request left, and no response came: the call may have been carried out, or may still be.
     #[error("no response from {0}")]
-    Unanswered(String),
-    /// The peer's handler refused the call, with this reason.
+    Unanswered(TransportError),
+    /// The peer's handler refused the call.
     #[error("{0}")]
-    Refused(String),
+    Refused(Refusal),
+    /// The peer carried the call out, but its response can't be decoded.
+    #[error("{0}")]
+    BadResponse(Corrupt),
+}
+
+/// Why a request was not sent.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Unreachable {
+    /// The connection to the peer did not take the request.
+    #[error("{0}")]
+    Transport(TransportError),
+    /// The cluster's metadata has no such broker.
+    #[error("broker {0} is unknown")]
+    UnknownBroker(BrokerId),
+    /// The broker is fenced, or has left.
+    #[error("broker {0}: it is not live")]
+    NotLive(BrokerId),
+    /// The call is for the controller, and none is known.
+    #[error("there is no controller")]
+    NoController,
+    /// The call is for the broker with this disk, and none is known.
+    #[error("no broker has disk {0:016x}")]
+    UnknownDisk(u64),
+}
+
+/// A failure of the connection to one peer.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{peer}: {cause}")]
+pub struct TransportError {
+    pub(crate) peer: PeerAddress,
+    pub(crate) cause: ConnectionError,
+}
+
+/// The reason that a handler gives for refusing a call. The protocol carries it as text.
+///
+/// Any error converts into it with `?`. That is why it does not implement [`std::error::Error`] itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal(pub(crate) String);
+
+impl Refusal {
+    /// A refusal with the text of `reason`.
+    pub fn new(reason: impl fmt::Display) -> Self {
+        Self(reason.to_string())
+    }
+
+    /// Whether the peer refused with `reason`. The wire has no error codes, so the text of a reason that callers test for is part of the
+    /// protocol, and must never change.
+    pub fn is(&self, reason: &dyn fmt::Display) -> bool {
+        self.0 == reason.to_string()
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl<E: std::error::Error> From<E> for Refusal {
+    fn from(error: E) -> Self {
+        Self::new(error)
+    }
+}
+
+/// The refusal of a call whose number is not in the service's table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("this broker does not know calls of kind {0}; it has another version")]
+pub struct UnknownKind(pub u16);
+
+/// Why a connection ended, or did not carry a call. "It" is the peer, which the surrounding message names.
+///
+/// I/O errors are kept as text, because every call on a connection gets a copy of the error.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ConnectionError {
+    #[error("{0}")]
+    Io(String),
+    #[error("{0}")]
+    Handshake(HandshakeError),
+    #[error("{0}")]
+    Frame(BadFrame),
+    #[error("a body of {size} bytes is above the limit of {max}")]
+    BodyTooLarge { size: usize, max: usize },
+    #[error("no connection within {0:?}")]
+    ConnectTimeout(Duration),
+    #[error("timed out after {0:?}")]
+    CallTimeout(Duration),
+    #[error("it was silent for {0:?} with a response pending")]
+    ReadTimeout(Duration),
+    #[error("it took no bytes for {0:?}")]
+    WriteTimeout(Duration),
+    #[error("it takes no more bytes")]
+    WriteZero,
+    #[error("it responded to call {0}, which is not pending")]
+    UnexpectedResponse(u64),
+    #[error("it closed the connection")]
+    ClosedByPeer,
+    #[error("the connection was closed")]
+    Closed,
+    #[error("idle")]
+    Idle,
+    #[error("it is over")]
+    Finished,
+    /// Holds the text of the panic.
+    #[error("a handler failed: {0}")]
+    HandlerPanicked(String),
+}
+
+impl From<io::Error> for ConnectionError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error.to_string())
+    }
+}
+
+/// Why a handshake failed, at either end.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum HandshakeError {
+    #[error("the handshake broke off: {0}")]
+    Io(String),
+    #[error("no handshake within {0:?}")]
+    Timeout(Duration),
+    /// The client only checked whether the port is open.
+    #[error("it closed the connection without a hello")]
+    Probe,
+    #[error("it speaks another protocol")]
+    OtherProtocol,
+    /// Holds the server's [`HelloError`], which arrives as text.
+    #[error("it refused: {}", .0.escape_debug())]
+    RefusedByServer(String),
+    #[error("it does not know this cluster's secret; it may belong to another cluster")]
+    BadServerProof,
+    #[error("it chose version {0}, which was not offered")]
+    VersionNotOffered(u16),
+    #[error("broker {from} was refused: {reason}")]
+    RefusedClient { from: BrokerId, reason: HelloError },
+    #[error("broker {from} gave no proof; has it another secret? {io_error}")]
+    NoClientProof { from: BrokerId, io_error: String },
+    #[error("it says that it is broker {0}, but does not know the secret")]
+    BadClientProof(BrokerId),
+    /// The other server of a shared port has not started.
+    #[error("this broker takes no calls yet")]
+    NotReady,
+}
+
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error.to_string())
+    }
+}
+
+/// Why a server refuses a hello.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum HelloError {
+    #[error("this is broker {me}, not broker {wanted}")]
+    WrongBroker { me: BrokerId, wanted: BrokerId },
+    #[error(
+        "it speaks versions {} to {}, this broker {} to {}; upgrade the older one",
+        .theirs.start(), .theirs.end(), .ours.start(), .ours.end()
+    )]
+    NoCommonVersion { theirs: RangeInclusive<u16>, ours: RangeInclusive<u16> },
 }

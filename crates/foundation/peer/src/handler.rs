@@ -6,10 +6,10 @@ use bytes::Bytes;
 use klamm_env::{Clock, Entropy, LogLimit};
 use klamm_model::BrokerId;
 
-use crate::{Member, shared_port::SharedPort};
+use crate::{Member, Refusal, shared_port::SharedPort};
 
 /// The response to a call that [`PeerHandler::submit`] has taken.
-pub type Response = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
+pub type Response = Pin<Box<dyn Future<Output = Result<Bytes, Refusal>> + Send>>;
 
 /// What answers calls of other brokers.
 pub trait PeerHandler: Send + Sync + 'static {
@@ -23,7 +23,7 @@ pub trait PeerHandler: Send + Sync + 'static {
         from: BrokerId,
         kind: u16,
         body: Bytes,
-    ) -> impl Future<Output = Result<Bytes, String>> + Send;
+    ) -> impl Future<Output = Result<Bytes, Refusal>> + Send;
 
     /// Takes a call whose order matters, or leaves it to [`Self::handle`].
     ///

@@ -18,6 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::{
     Member,
+    error::{HandshakeError, HelloError},
     secret::{PROOF_BYTES, Secret},
 };
 
@@ -105,52 +106,50 @@ fn nonce(entropy: &dyn Entropy) -> Nonce {
     nonce
 }
 
-/// Introduces this broker on a connection that it made to broker `to`, and returns the version to speak. An error is a sentence.
+/// Introduces this broker on a connection that it made to broker `to`, and returns the version to speak.
 pub(crate) async fn introduce(
     connection: &mut dyn Connection,
     me: &Member,
     to: BrokerId,
     entropy: &dyn Entropy,
     versions: RangeInclusive<u16>,
-) -> Result<u16, String> {
-    let gone = |error| format!("the handshake broke off: {error}");
+) -> Result<u16, HandshakeError> {
     let hello = Hello { versions: versions.clone(), from: me.id, to, nonce: nonce(entropy) }.encode();
-    connection.write_all(&hello).await.map_err(gone)?;
-    connection.flush().await.map_err(gone)?;
-    match connection.read_u8().await.map_err(gone)? {
+    connection.write_all(&hello).await?;
+    connection.flush().await?;
+    match connection.read_u8().await? {
         WELCOME => {}
         REFUSED => {
-            let mut sentence = vec![0; connection.read_u8().await.map_err(gone)?.into()];
-            connection.read_exact(&mut sentence).await.map_err(gone)?;
-            return Err(format!("it refused: {}", String::from_utf8_lossy(&sentence).escape_debug()));
+            let mut sentence = vec![0; connection.read_u8().await?.into()];
+            connection.read_exact(&mut sentence).await?;
+            return Err(HandshakeError::RefusedByServer(String::from_utf8_lossy(&sentence).into_owned()));
         }
-        _ => return Err("it speaks another protocol".to_owned()),
+        _ => return Err(HandshakeError::OtherProtocol),
     }
     let mut talk = Talk { hello, welcome: [0; WELCOME_BYTES] };
-    connection.read_exact(&mut talk.welcome).await.map_err(gone)?;
+    connection.read_exact(&mut talk.welcome).await?;
     let mut proof = [0; PROOF_BYTES];
-    connection.read_exact(&mut proof).await.map_err(gone)?;
+    connection.read_exact(&mut proof).await?;
     if !talk.accepts(&me.secret, End::Server, &proof) {
-        return Err("it does not know this cluster's secret; it may belong to another cluster".to_owned());
+        return Err(HandshakeError::BadServerProof);
     }
     let version = (&talk.welcome[..]).get_u16();
     if !versions.contains(&version) {
-        return Err(format!("it chose version {version}, which was not offered"));
+        return Err(HandshakeError::VersionNotOffered(version));
     }
-    connection.write_all(&talk.prove(&me.secret, End::Caller)).await.map_err(gone)?;
-    connection.flush().await.map_err(gone)?;
+    connection.write_all(&talk.prove(&me.secret, End::Caller)).await?;
+    connection.flush().await?;
     Ok(version)
 }
 
-/// Reads a caller's hello. An error is a sentence for the log; empty if somebody only looked whether this broker listens.
-pub(crate) async fn read_hello(connection: &mut dyn Connection) -> Result<[u8; HELLO_BYTES], String> {
-    let gone = |error| format!("the handshake broke off: {error}");
+/// Reads a caller's hello.
+pub(crate) async fn read_hello(connection: &mut dyn Connection) -> Result<[u8; HELLO_BYTES], HandshakeError> {
     let mut hello = [0; HELLO_BYTES];
-    let read = connection.read(&mut hello).await.map_err(gone)?;
+    let read = connection.read(&mut hello).await?;
     if read == 0 {
-        return Err(String::new());
+        return Err(HandshakeError::Probe);
     }
-    connection.read_exact(&mut hello[read..]).await.map_err(gone)?;
+    connection.read_exact(&mut hello[read..]).await?;
     Ok(hello)
 }
 
@@ -166,64 +165,56 @@ pub(crate) async fn admit(
     me: &Member,
     entropy: &dyn Entropy,
     versions: RangeInclusive<u16>,
-) -> Result<(BrokerId, u16), String> {
+) -> Result<(BrokerId, u16), HandshakeError> {
     let hello = read_hello(connection).await?;
     authenticate(connection, hello, me, entropy, versions).await
 }
 
-/// Finds out which broker sent a hello, and the version to speak. An error is a sentence for the log.
+/// Finds out which broker sent a hello, and the version to speak.
 pub(crate) async fn authenticate(
     connection: &mut dyn Connection,
     hello: [u8; HELLO_BYTES],
     me: &Member,
     entropy: &dyn Entropy,
     versions: RangeInclusive<u16>,
-) -> Result<(BrokerId, u16), String> {
-    let gone = |error| format!("the handshake broke off: {error}");
+) -> Result<(BrokerId, u16), HandshakeError> {
     let mut talk = Talk { hello, welcome: [0; WELCOME_BYTES] };
     let Some(hello) = Hello::decode(&talk.hello) else {
-        return Err("it speaks another protocol".to_owned());
+        return Err(HandshakeError::OtherProtocol);
     };
     let version = match answer(&hello, me.id, versions) {
         Ok(version) => version,
-        Err(sentence) => {
+        Err(reason) => {
+            let sentence = reason.to_string();
             let length = u8::try_from(sentence.len()).expect("refusals are short");
             let refusal = [&[REFUSED, length], sentence.as_bytes()].concat();
-            connection.write_all(&refusal).await.map_err(gone)?;
-            connection.flush().await.map_err(gone)?;
-            return Err(format!("broker {} was refused: {sentence}", hello.from));
+            connection.write_all(&refusal).await?;
+            connection.flush().await?;
+            return Err(HandshakeError::RefusedClient { from: hello.from, reason });
         }
     };
     let mut welcome = &mut talk.welcome[..];
     welcome.put_u16(version);
     welcome.put_slice(&nonce(entropy));
     let bytes = [&[WELCOME][..], &talk.welcome, &talk.prove(&me.secret, End::Server)].concat();
-    connection.write_all(&bytes).await.map_err(gone)?;
-    connection.flush().await.map_err(gone)?;
+    connection.write_all(&bytes).await?;
+    connection.flush().await?;
     let mut proof = [0; PROOF_BYTES];
     let read = connection.read_exact(&mut proof).await;
-    read.map_err(|error| format!("broker {} gave no proof; has it another secret? {error}", hello.from))?;
+    read.map_err(|error| HandshakeError::NoClientProof { from: hello.from, io_error: error.to_string() })?;
     if !talk.accepts(&me.secret, End::Caller, &proof) {
-        return Err(format!("it says that it is broker {}, but does not know the secret", hello.from));
+        return Err(HandshakeError::BadClientProof(hello.from));
     }
     Ok((hello.from, version))
 }
 
 /// The version to speak, or why there is none.
-fn answer(hello: &Hello, me: BrokerId, ours: RangeInclusive<u16>) -> Result<u16, String> {
+fn answer(hello: &Hello, me: BrokerId, ours: RangeInclusive<u16>) -> Result<u16, HelloError> {
     if hello.to != me {
-        return Err(format!("this is broker {me}, not broker {}", hello.to));
+        return Err(HelloError::WrongBroker { me, wanted: hello.to });
     }
-    agreed(&ours, &hello.versions).ok_or_else(|| {
-        let theirs = &hello.versions;
-        format!(
-            "it speaks versions {} to {}, this broker {} to {}; upgrade the older one",
-            theirs.start(),
-            theirs.end(),
-            ours.start(),
-            ours.end()
-        )
-    })
+    agreed(&ours, &hello.versions)
+        .ok_or_else(|| HelloError::NoCommonVersion { theirs: hello.versions.clone(), ours })
 }
 
 #[cfg(test)]
@@ -249,10 +240,10 @@ mod tests {
         let hello = Hello { versions: 1..=9, from: 1, to: 2, nonce: [7; NONCE_BYTES] };
         assert_eq!(Hello::decode(&hello.encode()).as_ref(), Some(&hello));
         assert_eq!(answer(&hello, 2, 1..=1), Ok(1));
-        assert_eq!(answer(&hello, 3, 1..=1), Err("this is broker 3, not broker 2".to_owned()));
+        assert_eq!(answer(&hello, 3, 1..=1).unwrap_err().to_string(), "this is broker 3, not broker 2");
         let newer = Hello { versions: 8..=9, ..hello };
         let sentence = "it speaks versions 8 to 9, this broker 1 to 1; upgrade the older one";
-        assert_eq!(answer(&newer, 2, 1..=1), Err(sentence.to_owned()));
+        assert_eq!(answer(&newer, 2, 1..=1).unwrap_err().to_string(), sentence);
     }
 
     #[test]

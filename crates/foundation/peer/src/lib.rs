@@ -1,11 +1,12 @@
-//! Calls between the brokers of a cluster. A call has a kind, a body and a time limit; its answer is bytes or a reason.
-//! This crate knows nothing of what they mean.
+//! Calls between the brokers of a cluster. A service declares its calls with [`calls!`]. The transport below it sees only a number, a
+//! body and a time limit, and returns bytes or a [`Refusal`].
 //!
 //! [`Peers`] calls, [`PeerServer`] answers. Both ends first prove that they know the cluster's secret. The bytes after that
 //! are neither encrypted nor signed: brokers must reach each other over a network that they trust.
 //!
 //! Contract: a call is handled at most once. [`PeerError`] says whether a call that failed can have been handled.
 
+mod call;
 mod error;
 mod frame;
 mod handler;
@@ -24,7 +25,8 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use error::PeerError;
+pub use call::{Call, Raw, Repeated, Wire, serve};
+pub use error::{PeerError, Refusal, TransportError, UnknownKind, Unreachable};
 pub use handler::{PeerHandler, Response};
 pub use limits::Limits;
 pub use member::{Member, NOBODY, PeerAddress};

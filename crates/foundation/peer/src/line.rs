@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use klamm_env::{Clock, Connection, Env};
+use klamm_env::{Backoff, Clock, Connection, Env, Jitter};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -19,6 +19,7 @@ use tokio::{
 
 use crate::{
     Limits, Member, PeerAddress,
+    error::ConnectionError,
     frame::{Answer, Outcome, Request, request_head},
     handshake::{VERSIONS, introduce},
     phase,
@@ -28,15 +29,12 @@ use crate::{
 
 /// The shortest time between two checks for calls that should have been answered, unless the second is in the shared phase.
 const CHECK_MIN: Duration = Duration::from_millis(250);
-/// The pause after a connection that gave no answer, doubled with each that follows.
-const PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A call's body, until it is sent or given up.
 pub(crate) type Unsent = Arc<Mutex<Option<Vec<Bytes>>>>;
 
 /// A call on its way to the connection's task.
-pub(crate) struct Call {
+pub(crate) struct QueuedCall {
     pub(crate) kind: u16,
     pub(crate) body: Unsent,
     /// When its caller gives up (monotonic).
@@ -48,7 +46,7 @@ pub(crate) struct Call {
 /// Why a connection ended.
 #[derive(Debug, Clone)]
 pub(crate) struct End {
-    pub(crate) why: String,
+    pub(crate) why: ConnectionError,
     /// Connections in a row that gave no answer.
     pub(crate) failures: u32,
     /// When the next one may be made (monotonic).
@@ -58,7 +56,7 @@ pub(crate) struct End {
 /// The callers' end of a connection.
 #[derive(Clone)]
 pub(crate) struct Line {
-    pub(crate) calls: mpsc::Sender<Call>,
+    pub(crate) calls: mpsc::Sender<QueuedCall>,
     pub(crate) room: Room,
     /// The negotiated version, once the connection is made.
     pub(crate) version: Arc<OnceLock<u16>>,
@@ -105,7 +103,7 @@ struct Task {
     peer: PeerAddress,
     room: Room,
     version: Arc<OnceLock<u16>>,
-    calls: mpsc::Receiver<Call>,
+    calls: mpsc::Receiver<QueuedCall>,
     waiting: Mutex<Calls>,
 }
 
@@ -114,17 +112,17 @@ impl Task {
         let Err(why) = self.serve().await else { return };
         tracing::debug!(peer = %self.peer, %why, "connection to a broker ended");
         let failures = if self.waiting.lock().answered { 0 } else { failures + 1 };
-        let next = self.env.clock.monotonic() + pause(failures, self.env.entropy.u64());
+        let next = self.env.clock.monotonic() + reconnect_delay(failures, self.env.entropy.u64());
         // The callers see it when their calls are dropped, after this.
         *end.lock() = Some(End { why, failures, next });
     }
 
     /// Ends well when the connection was idle, or nobody can call any more.
-    async fn serve(&mut self) -> Result<(), String> {
+    async fn serve(&mut self) -> Result<(), ConnectionError> {
         let connect_max = self.me.limits.connect_max;
         let connection = timeout(connect_max, Box::pin(self.connect())).await;
         let (connection, version) =
-            connection.map_err(|_| format!("no connection within {connect_max:?}"))??;
+            connection.map_err(|_| ConnectionError::ConnectTimeout(connect_max))??;
         self.version.get_or_init(|| version);
         let Limits { body_bytes_max, silence_max, idle_max, .. } = self.me.limits;
         let (read, write) = tokio::io::split(connection);
@@ -137,31 +135,27 @@ impl Task {
         }
     }
 
-    async fn connect(&self) -> Result<(Box<dyn Connection>, u16), String> {
-        let connection = self.env.net.connect(&self.peer.address).await;
-        let mut connection = connection.map_err(|error| error.to_string())?;
-        let version =
-            introduce(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, VERSIONS).await?;
-        Ok((connection, version))
+    async fn connect(&self) -> Result<(Box<dyn Connection>, u16), ConnectionError> {
+        let mut connection = self.env.net.connect(&self.peer.address).await?;
+        let version = introduce(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, VERSIONS).await;
+        Ok((connection, version.map_err(ConnectionError::Handshake)?))
     }
 }
 
-/// How long to wait after so many failures: between half and all of a time that doubles.
-fn pause(failures: u32, random: u64) -> Duration {
-    let Some(doublings) = failures.checked_sub(1) else { return Duration::ZERO };
-    let longest = PAUSE.saturating_mul(1 << doublings.min(10)).min(PAUSE_MAX);
-    longest / 2 + (longest / 2).mul_f64((random % 1024) as f64 / 1024.0)
+/// The delay before the next connection, after `failures` in a row that gave no response.
+fn reconnect_delay(failures: u32, random: u64) -> Duration {
+    Backoff::BROKER.jittered(failures, Jitter::UpperHalf, random)
 }
 
 /// Sends calls until there is none for long.
 async fn send(
     mut writer: FrameWriter,
-    calls: &mut mpsc::Receiver<Call>,
+    calls: &mut mpsc::Receiver<QueuedCall>,
     waiting: &Mutex<Calls>,
     clock: &dyn Clock,
     room: &Room,
     idle_max: Duration,
-) -> Result<(), String> {
+) -> Result<(), ConnectionError> {
     loop {
         match timeout(idle_max, calls.recv()).await {
             Ok(Some(call)) => put(&mut writer, call, waiting, clock).await?,
@@ -182,11 +176,11 @@ async fn send(
 
 async fn put(
     writer: &mut FrameWriter,
-    call: Call,
+    call: QueuedCall,
     waiting: &Mutex<Calls>,
     clock: &dyn Clock,
-) -> Result<(), String> {
-    let Call { kind, body, due, answer, place } = call;
+) -> Result<(), ConnectionError> {
+    let QueuedCall { kind, body, due, answer, place } = call;
     if answer.is_closed() {
         return Ok(());
     }
@@ -210,7 +204,7 @@ async fn receive(
     waiting: &Mutex<Calls>,
     clock: &dyn Clock,
     silence_max: Duration,
-) -> String {
+) -> ConnectionError {
     let mut check = pin!(sleep(silence_max));
     loop {
         let frame = tokio::select! { biased;
@@ -221,12 +215,12 @@ async fn receive(
             let now = clock.monotonic();
             let silent_from = silent_from(&waiting.lock(), reader.heard(), now, silence_max);
             if now >= silent_from {
-                return format!("it was silent for {silence_max:?} with a response pending");
+                return ConnectionError::ReadTimeout(silence_max);
             }
             check.set(sleep(until_check(clock, silent_from - now)));
             continue;
         };
-        let answer = frame.and_then(|frame| Answer::decode(frame).map_err(|error| error.to_string()));
+        let answer = frame.and_then(|frame| Answer::decode(frame).map_err(ConnectionError::Frame));
         let answer = match answer {
             Ok(answer) => answer,
             Err(why) => return why,
@@ -234,7 +228,7 @@ async fn receive(
         let mut calls = waiting.lock();
         calls.answered = true;
         let Some(call) = calls.sent.remove(&answer.call) else {
-            return format!("it responded to call {}, which is not pending", answer.call);
+            return ConnectionError::UnexpectedResponse(answer.call);
         };
         // Nobody may wait any more.
         let _ = call.answer.send(answer.outcome);
@@ -256,7 +250,7 @@ fn silent_from(calls: &Calls, heard: Duration, now: Duration, silence_max: Durat
 
 #[test]
 fn pauses_double_up_to_a_second() {
-    let ms = |failures, random| pause(failures, random).as_millis();
+    let ms = |failures, random| reconnect_delay(failures, random).as_millis();
     assert_eq!([0, 1, 2, 3, 6, 99].map(|failures| ms(failures, 0)), [0, 25, 50, 100, 500, 500]);
     assert_eq!([0, 1, 2, 3, 6, 99].map(|failures| ms(failures, 512)), [0, 37, 75, 150, 750, 750]);
 }

@@ -11,10 +11,11 @@ use tokio::{
 };
 
 use crate::{
-    Member, PeerAddress, PeerError,
+    Call, Member, PeerAddress, PeerError, Refusal, TransportError, Unreachable,
+    error::ConnectionError,
     frame::Outcome,
     handshake::ORDERED_SINCE,
-    line::{Call, Line, Unsent},
+    line::{Line, QueuedCall, Unsent},
 };
 
 /// So long after its end, nothing is known any more of a connection.
@@ -33,6 +34,20 @@ impl Peers {
     /// For calls by broker `me`.
     pub fn new(env: Env, me: Member) -> Self {
         Self { env, me, lines: Mutex::default() }
+    }
+
+    /// Sends a typed request with [`Self::call`], and decodes the response.
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn request<C: Call>(
+        &self,
+        _call: C,
+        peer: &PeerAddress,
+        request: &C::Request,
+        within: Duration,
+    ) -> Result<C::Response, PeerError> {
+        C::decode_response(self.call(peer, C::KIND, C::encode_request(request), within).await?)
     }
 
     /// Calls a peer, and waits `within` that time for its answer. Calls to one peer may overtake each other.
@@ -66,18 +81,16 @@ impl Peers {
     ) -> Result<PendingCall, PeerError> {
         let (size, max) = (body.iter().map(Bytes::len).sum::<usize>(), self.me.limits.body_bytes_max);
         if size > max {
-            return Err(PeerError::NotSent(format!(
-                "{peer}: a body of {size} bytes is above the limit of {max}"
-            )));
+            return Err(not_sent(peer, ConnectionError::BodyTooLarge { size, max }));
         }
         let body = Arc::new(Mutex::new(Some(body)));
         let due = self.env.clock.monotonic() + within;
         let mut deadline = Box::pin(sleep(within));
         let queued = tokio::select! { biased;
             queued = self.enqueue(peer, kind, size, &body, due) => queued,
-            () = &mut deadline => Err(timed_out(within)),
+            () = &mut deadline => Err(ConnectionError::CallTimeout(within)),
         };
-        let (line, outcome) = queued.map_err(|why| PeerError::NotSent(format!("{peer}: {why}")))?;
+        let (line, outcome) = queued.map_err(|cause| not_sent(peer, cause))?;
         Ok(PendingCall { peer: peer.clone(), line, body, outcome, within, deadline })
     }
 
@@ -88,20 +101,21 @@ impl Peers {
         size: usize,
         body: &Unsent,
         due: Duration,
-    ) -> Result<(Line, oneshot::Receiver<Outcome>), String> {
+    ) -> Result<(Line, oneshot::Receiver<Outcome>), ConnectionError> {
         loop {
             let line = self.line(peer)?;
             let place = line.room.enter(size).await;
             let (answer, outcome) = oneshot::channel();
             // An error says that the connection ended while this call waited for its place.
-            if line.calls.send(Call { kind, body: Arc::clone(body), due, answer, place }).await.is_ok() {
+            if line.calls.send(QueuedCall { kind, body: Arc::clone(body), due, answer, place }).await.is_ok()
+            {
                 return Ok((line, outcome));
             }
         }
     }
 
     /// The connection to a peer, new if need be; or why there is none now.
-    fn line(&self, peer: &PeerAddress) -> Result<Line, String> {
+    fn line(&self, peer: &PeerAddress) -> Result<Line, ConnectionError> {
         let mut lines = self.lines.lock();
         let now = self.env.clock.monotonic();
         let mut failures = 0;
@@ -149,18 +163,20 @@ impl PendingCall {
             outcome = &mut self.outcome => outcome,
             () = &mut self.deadline => Ok(Outcome::Late),
         };
-        let why = match outcome {
+        let cause = match outcome {
             Ok(Outcome::Done(body)) => return Ok(body),
-            Ok(Outcome::Refused(reason)) => return Err(PeerError::Refused(reason)),
-            Ok(Outcome::Late) => timed_out(self.within),
-            Err(_) => self.line.end().map_or_else(|| "the connection was closed".to_owned(), |end| end.why),
+            Ok(Outcome::Refused(reason)) => return Err(PeerError::Refused(Refusal(reason))),
+            Ok(Outcome::Late) => ConnectionError::CallTimeout(self.within),
+            Err(_) => self.line.end().map_or(ConnectionError::Closed, |end| end.why),
         };
-        let why = format!("{}: {why}", self.peer);
         let unsent = self.body.lock().take();
-        Err(if unsent.is_some() { PeerError::NotSent(why) } else { PeerError::Unanswered(why) })
+        Err(match unsent {
+            Some(_) => not_sent(&self.peer, cause),
+            None => PeerError::Unanswered(TransportError { peer: self.peer.clone(), cause }),
+        })
     }
 }
 
-fn timed_out(within: Duration) -> String {
-    format!("timed out after {within:?}")
+fn not_sent(peer: &PeerAddress, cause: ConnectionError) -> PeerError {
+    PeerError::NotSent(Unreachable::Transport(TransportError { peer: peer.clone(), cause }))
 }

@@ -3,7 +3,7 @@
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use klamm_env::{Connection, Env, Listener, LogLimit};
+use klamm_env::{Backoff, Connection, Env, Listener, LogLimit};
 use klamm_model::BrokerId;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -14,6 +14,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::{
     Member,
+    error::HandshakeError,
     handler::{PeerHandler, Shared},
     handshake::{VERSIONS, addressee, authenticate, read_hello},
     serving,
@@ -22,8 +23,8 @@ use crate::{
 
 /// Connections that have not proved yet that they know the secret; one above is closed at once.
 const STRANGERS_MAX: usize = 256;
-/// The pause after an error of accepting.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The delay after `accept` fails.
+const ACCEPT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
 /// Answers calls of other brokers. Dropping it closes its listener and all connections.
 pub struct PeerServer {
@@ -111,7 +112,7 @@ async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<Shared<
             (Ok(_), Err(_)) => shared.log_refused("too many unauthenticated connections"),
             (Err(error), _) => {
                 shared.log_refused(&error.to_string());
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_BACKOFF.initial()).await;
             }
         }
     }
@@ -134,10 +135,9 @@ async fn serve<H: PeerHandler>(
     let connect_max = shared.me.limits.connect_max;
     let admitted = timeout(connect_max, admit(connection, &shared)).await;
     let Admitted { connection, from, version } =
-        match admitted.unwrap_or_else(|_| Err(format!("no handshake within {connect_max:?}"))) {
+        match admitted.unwrap_or(Err(HandshakeError::Timeout(connect_max))) {
             Ok(Some(admitted)) => admitted,
-            Ok(None) => return,
-            Err(why) if why.is_empty() => return,
+            Ok(None) | Err(HandshakeError::Probe) => return,
             Err(why) => return shared.log_refused(&format!("{address}: {why}")),
         };
     drop(stranger);
@@ -156,18 +156,14 @@ struct Admitted {
 async fn admit<H: PeerHandler>(
     mut connection: Box<dyn Connection>,
     shared: &Shared<H>,
-) -> Result<Option<Admitted>, String> {
+) -> Result<Option<Admitted>, HandshakeError> {
     let hello = read_hello(&mut *connection).await?;
     if let Some(port) = &shared.port
         && addressee(&hello).is_some_and(|to| to != shared.me.id)
     {
         let rewound: Box<dyn Connection> =
             Box::new(Rewound { read: Bytes::copy_from_slice(&hello), connection });
-        return if port.pass_on(rewound) {
-            Ok(None)
-        } else {
-            Err("this broker takes no calls yet".to_owned())
-        };
+        return if port.pass_on(rewound) { Ok(None) } else { Err(HandshakeError::NotReady) };
     }
     let (from, version) =
         authenticate(&mut *connection, hello, &shared.me, &*shared.entropy, VERSIONS).await?;

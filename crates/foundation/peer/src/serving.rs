@@ -11,6 +11,7 @@ use tokio::{
 };
 
 use crate::{
+    error::ConnectionError,
     frame::{Answer, Outcome, Request},
     handler::{PeerHandler, Response, Shared},
     stream::{FrameReader, FrameWriter},
@@ -28,7 +29,7 @@ pub(crate) async fn serve<H: PeerHandler>(
     from: BrokerId,
     address: &str,
     shared: Arc<Shared<H>>,
-) -> String {
+) -> ConnectionError {
     let limits = &shared.me.limits;
     let (read, write) = tokio::io::split(connection);
     let reader = FrameReader::new(read, limits.body_bytes_max, Arc::clone(&shared.clock), version);
@@ -40,7 +41,7 @@ pub(crate) async fn serve<H: PeerHandler>(
     }
 }
 
-async fn write_answers(mut writer: FrameWriter, mut answers: mpsc::Receiver<Answer>) -> String {
+async fn write_answers(mut writer: FrameWriter, mut answers: mpsc::Receiver<Answer>) -> ConnectionError {
     let write = async {
         while let Some(answer) = answers.recv().await {
             put(&mut writer, answer).await?;
@@ -52,10 +53,10 @@ async fn write_answers(mut writer: FrameWriter, mut answers: mpsc::Receiver<Answ
         }
         Ok(())
     };
-    write.await.err().unwrap_or_else(|| "it is over".to_owned())
+    write.await.err().unwrap_or(ConnectionError::Finished)
 }
 
-async fn put(writer: &mut FrameWriter, answer: Answer) -> Result<(), String> {
+async fn put(writer: &mut FrameWriter, answer: Answer) -> Result<(), ConnectionError> {
     let (head, body) = answer.encode();
     writer.put(&head, &[body]).await
 }
@@ -66,7 +67,7 @@ async fn take_calls<H: PeerHandler>(
     address: &str,
     shared: &Arc<Shared<H>>,
     answers: mpsc::Sender<Answer>,
-) -> String {
+) -> ConnectionError {
     let limits = &shared.me.limits;
     let idle_max = limits.idle_max * IDLE_TIMES;
     let mut calls = JoinSet::new();
@@ -79,19 +80,19 @@ async fn take_calls<H: PeerHandler>(
                     bytes -= freed;
                     continue;
                 }
-                Err(panic) => return format!("a handler failed: {panic}"),
+                Err(panic) => return ConnectionError::HandlerPanicked(panic.to_string()),
             },
             frame = reader.next(), if has_room => frame,
             () = sleep(idle_max), if calls.is_empty() => {
                 if shared.clock.monotonic() < reader.heard() + idle_max {
                     continue;
                 }
-                return "idle".to_owned();
+                return ConnectionError::Idle;
             }
         };
         let request = match frame.map(Request::decode) {
             Ok(Ok(request)) => request,
-            Ok(Err(error)) => return error.to_string(),
+            Ok(Err(error)) => return ConnectionError::Frame(error),
             Err(why) => return why,
         };
         shared.handler.audit(address, request.kind, &request.body);
@@ -128,7 +129,7 @@ async fn handle<H: PeerHandler>(
             Outcome::Refused(format!("the response has {} bytes, above the limit of {max}", body.len()))
         }
         Ok(Ok(body)) => Outcome::Done(body),
-        Ok(Err(reason)) => Outcome::Refused(reason),
+        Ok(Err(refusal)) => Outcome::Refused(refusal.0),
         Err(_) => Outcome::Late,
     }
 }

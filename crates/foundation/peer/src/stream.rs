@@ -9,7 +9,10 @@ use tokio::{
     time::timeout,
 };
 
-use crate::frame::{BadFrame, CHECKSUMS_SINCE, Framer, checksum};
+use crate::{
+    error::ConnectionError,
+    frame::{BadFrame, CHECKSUMS_SINCE, Framer, checksum},
+};
 
 /// Frames are queued up to this size before they are written.
 const QUEUED_BYTES_MAX: usize = 256 << 10;
@@ -40,19 +43,19 @@ impl FrameReader {
     }
 
     /// The next frame without its length, or why there is none. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Result<Bytes, String> {
+    pub(crate) async fn next(&mut self) -> Result<Bytes, ConnectionError> {
         loop {
             let next = self.framer.next();
             if let Err(error @ BadFrame::Checksum) = &next {
                 tracing::warn!(%error, "a connection between brokers is closed; check their network and memory");
             }
-            if let Some(frame) = next.map_err(|error| error.to_string())? {
+            if let Some(frame) = next.map_err(ConnectionError::Frame)? {
                 return Ok(frame);
             }
             match self.stream.read_buf(&mut self.framer.room()).await {
-                Ok(0) => return Err("it closed the connection".to_owned()),
+                Ok(0) => return Err(ConnectionError::ClosedByPeer),
                 Ok(_) => self.heard = self.clock.monotonic(),
-                Err(error) => return Err(error.to_string()),
+                Err(error) => return Err(error.into()),
             }
         }
     }
@@ -82,7 +85,7 @@ impl FrameWriter {
     }
 
     /// Queues a frame until [`FrameWriter::flush`], or until enough is queued.
-    pub(crate) async fn put(&mut self, head: &[u8], body: &[Bytes]) -> Result<(), String> {
+    pub(crate) async fn put(&mut self, head: &[u8], body: &[Bytes]) -> Result<(), ConnectionError> {
         let shared_min =
             if self.stream.is_write_vectored() { SHARED_BYTES_MIN } else { UNVECTORED_SHARED_BYTES_MIN };
         self.gather(head);
@@ -112,9 +115,9 @@ impl FrameWriter {
     }
 
     /// Sends all that was put.
-    pub(crate) async fn flush(&mut self) -> Result<(), String> {
+    pub(crate) async fn flush(&mut self) -> Result<(), ConnectionError> {
         self.write().await?;
-        self.stream.flush().await.map_err(|error| error.to_string())
+        Ok(self.stream.flush().await?)
     }
 
     fn gather(&mut self, bytes: &[u8]) {
@@ -128,17 +131,17 @@ impl FrameWriter {
         }
     }
 
-    async fn write(&mut self) -> Result<(), String> {
+    async fn write(&mut self) -> Result<(), ConnectionError> {
         self.cut();
         while !self.queue.is_empty() {
             let slices: Vec<IoSlice<'_>> =
                 self.queue.iter().take(SLICES_MAX).map(|piece| IoSlice::new(piece)).collect();
             let written = match timeout(self.silence_max, self.stream.write_vectored(&slices)).await {
-                Ok(written) => written.map_err(|error| error.to_string())?,
-                Err(_) => return Err(format!("it took no bytes for {:?}", self.silence_max)),
+                Ok(written) => written?,
+                Err(_) => return Err(ConnectionError::WriteTimeout(self.silence_max)),
             };
             if written == 0 {
-                return Err("it takes no more bytes".to_owned());
+                return Err(ConnectionError::WriteZero);
             }
             self.advance(written);
         }

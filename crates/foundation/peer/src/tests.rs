@@ -23,7 +23,7 @@ use klamm_env::Env;
 use klamm_model::BrokerId;
 use tokio::{sync::Semaphore, time::sleep};
 
-use crate::{Limits, Member, PeerAddress, PeerError, PeerHandler, PeerServer, Peers, Secret};
+use crate::{Limits, Member, PeerAddress, PeerError, PeerHandler, PeerServer, Peers, Refusal, Secret};
 
 /// Answers with the caller's id and the body.
 const ECHO: u16 = 0;
@@ -66,13 +66,13 @@ impl Drop for Running {
 }
 
 impl PeerHandler for Handler {
-    async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, String> {
+    async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
         self.begun.fetch_add(1, SeqCst);
         self.running.fetch_add(1, SeqCst);
         let _running = Running(Arc::clone(&self.running));
         match kind {
             ECHO => Ok([&from.to_be_bytes()[..], &body].concat().into()),
-            REFUSE => Err(String::from_utf8_lossy(&body).into_owned()),
+            REFUSE => Err(Refusal::new(String::from_utf8_lossy(&body))),
             GATE => {
                 self.gate.acquire().await.expect("it stays open").forget();
                 Ok(body)

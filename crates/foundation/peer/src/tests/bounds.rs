@@ -57,7 +57,7 @@ async fn bodies_are_bounded_both_ways() {
     assert_eq!(call(ECHO, vec![0; 996]).await.map(|answer| answer.len()), Ok(1000));
     let error = call(ECHO, vec![0; 1001]).await;
     assert!(matches!(error, Err(PeerError::NotSent(_))), "{error:?}");
-    let refused = PeerError::Refused("the response has 1001 bytes, above the limit of 1000".into());
+    let refused = PeerError::Refused(Refusal::new("the response has 1001 bytes, above the limit of 1000"));
     assert_eq!(call(BYTES, 1001_u32.to_be_bytes().to_vec()).await, Err(refused));
 }
 

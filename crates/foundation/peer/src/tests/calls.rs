@@ -39,7 +39,7 @@ async fn a_refusal_has_its_reason() {
     let pair = Pair::new(Limits::default()).await;
     assert_eq!(
         pair.call(REFUSE, b"not the owner", LONG).await,
-        Err(PeerError::Refused("not the owner".into()))
+        Err(PeerError::Refused(Refusal::new("not the owner")))
     );
 }
 

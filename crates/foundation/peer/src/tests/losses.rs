@@ -63,7 +63,7 @@ async fn nonsense_from_a_server_ends_the_connection() {
             connection.shutdown().await.expect("it is closed");
         };
         let (error, ()) = tokio::join!(peers.call(&two, ECHO, Bytes::new(), LONG), answer);
-        assert_eq!(error, Err(PeerError::Unanswered(format!("{two}: {why}"))));
+        assert_eq!(error.unwrap_err().to_string(), format!("no response from {two}: {why}"));
         // Longer than the longest pause.
         sleep(Duration::from_millis(1000)).await;
     }

@@ -19,8 +19,8 @@ use crate::{Response, frame::Request, handshake::admit, stream::FrameWriter};
 struct Recorder(Arc<Mutex<Vec<Bytes>>>);
 
 impl PeerHandler for Recorder {
-    async fn handle(&self, _: BrokerId, _: u16, _: Bytes) -> Result<Bytes, String> {
-        Err("it was not submitted".to_owned())
+    async fn handle(&self, _: BrokerId, _: u16, _: Bytes) -> Result<Bytes, Refusal> {
+        Err(Refusal::new("it was not submitted"))
     }
 
     fn submit(&self, _: u16, body: &Bytes) -> Option<Response> {

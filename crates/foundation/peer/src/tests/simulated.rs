@@ -182,7 +182,7 @@ struct Counter {
 }
 
 impl PeerHandler for Counter {
-    async fn handle(&self, _from: BrokerId, _kind: u16, body: Bytes) -> Result<Bytes, String> {
+    async fn handle(&self, _from: BrokerId, _kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
         let call = u64::from_be_bytes(*body.first_chunk().expect("it begins with a number"));
         *self.came.lock().entry(call).or_default() += 1;
         sleep(Duration::from_millis(self.dice.below(30))).await;

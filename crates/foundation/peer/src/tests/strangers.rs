@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 async fn refusal(me: Member, to: &PeerAddress) -> String {
     match Peers::new(Env::os(), me).call(to, ECHO, Bytes::new(), LONG).await {
         Err(PeerError::NotSent(why)) => {
-            why.strip_prefix(&format!("{to}: ")).expect("it names the peer").to_owned()
+            why.to_string().strip_prefix(&format!("{to}: ")).expect("it names the peer").to_owned()
         }
         other => panic!("{other:?}"),
     }
