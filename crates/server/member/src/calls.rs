@@ -1,4 +1,4 @@
-//! What brokers say to each other about the cluster, as bytes.
+//! The calls about the cluster's membership, and their encodings.
 //!
 //! The layouts of format level 1 are fixed, and its brokers refuse bytes behind them. From [`FormatLevel::CALL_FIELDS`] on, a call may end
 //! with a Protocol Buffers message, such as [`HeartbeatFields`]. Readers skip fields that they don't know, so a field that may be
@@ -6,47 +6,39 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use klamm_cluster::Registration;
+use klamm_broker::KINDS_FROM;
+use klamm_cluster::{IdTaken, Registration};
 use klamm_env::ClusterTime;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, use_format_level};
+use klamm_peer::{Repeated, Wire};
 use prost::Message;
 
-/// To the controller: this broker is there. It answers when there is news, or within [`PERIOD`](crate::timing::PERIOD).
-pub(crate) const HEARTBEAT: u16 = 1;
-/// To the controller: take this broker in.
-pub(crate) const REGISTER: u16 = 2;
-/// To the controller: this broker serves a shard.
-pub(crate) const SERVING: u16 = 3;
-/// To the controller: this broker wants to end.
-pub(crate) const LEAVE: u16 = 4;
-/// From the controller: serve these shards no more.
-pub(crate) const RELEASE: u16 = 5;
-/// From a controller that ends: be the next one.
-pub(crate) const SUCCEED: u16 = 6;
-/// From the controller: get ready for these shards, which another broker serves for a moment yet.
-pub(crate) const PREPARE: u16 = 7;
-/// From the controller: do your stores answer you?
-pub(crate) const STORES: u16 = 8;
-/// To the controller: these are the replicas of the Raft groups that this broker leads.
-pub(crate) const REPLICAS: u16 = 9;
+// The broker crate serves the higher numbers on the same port.
+const _: () = assert!(Kind::is_within(0, KINDS_FROM - 1));
 
-/// A broker that is asked for what only the controller does.
-pub(crate) const NOT_CONTROLLER: &str = "this broker is not the controller";
-/// A broker that is to be the controller, and ends itself.
-pub(crate) const ENDS: &str = "this broker ends";
-
-fn bytes(write: impl FnOnce(&mut PayloadWriter)) -> Bytes {
-    let mut out = PayloadWriter::default();
-    write(&mut out);
-    out.finish().concat().into()
-}
-
-fn read<T>(body: Bytes, read: impl FnOnce(&mut PayloadReader) -> Result<T, Corrupt>) -> Result<T, String> {
-    let mut input = PayloadReader::new(body);
-    let value = read(&mut input).and_then(|value| input.finish().map(|()| value));
-    value.map_err(|corrupt| format!("a call between brokers: {corrupt}"))
+klamm_peer::calls! {
+    /// The calls of the member crate.
+    pub(crate) enum Kind {
+        /// To the controller: the caller is alive. It responds when the metadata changes, or within [`PERIOD`](crate::timing::PERIOD).
+        SendHeartbeat = 1: Heartbeat => HeartbeatResponse,
+        /// To the controller: register the caller. The response is its id.
+        Register = 2: Registration => Result<BrokerId, IdTaken>,
+        /// To the controller: the caller serves these shards.
+        ReportServing = 3: Repeated<Served> => (),
+        /// To the controller: the caller stops, so move its shards away.
+        Leave = 4: () => (),
+        /// From the controller: stop serving these shards.
+        Release = 5: Repeated<ShardId> => (),
+        /// From a controller that stops: become the next one.
+        Succeed = 6: () => (),
+        /// From the controller: prepare to take these shards over from another broker.
+        Prepare = 7: Repeated<ShardId> => (),
+        /// From the controller: check whether the stores respond.
+        CheckStores = 8: () => StoresRespond,
+        /// To the controller: the replicas of the Raft groups that the caller leads.
+        ReportReplicas = 9: Repeated<(ShardId, Vec<Replica>)> => (),
+    }
 }
 
 /// Ends a call with its fields, if it has some.
@@ -63,7 +55,7 @@ fn read_fields<M: Message + Default>(input: &mut PayloadReader) -> Result<Option
     if rest.is_empty() {
         return Ok(None);
     }
-    M::decode(rest).map(Some).map_err(|_| Corrupt("fields that are not Protocol Buffers"))
+    M::decode(rest).map(Some).map_err(|_| Corrupt::Malformed("fields that are not Protocol Buffers"))
 }
 
 /// What a [`Heartbeat`] has gained since format level 1.
@@ -104,7 +96,7 @@ pub(crate) struct ShardLoad {
     pub(crate) appended_bytes: u64,
 }
 
-/// See [`HEARTBEAT`].
+/// See [`SendHeartbeat`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     /// Which start of the broker this is.
@@ -119,28 +111,24 @@ pub(crate) struct Heartbeat {
     pub(crate) fields: Option<HeartbeatFields>,
 }
 
-impl Heartbeat {
-    pub(crate) fn encode(&self) -> Bytes {
-        bytes(|out| {
-            out.raw(&self.incarnation);
-            out.u64(self.next.0);
-            out.u64(self.silence.as_millis() as u64);
-            out.u64(self.waited.as_millis() as u64);
-            write_fields(out, self.fields.as_ref());
-        })
+impl Wire<Kind> for Heartbeat {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        out.raw(&self.incarnation);
+        out.u64(self.next.0);
+        out.u64(self.silence.as_millis() as u64);
+        out.u64(self.waited.as_millis() as u64);
+        write_fields(out, self.fields.as_ref());
     }
 
-    pub(crate) fn decode(body: Bytes) -> Result<Self, String> {
-        read(body, |input| {
-            let (incarnation, next) = (input.array()?, Slot(input.u64()?));
-            let mut millis = || input.u64().map(Duration::from_millis);
-            let (silence, waited) = (millis()?, millis()?);
-            Ok(Self { incarnation, next, silence, waited, fields: read_fields(input)? })
-        })
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let (incarnation, next) = (input.array()?, Slot(input.u64()?));
+        let mut millis = || input.u64().map(Duration::from_millis);
+        let (silence, waited) = (millis()?, millis()?);
+        Ok(Self { incarnation, next, silence, waited, fields: read_fields(input)? })
     }
 }
 
-/// The answer to a [`Heartbeat`].
+/// The controller's view of a heartbeat's sender.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
     /// The controller's state has all entries below this slot.
@@ -151,73 +139,84 @@ pub(crate) enum Heard {
     Unknown,
 }
 
-impl Heard {
+/// The response to a [`Heartbeat`].
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct HeartbeatResponse {
+    pub(crate) heard: Heard,
     /// [`ClusterTime::Unchecked`] adds no bytes.
-    pub(crate) fn encode(&self, time: ClusterTime) -> Bytes {
-        let fields = match time {
+    pub(crate) time: ClusterTime,
+}
+
+impl Wire<Kind> for HeartbeatResponse {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        match self.heard {
+            Heard::State(slot) => {
+                out.u8(0);
+                out.u64(slot.0);
+            }
+            Heard::Unknown => out.u8(1),
+            Heard::Unconfirmed(slot) => {
+                use_format_level(FormatLevel::CALL_FIELDS);
+                out.u8(2);
+                out.u64(slot.0);
+            }
+        }
+        let fields = match self.time {
             ClusterTime::Unchecked => None,
             ClusterTime::Disputed => Some(ResponseFields { agreed_ms: None, is_disputed: true }),
             ClusterTime::Agreed(wall_ms) => {
                 Some(ResponseFields { agreed_ms: Some(wall_ms), is_disputed: false })
             }
         };
-        bytes(|out| {
-            match self {
-                Self::State(slot) => {
-                    out.u8(0);
-                    out.u64(slot.0);
-                }
-                Self::Unknown => out.u8(1),
-                Self::Unconfirmed(slot) => {
-                    use_format_level(FormatLevel::CALL_FIELDS);
-                    out.u8(2);
-                    out.u64(slot.0);
-                }
+        write_fields(out, fields.as_ref());
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let heard = match input.u8()? {
+            0 => Heard::State(Slot(input.u64()?)),
+            2 => Heard::Unconfirmed(Slot(input.u64()?)),
+            _ => Heard::Unknown,
+        };
+        let time = match read_fields(input)? {
+            Some(ResponseFields { agreed_ms: Some(wall_ms), .. }) => ClusterTime::Agreed(wall_ms),
+            Some(ResponseFields { is_disputed: true, .. }) => ClusterTime::Disputed,
+            _ => ClusterTime::Unchecked,
+        };
+        Ok(Self { heard, time })
+    }
+}
+
+impl Wire<Kind> for Registration {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        out.raw(&self.to_bytes());
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Self::from_bytes(input.take(input.remaining())?)
+    }
+}
+
+impl Wire<Kind> for Result<BrokerId, IdTaken> {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        match self {
+            Ok(id) => {
+                out.u8(0);
+                out.i32(*id);
             }
-            write_fields(out, fields.as_ref());
-        })
+            Err(IdTaken { peer }) => {
+                out.u8(1);
+                out.bytes(peer.as_bytes());
+            }
+        }
     }
 
-    pub(crate) fn decode(body: Bytes) -> Result<(Self, ClusterTime), String> {
-        read(body, |input| {
-            let heard = match input.u8()? {
-                0 => Self::State(Slot(input.u64()?)),
-                2 => Self::Unconfirmed(Slot(input.u64()?)),
-                _ => Self::Unknown,
-            };
-            let time = match read_fields(input)? {
-                Some(ResponseFields { agreed_ms: Some(wall_ms), .. }) => ClusterTime::Agreed(wall_ms),
-                Some(ResponseFields { is_disputed: true, .. }) => ClusterTime::Disputed,
-                _ => ClusterTime::Unchecked,
-            };
-            Ok((heard, time))
-        })
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let result = match input.u8()? {
+            0 => Ok(input.i32()?),
+            _ => Err(IdTaken { peer: input.text()? }),
+        };
+        input.finish().map(|()| result)
     }
-}
-
-/// The answer to a registration: the broker's id, or who has it.
-pub(crate) fn encode_registered(result: &Result<BrokerId, String>) -> Bytes {
-    bytes(|out| match result {
-        Ok(id) => {
-            out.u8(0);
-            out.i32(*id);
-        }
-        Err(peer) => {
-            out.u8(1);
-            out.bytes(peer.as_bytes());
-        }
-    })
-}
-
-pub(crate) fn decode_registered(body: Bytes) -> Result<Result<BrokerId, String>, String> {
-    read(body, |input| match input.u8()? {
-        0 => Ok(Ok(input.i32()?)),
-        _ => Ok(Err(input.text()?)),
-    })
-}
-
-pub(crate) fn decode_registration(body: Bytes) -> Result<Registration, String> {
-    Registration::from_bytes(body).map_err(|corrupt| corrupt.to_string())
 }
 
 /// A shard that the sender serves.
@@ -229,67 +228,41 @@ pub(crate) struct Served {
     pub(crate) handovers: u32,
 }
 
-pub(crate) fn encode_served(shards: &[Served]) -> Bytes {
-    bytes(|out| {
-        for Served { shard, epoch, handovers } in shards {
-            out.u32(shard.0);
-            out.u32(epoch.0);
-            out.u32(*handovers);
-        }
-    })
+impl Wire<Kind> for Served {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        out.u32(self.shard.0);
+        out.u32(self.epoch.0);
+        out.u32(self.handovers);
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Ok(Self { shard: ShardId(input.u32()?), epoch: Epoch(input.u32()?), handovers: input.u32()? })
+    }
 }
 
-pub(crate) fn decode_served(body: Bytes) -> Result<Vec<Served>, String> {
-    read(body, |input| {
-        let mut shards = Vec::new();
-        while input.remaining() > 0 {
-            let (shard, epoch) = (ShardId(input.u32()?), Epoch(input.u32()?));
-            shards.push(Served { shard, epoch, handovers: input.u32()? });
-        }
-        Ok(shards)
-    })
+impl Wire<Kind> for Vec<Replica> {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        klamm_cluster::encode_replicas(out, self);
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        klamm_cluster::decode_replicas(input)
+    }
 }
 
-/// Where copies of shards are.
-pub(crate) fn encode_replicas(shards: &[(ShardId, Vec<Replica>)]) -> Bytes {
-    bytes(|out| {
-        for (shard, replicas) in shards {
-            out.u32(shard.0);
-            klamm_cluster::encode_replicas(out, replicas);
-        }
-    })
-}
+/// Whether a broker's stores respond to it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct StoresRespond(pub(crate) bool);
 
-pub(crate) fn decode_replicas(body: Bytes) -> Result<Vec<(ShardId, Vec<Replica>)>, String> {
-    read(body, |input| {
-        let mut shards = Vec::new();
-        while input.remaining() > 0 {
-            shards.push((ShardId(input.u32()?), klamm_cluster::decode_replicas(input)?));
-        }
-        Ok(shards)
-    })
-}
+impl Wire<Kind> for StoresRespond {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        out.u8(self.0.into());
+    }
 
-pub(crate) fn encode_shards(shards: &[ShardId]) -> Bytes {
-    bytes(|out| shards.iter().for_each(|shard| out.u32(shard.0)))
-}
-
-pub(crate) fn decode_shards(body: Bytes) -> Result<Vec<ShardId>, String> {
-    read(body, |input| {
-        let mut shards = Vec::new();
-        while input.remaining() > 0 {
-            shards.push(ShardId(input.u32()?));
-        }
-        Ok(shards)
-    })
-}
-
-pub(crate) fn encode_answer(yes: bool) -> Bytes {
-    bytes(|out| out.u8(yes.into()))
-}
-
-pub(crate) fn decode_answer(body: Bytes) -> Result<bool, String> {
-    read(body, |input| Ok(input.u8()? == 1))
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let respond = input.u8()? == 1;
+        input.finish().map(|()| Self(respond))
+    }
 }
 
 #[cfg(test)]
@@ -298,11 +271,22 @@ mod tests {
 
     use super::*;
 
-    /// What is read is what was written. What was cut short, or has more, is refused.
-    fn check<T: Debug + PartialEq>(written: Bytes, read: impl Fn(Bytes) -> Result<T, String>, expected: T) {
-        assert_eq!(read(written.clone()), Ok(expected));
-        assert!(read(written.slice(..written.len() - 1)).is_err(), "cut short");
-        assert!(read([&written[..], &[0]].concat().into()).is_err(), "one byte too many");
+    fn encode(value: &impl Wire<Kind>) -> Vec<u8> {
+        let mut out = PayloadWriter::default();
+        value.write_to(&mut out);
+        out.finish().concat()
+    }
+
+    fn decode<T: Wire<Kind>>(body: &[u8]) -> Result<T, Corrupt> {
+        T::read_from(&mut PayloadReader::new(body.to_vec().into()))
+    }
+
+    /// Checks that the value survives a round trip, and that a shorter or longer body is refused.
+    fn check<T: Wire<Kind> + Debug + PartialEq>(value: T) {
+        let written = encode(&value);
+        assert_eq!(decode::<T>(&written), Ok(value));
+        assert!(decode::<T>(&written[..written.len() - 1]).is_err(), "cut short");
+        assert!(decode::<T>(&[&written[..], &[0]].concat()).is_err(), "one byte too many");
     }
 
     fn heartbeat(wall_ms: Option<i64>) -> Heartbeat {
@@ -318,35 +302,31 @@ mod tests {
 
     #[test]
     fn fields_follow_the_first_layout_and_later_ones_are_skipped() {
-        let (first, second) = (heartbeat(None).encode(), heartbeat(Some(5)).encode());
+        let (first, second) = (encode(&heartbeat(None)), encode(&heartbeat(Some(5))));
         assert_eq!(first.len(), 40, "what commit d0f5763 reads");
         assert_eq!(second[..40], first[..]);
         let field_15 = [15 << 3, 1];
         let later = [&second[..], &field_15[..]].concat();
-        assert_eq!(Heartbeat::decode(later.into()), Ok(heartbeat(Some(5))));
+        assert_eq!(decode::<Heartbeat>(&later), Ok(heartbeat(Some(5))));
     }
 
     #[test]
     fn calls_are_read_as_they_were_written() {
         for wall_ms in [None, Some(1 << 40)] {
-            check(heartbeat(wall_ms).encode(), Heartbeat::decode, heartbeat(wall_ms));
+            check(heartbeat(wall_ms));
         }
         for time in [ClusterTime::Unchecked, ClusterTime::Disputed, ClusterTime::Agreed(1 << 40)] {
-            check(Heard::State(Slot(3)).encode(time), Heard::decode, (Heard::State(Slot(3)), time));
-            assert_eq!(Heard::decode(Heard::Unknown.encode(time)), Ok((Heard::Unknown, time)));
+            check(HeartbeatResponse { heard: Heard::State(Slot(3)), time });
+            let unknown = HeartbeatResponse { heard: Heard::Unknown, time };
+            assert_eq!(decode::<HeartbeatResponse>(&encode(&unknown)), Ok(unknown));
         }
-        assert_eq!(
-            Heard::State(Slot(3)).encode(ClusterTime::Unchecked).len(),
-            9,
-            "what earlier releases read"
-        );
-        check(encode_registered(&Ok(4)), decode_registered, Ok(4));
-        check(encode_registered(&Err("a:1".to_owned())), decode_registered, Err("a:1".to_owned()));
-        let served = vec![Served { shard: ShardId(1), epoch: Epoch(2), handovers: 3 }; 2];
-        check(encode_served(&served), decode_served, served);
-        let replicas = vec![(ShardId(5), vec![Replica { broker: 3, is_in_sync: true }; 3])];
-        check(encode_replicas(&replicas), decode_replicas, replicas);
-        check(encode_answer(true), decode_answer, true);
-        check(encode_shards(&[ShardId(5), ShardId(6)]), decode_shards, vec![ShardId(5), ShardId(6)]);
+        let plain = HeartbeatResponse { heard: Heard::State(Slot(3)), time: ClusterTime::Unchecked };
+        assert_eq!(encode(&plain).len(), 9, "what earlier releases read");
+        check::<Result<BrokerId, IdTaken>>(Ok(4));
+        check::<Result<BrokerId, IdTaken>>(Err(IdTaken { peer: "a:1".to_owned() }));
+        check(Repeated(vec![Served { shard: ShardId(1), epoch: Epoch(2), handovers: 3 }; 2]));
+        check(Repeated(vec![(ShardId(5), vec![Replica { broker: 3, is_in_sync: true }; 3])]));
+        check(StoresRespond(true));
+        check(Repeated(vec![ShardId(5), ShardId(6)]));
     }
 }

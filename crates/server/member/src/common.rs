@@ -9,17 +9,20 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use klamm_broker::{Broker, Parts};
 use klamm_cluster::Registration;
 use klamm_env::Env;
 use klamm_model::{BrokerId, ShardId};
-use klamm_peer::{PeerAddress, PeerError, Peers};
+use klamm_peer::{Call, PeerAddress, PeerError, Peers, Unreachable};
 use klamm_shard::ShardState;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
-use crate::{Settings, Stores, calls::ShardLoad, host::Host};
+use crate::{
+    Settings, Stores,
+    calls::{Kind, ShardLoad},
+    host::Host,
+};
 
 /// How long a connection takes at most that only shows whether somebody listens.
 const CONNECT_MAX: Duration = Duration::from_millis(200);
@@ -47,19 +50,21 @@ pub(crate) struct Common {
 
 impl Common {
     /// Calls another broker.
-    pub(crate) async fn call(
+    pub(crate) async fn call<C: Call<Service = Kind>>(
         &self,
+        call: C,
         to: BrokerId,
-        kind: u16,
-        body: Bytes,
+        request: &C::Request,
         within: Duration,
-    ) -> Result<Bytes, PeerError> {
+    ) -> Result<C::Response, PeerError> {
+        let address = self.address_of(to)?;
+        self.peers.request(call, &address, request, within).await
+    }
+
+    fn address_of(&self, id: BrokerId) -> Result<PeerAddress, PeerError> {
         let image = self.parts.image.load();
-        let Some(known) = image.broker(to).map(|broker| &broker.registration) else {
-            return Err(PeerError::NotSent(format!("broker {to} is unknown")));
-        };
-        let address = PeerAddress { id: to, address: known.peer.clone() };
-        self.peers.call(&address, kind, body, within).await
+        let known = image.broker(id).ok_or(PeerError::NotSent(Unreachable::UnknownBroker(id)))?;
+        Ok(PeerAddress { id, address: known.registration.peer.clone() })
     }
 
     /// Whether nobody listens for peers where a broker did. It has ended, or is about to start again.

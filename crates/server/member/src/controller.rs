@@ -9,15 +9,14 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_cluster::{
-    Cluster, Command, Registration, Reply, Standing,
+    Cluster, Command, IdTaken, Registration, Reply, Standing,
     balancing::{Balancer, Reading},
 };
 use klamm_env::{CLOCK_SKEW_MAX_MS, LogLimit, watch};
 use klamm_model::{BrokerId, Epoch, Replica, ShardId};
-use klamm_peer::phase;
+use klamm_peer::{Repeated, phase};
 use klamm_shard::{Ack, Shard};
 use parking_lot::Mutex;
 use tokio::{
@@ -26,12 +25,10 @@ use tokio::{
 };
 
 use crate::{
-    calls::{
-        Heard, Heartbeat, PREPARE, RELEASE, STORES, Served, ShardLoad, decode_answer, encode_registered,
-        encode_shards,
-    },
+    calls::{CheckStores, Heard, Heartbeat, Prepare, Release, Served, ShardLoad},
     clocks::Clocks,
     common::Common,
+    error::ServeError,
     fenced::Fenced,
     removal::remove_shards,
     timing::{BEAT, PERIOD, SUSPECT, TICK, Urgency, beat_interval, may_be_replaced, until_check},
@@ -204,7 +201,7 @@ impl Controller {
         let own = image.shards().filter(|(_, shard)| shard.owner == Some(known.id));
         let own: Vec<_> = own.map(|(id, _)| id).collect();
         // One that does not answer is fenced for its silence.
-        if common.call(known.id, RELEASE, encode_shards(&own), RELEASE_MAX).await.is_ok() {
+        if common.call(Release, known.id, &Repeated(own), RELEASE_MAX).await.is_ok() {
             tracing::warn!(
                 broker = known.id,
                 "a broker's stores answer others, but not this broker; others get its shards"
@@ -240,8 +237,7 @@ impl Controller {
         let ids = image.brokers().map(|broker| broker.registration.id);
         let others = ids.filter(|id| *id != common.id && !self.fenced.lock().is_absent(*id, now));
         let asked = others.map(|id| async move {
-            let told = common.call(id, STORES, Bytes::new(), STORES_MAX).await.ok()?;
-            decode_answer(told).ok()?.then_some(id)
+            common.call(CheckStores, id, &(), STORES_MAX).await.ok()?.0.then_some(id)
         });
         join_all(asked).await.into_iter().flatten().next()
     }
@@ -391,7 +387,7 @@ impl Controller {
                 common.prepare(&shards).await;
             } else {
                 // One that is not ready in time takes a little longer afterwards.
-                let _ = common.call(next, PREPARE, encode_shards(&shards), PREPARE_MAX).await;
+                let _ = common.call(Prepare, next, &Repeated(shards), PREPARE_MAX).await;
             }
         };
         let _ = timeout(PREPARE_MAX, join_all(by_next.into_iter().map(prepare))).await;
@@ -411,7 +407,7 @@ impl Controller {
                 continue;
             }
             // One that does not answer is replaced in the journals.
-            let _ = common.call(owner, RELEASE, encode_shards(&shards), RELEASE_MAX).await;
+            let _ = common.call(Release, owner, &Repeated(shards), RELEASE_MAX).await;
         }
     }
 
@@ -482,7 +478,11 @@ impl Controller {
         clocks.compare(&common.parts.image.load(), clock);
     }
 
-    pub(crate) async fn register(&self, common: &Common, new: Registration) -> Result<Bytes, String> {
+    pub(crate) async fn register(
+        &self,
+        common: &Common,
+        new: Registration,
+    ) -> Result<Result<BrokerId, IdTaken>, ServeError> {
         self.has_followers.store(true, Ordering::Relaxed);
         let mut commands = Vec::new();
         // A broker that restarts before it was fenced has another port for its peers.
@@ -496,19 +496,18 @@ impl Controller {
             commands.push(Command::SetStanding { id: new.id, incarnation, standing: Standing::Fenced });
         }
         commands.push(Command::Register(new));
-        let mut replies =
-            self.cluster.submit(commands, Ack::Durable).await.map_err(|error| error.to_string())?;
+        let mut replies = self.cluster.submit(commands, Ack::Durable).await?;
         let result = match replies.pop() {
             Some(Reply::Registered(result)) => result,
             // Not a result: a broker of level 1 would take every refusal there for a taken id.
-            Some(Reply::Unsupported(why)) => return Err(why.to_string()),
-            _ => return Err("its disk is full".to_owned()),
+            Some(Reply::Unsupported(why)) => return Err(ServeError::Unsupported(why)),
+            _ => return Err(ServeError::DiskFull),
         };
         if let Ok(id) = result {
             self.heard.lock().insert(id, common.env.clock.monotonic());
             tracing::info!(broker = id, "a broker joined");
         }
-        Ok(encode_registered(&result.map_err(|taken| taken.peer)))
+        Ok(result)
     }
 
     /// The owner of shards serves them.
@@ -517,20 +516,20 @@ impl Controller {
         common: &Common,
         owner: BrokerId,
         shards: Vec<Served>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ServeError> {
         let serving =
             |Served { shard, epoch, handovers }| Command::Serving { shard, owner, epoch, handovers };
         let told = self.cluster.submit(shards.into_iter().map(serving).collect(), Ack::Durable).await;
         common.broker.deliver();
-        told.map(drop).map_err(|error| error.to_string())
+        told.map(drop).map_err(ServeError::Shard)
     }
 
     /// Gives the shards of a broker that ends to others.
-    pub(crate) async fn leave(&self, common: &Common, id: BrokerId) -> Result<(), String> {
+    pub(crate) async fn leave(&self, common: &Common, id: BrokerId) -> Result<(), ServeError> {
         let Some(broker) = common.parts.image.load().broker(id).cloned() else { return Ok(()) };
         let incarnation = broker.registration.incarnation;
         let leaving = Command::SetStanding { id, incarnation, standing: Standing::Leaving };
-        self.cluster.ask(leaving).await.map_err(|error| error.to_string())?;
+        self.cluster.ask(leaving).await?;
         let mut changes = common.parts.image.changes();
         let image = common.parts.image.load();
         // A single replica ends with its broker.
@@ -548,7 +547,7 @@ impl Controller {
         let _ = timeout(LEAVE_MAX, served).await;
         if id != common.id {
             tracing::info!(broker = id, "a broker left");
-            self.fence(common, &broker.registration).await.map_err(|error| error.to_string())?;
+            self.fence(common, &broker.registration).await?;
             self.fenced.lock().left(id, common.env.clock.monotonic());
         }
         Ok(())

@@ -2,16 +2,17 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use klamm_cluster::{Cluster, Command, Standing};
-use klamm_env::LogLimit;
+use klamm_cluster::{Cluster, Command, IdTaken, Standing};
+use klamm_env::{Backoff, LogLimit};
 use klamm_model::{BrokerId, Bug, Epoch, FormatLevel, ShardId, Slot, planted};
-use klamm_peer::PeerError;
+use klamm_peer::{PeerError, Unreachable};
 use klamm_shard::{Ack, Follower, Shard, ShardConfig, ShardState};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    calls::{HEARTBEAT, Heard, Heartbeat, HeartbeatFields, REGISTER, decode_registered},
+    calls::{Heard, Heartbeat, HeartbeatFields, HeartbeatResponse, Register, SendHeartbeat},
     common::Common,
+    error::FatalError,
     fenced::ABSENT,
     joining::{backoff, lead},
 };
@@ -31,11 +32,14 @@ const PATIENCE_FORGOTTEN: Duration = Duration::from_secs(25);
 const PATIENCE_CLOSED: Duration = Duration::from_millis(1500);
 /// How long news may take to read, after that.
 const READ_MAX: Duration = Duration::from_secs(8);
-/// The pause after a call that failed.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a call that failed.
+const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
 /// Follows until this broker has shard 0, or can't be in the cluster any more.
-pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Result<Shard<Cluster>, String> {
+pub(crate) async fn run(
+    common: &Common,
+    mut follower: Follower<Cluster>,
+) -> Result<Shard<Cluster>, FatalError> {
     let mut heard = common.env.clock.monotonic();
     let mut seen = follower.next();
     let (mut next_election, lines) = (heard, LogLimit::each_minute());
@@ -54,8 +58,8 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
             Heartbeat { incarnation, next: follower.next(), silence, waited: common.waited(), fields };
         let asked = async {
             match controller {
-                Some(id) => common.call(id, HEARTBEAT, heartbeat.encode(), HEARTBEAT_MAX).await,
-                None => Err(PeerError::NotSent("there is no controller".to_owned())),
+                Some(id) => common.call(SendHeartbeat, id, &heartbeat, HEARTBEAT_MAX).await,
+                None => Err(PeerError::NotSent(Unreachable::NoController)),
             }
         };
         let told = tokio::select! { biased;
@@ -63,8 +67,8 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
             told = asked => told,
         };
         let now = common.env.clock.monotonic();
-        match told.map(Heard::decode) {
-            Ok(Ok((told @ (Heard::State(slot) | Heard::Unconfirmed(slot)), time))) => {
+        match told {
+            Ok(HeartbeatResponse { heard: told @ (Heard::State(slot) | Heard::Unconfirmed(slot)), time }) => {
                 // The time in a response is stale if this process was paused meanwhile.
                 if now <= sent + HEARTBEAT_MAX {
                     common.settings.clock.set_cluster_time(time);
@@ -89,8 +93,8 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
                 continue;
             }
             // It has left, and answers the last requests of its clients.
-            Ok(Ok((Heard::Unknown, _))) if common.has_left() => {}
-            Ok(Ok((Heard::Unknown, _))) => {
+            Ok(HeartbeatResponse { heard: Heard::Unknown, .. }) if common.has_left() => {}
+            Ok(HeartbeatResponse { heard: Heard::Unknown, .. }) => {
                 // It was fenced: others have its shards, or are about to.
                 common.parts.set_cut_off(true);
                 common.host.close().await;
@@ -102,7 +106,7 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
                 }
                 continue;
             }
-            Ok(Err(_)) | Err(_) => {}
+            Err(_) => {}
         }
         if now > heard + CUT_OFF {
             common.parts.set_cut_off(true);
@@ -153,7 +157,7 @@ pub(crate) async fn run(common: &Common, mut follower: Follower<Cluster>) -> Res
                 next_election = backoff(&common.env, now);
             }
         }
-        sleep(PAUSE).await;
+        sleep(BACKOFF.initial()).await;
     }
 }
 
@@ -173,7 +177,7 @@ async fn advance(
     follower: &mut Follower<Cluster>,
     end: Option<Slot>,
     heard: Duration,
-) -> Result<bool, String> {
+) -> Result<bool, FatalError> {
     let before = follower.next();
     let patience = (heard + CUT_OFF).saturating_sub(common.env.clock.monotonic());
     let read = {
@@ -192,29 +196,31 @@ async fn advance(
             }
         }
     };
-    if let Some(Err(error)) = &read {
-        if error.is_newer() {
-            return Err(format!("the cluster's metadata can't be read: {error}"));
+    let is_read = match read {
+        Some(Ok(())) => true,
+        Some(Err(error)) if error.is_newer() => return Err(FatalError::Unreadable(error)),
+        Some(Err(error)) => {
+            tracing::warn!(%error, "the cluster's metadata can't be read; trying again");
+            sleep(BACKOFF.initial()).await;
+            false
         }
-        tracing::warn!(%error, "the cluster's metadata can't be read; trying again");
-        sleep(PAUSE).await;
-    }
+        None => false,
+    };
     if follower.next() != before {
-        follower.machine().check_support(&common.registration).map_err(|why| why.to_string())?;
+        follower.machine().check_support(&common.registration).map_err(FatalError::Unsupported)?;
         common.parts.image.publish(Arc::new(follower.machine().clone()));
     }
-    Ok(matches!(read, Some(Ok(()))))
+    Ok(is_read)
 }
 
 /// Whether the controller has registered this broker again.
-async fn register_again(common: &Common, controller: Option<BrokerId>) -> Result<bool, String> {
+async fn register_again(common: &Common, controller: Option<BrokerId>) -> Result<bool, FatalError> {
     let Some(controller) = controller else { return Ok(false) };
-    let call = common.call(controller, REGISTER, common.registration.to_bytes(), HEARTBEAT_MAX);
-    match call.await.map(decode_registered) {
-        Ok(Ok(Err(peer))) => Err(format!("another broker, at {peer}, has taken the id {}", common.id)),
-        Ok(Ok(Ok(_))) => Ok(true),
+    match common.call(Register, controller, &common.registration, HEARTBEAT_MAX).await {
+        Ok(Err(IdTaken { peer })) => Err(FatalError::IdTaken { id: common.id, peer }),
+        Ok(Ok(_)) => Ok(true),
         // What failed is tried after the next heartbeat.
-        _ => Ok(false),
+        Err(_) => Ok(false),
     }
 }
 
@@ -224,17 +230,20 @@ async fn take_over(
     common: &Common,
     last: Option<BrokerId>,
     only_at: Option<Slot>,
-) -> Result<Shard<Cluster>, String> {
-    let store = common.stores.meta(ShardId::CLUSTER).await.map_err(|error| error.to_string())?;
+) -> Result<Shard<Cluster>, FatalError> {
+    let store = common.stores.meta(ShardId::CLUSTER).await?;
     let config = ShardConfig { only_at, ..common.host.shard_config(ShardId::CLUSTER, Epoch(0)) };
     let cluster = Shard::start(common.env.clone(), store, config, common.parts.image.view());
-    if let Err(why) = cluster.ready().await {
-        return if matches!(cluster.state(), ShardState::Halted(_)) { Err(why) } else { Ok(cluster) };
+    if cluster.ready().await.is_err() {
+        return match cluster.state() {
+            ShardState::Halted(halt) => Err(FatalError::Halted(halt)),
+            _ => Ok(cluster),
+        };
     }
     let image = common.parts.image.load();
     if let Err(why) = image.check_support(&common.registration) {
         cluster.stop().await;
-        return Err(why.to_string());
+        return Err(FatalError::Unsupported(why));
     }
     let last = last.and_then(|id| image.broker(id)).filter(|broker| broker.is_live());
     let fence = last.map(|broker| Command::SetStanding {

@@ -5,19 +5,19 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use klamm_broker::{GroupShard, PartitionShard, Parts};
 use klamm_cluster::{Cluster, ShardRole};
-use klamm_env::Env;
+use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, StorageClass, planted};
-use klamm_shard::{Image, Partitions, RecentWrites, Shard, ShardConfig, ShardState, TakeoverPermit};
+use klamm_shard::{Halt, Image, Partitions, RecentWrites, Shard, ShardConfig, ShardState, TakeoverPermit};
 use klamm_store::ShardStore;
 use tokio::sync::Mutex;
 
 use crate::{OpenError, Settings, Stores, calls::Served};
 
 /// A shard that another broker took over is not tried again for this time: the news of its owner may be on its way.
-const REST: Duration = Duration::from_secs(5);
+const RELEASE_DELAY: Duration = Duration::from_secs(5);
 
-/// A shard that halts again and again is tried after so many times this time at most.
-const HALTS_MAX: u32 = 12;
+/// The delay before a shard that halted is started again.
+const HALT_BACKOFF: Backoff = Backoff::linear(Duration::from_secs(5), Duration::from_secs(60));
 
 /// A shard that this broker got ready for, and did not get within this time, is another's.
 const READY_MAX: Duration = Duration::from_secs(10);
@@ -28,16 +28,23 @@ const PERMIT_GRACE: Duration = Duration::from_millis(1500);
 
 /// Why a shard is not served here.
 #[derive(Debug, Clone, thiserror::Error)]
-pub(crate) enum HostError {
+pub enum HostError {
+    /// Its store can't be opened.
     #[error("{0}")]
     Open(#[from] OpenError),
     /// Its records are in a store that is not configured.
     #[error(
         "{partitions} partitions are kept in storage class {class}, and the configuration names no such store; add it to store.log"
     )]
-    NoStore { class: &'static str, partitions: u32 },
+    NoStore {
+        /// The name of the storage class.
+        class: &'static str,
+        /// The number of the shard's partitions.
+        partitions: u32,
+    },
+    /// It halted.
     #[error("{0}")]
-    Halted(String),
+    Halted(Halt),
 }
 
 /// The shards of this broker.
@@ -206,7 +213,7 @@ impl Host {
         let over: Vec<_> = state.running.iter().filter_map(is_over).collect();
         self.stop(state, over.iter().map(|(id, _)| *id)).await;
         let replaced = over.into_iter().filter(|(_, is_replaced)| *is_replaced);
-        state.resting.extend(replaced.map(|(id, _)| (id, now + REST)));
+        state.resting.extend(replaced.map(|(id, _)| (id, now + RELEASE_DELAY)));
         state.resting.retain(|id, until| *until > now && own.contains_key(id));
         self.ready.lock().retain(|_, (since, _)| now < *since + READY_MAX);
         let mut hosted = Hosted::default();
@@ -259,7 +266,7 @@ impl Host {
             for id in &halted {
                 let halts = state.halts.entry(*id).or_default();
                 *halts += 1;
-                state.resting.insert(*id, now + REST * (*halts).min(HALTS_MAX));
+                state.resting.insert(*id, now + HALT_BACKOFF.delay(*halts));
             }
             self.stop(state, halted.into_iter()).await;
         }
@@ -269,7 +276,7 @@ impl Host {
     /// Serves these shards no more: another broker is to have them. What is under way is answered first.
     pub(crate) async fn release(&self, shards: &[ShardId]) {
         let state = &mut *self.state.lock().await;
-        let until = self.env.clock.monotonic() + REST;
+        let until = self.env.clock.monotonic() + RELEASE_DELAY;
         state.resting.extend(shards.iter().map(|id| (*id, until)));
         self.stop(state, shards.iter().copied()).await;
     }

@@ -4,15 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use klamm_broker::Parts;
 use klamm_cluster::{Cluster, Command, IdTaken, Registration, Reply, Standing};
-use klamm_env::{Env, Listener};
+use klamm_env::{Backoff, Env, Listener};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
 use klamm_peer::{Limits, Member as Peer, PeerAddress, PeerError, Peers, Secret};
 use klamm_shard::{Ack, FollowError, Follower, Image, Shard, ShardConfig, ShardError, ShardState};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    OpenError, Settings, Stores,
-    calls::{HEARTBEAT, Heartbeat, REGISTER, decode_registered},
+    LoadError, OpenError, Settings, Stores,
+    calls::{Heartbeat, Register, SendHeartbeat},
 };
 
 /// How long a controller may take to register a broker.
@@ -24,11 +24,13 @@ const TURN: Duration = Duration::from_millis(1500);
 const TURN_LOOK: Duration = Duration::from_millis(50);
 /// How long a broker waits for another one with its id to be fenced.
 const TAKEN_MAX: Duration = Duration::from_secs(8);
-/// The longest wait after a lost race for shard 0.
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
-const FULL: &str = "its disk has no storage space";
-/// The pause after the store did not answer.
-const RETRY: Duration = Duration::from_secs(1);
+/// The shortest and longest wait after a lost race for shard 0. The wait grows with the attempt's duration, not with failures.
+const ELECTION_DELAY_MIN: Duration = Duration::from_secs(1);
+const ELECTION_DELAY_MAX: Duration = Duration::from_secs(10);
+/// The delay after the store did not respond, or the broker's id was taken.
+const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
+/// How long a connection may take that only checks whether the last controller still listens.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many shards the groups of a shared store are spread over.
 const GROUP_SHARDS: usize = 4;
 
@@ -64,6 +66,29 @@ pub enum JoinError {
     Unserved(#[from] ShardError),
 }
 
+/// The error of [`join`]. It keeps the type of a metadata error, which the released [`JoinError::Metadata`] holds only as text.
+#[derive(Debug, thiserror::Error)]
+pub enum JoinFailure {
+    /// Shard 0 can't be read or taken over.
+    #[error(transparent)]
+    Metadata(#[from] LoadError),
+    /// Any other cause.
+    #[error(transparent)]
+    Other(#[from] JoinError),
+}
+
+impl From<OpenError> for JoinFailure {
+    fn from(error: OpenError) -> Self {
+        Self::Other(error.into())
+    }
+}
+
+impl From<ShardError> for JoinFailure {
+    fn from(error: ShardError) -> Self {
+        Self::Other(error.into())
+    }
+}
+
 /// What a broker is at first.
 pub(crate) enum Role {
     Controller(Shard<Cluster>),
@@ -90,7 +115,7 @@ pub struct Joined {
 /// # Errors
 /// If the stores or the network refuse, or the broker's id is taken.
 #[klamm_env::boxed]
-pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Result<Joined, JoinError> {
+pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Result<Joined, JoinFailure> {
     let listener = match stores.are_shared() {
         false => None,
         true => Some(listen(&env, &settings.peer_listen).await?),
@@ -125,7 +150,7 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
         let began = env.clock.monotonic();
         match begin(&env, &*stores, &settings, &image, &mut registration, last).await {
             Ok(cluster) => break Role::Controller(cluster),
-            Err(JoinError::Unserved(_)) if listener.is_some() => {
+            Err(JoinFailure::Other(JoinError::Unserved(_))) if listener.is_some() => {
                 tracing::info!("another broker may be the controller by now; looking for it");
                 turn = backoff(&env, began);
             }
@@ -143,7 +168,7 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
 pub(crate) fn backoff(env: &Env, began: Duration) -> Duration {
     let now = env.clock.monotonic();
     let jitter = Duration::from_millis(env.entropy.u64() % 500);
-    now + BACKOFF_MAX.min(RETRY + 3 * now.saturating_sub(began)) + jitter
+    now + ELECTION_DELAY_MAX.min(ELECTION_DELAY_MIN + 3 * now.saturating_sub(began)) + jitter
 }
 
 /// Listens at the first address that is free.
@@ -179,7 +204,7 @@ struct Last {
 }
 
 /// Registers with the controller, if there is one.
-async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Result<Found, JoinError> {
+async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Result<Found, JoinFailure> {
     if !stores.are_shared() {
         return Ok(Found::Nobody { last: Last::default() });
     }
@@ -198,7 +223,7 @@ async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Re
     loop {
         let (seen, cluster) = (follower.next(), follower.machine());
         // Before anything is written: a takeover would depose the controller.
-        cluster.check_support(&registration).map_err(|why| JoinError::Metadata(why.to_string()))?;
+        cluster.check_support(&registration).map_err(LoadError::Unsupported)?;
         let controller = cluster.controller().and_then(|id| cluster.broker(id));
         let nobody = |gone| Ok(Found::Nobody { last: Last { gone, seen: Some(seen) } });
         let (Some(controller), Some(secret)) = (controller, cluster.secret()) else { return nobody(None) };
@@ -211,19 +236,18 @@ async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Re
         }
         let me = Peer { id: registration.id, secret: Secret::new(secret), limits: Limits::default() };
         let peers = Peers::new(env.clone(), me);
-        match peers.call(&address, REGISTER, registration.to_bytes(), REGISTER_MAX).await {
-            Ok(answer) => {
-                match decode_registered(answer).map_err(JoinError::Metadata)? {
-                    Ok(id) => {
-                        read_registration(&mut follower, id, registration.incarnation).await?;
-                        return Ok(Found::Controller(id, Box::new(follower)));
-                    }
-                    // It may have ended a moment ago.
-                    Err(_) if env.clock.monotonic() < began + TAKEN_MAX => sleep(RETRY).await,
-                    // Two live brokers advertise one address.
-                    Err(_) if registration.id != configured => registration.id = configured,
-                    Err(peer) => return Err(JoinError::IdTaken { id: registration.id, peer }),
-                }
+        match peers.request(Register, &address, &registration, REGISTER_MAX).await {
+            Ok(Ok(id)) => {
+                read_registration(&mut follower, id, registration.incarnation).await?;
+                return Ok(Found::Controller(id, Box::new(follower)));
+            }
+            // The broker with the same id may have stopped a moment ago.
+            Ok(Err(_)) if env.clock.monotonic() < began + TAKEN_MAX => sleep(BACKOFF.initial()).await,
+            // Two live brokers advertise one address.
+            Ok(Err(_)) if registration.id != configured => registration.id = configured,
+            Ok(Err(IdTaken { peer })) => return Err(JoinError::IdTaken { id: registration.id, peer }.into()),
+            Err(PeerError::BadResponse(corrupt)) => {
+                return Err(LoadError::BadResponse(corrupt).into());
             }
             Err(_) if has_ended(env, &known.peer, &registration.peer).await => {
                 tracing::info!(controller = known.id, "the last controller is gone");
@@ -250,7 +274,7 @@ async fn has_ended(env: &Env, peer: &str, own: &str) -> bool {
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
     let refused = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionRefused;
     let connects = async { env.net.connect(peer).await.err().is_some_and(refused) };
-    host(peer) == host(own) && timeout(RETRY, connects).await.unwrap_or(false)
+    host(peer) == host(own) && timeout(PROBE_TIMEOUT, connects).await.unwrap_or(false)
 }
 
 /// Reads up to this broker's registration and no further: the controller waits for its first heartbeat.
@@ -258,7 +282,7 @@ async fn read_registration(
     follower: &mut Follower<Cluster>,
     id: BrokerId,
     incarnation: [u8; 16],
-) -> Result<(), JoinError> {
+) -> Result<(), JoinFailure> {
     while follower.machine().broker(id).is_none_or(|own| own.registration.incarnation != incarnation) {
         let before = follower.next();
         match follower.advance_to(before.next()).await {
@@ -270,7 +294,7 @@ async fn read_registration(
     Ok(())
 }
 
-async fn advance(follower: &mut Follower<Cluster>) -> Result<(), JoinError> {
+async fn advance(follower: &mut Follower<Cluster>) -> Result<(), JoinFailure> {
     while let Err(error) = follower.advance().await {
         wait(error).await?;
     }
@@ -278,12 +302,12 @@ async fn advance(follower: &mut Follower<Cluster>) -> Result<(), JoinError> {
 }
 
 /// Waits for a store that does not answer.
-async fn wait(error: FollowError) -> Result<(), JoinError> {
+async fn wait(error: FollowError) -> Result<(), JoinFailure> {
     if !error.is_transient {
-        return Err(JoinError::Metadata(error.to_string()));
+        return Err(LoadError::Unreadable(error).into());
     }
     tracing::warn!(%error, "the cluster's metadata can't be read; trying again");
-    sleep(RETRY).await;
+    sleep(BACKOFF.initial()).await;
     Ok(())
 }
 
@@ -295,7 +319,7 @@ async fn begin(
     image: &Arc<Image<Cluster>>,
     registration: &mut Registration,
     last: Last,
-) -> Result<Shard<Cluster>, JoinError> {
+) -> Result<Shard<Cluster>, JoinFailure> {
     let store = stores.meta(ShardId::CLUSTER).await?;
     let config = ShardConfig {
         shard: ShardId::CLUSTER,
@@ -308,14 +332,14 @@ async fn begin(
         permit: klamm_shard::TakeoverPermit::default(),
     };
     let cluster = Shard::start(env.clone(), store, config, image.view());
-    cluster.ready().await.map_err(|why| match cluster.state() {
-        ShardState::Halted(_) => JoinError::Metadata(why),
+    cluster.ready().await.map_err(|_| match cluster.state() {
+        ShardState::Halted(halt) => JoinFailure::Metadata(LoadError::Halted(halt)),
         _ => ShardError::NotServing.into(),
     })?;
     let known = image.load();
     if let Err(why) = known.check_support(registration) {
         cluster.stop().await;
-        return Err(JoinError::Metadata(why.to_string()));
+        return Err(LoadError::Unsupported(why).into());
     }
     if let Err(error) = stores.verify(&known).await {
         cluster.stop().await;
@@ -353,7 +377,7 @@ async fn begin(
                 let last = last.ok_or(ShardError::NotServing)?;
                 if answers(env, registration, &last.registration, &image.load()).await {
                     if registration.id == configured {
-                        return Err(JoinError::IdTaken { id: configured, peer });
+                        return Err(JoinError::IdTaken { id: configured, peer }.into());
                     }
                     registration.id = configured;
                     continue;
@@ -361,11 +385,11 @@ async fn begin(
                 let (id, incarnation) = (registration.id, last.registration.incarnation);
                 let fence = Command::SetStanding { id, incarnation, standing: Standing::Fenced };
                 if !matches!(cluster.ask(fence).await?, Reply::Done) {
-                    return Err(JoinError::Metadata(FULL.to_owned()));
+                    return Err(LoadError::DiskFull.into());
                 }
             }
-            Reply::Unsupported(why) => return Err(JoinError::Metadata(why.to_string())),
-            _ => return Err(JoinError::Metadata(FULL.to_owned())),
+            Reply::Unsupported(why) => return Err(LoadError::Unsupported(why).into()),
+            _ => return Err(LoadError::DiskFull.into()),
         }
     };
     // Before the first topic, which would otherwise stay in one shard.
@@ -379,7 +403,7 @@ async fn begin(
     let own = own.map(|(id, _)| (id, registration.id)).collect();
     match cluster.ask(Command::Assign(own)).await? {
         Reply::Done => Ok(cluster),
-        _ => Err(JoinError::Metadata(FULL.to_owned())),
+        _ => Err(LoadError::DiskFull.into()),
     }
 }
 
@@ -395,7 +419,7 @@ async fn answers(env: &Env, from: &Registration, to: &Registration, image: &Clus
         waited: Duration::ZERO,
         fields: None,
     };
-    let told = peers.call(&address, HEARTBEAT, heartbeat.encode(), REGISTER_MAX).await;
+    let told = peers.request(SendHeartbeat, &address, &heartbeat, REGISTER_MAX).await;
     !matches!(told, Err(PeerError::NotSent(_)))
 }
 

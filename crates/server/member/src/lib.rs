@@ -12,6 +12,7 @@ mod calls;
 mod clocks;
 mod common;
 mod controller;
+mod error;
 mod fenced;
 mod follower;
 mod host;
@@ -21,6 +22,8 @@ mod removal;
 mod settings;
 mod timing;
 
-pub use joining::{JoinError, Joined, join};
+pub use error::{LoadCause, LoadError};
+pub use host::HostError;
+pub use joining::{JoinError, JoinFailure, Joined, join};
 pub use member::{Member, StartError};
 pub use settings::{OpenError, Settings, Stores};

@@ -1,6 +1,7 @@
 //! A running member: its role, its shards, and its answers to other brokers.
 
 use std::{
+    error::Error,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -12,9 +13,12 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use klamm_broker::{Broker, KINDS_FROM, Others};
 use klamm_cluster::{Cluster, Command, Standing};
-use klamm_env::ClusterTime;
-use klamm_model::{BrokerId, ShardId, StorageClass};
-use klamm_peer::{PeerError, PeerHandler, PeerServer, Peers, phase};
+use klamm_env::{Backoff, ClusterTime};
+use klamm_machine::PayloadReader;
+use klamm_model::{BrokerId, Replica, ShardId, StorageClass};
+use klamm_peer::{
+    Call as _, PeerError, PeerHandler, PeerServer, Peers, Refusal, Repeated, UnknownKind, phase, serve,
+};
 use klamm_shard::{Follower, Shard, ShardState};
 use klamm_store::Replication;
 use parking_lot::Mutex;
@@ -27,12 +31,12 @@ use tokio::{
 use crate::{
     Joined,
     calls::{
-        ENDS, HEARTBEAT, Heartbeat, LEAVE, NOT_CONTROLLER, PREPARE, REGISTER, RELEASE, REPLICAS, SERVING,
-        STORES, SUCCEED, Served, decode_registration, decode_replicas, decode_served, decode_shards,
-        encode_answer, encode_replicas, encode_served,
+        CheckStores, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Register, Release, ReportReplicas,
+        ReportServing, SendHeartbeat, Served, StoresRespond, Succeed,
     },
     common::Common,
     controller::Controller,
+    error::{FatalError, LoadError, ServeError, is_peer_stopping},
     follower,
     host::{Host, HostError},
     joining::Role,
@@ -48,8 +52,10 @@ const LOAD_MAX: Duration = Duration::from_secs(3);
 const CALL_MAX: Duration = Duration::from_secs(4);
 /// How long a broker that ends waits for the controller to give its shards away.
 const LEAVE_MAX: Duration = Duration::from_secs(12);
-/// Between two questions whether the next controller leads.
-const LEAVE_RETRY: Duration = Duration::from_millis(50);
+/// The delay before a request to leave is retried.
+const LEAVE_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(50));
+/// The delay after the metadata could not be read.
+const LOAD_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
 
 /// What the tasks of a member share.
 struct State {
@@ -100,9 +106,9 @@ impl State {
     }
 
     /// Stops serving for good. Without the cluster's state, access control lists and the owners of shards would go stale.
-    async fn fail(&self, why: String) {
+    async fn fail(&self, error: FatalError) {
         self.common.parts.set_cut_off(true);
-        self.failure.send_replace(Some(why));
+        self.failure.send_replace(Some(error.to_string()));
         self.common.host.close().await;
     }
 
@@ -130,7 +136,7 @@ impl State {
         if let Some(controller) = self.controller() {
             let _ = controller.cluster.ask(Command::SetReplicas(replicas)).await;
         } else if let Some(id) = image.controller() {
-            let _ = self.common.call(id, REPLICAS, encode_replicas(&replicas), CALL_MAX).await;
+            let _ = self.common.call(ReportReplicas, id, &Repeated(replicas), CALL_MAX).await;
         }
     }
 
@@ -142,15 +148,19 @@ impl State {
         let news = |served: &Served| image.owner(served.shard) != Some((self.common.id, served.epoch));
         let news: Vec<_> = hosted.serving.into_iter().filter(news).collect();
         if !news.is_empty() {
-            let told = match (self.controller(), image.controller()) {
+            let told: Result<(), Box<dyn Error + Send + Sync>> = match (self.controller(), image.controller())
+            {
                 (Some(controller), _) => {
                     let told =
                         timeout(CALL_MAX, controller.serving(&self.common, self.common.id, news)).await;
-                    told.unwrap_or_else(|late| Err(late.to_string()))
+                    match told {
+                        Ok(result) => result.map_err(Into::into),
+                        Err(elapsed) => Err(elapsed.into()),
+                    }
                 }
                 (None, Some(id)) => {
-                    let call = self.common.call(id, SERVING, encode_served(&news), CALL_MAX).await;
-                    call.map(drop).map_err(|error| error.to_string())
+                    let call = self.common.call(ReportServing, id, &Repeated(news), CALL_MAX).await;
+                    call.map_err(Into::into)
                 }
                 (None, None) => Ok(()),
             };
@@ -181,11 +191,11 @@ pub enum StartError {
         /// The shard.
         shard: ShardId,
         /// What was found.
-        why: String,
+        why: LoadError,
     },
     /// Its store can't be had.
     #[error("{0}")]
-    Store(String),
+    Store(HostError),
 }
 
 impl Member {
@@ -237,7 +247,7 @@ impl Member {
         }
         // Before the shards load: brokers that can't register would depose this controller.
         let server = listener
-            .and_then(|listener| PeerServer::start(&env, listener, me, Answers(Arc::clone(&state))).ok());
+            .and_then(|listener| PeerServer::start(&env, listener, me, CallHandler(Arc::clone(&state))).ok());
         let first = match &role {
             Role::Controller(cluster) => {
                 load_shards(&state, cluster).await?;
@@ -297,22 +307,22 @@ impl Member {
             state.resign();
             controller.cluster.stop().await;
             for (_, next) in others {
-                if common.call(next, SUCCEED, Bytes::new(), CALL_MAX).await.is_ok() {
+                if common.call(Succeed, next, &(), CALL_MAX).await.is_ok() {
                     return;
                 }
             }
             return;
         }
-        let ask = async |id| common.call(id, LEAVE, Bytes::new(), LEAVE_MAX).await;
+        let ask = async |id| common.call(Leave, id, &(), LEAVE_MAX).await;
         let asked = async {
             loop {
                 let controller = common.parts.image.load().controller()?;
                 match ask(controller).await {
                     Ok(_) => return None,
                     Err(PeerError::NotSent(_)) => return Some(controller),
-                    Err(PeerError::Refused(why)) if why == ENDS => return Some(controller),
+                    Err(error) if is_peer_stopping(&error) => return Some(controller),
                     // It may be well, or another one is the controller by now.
-                    Err(_) => sleep(LEAVE_RETRY).await,
+                    Err(_) => sleep(LEAVE_BACKOFF.initial()).await,
                 }
             }
         };
@@ -321,14 +331,14 @@ impl Member {
         // have ended, too. If all do, nobody is left to give the shards to.
         let given = async {
             for (_, next) in others.into_iter().filter(|(_, id)| *id != controller) {
-                let mut told = common.call(next, SUCCEED, Bytes::new(), CALL_MAX).await;
+                let mut told = common.call(Succeed, next, &(), CALL_MAX).await;
                 while told.is_ok() {
                     match ask(next).await {
                         Ok(_) => return,
                         // Not yet.
-                        Err(PeerError::Refused(why)) if why != ENDS => {
-                            sleep(LEAVE_RETRY).await;
-                            told = common.call(next, SUCCEED, Bytes::new(), CALL_MAX).await;
+                        Err(ref error @ PeerError::Refused(_)) if !is_peer_stopping(error) => {
+                            sleep(LEAVE_BACKOFF.initial()).await;
+                            told = common.call(Succeed, next, &(), CALL_MAX).await;
                         }
                         error => told = error,
                     }
@@ -368,8 +378,10 @@ async fn load_shards(state: &State, cluster: &Shard<Cluster>) -> Result<(), Star
         match state.look_after_shards().await {
             Ok(false) => break,
             Ok(true) => sleep(LOADING_LOOK).await,
-            Err((shard, HostError::Halted(why))) => return Err(StartError::Shard { shard, why }),
-            Err((_, error)) => return Err(StartError::Store(error.to_string())),
+            Err((shard, HostError::Halted(halt))) => {
+                return Err(StartError::Shard { shard, why: LoadError::Halted(halt) });
+            }
+            Err((_, error)) => return Err(StartError::Store(error)),
         }
         let now = common.env.clock.monotonic();
         if now > began + LOAD_MAX && state.controller().is_some_and(|controller| controller.has_followers()) {
@@ -432,7 +444,7 @@ async fn play(state: Arc<State>, mut role: Role, mut first: Option<(Arc<Controll
                 // What it serves may be old until it has heard of the next controller.
                 common.parts.set_cut_off(common.stores.are_shared());
                 if let Some(next) = next {
-                    let _ = common.call(next, SUCCEED, Bytes::new(), CALL_MAX).await;
+                    let _ = common.call(Succeed, next, &(), CALL_MAX).await;
                     tokio::join!(common.host.close(), controller.cluster.stop());
                 }
                 if let ShardState::Halted(why) = controller.cluster.state() {
@@ -460,20 +472,18 @@ async fn play(state: Arc<State>, mut role: Role, mut first: Option<(Arc<Controll
 }
 
 /// Reads the cluster's state, for as long as that takes. An error if this broker will never be able to.
-async fn load(common: &Common) -> Result<Follower<Cluster>, String> {
+async fn load(common: &Common) -> Result<Follower<Cluster>, FatalError> {
     loop {
-        let store = common.stores.meta(ShardId::CLUSTER).await.map_err(|error| error.to_string())?;
+        let store = common.stores.meta(ShardId::CLUSTER).await?;
         match Follower::<Cluster>::load(store).await {
             Ok(follower) => {
-                follower.machine().check_support(&common.registration).map_err(|why| why.to_string())?;
+                follower.machine().check_support(&common.registration).map_err(FatalError::Unsupported)?;
                 return Ok(follower);
             }
-            Err(error) if error.is_newer() => {
-                return Err(format!("the cluster's metadata can't be read: {error}"));
-            }
+            Err(error) if error.is_newer() => return Err(FatalError::Unreadable(error)),
             Err(error) => tracing::warn!(%error, "the cluster's metadata can't be read; trying again"),
         }
-        sleep(LOOK).await;
+        sleep(LOAD_BACKOFF.initial()).await;
     }
 }
 
@@ -483,63 +493,97 @@ fn has_other_controller(cluster: &Cluster, than: BrokerId) -> bool {
     controller.and_then(|id| cluster.broker(id)).is_some_and(|known| known.is_live())
 }
 
-/// Answers other brokers.
-struct Answers(Arc<State>);
+/// Serves the calls of other brokers.
+struct CallHandler(Arc<State>);
 
-impl PeerHandler for Answers {
-    async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, String> {
-        let (state, common) = (&*self.0, &self.0.common);
+impl PeerHandler for CallHandler {
+    async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
         if kind >= KINDS_FROM {
-            return common.broker.answer_peer(kind, body).await;
+            return self.0.common.broker.answer_peer(kind, body).await;
         }
+        Ok(self.dispatch(from, kind, PayloadReader::new(body)).await?)
+    }
+}
+
+impl CallHandler {
+    async fn dispatch(&self, from: BrokerId, kind: u16, input: PayloadReader) -> Result<Bytes, ServeError> {
+        let common = &self.0.common;
+        let Some(kind) = Kind::from_number(kind) else {
+            self.controller()?;
+            return Err(UnknownKind(kind).into());
+        };
         match kind {
-            RELEASE => {
-                let (state, shards) = (Arc::clone(&self.0), decode_shards(body)?);
-                // It ends, even if the caller waits no longer.
-                let released = tokio::spawn(async move { state.common.host.release(&shards).await });
-                return released.await.map(|()| Bytes::new()).map_err(|panic| panic.to_string());
+            Kind::SendHeartbeat => serve(SendHeartbeat, input, |request| self.heartbeat(from, request)).await,
+            Kind::Register => {
+                let controller = self.controller()?;
+                let new = Register::decode_request(input).map_err(ServeError::BadRegistration)?;
+                Ok(Register::encode_response(&controller.register(common, new).await?))
             }
-            PREPARE => {
-                common.prepare(&decode_shards(body)?).await;
-                return Ok(Bytes::new());
+            Kind::ReportServing => {
+                let controller = self.controller()?;
+                serve(ReportServing, input, |Repeated(shards)| controller.serving(common, from, shards)).await
             }
-            STORES => return Ok(encode_answer(common.stores.answer().await)),
-            SUCCEED => {
-                return match state.controller() {
-                    Some(_) => Ok(Bytes::new()),
-                    None if common.has_left() => Err(ENDS.to_owned()),
-                    // The caller may only be cut off from the controller, which would go on serving reads. If that has ended, an election follows.
-                    None if has_other_controller(&common.parts.image.load(), from) => Ok(Bytes::new()),
-                    None => {
-                        common.succeed.notify_one();
-                        Ok(Bytes::new())
-                    }
-                };
+            Kind::Leave => {
+                let controller = self.controller()?;
+                serve(Leave, input, |()| controller.leave(common, from)).await
             }
-            _ => {}
+            Kind::Release => serve(Release, input, |Repeated(shards)| self.release(shards)).await,
+            Kind::Succeed => serve(Succeed, input, |()| std::future::ready(self.succeed(from))).await,
+            Kind::Prepare => serve(Prepare, input, |Repeated(shards)| self.prepare(shards)).await,
+            Kind::CheckStores => serve(CheckStores, input, |()| self.check_stores()).await,
+            Kind::ReportReplicas => {
+                serve(ReportReplicas, input, |Repeated(replicas)| self.set_replicas(replicas)).await
+            }
         }
-        let no_controller = || if common.has_left() { ENDS } else { NOT_CONTROLLER }.to_owned();
-        let controller = state.controller().ok_or_else(no_controller)?;
-        match kind {
-            HEARTBEAT => {
-                let heartbeat = Heartbeat::decode(body)?;
-                let heard = controller.heartbeat(common, from, &heartbeat).await;
-                let reads_fields = heartbeat.fields.is_some_and(|fields| fields.reads_fields);
-                Ok(heard.encode(if reads_fields {
-                    common.settings.clock.cluster_time()
-                } else {
-                    ClusterTime::Unchecked
-                }))
-            }
-            REGISTER => controller.register(common, decode_registration(body)?).await,
-            SERVING => controller.serving(common, from, decode_served(body)?).await.map(|()| Bytes::new()),
-            LEAVE => controller.leave(common, from).await.map(|()| Bytes::new()),
-            REPLICAS => {
-                let replicas = Command::SetReplicas(decode_replicas(body)?);
-                let told = controller.cluster.ask(replicas).await;
-                told.map(|_| Bytes::new()).map_err(|error| error.to_string())
-            }
-            other => Err(format!("this broker does not know calls of kind {other}; it has another version")),
+    }
+
+    /// The controller, if this broker is it.
+    fn controller(&self) -> Result<Arc<Controller>, ServeError> {
+        match self.0.controller() {
+            Some(controller) => Ok(controller),
+            None if self.0.common.has_left() => Err(ServeError::Stopping),
+            None => Err(ServeError::NotController),
         }
+    }
+
+    async fn heartbeat(&self, from: BrokerId, heartbeat: Heartbeat) -> Result<HeartbeatResponse, ServeError> {
+        let (controller, common) = (self.controller()?, &self.0.common);
+        let heard = controller.heartbeat(common, from, &heartbeat).await;
+        let reads_fields = heartbeat.fields.is_some_and(|fields| fields.reads_fields);
+        let time = if reads_fields { common.settings.clock.cluster_time() } else { ClusterTime::Unchecked };
+        Ok(HeartbeatResponse { heard, time })
+    }
+
+    async fn release(&self, shards: Vec<ShardId>) -> Result<(), ServeError> {
+        let state = Arc::clone(&self.0);
+        // The task finishes the release even if the caller stops waiting.
+        Ok(tokio::spawn(async move { state.common.host.release(&shards).await }).await?)
+    }
+
+    fn succeed(&self, from: BrokerId) -> Result<(), ServeError> {
+        let common = &self.0.common;
+        match self.0.controller() {
+            Some(_) => {}
+            None if common.has_left() => return Err(ServeError::Stopping),
+            // The caller may only be cut off from the controller, which would go on serving reads. If that has ended, an election follows.
+            None if has_other_controller(&common.parts.image.load(), from) => {}
+            None => common.succeed.notify_one(),
+        }
+        Ok(())
+    }
+
+    async fn prepare(&self, shards: Vec<ShardId>) -> Result<(), ServeError> {
+        self.0.common.prepare(&shards).await;
+        Ok(())
+    }
+
+    async fn check_stores(&self) -> Result<StoresRespond, ServeError> {
+        Ok(StoresRespond(self.0.common.stores.answer().await))
+    }
+
+    async fn set_replicas(&self, replicas: Vec<(ShardId, Vec<Replica>)>) -> Result<(), ServeError> {
+        let controller = self.controller()?;
+        controller.cluster.ask(Command::SetReplicas(replicas)).await?;
+        Ok(())
     }
 }

@@ -1,0 +1,121 @@
+//! Why a member does not load a shard, refuses a call, or stops for good.
+
+use klamm_cluster::UnsupportedLevel;
+use klamm_machine::Corrupt;
+use klamm_model::BrokerId;
+use klamm_peer::{PeerError, UnknownKind};
+use klamm_shard::{FollowError, Halt, HaltCause, ShardError};
+
+use crate::OpenError;
+
+/// Why a starting broker can't load a shard, or can't use the metadata in shard 0.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// The shard halted while it loaded.
+    #[error("{0}")]
+    Halted(Halt),
+    /// The metadata can't be read, and a retry would not help.
+    #[error("{0}")]
+    Unreadable(FollowError),
+    /// This broker does not support the cluster's format level.
+    #[error("{0}")]
+    Unsupported(UnsupportedLevel),
+    /// The metadata's store has no space for the registration.
+    #[error("its disk has no storage space")]
+    DiskFull,
+    /// The controller's response to the registration can't be decoded.
+    #[error("a call between brokers: {0}")]
+    BadResponse(Corrupt),
+}
+
+/// The class of a [`LoadError`], which decides the advice for the operator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoadCause {
+    /// A later release wrote the data.
+    NewerFormat,
+    /// The disk is full.
+    DiskFull,
+    /// The data is damaged, or unusable for another reason.
+    Damaged,
+}
+
+impl LoadError {
+    /// Classifies the error.
+    pub fn cause(&self) -> LoadCause {
+        let is_newer = match self {
+            Self::DiskFull => return LoadCause::DiskFull,
+            Self::Halted(halt) => matches!(halt.cause(), HaltCause::NewerFormat),
+            Self::Unreadable(error) => error.is_newer(),
+            Self::Unsupported(error) => error.level > *error.supported.end(),
+            Self::BadResponse(corrupt) => corrupt.is_newer(),
+        };
+        if is_newer { LoadCause::NewerFormat } else { LoadCause::Damaged }
+    }
+}
+
+/// Why a member refuses a call. The caller receives only the text.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServeError {
+    #[error("a call between brokers: {0}")]
+    BadRequest(#[from] Corrupt),
+    #[error("{0}")]
+    BadRegistration(Corrupt),
+    #[error(transparent)]
+    UnknownKind(#[from] UnknownKind),
+    #[error("this broker is not the controller")]
+    NotController,
+    /// Brokers of all releases recognize this text, so it must not change. See [`is_peer_stopping`].
+    #[error("this broker ends")]
+    Stopping,
+    #[error("{0}")]
+    Unsupported(UnsupportedLevel),
+    #[error("its disk is full")]
+    DiskFull,
+    #[error(transparent)]
+    Shard(#[from] ShardError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
+
+/// Whether the peer refused a call because it is stopping, and so will not be the controller.
+pub(crate) fn is_peer_stopping(error: &PeerError) -> bool {
+    matches!(error, PeerError::Refused(refusal) if refusal.is(&ServeError::Stopping))
+}
+
+/// Why a broker can't stay in its cluster.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FatalError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// A later release wrote the metadata.
+    #[error("the cluster's metadata can't be read: {0}")]
+    Unreadable(FollowError),
+    #[error("{0}")]
+    Unsupported(UnsupportedLevel),
+    #[error("another broker, at {peer}, has taken the id {id}")]
+    IdTaken { id: BrokerId, peer: String },
+    /// Shard 0 halted while this broker took it over.
+    #[error("{0}")]
+    Halted(Halt),
+}
+
+#[cfg(test)]
+#[test]
+fn recognizes_the_released_refusal_of_a_stopping_broker() {
+    let refused = |text: &str| PeerError::Refused(klamm_peer::Refusal::new(text));
+    assert!(is_peer_stopping(&refused("this broker ends")));
+    assert!(!is_peer_stopping(&refused("this broker is not the controller")));
+}
+
+#[cfg(test)]
+#[test]
+fn load_errors_are_classified() {
+    use klamm_model::FormatLevel;
+
+    let unsupported =
+        |level, supported| LoadError::Unsupported(UnsupportedLevel { level, supported }).cause();
+    let (first, second) = (FormatLevel::FIRST, FormatLevel::CALL_FIELDS);
+    assert_eq!(unsupported(second, first..=first), LoadCause::NewerFormat);
+    assert_eq!(unsupported(first, second..=second), LoadCause::Damaged);
+    assert_eq!(LoadError::DiskFull.cause(), LoadCause::DiskFull);
+}
