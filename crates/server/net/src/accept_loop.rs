@@ -2,11 +2,11 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use klamm_env::{Connection, Listener};
+use klamm_env::{Backoff, Connection, Listener};
 use tokio::{sync::Semaphore, task::JoinSet, time::sleep};
 
-/// The pause after an error of accepting.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The delay after `accept` fails.
+const ACCEPT_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 
 /// Serves each connection of a listener, `count_max` at a time; further ones wait. Never ends; dropping the future ends all connections. `failed` is
 /// told why no connection can be accepted at the moment.
@@ -32,7 +32,7 @@ pub async fn serve_each<F: Future<Output = ()> + Send + 'static>(
             }
             Err(error) => {
                 failed(error);
-                sleep(PAUSE).await;
+                sleep(ACCEPT_BACKOFF.initial()).await;
             }
         }
     }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_env::{Clock, Connection, Listener};
+use klamm_env::{Backoff, Clock, Connection, Listener};
 use tokio::task::JoinHandle;
 use tracing::{debug, error, info, warn};
 
@@ -21,9 +21,8 @@ use crate::{
     signals::Order,
 };
 
-/// The pause after an error of accepting, doubled with each that follows.
-const BACKOFF_MIN: Duration = Duration::from_millis(5);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The delay after `accept` fails.
+const ACCEPT_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(5), Duration::from_secs(1));
 /// A connection that the service does not want is closed after this time (Kafka's `quota.window.size.seconds`).
 const REFUSED_HOLD: Duration = Duration::from_secs(1);
 
@@ -114,11 +113,11 @@ async fn accept<S: Service>(
     shared: Arc<Shared>,
     local: SocketAddr,
 ) {
-    let mut pause = BACKOFF_MIN;
+    let mut failures = 0u32;
     loop {
         match listener.accept().await {
             Ok(connection) => {
-                pause = BACKOFF_MIN;
+                failures = 0;
                 admit(connection, &*service, &shared, local);
             }
             Err(error) => {
@@ -126,8 +125,8 @@ async fn accept<S: Service>(
                 if shared.refused_lines.allows(shared.clock.monotonic()) {
                     warn!(%error, "cannot accept connections; trying again");
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(BACKOFF_MAX);
+                failures = failures.saturating_add(1);
+                tokio::time::sleep(ACCEPT_BACKOFF.delay(failures)).await;
             }
         }
     }

@@ -13,7 +13,7 @@ use super::Driver;
 use crate::{close_reason::CloseReason, limits::FRAME_BYTES_PER_SECOND_MIN, service::Session};
 
 /// The clock and the timer may disagree by so much without the timer firing in circles.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
+const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 /// A timer.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(super) struct Timer {
 impl Timer {
     /// Arms the timer for `at`, if it is not to fire before. Ready when it fired.
     fn poll(&mut self, now: Duration, at: Duration, cx: &mut Context<'_>) -> Poll<()> {
-        let pause = at.saturating_sub(now).max(PAUSE_MIN);
+        let pause = at.saturating_sub(now).max(SLEEP_MIN);
         match &mut self.armed {
             Some((armed, _)) if *armed <= at => {}
             Some((armed, timer)) => {
