@@ -18,53 +18,30 @@ mod share_groups;
 pub(crate) mod tables;
 mod topics;
 
-use std::{net::SocketAddr, sync::Arc};
-
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use klamm_backup_api::{self as api, Call, Envelope, Failure, PartitionKey};
 use klamm_model::{PartitionId, TopicId};
 use prost::Message;
 
 use crate::{
-    Answer, Broker, Operation, Principal, Resource,
+    Operation, Resource,
     observability::{access_log::resource_name, audit},
+    request::private_api::{Caller, PrivateApi, Request, Response},
 };
 
-/// Who calls.
-pub(crate) struct Caller {
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) principal: Principal,
-    pub(crate) peer: SocketAddr,
-}
+pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
+    key_and_version: (api::API_KEY, api::API_VERSION),
+    call_name: "backup call",
+    response_name: "the response to a backup call",
+    handle,
+};
 
-/// Whether a frame is a call of this API.
-pub(crate) fn is_call(frame: &[u8]) -> bool {
-    frame.starts_with(&api::API_KEY.to_be_bytes())
-}
-
-/// The correlation id and the envelope of a call.
-pub(crate) fn parse(mut frame: Bytes) -> Option<(i32, Envelope)> {
-    let (_key, version) = (frame.try_get_i16().ok()?, frame.try_get_i16().ok()?);
-    let correlation_id = frame.try_get_i32().ok()?;
-    let client_id_bytes = usize::try_from(frame.try_get_i16().ok()?).unwrap_or(0);
-    if version != api::API_VERSION || frame.len() < client_id_bytes {
-        return None;
-    }
-    frame.advance(client_id_bytes);
-    Some((correlation_id, Envelope::decode(frame)?))
-}
-
-/// Responds to a call.
-pub(crate) async fn respond(caller: Caller, correlation_id: i32, call: Envelope) -> Answer {
-    let mut pieces = match dispatch(&caller, call).await {
-        Ok(pieces) => pieces,
-        Err(failure) => Envelope::encode(api::FAILURE, &failure, Vec::new()),
-    };
-    let Ok(length) = i32::try_from(4 + pieces.iter().map(Bytes::len).sum::<usize>()) else {
-        return Answer::Close("the response to a backup call is too large for a frame".to_owned());
-    };
-    pieces.insert(0, Bytes::from([length.to_be_bytes(), correlation_id.to_be_bytes()].concat()));
-    Answer::Frame(pieces)
+fn handle(caller: Caller, request: Request) -> Option<Response> {
+    let call = Envelope::decode(request.body)?;
+    Some(Box::pin(async move {
+        let response = dispatch(&caller, call).await;
+        response.unwrap_or_else(|failure| Envelope::encode(api::FAILURE, &failure, Vec::new()))
+    }))
 }
 
 async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure> {

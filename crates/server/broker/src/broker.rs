@@ -25,7 +25,10 @@ use crate::{
     cluster::{
         departed::Departed, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::Freshness,
     },
-    fetch::{read_replicas::ReadReplicas, replica_selector::ReplicaSelector, sessions::FetchSessions},
+    fetch::{
+        filter_pools::FilterPools, read_replicas::ReadReplicas, replica_selector::ReplicaSelector,
+        sessions::FetchSessions,
+    },
     groups::patterns::Patterns,
     mirror,
     observability::{
@@ -33,7 +36,7 @@ use crate::{
         share_counts::ShareCounts, telemetry::Telemetry, traffic::Traffic,
     },
     offsets_topic::{self, partitions::DerivedLogs},
-    produce::producer_ids::ProducerIds,
+    produce::{inflate_budget::SerialLane, producer_ids::ProducerIds},
     registry::metrics::Responses,
     request::quotas::Accounts,
     share::sessions::ShareSessions,
@@ -83,6 +86,10 @@ pub struct Broker {
     pub(crate) authorizer: Arc<dyn Authorizer>,
     pub(crate) parts: Parts,
     pub(crate) producer_ids: Arc<ProducerIds>,
+    /// Validates the batches that expand most, one at a time.
+    pub(crate) serial_lane: SerialLane,
+    /// Limits the memory of large batches that are being filtered.
+    pub(crate) filter_pools: FilterPools,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) derived_logs: DerivedLogs,
     pub(crate) read_replicas: ReadReplicas,
@@ -144,6 +151,8 @@ impl Broker {
         Self {
             loggers: Loggers::default(),
             reload_asked: Notify::new(),
+            serial_lane: SerialLane::default(),
+            filter_pools: FilterPools::default(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
             derived_logs: DerivedLogs::default(),
             read_replicas: ReadReplicas::default(),

@@ -1,6 +1,7 @@
 //! The broker among others: its shards, calls to peers, and changes of topics that reach several shards.
 
 pub(crate) mod assignments;
+pub(crate) mod calls;
 pub(crate) mod departed;
 pub(crate) mod effects;
 mod factors;

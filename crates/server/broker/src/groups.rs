@@ -3,7 +3,7 @@
 //! ends.
 
 pub(crate) mod coordinators;
-mod errors;
+pub(crate) mod errors;
 mod notices;
 pub(crate) mod patterns;
 mod task;

@@ -33,11 +33,12 @@ pub use auth::authorizer::{AllowClients, Authorizer, ByAcls, Operation, Resource
 pub use auth::plain_users::PlainUsers;
 pub use auth::principal::Principal;
 pub use auth::sessions::LogoutError;
-pub use backup::tables::TableStore;
+pub use backup::tables::{TableStore, TableStoreError};
 pub use broker::{Broker, BrokerConfig};
+pub use cluster::calls::KINDS_FROM;
 pub use cluster::followers::Followers;
 pub use cluster::local_shards::{PartitionShard, Parts};
-pub use cluster::peer_rpc::{KINDS_FROM, Others};
+pub use cluster::peer_rpc::Others;
 pub use config::dynamic::{CopyRate, CopyRates, Tunables};
 pub use config::entries::{ConfigType, SetBy, Setting};
 pub use config::log_config::LogConfig;

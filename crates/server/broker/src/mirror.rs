@@ -18,7 +18,10 @@ use klamm_cluster::{Cluster, Topic};
 use klamm_env::watch;
 use klamm_protocol::ErrorCode;
 
-pub use self::partitions::{Tail, WriteError};
+pub use self::{
+    partitions::{Tail, WriteError},
+    topics::ChangeError,
+};
 use crate::{Broker, Principal, observability::audit};
 
 /// What runs a broker's mirrors.

@@ -8,16 +8,16 @@ mod marker_sender;
 mod producing;
 mod refusal_log;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use bytes::Bytes;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::PartitionId;
+use klamm_peer::{PeerError, Refusal};
 use klamm_protocol::ErrorCode;
 use klamm_transaction::{Command, Participants, Producer, Reply, Request, TransactionError};
 
-use crate::{Broker, cluster::peer_rpc::JOIN, groups::coordinators::ask_transactions};
+use crate::{Broker, cluster::calls::JoinTransaction, groups::coordinators::ask_transactions};
 
+pub(crate) use crate::cluster::calls::Joining;
 pub(crate) use commit_gate::{CommitGate, LEASE};
 pub(crate) use marker_sender::run;
 pub(crate) use producing::join;
@@ -25,8 +25,8 @@ pub(crate) use refusal_log::log_refused_end;
 
 /// How long a request waits for the end of the last transaction. After that, the client is told to ask again.
 const WAIT_MAX: Duration = Duration::from_secs(2);
-/// After this time it looks again in any case.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// How often a waiting request checks whether that transaction has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long another coordinator may take.
 const CALL_MAX: Duration = Duration::from_secs(4);
 
@@ -60,14 +60,6 @@ fn with_producer_id(request: Request, id: i64) -> Request {
     }
 }
 
-/// What is to take part in a transaction.
-pub(crate) struct Joining {
-    pub(crate) producer: Producer,
-    pub(crate) participants: Participants,
-    /// Whether it takes part from now on. Older clients have added it before.
-    pub(crate) adds: bool,
-}
-
 impl Joining {
     /// A group's offsets.
     pub(crate) fn group(producer: Producer, group: &str, adds: bool) -> Self {
@@ -87,25 +79,6 @@ impl Joining {
             true => Request::Join { producer, participants },
             false => Request::Verify { producer, participants },
         }
-    }
-
-    fn encode(&self, id: &str) -> Bytes {
-        let mut out = PayloadWriter::default();
-        out.bytes(id.as_bytes());
-        out.i64(self.producer.id);
-        out.i32(self.producer.epoch.into());
-        out.u8(self.adds.into());
-        self.participants.encode(&mut out);
-        out.finish().concat().into()
-    }
-
-    fn decode(body: Bytes) -> Result<(String, Self), Corrupt> {
-        let mut input = PayloadReader::new(body);
-        let (id, producer_id, epoch) = (input.text()?, input.i64()?, input.i32()?);
-        let epoch = epoch.try_into().map_err(|_| Corrupt("a producer's epoch"))?;
-        let adds = input.u8()? == 1;
-        let participants = Participants::decode(&mut input)?;
-        Ok((id, Self { producer: Producer { id: producer_id, epoch }, participants, adds }))
     }
 }
 
@@ -131,7 +104,7 @@ impl Broker {
                 Reply::Refused(TransactionError::ConcurrentTransactions)
                     if self.env.clock.monotonic() - began < WAIT_MAX =>
                 {
-                    let _ = tokio::time::timeout(LOOK_AGAIN, ended).await;
+                    let _ = tokio::time::timeout(POLL_INTERVAL, ended).await;
                 }
                 Reply::Refused(error) => return Err(code(error)),
                 Reply::Full => return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
@@ -160,25 +133,19 @@ impl Broker {
         let Some(others) = others else { return self.join_here(id, joining).await };
         let image = self.parts.image.load();
         let (owner, _) = image.owner(shard).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        let told = others.call_around(&image, owner, JOIN, joining.encode(id), CALL_MAX).await;
-        let mut input = PayloadReader::new(told.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?);
-        match (input.i32(), input.u64()) {
-            (Ok(0), Ok(number)) => Ok(number),
-            (Ok(code), Ok(_)) => Err(ErrorCode(i16::try_from(code).unwrap_or(-1))),
-            _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
+        let request = (id.to_owned(), joining);
+        match others.call_or_relay(JoinTransaction, &image, owner, &request, CALL_MAX).await {
+            Ok(result) => result,
+            Err(PeerError::BadResponse(_)) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
+            Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
         }
     }
 
-    /// Answers [`Self::join_transaction`] of another broker.
-    pub(crate) async fn answer_join(self: &Arc<Self>, body: Bytes) -> Result<Bytes, String> {
-        let (id, joining) = Joining::decode(body).map_err(|corrupt| corrupt.to_string())?;
-        let (code, number) = match self.join_here(&id, joining).await {
-            Ok(number) => (ErrorCode::NONE, number),
-            Err(code) => (code, 0),
-        };
-        let mut out = PayloadWriter::default();
-        out.i32(code.0.into());
-        out.u64(number);
-        Ok(out.finish().concat().into())
+    /// Serves [`JoinTransaction`].
+    pub(crate) async fn answer_join(
+        &self,
+        (id, joining): (String, Joining),
+    ) -> Result<Result<u64, ErrorCode>, Refusal> {
+        Ok(self.join_here(&id, joining).await)
     }
 }

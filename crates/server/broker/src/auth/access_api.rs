@@ -1,6 +1,6 @@
 //! The frames of the private API for roles and access checks. `klamm-access-api` describes them, and has the client.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use klamm_access_api::{API, Decision, Failure, Request, Rule};
@@ -9,35 +9,28 @@ use serde_json::{Value, json};
 
 use super::roles::{MemberChange, RoleAdmin};
 use crate::{
-    Answer, Broker, Operation, Principal, Resource,
-    request::private_api::{self, Call},
+    Broker, Operation, Principal, Resource,
+    request::private_api::{self, Caller, PrivateApi, Response},
 };
 
 /// Enough for tens of thousands of members.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// Whether a frame is a call of this API.
-pub(crate) fn is_call(frame: &[u8]) -> bool {
-    frame.starts_with(&API.0.to_be_bytes())
+pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
+    key_and_version: API,
+    call_name: "call about roles",
+    response_name: "the response about roles",
+    handle,
+};
+
+fn handle(caller: Caller, request: private_api::Request) -> Option<Response> {
+    Some(Box::pin(async move {
+        let result = dispatch(&caller.broker, &caller.principal, caller.peer, &request.body).await;
+        vec![Bytes::from(json!(result).to_string())]
+    }))
 }
 
-/// None if the frame is truncated, or has another version.
-pub(crate) fn parse(frame: Bytes) -> Option<Call> {
-    private_api::parse(API, frame)
-}
-
-/// Responds to a call.
-pub(crate) async fn respond(
-    broker: Arc<Broker>,
-    principal: Principal,
-    from: SocketAddr,
-    call: Call,
-) -> Answer {
-    let body = json!(handle(&broker, &principal, from, &call.body).await).to_string();
-    private_api::response(call.correlation_id, body.into_bytes(), "roles")
-}
-
-async fn handle(
+async fn dispatch(
     broker: &Broker,
     principal: &Principal,
     address: SocketAddr,

@@ -21,7 +21,7 @@ pub(crate) enum TokenError {
     NotConfigured,
     /// The verifier refused the token, for this reason.
     #[error("{0}")]
-    Invalid(String),
+    Invalid(klamm_bearer::BadToken),
     /// The token has groups, which the cluster's format level does not allow.
     #[error(transparent)]
     LevelTooLow(#[from] LevelTooLow),
@@ -226,7 +226,7 @@ impl State {
         match std::mem::replace(&mut self.exchange, Exchange::None) {
             Exchange::None | Exchange::Failed => Err(Refused::State("SaslAuthenticate is not expected now")),
             Exchange::Chosen(Sasl::Plain) => {
-                let login = plain::read(token).map_err(|why| Refused::Failed(why.to_owned()))?;
+                let login = plain::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
                 self.attempt.1 = Some(login.user.to_owned());
                 let is_right = match &listener.plain_users {
                     Some(users) => users.accepts(login.user, login.password),
@@ -259,7 +259,7 @@ impl State {
                 Ok((token, None))
             }
             Exchange::Chosen(Sasl::Token) => {
-                let token = klamm_bearer::read(token).map_err(|why| Refused::Failed(why.to_owned()))?;
+                let token = klamm_bearer::read(token).map_err(|why| Refused::Failed(why.to_string()))?;
                 match broker.check_token(listener.tokens.as_deref(), token) {
                     Ok((principal, expires_ms)) => {
                         Ok((Vec::new(), Some(Known { principal, until_ms: Some(expires_ms) })))

@@ -13,8 +13,10 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use klamm_access_api::Failure;
 use klamm_cluster::{Cluster, SecurityChange};
+use klamm_env::Backoff;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::FormatLevel;
+use klamm_peer::Refusal;
 use klamm_security::{
     Mechanism,
     session::{self, EndedSessions, LIFETIME_MS_MAX, SIGNATURE_BYTES, SessionId},
@@ -22,12 +24,12 @@ use klamm_security::{
 use parking_lot::Mutex;
 
 use super::authentication::Verified;
-use crate::{Broker, Identity, Principal, Sasl, cluster::peer_rpc::END_SESSION, observability::audit};
+use crate::{Broker, Identity, Principal, Sasl, cluster::calls::EndSession, observability::audit};
 
 const VERSION: u8 = 1;
 /// How long a logout waits for the controller.
 const LOGOUT_TIMEOUT: Duration = Duration::from_secs(8);
-const BACKOFF: Duration = Duration::from_millis(200);
+const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 
 /// A logout did not reach the other brokers.
 #[derive(Debug, thiserror::Error)]
@@ -81,12 +83,12 @@ impl Claims {
     fn decode(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut input = PayloadReader::new(Bytes::copy_from_slice(bytes));
         if input.u8()? != VERSION {
-            return Err(Corrupt("a session's version"));
+            return Err(Corrupt::Malformed("a session's version"));
         }
         let id = SessionId { issued_ms: input.i64()?, nonce: input.u64()? };
         let (expires_ms, method) = (input.i64()?, input.u8()?);
         let method = Method::ALL.into_iter().find(|known| *known as u8 == method);
-        let method = method.ok_or(Corrupt("a session's login method"))?;
+        let method = method.ok_or(Corrupt::Malformed("a session's login method"))?;
         Ok(Self { id, expires_ms, method, principal: Principal::from_text(&input.text()?) })
     }
 }
@@ -155,7 +157,7 @@ impl Broker {
             SecurityChange::EndSession { user: principal.as_str().to_owned(), id, expired_before_ms };
         let shared = async {
             while self.share_logout(&change).await.is_none() {
-                tokio::time::sleep(BACKOFF).await;
+                tokio::time::sleep(BACKOFF.initial()).await;
             }
         };
         tokio::time::timeout(LOGOUT_TIMEOUT, shared).await.map_err(|_| LogoutError)
@@ -166,17 +168,15 @@ impl Broker {
             return self.secure_everywhere(vec![change.clone()]).await.ok();
         }
         let (image, others) = (self.parts.image.load(), self.parts.others()?);
-        let call =
-            others.call(&image, image.controller()?, END_SESSION, change.to_bytes().into(), LOGOUT_TIMEOUT);
-        call.await.ok().map(drop)
+        others.call(EndSession, &image, image.controller()?, change, LOGOUT_TIMEOUT).await.ok()
     }
 
-    /// Responds to [`END_SESSION`].
-    pub(crate) async fn answer_end_session(&self, body: Bytes) -> Result<Bytes, Failure> {
-        let Ok(change @ SecurityChange::EndSession { .. }) = SecurityChange::from_bytes(&body) else {
-            return Err(Failure::Invalid("the call names no session".to_owned()));
-        };
-        self.secure_everywhere(vec![change]).await.map(|()| Bytes::new())
+    /// Serves [`EndSession`].
+    pub(crate) async fn answer_end_session(&self, change: SecurityChange) -> Result<(), Refusal> {
+        if !matches!(change, SecurityChange::EndSession { .. }) {
+            return Err(Failure::Invalid("the call names no session".to_owned()).into());
+        }
+        Ok(self.secure_everywhere(vec![change]).await?)
     }
 
     /// The claims of a session with a valid signature, unless it has expired or the cluster has ended it.

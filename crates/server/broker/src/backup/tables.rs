@@ -13,15 +13,18 @@ use crate::{Broker, Operation, Resource};
 /// The folder of the catalog's entries.
 pub(super) const CATALOG: &str = "_catalog";
 
-/// The store of SQL's catalog and tables. Errors are for a person.
+/// The error of a [`TableStore`], whose type depends on its backend. The broker only reports it.
+pub type TableStoreError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The store of SQL's catalog and tables.
 #[async_trait]
 pub trait TableStore: Send + Sync {
     /// The files below a folder, by path: each with its size, and the time of its writing in milliseconds.
-    async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>, String>;
+    async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>, TableStoreError>;
     /// A range of a file; None if there is no such file.
-    async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, String>;
+    async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, TableStoreError>;
     /// Writes one of the `chunks` of a file. They come in order, and the file appears with the last.
-    async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<(), String>;
+    async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<(), TableStoreError>;
 }
 
 impl Broker {

@@ -9,13 +9,16 @@ mod leader;
 use std::sync::Arc;
 
 use klamm_cluster::{Command, NewTopic, Topic, topic_config::Configs};
-use klamm_model::{Offset, PartitionId, StorageClass};
+use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::ErrorCode;
 
 use crate::{
     Broker,
     auth::authorizer::Operation,
-    cluster::topics::{TopicError, created},
+    cluster::{
+        calls::Until,
+        topics::{TopicError, created},
+    },
     offsets_topic,
     request::{context::Incoming, errors},
 };
@@ -23,12 +26,11 @@ use crate::{
 /// The configuration that names the source. It is not kept.
 pub(crate) const FORK: &str = "klamm.fork";
 
-/// Up to where a fork has its source's records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Until {
-    Now,
-    Offset(Offset),
-    Time(i64),
+/// A value of [`FORK`] that can't be parsed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{FORK}={value} is invalid; write TOPIC, TOPIC@OFFSET or TOPIC@time=MILLISECONDS")]
+struct InvalidFork {
+    value: String,
 }
 
 /// A topic to fork.
@@ -37,7 +39,7 @@ pub(crate) struct Fork {
     until: Until,
 }
 
-fn parse(value: &str) -> Result<(&str, Until), String> {
+fn parse(value: &str) -> Result<(&str, Until), InvalidFork> {
     let Some((name, until)) = value.split_once('@') else { return Ok((value, Until::Now)) };
     let (number, until): (_, fn(i64) -> Until) = match until.strip_prefix("time=") {
         Some(time) => (time, Until::Time),
@@ -45,7 +47,7 @@ fn parse(value: &str) -> Result<(&str, Until), String> {
     };
     match number.parse() {
         Ok(number) if number >= 0 => Ok((name, until(number))),
-        _ => Err(format!("{FORK}={value} is invalid; write TOPIC, TOPIC@OFFSET or TOPIC@time=MILLISECONDS")),
+        _ => Err(InvalidFork { value: value.to_owned() }),
     }
 }
 
@@ -53,7 +55,7 @@ impl Fork {
     /// Takes the wish for a fork out of a new topic's configurations, and adds the source's.
     pub(crate) fn take(incoming: &Incoming, configs: &mut Configs) -> Result<Option<Self>, TopicError> {
         let Some(value) = configs.remove(FORK) else { return Ok(None) };
-        let (name, until) = parse(&value).map_err(|why| (ErrorCode::INVALID_CONFIG, why))?;
+        let (name, until) = parse(&value).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
         let source = incoming.find(Operation::Read, name, klamm_protocol::Uuid::ZERO);
         let source = source.map_err(|code| (code, format!("can't fork topic '{name}': {}", code.text())))?;
         offsets_topic::require_stored(source.id, "forked")?;

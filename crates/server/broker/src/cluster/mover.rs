@@ -19,7 +19,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use klamm_cluster::{Cluster, Command, Reply};
-use klamm_env::{Env, LogLimit};
+use klamm_env::{Backoff, Env, LogLimit};
 use klamm_model::{BrokerId, PartitionId, TopicId};
 use klamm_shard::{Image, Shard, ShardError};
 use tokio::{sync::Notify, task::JoinHandle};
@@ -30,8 +30,8 @@ use crate::Parts;
 /// Partitions that are copied at the same time.
 const AT_ONCE: usize = 16;
 
-/// After this time what failed is tried again.
-const RETRY: Duration = Duration::from_secs(2);
+/// The delay before a failed move is retried.
+const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 
 /// The task's handle; dropping it ends the task.
 pub(crate) struct Mover {
@@ -122,7 +122,7 @@ impl Running {
             if placed.is_ok() && self.failed.is_empty() {
                 retry.set(Fuse::terminated());
             } else if retry.is_terminated() {
-                retry.set(tokio::time::sleep(RETRY).fuse());
+                retry.set(tokio::time::sleep(BACKOFF.initial()).fuse());
             }
             tokio::select! { biased;
                 Some((id, result)) = moves.next(), if !moves.is_empty() => self.done(id, result),

@@ -11,7 +11,7 @@ use std::{
 };
 
 use klamm_cluster::{Cluster, Command, Effect, EffectKind, OFFSETS_RESERVED, Reply, Topic};
-use klamm_env::{Clock, LogLimit, watch};
+use klamm_env::{Backoff, Clock, LogLimit, watch};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, ProducerId, ShardId, StorageClass, TopicId, planted};
 use klamm_partition::Command as PartitionCommand;
 use klamm_shard::{Ack, ShardError, ShardState};
@@ -33,9 +33,10 @@ const _: () = assert!(
     "one shard that is stuck makes nobody else late"
 );
 
-/// After this time what failed is tried again, and what waits for a broker.
-const RETRY: Duration = Duration::from_millis(500);
-const RETRY_WAITING: Duration = Duration::from_millis(50);
+/// The delay before a failed effect is retried.
+const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
+/// The same while an effect waits for a broker to serve its shard.
+const WAITING_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(50));
 
 /// Whether an effect only frees space in a homed shard whose brokers are down. That may last for days, so nothing waits for it.
 fn is_deferred(image: &Cluster, effect: &Effect) -> bool {
@@ -163,8 +164,10 @@ impl MarkerSender {
             let retry = async {
                 match all {
                     true => std::future::pending().await,
-                    false if self.progress.borrow().waiting.is_empty() => tokio::time::sleep(RETRY).await,
-                    false => tokio::time::sleep(RETRY_WAITING).await,
+                    false if self.progress.borrow().waiting.is_empty() => {
+                        tokio::time::sleep(BACKOFF.initial()).await
+                    }
+                    false => tokio::time::sleep(WAITING_BACKOFF.initial()).await,
                 }
             };
             tokio::select! { biased;

@@ -64,7 +64,8 @@ impl Broker {
             let why = format!("at most {PARTITIONS_MAX} partitions to a topic");
             return Err((ErrorCode::INVALID_PARTITIONS, why));
         }
-        let configs = topic_config::check(&configs).map_err(|why| (ErrorCode::INVALID_CONFIG, why))?;
+        let configs =
+            topic_config::check(&configs).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
         let allowed = self.parts.image.load().check_config_levels(&Configs::new(), &configs);
         allowed.map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
         let class = topic_configs::storage_class(&configs, class);

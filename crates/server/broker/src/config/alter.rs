@@ -157,7 +157,9 @@ pub(crate) fn of_group(incoming: &Incoming, group: &str, change: ConfigsChange) 
     let change = incoming.broker.check_group_change(group, change)?;
     let owner = ConfigOwner::Group(group.to_owned());
     let image = incoming.broker.parts.image.load();
-    let after = image.configs_after(&owner, &change).map_err(|why| (ErrorCode::INVALID_CONFIG, why))?;
+    let after = image
+        .configs_after(&owner, &change)
+        .map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
     let change = dead_letter_owner::with_owner(incoming, group, change, &image.configs_of(&owner), &after)?;
     Ok(Change::Owner(owner, change))
 }
@@ -216,7 +218,9 @@ async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChang
             broker.followers.have(cluster.durable()).await;
             Ok(())
         }
-        Reply::Configured(Err(ConfigError::Invalid(why))) => Err((ErrorCode::INVALID_CONFIG, why)),
+        Reply::Configured(Err(ConfigError::Invalid(error))) => {
+            Err((ErrorCode::INVALID_CONFIG, error.to_string()))
+        }
         _ => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
     }
 }
@@ -258,7 +262,7 @@ async fn apply(
         }
     };
     result.map_err(|error| match error {
-        ConfigError::Invalid(why) => (ErrorCode::INVALID_CONFIG, why),
+        ConfigError::Invalid(error) => (ErrorCode::INVALID_CONFIG, error.to_string()),
         ConfigError::UnknownTopic => {
             (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("The topic '{}' does not exist.", topic.name))
         }

@@ -5,7 +5,10 @@
 
 use std::sync::Arc;
 
-use klamm_cluster::{ConfigChange, ConfigOwner, ConfigsChange, topic_config::Form};
+use klamm_cluster::{
+    ConfigChange, ConfigOwner, ConfigsChange,
+    topic_config::{Form, InvalidValue},
+};
 use klamm_protocol::ErrorCode;
 
 use super::{
@@ -20,6 +23,34 @@ use crate::Broker;
 
 /// The longest group id that Kafka's protocol carries.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
+
+/// Why a group's configuration is refused. The messages are Kafka's.
+#[derive(Debug, thiserror::Error)]
+enum GroupConfigError {
+    #[error("Unknown group config name: {}", .0.escape_debug())]
+    UnknownKey(String),
+    #[error("Unknown group config name: {}; streams groups are not supported", .0.escape_debug())]
+    StreamsKey(String),
+    #[error(transparent)]
+    Value(#[from] InvalidValue),
+    #[error(
+        "Invalid value {value} for configuration {key}: Invalid value `{value}` for configuration {key}. The value must be either \
+         'earliest', 'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",
+        value = .0.escape_debug(),
+        key = OFFSET_RESET.name
+    )]
+    OffsetReset(String),
+    #[error("{}: DLQ topic name must not start with '__'", DEAD_LETTER_TOPIC.name)]
+    InternalDeadLetterTopic,
+    #[error("{key} must be in the range {min} to {max} inclusive.")]
+    OutOfRange { key: &'static str, min: i32, max: i32 },
+    #[error("{session} must be greater than {heartbeat}")]
+    SessionTooShort { session: &'static str, heartbeat: &'static str },
+}
+
+fn invalid(error: impl ToString) -> Refusal {
+    (ErrorCode::INVALID_CONFIG, error.to_string())
+}
 
 impl GroupValues {
     /// `inherited` is what decides if the group has no value of its own.
@@ -75,7 +106,6 @@ impl Broker {
                 format!("A group id has {ID_BYTES_MAX} bytes at most."),
             ));
         }
-        let invalid = |why: String| (ErrorCode::INVALID_CONFIG, why);
         canonicalize(&mut change).map_err(invalid)?;
         let owner = ConfigOwner::Group(group.to_owned());
         let after = self.parts.image.load().configs_after(&owner, &change).map_err(invalid)?;
@@ -85,7 +115,7 @@ impl Broker {
 }
 
 /// Refuses unknown keys and values of the wrong form. As in Kafka, any key may be deleted.
-fn canonicalize(change: &mut ConfigsChange) -> Result<(), String> {
+fn canonicalize(change: &mut ConfigsChange) -> Result<(), GroupConfigError> {
     match change {
         ConfigsChange::Replace(configs) => {
             for (name, value) in configs {
@@ -103,40 +133,41 @@ fn canonicalize(change: &mut ConfigsChange) -> Result<(), String> {
     Ok(())
 }
 
-fn canonical(name: &str, value: &str) -> Result<String, String> {
+fn canonical(name: &str, value: &str) -> Result<String, GroupConfigError> {
     if let Some(key) = NUMBER_KEYS.iter().find(|key| key.name == name) {
-        return Form::Int(key.least).canonical(name, value);
+        return Ok(Form::Int(key.least).canonical(name, value)?);
     }
     let Some(key) = TEXT_KEYS.iter().find(|key| key.name == name) else {
-        let why = if name.starts_with("streams.") { "; streams groups are not supported" } else { "" };
-        return Err(format!("Unknown group config name: {}{why}", name.escape_debug()));
+        return Err(match name.starts_with("streams.") {
+            true => GroupConfigError::StreamsKey(name.to_owned()),
+            false => GroupConfigError::UnknownKey(name.to_owned()),
+        });
     };
     let value = key.form.canonical(name, value)?;
     if name == OFFSET_RESET.name && OffsetReset::parse(&value).is_none() {
-        return Err(format!(
-            "Invalid value {0} for configuration {name}: Invalid value `{0}` for configuration {name}. The value must be either \
-             'earliest', 'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",
-            value.escape_debug()
-        ));
+        return Err(GroupConfigError::OffsetReset(value));
     }
     if name == DEAD_LETTER_TOPIC.name && value.starts_with("__") {
-        return Err(format!("{name}: DLQ topic name must not start with '__'"));
+        return Err(GroupConfigError::InternalDeadLetterTopic);
     }
     Ok(value)
 }
 
-fn check_limits(values: &GroupValues) -> Result<(), String> {
+fn check_limits(values: &GroupValues) -> Result<(), GroupConfigError> {
     let settings = &values.tunables.settings;
     for key in NUMBER_KEYS {
         let (min, max) = (key.min.value(settings), key.max.value(settings));
         if values.own_number(key).is_some_and(|value| !(min..=max).contains(&value)) {
-            return Err(format!("{} must be in the range {min} to {max} inclusive.", key.name));
+            return Err(GroupConfigError::OutOfRange { key: key.name, min, max });
         }
     }
     for (session, heartbeat) in [(&CONSUMER_SESSION, &CONSUMER_HEARTBEAT), (&SHARE_SESSION, &SHARE_HEARTBEAT)]
     {
         if values.number(session) <= values.number(heartbeat) {
-            return Err(format!("{} must be greater than {}", session.name, heartbeat.name));
+            return Err(GroupConfigError::SessionTooShort {
+                session: session.name,
+                heartbeat: heartbeat.name,
+            });
         }
     }
     Ok(())

@@ -9,8 +9,9 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use klamm_env::Backoff;
 use klamm_model::{ShardId, Slot, StorageClass};
+use klamm_peer::Refusal;
 use klamm_shard::{FollowError, ReadReplica, ShardStore};
 use parking_lot::RwLock;
 use tokio::{
@@ -21,8 +22,8 @@ use tokio::{
 
 use crate::{
     Broker, PartitionShard,
-    cluster::peer_rpc::POLL,
-    fetch::replica_calls::{CALL_MAX, Durable, Follow, Poll, can_follow},
+    cluster::calls::{Follow, Poll, PollDurable},
+    fetch::replica_calls::{CALL_MAX, can_follow},
 };
 
 /// How far a read replica may be behind the owner.
@@ -34,9 +35,9 @@ const READ_MAX: Duration = Duration::from_secs(60);
 /// How often loading is tried in a row: the owner's trims can overtake it.
 const LOAD_TRIES_MAX: u32 = 3;
 /// The pause after a poll that failed.
-const POLL_BACKOFF: Duration = Duration::from_millis(200);
+const POLL_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 /// After a failure the leader serves for at least this time, so consumers get on however often a replica fails.
-const FAILURE_BACKOFF: Duration = Duration::from_secs(10);
+const FAILURE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 /// Read replicas that may wait for their start.
 const STARTS_MAX: usize = 256;
 
@@ -136,23 +137,29 @@ impl Broker {
     }
 
     /// Starts a read replica at the owner's request, unless it runs already.
-    pub(crate) fn answer_follow(&self, body: Bytes) -> Result<Bytes, String> {
-        let Follow(shard) = Follow::decode(body).map_err(|corrupt| corrupt.to_string())?;
-        let Some(starts) = self.read_replicas.starts.get() else {
-            return Err("it has no replica.selector.class; set that on all brokers".to_owned());
-        };
+    pub(crate) fn answer_follow(&self, Follow(shard): Follow) -> Result<(), Refusal> {
+        let starts = self.read_replicas.starts.get().ok_or(StartError::Disabled)?;
         let used_at = self.env.clock.monotonic();
         let mut shards = self.read_replicas.shards.write();
         match shards.get_mut(&shard) {
-            Some(followed) if followed.has_failed => return Err("it failed just now; see its log".to_owned()),
+            Some(followed) if followed.has_failed => return Err(StartError::FailedRecently.into()),
             Some(followed) => followed.used_at = used_at,
             None => {
-                starts.try_send(shard).map_err(|error| error.to_string())?;
+                starts.try_send(shard)?;
                 shards.insert(shard, Followed { used_at, ..Followed::default() });
             }
         }
-        Ok(Bytes::new())
+        Ok(())
     }
+}
+
+/// Why this broker does not start a read replica.
+#[derive(Debug, thiserror::Error)]
+enum StartError {
+    #[error("it has no replica.selector.class; set that on all brokers")]
+    Disabled,
+    #[error("it failed just now; see its log")]
+    FailedRecently,
 }
 
 /// Keeps one read replica current.
@@ -177,7 +184,7 @@ impl ReplicaTask {
             Ok(()) => tracing::info!(shard = shard.0, "read replica stopped"),
             Err(error) => {
                 tracing::warn!(shard = shard.0, %error, "a read replica failed; the leader serves its consumers");
-                sleep(FAILURE_BACKOFF).await;
+                sleep(FAILURE_BACKOFF.initial()).await;
             }
         }
         replicas.shards.write().remove(&shard);
@@ -203,7 +210,7 @@ impl ReplicaTask {
         while replicas.is_in_use(shard, self.now())? && self.can_follow() {
             let is_serving = !self.broker.parts.is_cut_off() && replicas.serving(shard, self.now()).is_some();
             let Some(end) = self.poll(replica.next(), is_serving).await else {
-                sleep(POLL_BACKOFF).await;
+                sleep(POLL_BACKOFF.initial()).await;
                 continue;
             };
             let lease_end = self.now() + LEASE;
@@ -218,7 +225,7 @@ impl ReplicaTask {
             // Only now: the fetches that this wakes find the new replica.
             drop(overtaken);
             if self.broker.parts.is_cut_off() {
-                sleep(POLL_BACKOFF).await;
+                sleep(POLL_BACKOFF.initial()).await;
             }
         }
         Ok(())
@@ -242,7 +249,6 @@ impl ReplicaTask {
         let (image, others) = (self.broker.parts.image.load(), self.broker.parts.others()?);
         let (owner, _) = image.owner(self.shard)?;
         let poll = Poll { shard: self.shard, follower: self.broker.config.id, next, is_serving };
-        let response = others.call(&image, owner, POLL, poll.encode(), CALL_MAX).await.ok()?;
-        Durable::decode(response).ok().map(|durable| durable.0)
+        others.call(PollDurable, &image, owner, &poll, CALL_MAX).await.ok().map(|durable| durable.0)
     }
 }

@@ -4,23 +4,28 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use klamm_env::LogLimit;
 use klamm_model::{BrokerId, FormatLevel, ShardId};
+use klamm_peer::Refusal;
 use klamm_shard::ShardState;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::{
     Broker,
-    cluster::peer_rpc::FOLLOW,
-    fetch::replica_calls::{CALL_MAX, Durable, Follow, POLL_WAIT, Poll, can_follow},
+    cluster::calls::{Durable, Follow, Poll, StartReadReplica},
+    fetch::replica_calls::{CALL_MAX, POLL_WAIT, can_follow},
 };
 
 /// A read replica that has not polled for this time gets no further consumers.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The pause between two requests to start a read replica of one shard in one rack.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The refusal of a poll.
+#[derive(Debug, thiserror::Error)]
+#[error("this broker does not serve shard {0}")]
+struct NotOwner(ShardId);
 
 /// What an owner knows of the read replicas of its shards.
 pub(crate) struct ReplicaSelector {
@@ -111,7 +116,8 @@ impl Broker {
         let follower = selector.next_to_ask(shard, rack, &candidates, now)?;
         let (broker, rack) = (Arc::clone(self), rack.to_owned());
         tokio::spawn(async move {
-            if let Err(error) = others.call(&image, follower, FOLLOW, Follow(shard).encode(), CALL_MAX).await
+            if let Err(error) =
+                others.call(StartReadReplica, &image, follower, &Follow(shard), CALL_MAX).await
             {
                 broker.replica_selector.count_failure(shard, &rack);
                 if broker.replica_selector.warnings.allows(now) {
@@ -123,18 +129,16 @@ impl Broker {
     }
 
     /// Answers a read replica once there is an entry that it lacks, or after [`POLL_WAIT`].
-    pub(crate) async fn answer_poll(&self, body: Bytes) -> Result<Bytes, String> {
-        let poll = Poll::decode(body).map_err(|corrupt| corrupt.to_string())?;
-        let not_owner = || format!("this broker does not serve shard {}", poll.shard);
-        let shard = self.parts.shard(poll.shard).ok_or_else(not_owner)?.shard;
+    pub(crate) async fn answer_poll(&self, poll: Poll) -> Result<Durable, Refusal> {
+        let shard = self.parts.shard(poll.shard).ok_or(NotOwner(poll.shard))?.shard;
         self.replica_selector.report(&poll, self.env.clock.monotonic());
         if poll.is_serving {
             let _ = timeout(POLL_WAIT, shard.durable_beyond(poll.next)).await;
         }
         if self.parts.is_cut_off() || !matches!(shard.state(), ShardState::Serving(_)) {
-            return Err(not_owner());
+            return Err(NotOwner(poll.shard).into());
         }
-        Ok(Durable(shard.durable()).encode())
+        Ok(Durable(shard.durable()))
     }
 }
 

@@ -1,7 +1,30 @@
-//! From the group machine's errors to Kafka's codes.
+//! The errors of group requests, and Kafka's codes for those of the group machine.
 
 use klamm_group::GroupError;
 use klamm_protocol::ErrorCode;
+
+/// Why the heartbeat of a consumer group or share group is an invalid request. The messages are Kafka's, where it has the rule.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidHeartbeat {
+    #[error("{0} can't be empty.")]
+    EmptyField(&'static str),
+    #[error("A member can subscribe to {0} topics at most.")]
+    TooManyTopics(usize),
+    #[error("A member can own {0} partitions at most.")]
+    TooManyPartitions(usize),
+    #[error("RebalanceTimeoutMs must be provided in first request.")]
+    NoRebalanceTimeout,
+    #[error("TopicPartitions must be empty when (re-)joining.")]
+    OwnsPartitionsAtJoin,
+    #[error("Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining.")]
+    NoSubscription,
+    #[error("SubscribedTopicNames must be set in first request.")]
+    NoShareSubscription,
+    #[error("InstanceId can't be null.")]
+    NoInstanceId,
+    #[error("MemberEpoch is invalid.")]
+    MemberEpoch,
+}
 
 /// Kafka's code of the same name; what is too large to be written is to Kafka's coordinator an unknown error.
 pub(crate) fn code(error: GroupError) -> ErrorCode {

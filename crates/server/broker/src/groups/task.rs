@@ -9,7 +9,7 @@ use std::{collections::HashMap, future::poll_fn, sync::Arc, task::Poll, time::Du
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
 use klamm_cluster::Cluster;
-use klamm_env::Env;
+use klamm_env::{Backoff, Env};
 use klamm_group::{
     Answer, Coordinator, Event, GroupConfig, Output, Reply, Request, Ticket, Token, TopicLookup, Topics,
 };
@@ -22,6 +22,9 @@ use crate::{
     groups::coordinators::{Coordinators, ask_groups},
     offsets_topic,
 };
+
+/// The delay before a coordinator that lost its shard loads again.
+const RELOAD_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(10));
 
 type Write = BoxFuture<'static, (Ticket, Option<Reply>)>;
 
@@ -143,6 +146,6 @@ pub(super) async fn run(
         tracing::warn!("the group coordinator lost its shard; loading again");
         desk.perform(coordinator.unload()).await;
         // The shard says that it is loading before it drops requests; do not spin meanwhile.
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::sleep(RELOAD_BACKOFF.initial()).await;
     }
 }

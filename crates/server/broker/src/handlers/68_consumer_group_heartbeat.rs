@@ -18,7 +18,7 @@ use crate::{
     GroupShard,
     auth::authorizer::{Operation, Resource},
     config::group_keys::CONSUMER_ASSIGNMENT,
-    groups,
+    groups::{self, errors::InvalidHeartbeat},
     request::context::{Incoming, Stop},
 };
 
@@ -48,7 +48,8 @@ async fn heartbeat<'a>(
     let broker = &incoming.broker;
     check_enabled(incoming)?;
     authorize(incoming, request)?;
-    validate(request, incoming.version).map_err(|why| (ErrorCode::INVALID_REQUEST, Some(why)))?;
+    validate(request, incoming.version)
+        .map_err(|error| (ErrorCode::INVALID_REQUEST, Some(error.to_string())))?;
     let groups = broker.groups_of(&request.group_id).map_err(|code| (code, None))?;
     let config = &groups.consumer_config;
     let assignor = request.server_assignor.as_deref().map(|name| assignor(config, name)).transpose()?;
@@ -120,7 +121,7 @@ fn authorize(incoming: &Incoming, request: &ConsumerGroupHeartbeatRequest<'_>) -
     }
 }
 
-fn validate(request: &ConsumerGroupHeartbeatRequest<'_>, version: i16) -> Result<(), String> {
+fn validate(request: &ConsumerGroupHeartbeatRequest<'_>, version: i16) -> Result<(), InvalidHeartbeat> {
     let epoch = request.member_epoch;
     let needs_id = version >= 1 || epoch > 0 || epoch == LEAVE_EPOCH;
     let texts = [
@@ -130,26 +131,25 @@ fn validate(request: &ConsumerGroupHeartbeatRequest<'_>, version: i16) -> Result
         ("RackId", request.rack_id.as_deref()),
     ];
     if let Some((field, _)) = texts.iter().find(|(_, text)| text.is_some_and(|text| text.trim().is_empty())) {
-        return Err(format!("{field} can't be empty."));
+        return Err(InvalidHeartbeat::EmptyField(field));
     }
     let (names, owned) = (&request.subscribed_topic_names, &request.topic_partitions);
     if names.as_ref().is_some_and(|names| names.len() > TOPICS_MAX) {
-        return Err(format!("A member can subscribe to {TOPICS_MAX} topics at most."));
+        return Err(InvalidHeartbeat::TooManyTopics(TOPICS_MAX));
     }
     if owned.iter().flatten().map(|topic| topic.partitions.len()).sum::<usize>() > OWNED_MAX {
-        return Err(format!("A member can own {OWNED_MAX} partitions at most."));
+        return Err(InvalidHeartbeat::TooManyPartitions(OWNED_MAX));
     }
-    let why = match epoch {
-        0 if request.rebalance_timeout_ms == -1 => "RebalanceTimeoutMs must be provided in first request.",
-        0 if !owned.as_ref().is_some_and(Vec::is_empty) => "TopicPartitions must be empty when (re-)joining.",
+    match epoch {
+        0 if request.rebalance_timeout_ms == -1 => Err(InvalidHeartbeat::NoRebalanceTimeout),
+        0 if !owned.as_ref().is_some_and(Vec::is_empty) => Err(InvalidHeartbeat::OwnsPartitionsAtJoin),
         0 if names.is_none() && request.subscribed_topic_regex.is_none() => {
-            "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining."
+            Err(InvalidHeartbeat::NoSubscription)
         }
-        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => "InstanceId can't be null.",
-        ..STATIC_LEAVE_EPOCH => "MemberEpoch is invalid.",
-        _ => return Ok(()),
-    };
-    Err(why.to_owned())
+        STATIC_LEAVE_EPOCH if request.instance_id.is_none() => Err(InvalidHeartbeat::NoInstanceId),
+        ..STATIC_LEAVE_EPOCH => Err(InvalidHeartbeat::MemberEpoch),
+        _ => Ok(()),
+    }
 }
 
 fn assignor(config: &ConsumerConfig, name: &str) -> Result<Assignor, Refusal> {

@@ -10,6 +10,7 @@ use klamm_protocol::{
 
 use crate::{
     auth::authorizer::{Operation, Resource},
+    groups::errors::InvalidHeartbeat,
     request::context::{Incoming, Stop},
     share::requests::{Refusal, admit},
 };
@@ -38,7 +39,7 @@ async fn heartbeat<'a>(
     {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
     }
-    validate(&request).map_err(|why| (ErrorCode::INVALID_REQUEST, Some(why)))?;
+    validate(&request).map_err(|error| (ErrorCode::INVALID_REQUEST, Some(error.to_string())))?;
     let limits = incoming.broker.share_membership(&request.group_id);
     let names = |names: &Vec<Str<'_>>| Arc::new(names.iter().map(|name| Arc::from(&**name)).collect());
     let heartbeat = ShareHeartbeat {
@@ -62,20 +63,20 @@ async fn heartbeat<'a>(
     })
 }
 
-fn validate(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), String> {
+fn validate(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), InvalidHeartbeat> {
     let texts = [
         ("MemberId", Some(&request.member_id)),
         ("GroupId", Some(&request.group_id)),
         ("RackId", request.rack_id.as_ref()),
     ];
     if let Some((field, _)) = texts.iter().find(|(_, text)| text.is_some_and(|text| text.trim().is_empty())) {
-        return Err(format!("{field} can't be empty."));
+        return Err(InvalidHeartbeat::EmptyField(field));
     }
     let topics = request.subscribed_topic_names.as_ref().map_or(0, Vec::len);
     match request.member_epoch {
-        _ if topics > TOPICS_MAX => Err(format!("A member can subscribe to {TOPICS_MAX} topics at most.")),
-        0 if topics == 0 => Err("SubscribedTopicNames must be set in first request.".to_owned()),
-        epoch if epoch < LEAVE_EPOCH => Err("MemberEpoch is invalid.".to_owned()),
+        _ if topics > TOPICS_MAX => Err(InvalidHeartbeat::TooManyTopics(TOPICS_MAX)),
+        0 if topics == 0 => Err(InvalidHeartbeat::NoShareSubscription),
+        epoch if epoch < LEAVE_EPOCH => Err(InvalidHeartbeat::MemberEpoch),
         _ => Ok(()),
     }
 }

@@ -1,17 +1,44 @@
-//! The controller's changes of mirrors, and of the topics that they keep read-only. Errors are texts for a person.
+//! The controller's changes of mirrors, and of the topics that they keep read-only.
 
 use klamm_cluster::{
     Command, ConfigChange, ConfigError, ConfigsChange, MirrorChange, MirrorPhase, MirroredTopic,
-    OFFSETS_RESERVED, Reply, topic_config::Configs,
+    OFFSETS_RESERVED, Reply,
+    topic_config::{Configs, InvalidConfigs},
 };
-use klamm_model::{Offset, PartitionId, TopicId};
-use klamm_shard::Ack;
+use klamm_model::{LevelTooLow, Offset, PartitionId, TopicId};
+use klamm_shard::{Ack, ShardError};
 
 use super::Host;
 use crate::config::topic_configs;
 
 /// Commands that shard 0 is asked at once.
 const SUBMITTED_MAX: usize = 500;
+
+/// Why a mirror or one of its topics was not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum ChangeError {
+    /// The topic can't be created. Holds the message that a Kafka client would get.
+    #[error("{0}")]
+    TopicRefused(String),
+    /// The topic's new configuration is invalid.
+    #[error("{0}")]
+    InvalidConfigs(InvalidConfigs),
+    /// The cluster's format level is too low for mirrors.
+    #[error("{0}")]
+    LevelTooLow(LevelTooLow),
+    /// This broker is no longer the controller.
+    #[error("the controller has changed")]
+    NotController,
+    /// The metadata's store has no space.
+    #[error("the store of the cluster's metadata is full; make room")]
+    MetadataFull,
+    /// A concurrent change came first.
+    #[error("the mirror or its topic changed meanwhile")]
+    Conflict,
+    /// Shard 0 did not take the change.
+    #[error(transparent)]
+    Shard(#[from] ShardError),
+}
 
 impl Host {
     /// Whether this broker is the controller.
@@ -33,16 +60,16 @@ impl Host {
 
     /// Changes a mirror, and waits until the other brokers know.
     #[klamm_env::boxed]
-    pub async fn change(&self, mirror: &str, changes: Vec<MirrorChange>) -> Result<(), String> {
+    pub async fn change(&self, mirror: &str, changes: Vec<MirrorChange>) -> Result<(), ChangeError> {
         self.submit(changes.into_iter().map(|change| Command::Mirror(mirror.to_owned(), change)).collect())
             .await
     }
 
     /// Checks that a topic could be created.
-    pub fn check_topic(&self, name: &str, partitions: i32, configs: Configs) -> Result<(), String> {
+    pub fn check_topic(&self, name: &str, partitions: i32, configs: Configs) -> Result<(), ChangeError> {
         let new = self.0.plan_topic(name, partitions, configs, self.0.config.storage_class);
         let free = new.and_then(|new| self.0.check_unreserved(&new.name).and(self.0.check_name(&new.name)));
-        free.map_err(|(_, why)| why)
+        free.map_err(|(_, message)| ChangeError::TopicRefused(message))
     }
 
     /// Creates a read-only topic.
@@ -53,21 +80,21 @@ impl Host {
         (name, source_id): (&str, [u8; 16]),
         partitions: i32,
         configs: Configs,
-    ) -> Result<(), String> {
+    ) -> Result<(), ChangeError> {
         let new = self.0.plan_topic(name, partitions, configs, self.0.config.storage_class);
-        let new = new.map_err(|(_, why)| why)?;
+        let new = new.map_err(|(_, message)| ChangeError::TopicRefused(message))?;
         let topic = MirroredTopic { id: new.id, source_id, phase: MirrorPhase::Mirroring };
         self.change(mirror, vec![MirrorChange::Topic(name.to_owned(), topic)]).await?;
-        self.0.create_topic(new).await.map_err(|(_, why)| why)
+        self.0.create_topic(new).await.map_err(|(_, message)| ChangeError::TopicRefused(message))
     }
 
     /// Gives a topic so many partitions in all.
     #[klamm_env::boxed]
-    pub async fn grow_topic(&self, topic: TopicId, total: i32) -> Result<(), String> {
+    pub async fn grow_topic(&self, topic: TopicId, total: i32) -> Result<(), ChangeError> {
         match self.0.change(topic, Command::AddPartitions { topic, total, assigned: None }).await {
             Ok(Reply::Grown(_)) => Ok(()),
             Ok(other) => refusal(other),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 
@@ -77,13 +104,13 @@ impl Host {
         &self,
         topic: TopicId,
         changes: Vec<(String, ConfigChange)>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ChangeError> {
         self.submit(vec![Command::AlterConfigs { topic, change: ConfigsChange::Each(changes) }]).await
     }
 
     /// Lets partitions in memory reach these ends. The others have no limit.
     #[klamm_env::boxed]
-    pub async fn reserve_offsets(&self, ends: Vec<(PartitionId, Offset)>) -> Result<(), String> {
+    pub async fn reserve_offsets(&self, ends: Vec<(PartitionId, Offset)>) -> Result<(), ChangeError> {
         let image = self.image();
         let short = ends
             .into_iter()
@@ -109,14 +136,14 @@ impl Host {
         }
     }
 
-    async fn submit(&self, mut commands: Vec<Command>) -> Result<(), String> {
+    async fn submit(&self, mut commands: Vec<Command>) -> Result<(), ChangeError> {
         if commands.is_empty() {
             return Ok(());
         }
-        let cluster = self.0.parts.cluster().map_err(|_| "the controller has changed".to_owned())?;
+        let cluster = self.0.parts.cluster().map_err(|_| ChangeError::NotController)?;
         while !commands.is_empty() {
             let some = commands.drain(..commands.len().min(SUBMITTED_MAX)).collect();
-            let replies = cluster.submit(some, Ack::Durable).await.map_err(|error| error.to_string())?;
+            let replies = cluster.submit(some, Ack::Durable).await?;
             replies.into_iter().try_for_each(refusal)?;
         }
         self.0.followers.have(cluster.durable()).await;
@@ -124,12 +151,12 @@ impl Host {
     }
 }
 
-fn refusal(reply: Reply) -> Result<(), String> {
+fn refusal(reply: Reply) -> Result<(), ChangeError> {
     match reply {
         Reply::Done | Reply::Mirrored(true) | Reply::Configured(Ok(())) => Ok(()),
-        Reply::Configured(Err(ConfigError::Invalid(why))) => Err(why),
-        Reply::LevelTooLow(error) => Err(error.to_string()),
-        Reply::Full => Err("the store of the cluster's metadata is full; make room".to_owned()),
-        _ => Err("the mirror or its topic changed meanwhile".to_owned()),
+        Reply::Configured(Err(ConfigError::Invalid(error))) => Err(ChangeError::InvalidConfigs(error)),
+        Reply::LevelTooLow(error) => Err(ChangeError::LevelTooLow(error)),
+        Reply::Full => Err(ChangeError::MetadataFull),
+        _ => Err(ChangeError::Conflict),
     }
 }

@@ -1,13 +1,14 @@
 //! The frames of the private API for mirrors. `klamm-mirror-api` describes them, and has the other side.
 
-use std::{net::SocketAddr, sync::Arc};
-
 use bytes::Bytes;
 
 use super::Caller;
 use crate::{
-    Answer, Broker, Operation, Principal, Resource,
-    request::{private_api, restoring},
+    Operation, Resource,
+    request::{
+        private_api::{self, PrivateApi, Request, Response},
+        restoring,
+    },
 };
 
 /// The API's key, far from Kafka's (the bytes `KI`), and its only version.
@@ -19,23 +20,26 @@ const MAY_NOT_READ: &str = "it takes the right DescribeConfigs on the cluster to
 const MAY_NOT_CHANGE: &str =
     "it takes the right Alter on the cluster to start, verify, promote or stop a mirror";
 
-/// A call.
-pub(crate) struct Call {
-    correlation_id: i32,
+pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
+    key_and_version: API,
+    call_name: "call about mirrors",
+    response_name: "the response about mirrors",
+    handle,
+};
+
+struct Call {
     is_read_only: bool,
     request: Bytes,
 }
 
-/// Whether a frame is a call of this API.
-pub(crate) fn is_call(frame: &[u8]) -> bool {
-    frame.starts_with(&API.0.to_be_bytes())
+fn handle(caller: private_api::Caller, request: Request) -> Option<Response> {
+    Some(Box::pin(respond(caller, parse(&request.body)?)))
 }
 
-/// None if the frame is cut short, or of another version.
-pub(crate) fn parse(frame: Bytes) -> Option<Call> {
-    let private_api::Call { correlation_id, body } = private_api::parse(API, frame)?;
+/// None if the body is empty.
+fn parse(body: &Bytes) -> Option<Call> {
     let is_read_only = *body.first()? == 1;
-    Some(Call { correlation_id, is_read_only, request: body.slice(1..) })
+    Some(Call { is_read_only, request: body.slice(1..) })
 }
 
 /// A failure, as the service writes it. The texts need no escapes.
@@ -43,13 +47,8 @@ fn failure(kind: &str, message: &'static str) -> Vec<u8> {
     format!(r#"{{"Err":{{"kind":"{kind}","message":"{message}"}}}}"#).into_bytes()
 }
 
-/// Responds to a call.
-pub(crate) async fn respond(
-    broker: Arc<Broker>,
-    principal: Principal,
-    from: SocketAddr,
-    call: Call,
-) -> Answer {
+async fn respond(caller: private_api::Caller, call: Call) -> Vec<Bytes> {
+    let private_api::Caller { broker, principal, peer: from } = caller;
     let (operation, denial) = match call.is_read_only {
         true => (Operation::DescribeConfigs, MAY_NOT_READ),
         false => (Operation::Alter, MAY_NOT_CHANGE),
@@ -66,16 +65,13 @@ pub(crate) async fn respond(
             service.respond(caller, call.request).await
         }
     };
-    private_api::response(call.correlation_id, body, "mirrors")
+    vec![body.into()]
 }
 
 #[cfg(test)]
 #[test]
-fn refuses_frames_that_are_cut_short() {
-    let frame = Bytes::from_static(b"KI\0\0\0\0\0\x07\0\x02me\x01{}");
-    let call = parse(frame.clone()).unwrap();
-    assert_eq!((call.correlation_id, call.is_read_only, &call.request[..]), (7, true, &b"{}"[..]));
-    for cut in 0..frame.len() - 2 {
-        assert!(parse(frame.slice(..cut)).is_none(), "cut at {cut}");
-    }
+fn refuses_an_empty_body() {
+    let call = parse(&Bytes::from_static(b"\x01{}")).unwrap();
+    assert_eq!((call.is_read_only, &call.request[..]), (true, &b"{}"[..]));
+    assert!(parse(&Bytes::new()).is_none());
 }

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_cluster::topic_config::Configs;
-use klamm_env::LogLimit;
+use klamm_env::{Backoff, LogLimit};
 use klamm_model::{BrokerId, PartitionId, TopicName};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_records::{BatchBuilder, BatchError, Compression, Limits, single, validate};
@@ -19,7 +19,7 @@ use super::{
 use crate::{Broker, cluster::topics::TopicError, offsets_topic};
 
 const BATCH_BYTES: usize = 256 << 10;
-const BACKOFF: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
 /// Failures are logged after so many in a row, since leaders change and the topic takes a moment to appear.
 const FAILURES_BEFORE_WARNING: u32 = 20;
 /// The retention of a new audit topic: 90 days.
@@ -90,7 +90,7 @@ impl Broker {
                         let why = error.to_string();
                         tracing::warn!(topic = %name, why, "audit events can't be written; trying again");
                     }
-                    tokio::time::sleep(BACKOFF).await;
+                    tokio::time::sleep(BACKOFF.initial()).await;
                 }
             }
         }

@@ -3,7 +3,7 @@
 //! Kafka's protocol has one form for an administrator's offset reset and for the commits of a consumer that uses `assign()`. Such a
 //! consumer commits again and again, so only the start of a series is audited.
 //!
-//! Invariant: a commit that starts no series follows one of the same connection for the same group within [`PAUSE`].
+//! Invariant: a commit that starts no series follows one of the same connection for the same group within [`IDLE_MAX`].
 
 use std::{
     hash::{DefaultHasher, Hasher as _},
@@ -13,7 +13,7 @@ use std::{
 use parking_lot::Mutex;
 
 /// A series ends after this time without a commit.
-const PAUSE: Duration = Duration::from_secs(60);
+const IDLE_MAX: Duration = Duration::from_secs(60);
 /// The most series of one connection. Each commit for a further group starts a series.
 const SERIES_MAX: usize = 64;
 
@@ -27,7 +27,7 @@ impl OutsideCommits {
         let mut hasher = DefaultHasher::new();
         hasher.write(group.as_bytes());
         let (hash, mut series) = (hasher.finish(), self.0.lock());
-        series.retain(|(_, last)| now < *last + PAUSE);
+        series.retain(|(_, last)| now < *last + IDLE_MAX);
         if let Some((_, last)) = series.iter_mut().find(|(known, _)| *known == hash) {
             *last = now;
             return false;

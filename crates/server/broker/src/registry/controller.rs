@@ -5,64 +5,43 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use klamm_cluster::Reply;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_env::Backoff;
+use klamm_peer::{Call, PeerError, Refusal};
 use klamm_registry::{Command, Outcome};
 use klamm_registry_api::HostError;
+use klamm_shard::ShardError;
 use tokio::time::{sleep, timeout};
 
 use crate::{
     Broker,
-    cluster::peer_rpc::{REGISTRY_REVISION, REGISTRY_SUBMIT},
+    cluster::calls::{Decided, GetRegistryRevision, Kind, SubmitToRegistry},
 };
 
 /// How long a call is repeated. It covers a failover, and the controller's wait for a follower that has ended.
 const WAIT_MAX: Duration = Duration::from_secs(15);
-/// The pause after a call that failed.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The delay after a call that failed.
+const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
-/// The first byte of a response to [`REGISTRY_SUBMIT`].
-const DECIDED: u8 = 0;
-const REFUSED: u8 = 1;
-
-/// A command's outcome and the revision after it, or why the controller refuses it.
-type Decided = Result<(Outcome, u64), String>;
-
-fn finish(out: PayloadWriter) -> Bytes {
-    out.finish().concat().into()
-}
-
-fn encode_decided(decided: &Decided) -> Bytes {
-    let mut out = PayloadWriter::default();
-    match decided {
-        Ok((outcome, revision)) => {
-            out.u8(DECIDED);
-            out.u64(*revision);
-            outcome.encode(&mut out);
-        }
-        Err(why) => {
-            out.u8(REFUSED);
-            out.bytes(why.as_bytes());
-        }
-    }
-    finish(out)
-}
-
-fn decode_decided(response: Bytes) -> Result<Decided, Corrupt> {
-    let mut input = PayloadReader::new(response);
-    match input.u8()? {
-        DECIDED => {
-            let revision = input.u64()?;
-            Ok(Ok((Outcome::decode(&mut input)?, revision)))
-        }
-        REFUSED => input.text().map(Err),
-        _ => Err(Corrupt("an unknown kind of response to a command of the registry")),
-    }
+/// Why one attempt to reach the controller failed.
+#[derive(Debug, thiserror::Error)]
+enum AttemptError {
+    #[error("there is no controller")]
+    NoController,
+    #[error("the controller has changed")]
+    ControllerChanged,
+    #[error("the controller may have changed: {0}")]
+    Unproven(ShardError),
+    #[error("this broker is cut off")]
+    CutOff,
+    #[error(transparent)]
+    Shard(#[from] ShardError),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
 }
 
 /// Repeats an attempt until it succeeds, or [`WAIT_MAX`] is over. `hint` ends the error.
-async fn persist<T, F: Future<Output = Result<T, String>>>(
+async fn persist<T, F: Future<Output = Result<T, AttemptError>>>(
     attempt: impl Fn() -> F,
     hint: &str,
 ) -> Result<T, HostError> {
@@ -73,7 +52,7 @@ async fn persist<T, F: Future<Output = Result<T, String>>>(
                 Ok(done) => return done,
                 Err(why) => last = Some(why),
             }
-            sleep(PAUSE).await;
+            sleep(BACKOFF.initial()).await;
         }
     };
     let done = timeout(WAIT_MAX, attempts).await;
@@ -93,7 +72,10 @@ impl Broker {
         allowed.map_err(|error| HostError::Refused(error.to_string()))?;
         let decided =
             persist(|| self.try_submit(&command), "the change may have been made; try again").await?;
-        decided.map(|(outcome, _)| outcome).map_err(HostError::Refused)
+        match decided {
+            Decided::Applied { outcome, .. } => Ok(outcome),
+            Decided::Refused(message) => Err(HostError::Refused(message)),
+        }
     }
 
     /// Waits until this broker's image has all changes of the registry that any broker has acknowledged.
@@ -105,39 +87,39 @@ impl Broker {
         persist(|| self.try_catch_up(), "try again").await
     }
 
-    async fn try_submit(&self, command: &Command) -> Result<Decided, String> {
+    async fn try_submit(&self, command: &Command) -> Result<Decided, AttemptError> {
         if self.parts.cluster().is_ok() {
             return self.decide_for_registry(command.clone()).await;
         }
-        let mut out = PayloadWriter::default();
-        command.encode(&mut out);
-        let response = self.call_controller(REGISTRY_SUBMIT, finish(out)).await?;
-        let decided = decode_decided(response).map_err(|corrupt| corrupt.to_string())?;
-        if let Ok((_, revision)) = &decided {
+        let decided = self.call_controller(SubmitToRegistry, command).await?;
+        if let Decided::Applied { revision, .. } = &decided {
             self.await_revision(*revision).await;
         }
         Ok(decided)
     }
 
-    async fn try_catch_up(&self) -> Result<(), String> {
+    async fn try_catch_up(&self) -> Result<(), AttemptError> {
         if self.parts.cluster().is_ok() {
             return self.proven_revision().await.map(drop);
         }
         // The registry is empty, and the controller may not know the call. A raise of the level waits for all brokers that are in touch.
         if self.parts.image.load().check_registry_level().is_err() {
-            return if self.parts.is_cut_off() { Err("this broker is cut off".to_owned()) } else { Ok(()) };
+            return if self.parts.is_cut_off() { Err(AttemptError::CutOff) } else { Ok(()) };
         }
-        let response = self.call_controller(REGISTRY_REVISION, Bytes::new()).await?;
-        let revision = PayloadReader::new(response).u64().map_err(|corrupt| corrupt.to_string())?;
+        let revision = self.call_controller(GetRegistryRevision, &()).await?;
         self.await_revision(revision).await;
         Ok(())
     }
 
-    async fn call_controller(&self, kind: u16, body: Bytes) -> Result<Bytes, String> {
+    async fn call_controller<C: Call<Service = Kind>>(
+        &self,
+        call: C,
+        request: &C::Request,
+    ) -> Result<C::Response, AttemptError> {
         let image = self.parts.image.load();
         let controller = image.controller().filter(|id| *id != self.id());
         let (Some(others), Some(controller)) = (self.parts.others(), controller) else {
-            return Err("there is no controller".to_owned());
+            return Err(AttemptError::NoController);
         };
         // A controller that stands still may hold a call for long after it was replaced.
         let replaced = async {
@@ -147,8 +129,8 @@ impl Broker {
             }
         };
         tokio::select! { biased;
-            response = others.call(&image, controller, kind, body, WAIT_MAX) => response.map_err(|error| error.to_string()),
-            () = replaced => Err("the controller has changed".to_owned()),
+            response = others.call(call, &image, controller, request, WAIT_MAX) => response.map_err(AttemptError::Peer),
+            () = replaced => Err(AttemptError::ControllerChanged),
         }
     }
 
@@ -158,38 +140,36 @@ impl Broker {
     }
 
     /// At the controller. The followers are waited for, so that any of them knows an id that a producer is about to use.
-    async fn decide_for_registry(&self, command: Command) -> Result<Decided, String> {
-        let cluster = self.parts.cluster().map_err(|_| "the controller has changed".to_owned())?;
+    async fn decide_for_registry(&self, command: Command) -> Result<Decided, AttemptError> {
+        let cluster = self.parts.cluster().map_err(|_| AttemptError::ControllerChanged)?;
         let reply = cluster.ask(klamm_cluster::Command::Registry(command)).await;
-        Ok(match reply.map_err(|error| error.to_string())? {
+        Ok(match reply? {
             Reply::Registry { outcome, revision } => {
                 self.followers.have(cluster.durable()).await;
-                Ok((outcome, revision))
+                Decided::Applied { outcome, revision }
             }
-            Reply::LevelTooLow(error) => Err(error.to_string()),
-            Reply::Full => Err("the store of the cluster's metadata is full; make room".to_owned()),
-            other => Err(format!("the controller refused the change: {other:?}")),
+            Reply::LevelTooLow(error) => Decided::Refused(error.to_string()),
+            Reply::Full => {
+                Decided::Refused("the store of the cluster's metadata is full; make room".to_owned())
+            }
+            other => Decided::Refused(format!("the controller refused the change: {other:?}")),
         })
     }
 
     /// At the controller: the registry's revision, once it is certain that no other broker has acknowledged a higher one.
-    async fn proven_revision(&self) -> Result<u64, String> {
+    async fn proven_revision(&self) -> Result<u64, AttemptError> {
         let proven = self.freshness.prove_metadata(self).await;
-        proven.map_err(|error| format!("the controller may have changed: {error}"))?;
+        proven.map_err(AttemptError::Unproven)?;
         Ok(self.parts.image.load().registry().revision())
     }
 
-    /// Responds to [`REGISTRY_SUBMIT`].
-    pub(crate) async fn answer_registry_submit(&self, body: Bytes) -> Result<Bytes, String> {
-        let command =
-            Command::decode(&mut PayloadReader::new(body)).map_err(|corrupt| corrupt.to_string())?;
-        Ok(encode_decided(&self.decide_for_registry(command).await?))
+    /// Serves [`SubmitToRegistry`].
+    pub(crate) async fn answer_registry_submit(&self, command: Command) -> Result<Decided, Refusal> {
+        Ok(self.decide_for_registry(command).await?)
     }
 
-    /// Responds to [`REGISTRY_REVISION`].
-    pub(crate) async fn answer_registry_revision(&self) -> Result<Bytes, String> {
-        let mut out = PayloadWriter::default();
-        out.u64(self.proven_revision().await?);
-        Ok(finish(out))
+    /// Serves [`GetRegistryRevision`].
+    pub(crate) async fn answer_registry_revision(&self) -> Result<u64, Refusal> {
+        Ok(self.proven_revision().await?)
     }
 }

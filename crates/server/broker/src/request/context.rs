@@ -75,8 +75,8 @@ pub(crate) struct Incoming {
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
     pub(crate) extra_memory: ExtraMemory,
-    /// Has the batches of a connection keep their order.
-    pub(crate) turns: Arc<ProduceOrder>,
+    /// Keeps the connection's Produce requests in order.
+    pub(crate) produce_order: Arc<ProduceOrder>,
     pub(crate) share_sessions: Arc<ConnectionSessions>,
     pub(crate) outside_commits: Arc<OutsideCommits>,
     pub(crate) waited_us: AtomicU64,

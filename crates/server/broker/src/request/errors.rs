@@ -97,7 +97,7 @@ pub(crate) fn of_produce(error: ProduceError) -> (ErrorCode, String) {
 }
 
 /// What Kafka says of a batch that is part of no open transaction.
-pub(crate) fn of_stranger(code: ErrorCode) -> Option<&'static str> {
+pub(crate) fn of_unverified_batch(code: ErrorCode) -> Option<&'static str> {
     (code == ErrorCode::INVALID_TXN_STATE).then_some("Partition was not added to the transaction")
 }
 

@@ -24,7 +24,7 @@ use tokio::{
 };
 
 use crate::{
-    Answer, Broker, Listener, Principal, Session, cluster::peer_rpc::Forwarded, request::listener::Endpoint,
+    Answer, Broker, Listener, Principal, Session, cluster::calls::Forwarded, request::listener::Endpoint,
 };
 
 /// Where this broker is on the network inside.
@@ -184,7 +184,8 @@ impl Caller {
         };
         let request = Forwarded {
             principal: self.principal.clone(),
-            endpoint: self.endpoint.clone(),
+            listener: self.endpoint.listener.name.clone(),
+            local: self.endpoint.local,
             peer: self.from,
             frame,
         };

@@ -24,7 +24,7 @@ pub trait Tokens: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// If it is not.
-    fn check(&self, token: &str) -> Result<Bearer, String>;
+    fn check(&self, token: &str) -> Result<Bearer, klamm_bearer::BadToken>;
 }
 
 impl Sasl {

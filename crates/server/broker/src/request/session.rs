@@ -25,23 +25,33 @@ use crate::{
         sasl::{FAILURE_DELAY, Login, Refused, Step},
     },
     backup,
-    cluster::peer_rpc::Forwarded,
+    cluster::calls::Forwarded,
     handlers, mirror,
     observability::outside_commits::OutsideCommits,
     produce::{inflate_budget::ExtraMemory, order::ProduceOrder},
-    registry::{self, wire},
+    registry,
     request::{
         apis::{self, BEFORE_LOGIN},
         client_id::ClientId,
         context::{Answer, Answered, Incoming},
         dispatch,
         listener::Endpoint,
+        private_api::{Caller, PrivateApi},
         quotas::Muted,
         restoring,
     },
     share::sessions::ConnectionSessions,
     snapshot,
 };
+
+/// The APIs that the Kafka listeners serve beside Kafka's.
+const PRIVATE_APIS: &[PrivateApi] = &[
+    backup::PRIVATE_API,
+    registry::wire::PRIVATE_API,
+    snapshot::wire::PRIVATE_API,
+    mirror::wire::PRIVATE_API,
+    access_api::PRIVATE_API,
+];
 
 /// Requests that only the controller answers. A Metadata request is one if it may create a topic.
 const FOR_CONTROLLER: [ApiKey; 17] = [
@@ -89,7 +99,8 @@ fn forwards(incoming: &Incoming) -> Option<Others> {
 async fn forward(incoming: &Incoming, others: &Others) -> Answered {
     let request = Forwarded {
         principal: incoming.principal.clone(),
-        endpoint: incoming.endpoint.clone(),
+        listener: incoming.endpoint.listener.name.clone(),
+        local: incoming.endpoint.local,
         peer: incoming.peer,
         frame: incoming.frame.clone(),
     };
@@ -159,7 +170,7 @@ pub struct Session {
     client: Arc<ClientId>,
     extra_memory: ExtraMemory,
     muted: Arc<Muted>,
-    turns: Arc<ProduceOrder>,
+    produce_order: Arc<ProduceOrder>,
     share_sessions: Arc<ConnectionSessions>,
     outside_commits: Arc<OutsideCommits>,
     /// Whether requests come by HTTP or through another broker.
@@ -177,7 +188,7 @@ impl Session {
             client: Arc::new(ClientId::new("")),
             extra_memory: ExtraMemory::default(),
             muted: Arc::default(),
-            turns: Arc::default(),
+            produce_order: Arc::default(),
             share_sessions: Arc::default(),
             outside_commits: Arc::default(),
             is_passed_on: false,
@@ -232,20 +243,8 @@ impl Session {
     /// Takes a request up. The flag says whether it may run beside others of the connection.
     pub fn call(&mut self, frame: Bytes) -> (bool, impl Future<Output = Answer> + Send + use<>) {
         let is_raw = self.login.is_raw();
-        if !is_raw && backup::is_call(&frame) {
-            return (false, Either::Left(self.call_backup(frame)));
-        }
-        if !is_raw && wire::is_call(&frame) {
-            return (false, Either::Left(self.call_registry(frame)));
-        }
-        if !is_raw && snapshot::wire::is_call(&frame) {
-            return (false, Either::Left(self.call_snapshot(&frame)));
-        }
-        if !is_raw && mirror::wire::is_call(&frame) {
-            return (false, Either::Left(self.call_mirror(frame)));
-        }
-        if !is_raw && access_api::is_call(&frame) {
-            return (false, Either::Left(self.call_access(frame)));
+        if !is_raw && let Some(api) = PRIVATE_APIS.iter().find(|api| api.matches(&frame)) {
+            return (false, Either::Left(self.call_private(api, frame)));
         }
         let (overlaps, taken) = match is_raw {
             true => (false, Err(self.take_token(&frame))),
@@ -272,76 +271,15 @@ impl Session {
         (overlaps, Either::Right(answer))
     }
 
-    /// Takes up a call of the private API for backups.
-    fn call_backup(&self, frame: Bytes) -> BoxFuture<'static, Answer> {
+    /// Starts a call of a private API.
+    fn call_private(&self, api: &PrivateApi, frame: Bytes) -> BoxFuture<'static, Answer> {
         let principal = self.login.principal(self.broker.env.clock.monotonic());
-        let why = match (principal, backup::parse(frame)) {
-            (Some(principal), Some((correlation_id, call))) => {
-                let caller = backup::Caller { broker: Arc::clone(&self.broker), principal, peer: self.peer };
-                return backup::respond(caller, correlation_id, call).boxed();
-            }
-            (None, _) => "a backup call came before the client logged in",
-            (_, None) => "a malformed backup call",
-        };
-        future::ready(self.refuse(why.to_owned())).boxed()
-    }
-
-    /// Takes up a call of the schema registry's private API.
-    fn call_registry(&self, frame: Bytes) -> BoxFuture<'static, Answer> {
-        let principal = self.login.principal(self.broker.env.clock.monotonic());
-        let why = match (principal, wire::parse(frame)) {
-            (Some(principal), Some(wire::Call { correlation_id, client_id, request })) => {
-                let (broker, client) = (Arc::clone(&self.broker), ClientId::new(&client_id).name);
-                let caller = registry::Caller { broker, principal, address: self.peer, client };
-                return caller
-                    .respond(request)
-                    .map(move |response| wire::encode(correlation_id, response))
-                    .boxed();
-            }
-            (None, _) => "a call of the schema registry came before the client logged in",
-            (_, None) => "a malformed call of the schema registry",
-        };
-        future::ready(self.refuse(why.to_owned())).boxed()
-    }
-
-    /// Takes up a call of the private API for snapshots.
-    fn call_snapshot(&self, frame: &[u8]) -> BoxFuture<'static, Answer> {
-        let principal = self.login.principal(self.broker.env.clock.monotonic());
-        let why = match (principal, snapshot::wire::parse(frame)) {
-            (Some(principal), Some(correlation_id)) => {
-                let broker = Arc::clone(&self.broker);
-                return snapshot::wire::respond(broker, principal, self.peer, correlation_id).boxed();
-            }
-            (None, _) => "a call for a snapshot came before the client logged in",
-            (_, None) => "a malformed call for a snapshot",
-        };
-        future::ready(self.refuse(why.to_owned())).boxed()
-    }
-
-    /// Takes up a call of the private API for mirrors.
-    fn call_mirror(&self, frame: Bytes) -> BoxFuture<'static, Answer> {
-        let principal = self.login.principal(self.broker.env.clock.monotonic());
-        let why = match (principal, mirror::wire::parse(frame)) {
-            (Some(principal), Some(call)) => {
-                return mirror::wire::respond(Arc::clone(&self.broker), principal, self.peer, call).boxed();
-            }
-            (None, _) => "a call about mirrors came before the client logged in",
-            (_, None) => "a malformed call about mirrors",
-        };
-        future::ready(self.refuse(why.to_owned())).boxed()
-    }
-
-    /// Starts a call of the private API for roles and access checks.
-    fn call_access(&self, frame: Bytes) -> BoxFuture<'static, Answer> {
-        let principal = self.login.principal(self.broker.env.clock.monotonic());
-        let why = match (principal, access_api::parse(frame)) {
-            (Some(principal), Some(call)) => {
-                return access_api::respond(Arc::clone(&self.broker), principal, self.peer, call).boxed();
-            }
-            (None, _) => "a call about roles came before the client logged in",
-            (_, None) => "a malformed call about roles",
-        };
-        future::ready(self.refuse(why.to_owned())).boxed()
+        let caller = principal.map(|principal| Caller {
+            broker: Arc::clone(&self.broker),
+            principal,
+            peer: self.peer,
+        });
+        api.call(caller, frame).unwrap_or_else(|error| future::ready(self.refuse(error.to_string())).boxed())
     }
 
     /// How long requests wait for what the client did before.
@@ -397,7 +335,7 @@ impl Session {
             version,
             correlation_id,
             extra_memory: self.extra_memory.clone(),
-            turns: Arc::clone(&self.turns),
+            produce_order: Arc::clone(&self.produce_order),
             share_sessions: Arc::clone(&self.share_sessions),
             outside_commits: Arc::clone(&self.outside_commits),
             waited_us: AtomicU64::new(0),

@@ -2,18 +2,17 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_group::{Command, Delivered, Delivery, Reply, Request};
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
+use klamm_machine::Corrupt;
 use klamm_model::{BrokerId, Offset, PartitionId};
-use klamm_peer::PeerError;
+use klamm_peer::{PeerError, Refusal, Repeated};
 use klamm_shard::ShardError;
 use tokio::time::timeout;
 
 use crate::{
     Broker,
-    cluster::peer_rpc::{DELIVER, LOG_RANGES},
+    cluster::calls::{DeliverShares, GetLogRanges},
     groups::coordinators::ask_groups,
 };
 
@@ -46,12 +45,10 @@ impl Broker {
             return self.deliver_here(delivery).await;
         };
         let image = self.parts.image.load();
-        let replies = Delivered::from_bytes(
-            others.call_around(&image, coordinator, DELIVER, delivery.to_bytes(), CALL_MAX).await?,
-        )?;
+        let replies = others.call_or_relay(DeliverShares, &image, coordinator, &delivery, CALL_MAX).await?;
         match replies.len() == delivery.partitions.len() {
             true => Ok(replies),
-            false => Err(Corrupt("a reply about other partitions").into()),
+            false => Err(Corrupt::Malformed("a reply about other partitions").into()),
         }
     }
 
@@ -67,10 +64,9 @@ impl Broker {
         }
     }
 
-    /// Responds to [`Self::deliver_shares`] of another broker.
-    pub(crate) async fn answer_deliver(&self, body: Bytes) -> Result<Bytes, String> {
-        let delivered = async { self.deliver_here(Delivery::from_bytes(body)?).await };
-        delivered.await.map(|replies| Delivered::to_bytes(&replies)).map_err(|error| error.to_string())
+    /// Serves [`DeliverShares`].
+    pub(crate) async fn answer_deliver(&self, delivery: Delivery) -> Result<Vec<Delivered>, Refusal> {
+        Ok(self.deliver_here(delivery).await?)
     }
 
     /// The offsets that partitions have. Those whose leaders don't respond are left out.
@@ -86,39 +82,28 @@ impl Broker {
         let image = &image;
         let calls = by_leader.into_iter().map(|(leader, ids)| async move {
             let Some(others) = self.parts.others().filter(|_| leader != self.id()) else {
-                return Some(self.own_log_ranges(ids).collect());
+                return self.own_log_ranges(ids);
             };
-            let body: Vec<u8> = ids.iter().flat_map(|id| id.to_bytes()).collect();
-            read_log_ranges(others.call_around(image, leader, LOG_RANGES, body.into(), CALL_MAX).await.ok()?)
-                .ok()
+            let response = others.call_or_relay(GetLogRanges, image, leader, &Repeated(ids), CALL_MAX).await;
+            response.map(|Repeated(ranges)| ranges).unwrap_or_default()
         });
-        join_all(calls).await.into_iter().flatten().flatten().collect()
+        join_all(calls).await.into_iter().flatten().map(|(id, start, end)| (id, start..end)).collect()
     }
 
-    fn own_log_ranges(&self, ids: Vec<PartitionId>) -> impl Iterator<Item = (PartitionId, Range<Offset>)> {
-        ids.into_iter().filter_map(|id| {
+    /// The log start and high watermark of those partitions that this broker leads.
+    fn own_log_ranges(&self, ids: Vec<PartitionId>) -> Vec<(PartitionId, Offset, Offset)> {
+        let ranges = ids.into_iter().filter_map(|id| {
             let marks = self.leading(id).ok()?.view.watermarks();
-            Some((id, marks.log_start..marks.high_watermark))
-        })
+            Some((id, marks.log_start, marks.high_watermark))
+        });
+        ranges.collect()
     }
 
-    /// Responds to [`Self::log_ranges`] of another broker.
-    pub(crate) fn answer_log_ranges(&self, body: &[u8]) -> Bytes {
-        let ids = body.as_chunks().0.iter().map(|id| PartitionId::from_bytes(*id)).collect();
-        let mut out = PayloadWriter::default();
-        for (id, log) in self.own_log_ranges(ids) {
-            out.raw(&id.to_bytes());
-            out.i64(log.start);
-            out.i64(log.end);
-        }
-        out.finish().concat().into()
+    /// Serves [`GetLogRanges`].
+    pub(crate) fn answer_log_ranges(
+        &self,
+        ids: Repeated<PartitionId>,
+    ) -> Repeated<(PartitionId, Offset, Offset)> {
+        Repeated(self.own_log_ranges(ids.0))
     }
-}
-
-fn read_log_ranges(body: Bytes) -> Result<Vec<(PartitionId, Range<Offset>)>, Corrupt> {
-    let (mut input, mut ranges) = (PayloadReader::new(body), Vec::new());
-    while input.remaining() > 0 {
-        ranges.push((PartitionId::from_bytes(input.array()?), input.i64()?..input.i64()?));
-    }
-    Ok(ranges)
 }

@@ -21,7 +21,7 @@ use super::{cursor::Cursor, leading::Leading};
 use crate::{
     Broker, Operation,
     config::share_settings::DeadLetterTopic,
-    fetch::filtered::{Stored, batches},
+    fetch::batches::{Stored, batches},
     produce::schemas::{RegistryView, SchemaCheck},
     request::errors,
 };
@@ -107,25 +107,39 @@ async fn dispose(
     Ok(waiting.iter().map(|letters| letters.offsets.clone()).collect())
 }
 
-/// Whoever configures a group can name any topic, so the topic has to agree. The error says why it takes no dead letters.
-fn destination(broker: &Broker, wanted: &DeadLetterTopic) -> Result<Arc<Topic>, String> {
+/// Why a topic takes no dead letters. The text follows the words "the topic".
+#[derive(Debug, thiserror::Error)]
+enum DestinationError {
+    #[error("lacks the prefix '{prefix}' (errors.deadletterqueue.topic.name.prefix)")]
+    MissingPrefix { prefix: String },
+    #[error("is the audit topic")]
+    AuditTopic,
+    #[error("may not be written by the user who configured the dead letters")]
+    Unauthorized,
+    #[error("does not exist")]
+    UnknownTopic,
+    #[error("is a read-only mirror")]
+    ReadOnly,
+    #[error("lacks errors.deadletterqueue.group.enable=true")]
+    NotEnabled,
+}
+
+/// A group's configuration can name any topic, so the topic has to opt in.
+fn destination(broker: &Broker, wanted: &DeadLetterTopic) -> Result<Arc<Topic>, DestinationError> {
     if !wanted.name.starts_with(&wanted.prefix) {
-        return Err(format!(
-            "lacks the prefix '{}' (errors.deadletterqueue.topic.name.prefix)",
-            wanted.prefix
-        ));
+        return Err(DestinationError::MissingPrefix { prefix: wanted.prefix.clone() });
     }
     if broker.audit_topic() == Some(wanted.name.as_str()) {
-        return Err("is the audit topic".to_owned());
+        return Err(DestinationError::AuditTopic);
     }
     if !wanted.authorize_owner(broker, Operation::Write, &wanted.name) {
-        return Err("may not be written by the user who configured the dead letters".to_owned());
+        return Err(DestinationError::Unauthorized);
     }
-    let topic = broker.topic(&wanted.name, Uuid::ZERO).map_err(|_| "does not exist".to_owned())?;
-    broker.require_writable(&topic).map_err(|_| "is a read-only mirror".to_owned())?;
+    let topic = broker.topic(&wanted.name, Uuid::ZERO).map_err(|_| DestinationError::UnknownTopic)?;
+    broker.require_writable(&topic).map_err(|_| DestinationError::ReadOnly)?;
     match broker.tunables().log.with(&topic.configs).accepts_dead_letters {
         true => Ok(topic),
-        false => Err("lacks errors.deadletterqueue.group.enable=true".to_owned()),
+        false => Err(DestinationError::NotEnabled),
     }
 }
 

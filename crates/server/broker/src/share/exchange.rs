@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::select_all;
+use klamm_env::Backoff;
 use klamm_group::{AcknowledgeError, Availability, Delivered, Delivery, PartitionDelivery};
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Uuid};
@@ -28,7 +29,7 @@ use crate::{
 
 /// How long acknowledgements are tried while the group has no coordinator that responds.
 const ACKNOWLEDGING_MAX: Duration = Duration::from_secs(10);
-const RETRY_AFTER: Duration = Duration::from_millis(100);
+const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 const DERIVED_TOPIC: &str = "A share group can't read __consumer_offsets. Use a consumer group.";
 
 /// The bounds of a fetch.
@@ -95,7 +96,7 @@ impl Exchange<'_> {
                 if clock.monotonic() >= deadline.max(began + patience) {
                     break;
                 }
-                sleep(RETRY_AFTER).await;
+                sleep(BACKOFF.initial()).await;
                 continue;
             };
             // A fetch that does not wait still gets the round in which it can offer something.

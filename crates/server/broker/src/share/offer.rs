@@ -9,7 +9,7 @@ use klamm_records::BatchHeader;
 use klamm_shard::{Fetched, ReadError, Room};
 
 use super::{cursor::Candidates, leading::Leading};
-use crate::fetch::filtered::batches;
+use crate::fetch::batches::batches;
 
 /// How often a partition is read for one offer. Its available records may be scattered.
 const READS_MAX: usize = 64;

@@ -1,60 +1,25 @@
 //! Tells participants in one shard that a transaction ended, here or at the broker that serves the shard.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use bytes::Bytes;
 use klamm_cluster::Cluster;
 use klamm_group::{Command as GroupCommand, Request, Transaction};
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{PartitionId, ShardId};
-use klamm_partition::{Command, EndError, Ending, Reply};
+use klamm_model::PartitionId;
+use klamm_partition::{Command, EndError, Reply};
+use klamm_peer::Refusal;
 use klamm_shard::{Ack, ShardError};
 
 use crate::{
     Parts,
-    cluster::{effects::EffectError, peer_rpc::END},
+    cluster::{
+        calls::{EndTransaction, Endings},
+        effects::EffectError,
+    },
     groups::coordinators::ask_groups,
 };
 
 /// How long another broker may take.
 const CALL_MAX: Duration = Duration::from_secs(4);
-
-/// The end of a transaction, for its participants in one shard.
-pub(super) struct Endings {
-    pub(super) shard: ShardId,
-    pub(super) ending: Ending,
-    pub(super) partitions: Vec<PartitionId>,
-    pub(super) groups: Vec<Arc<str>>,
-}
-
-impl Endings {
-    pub(super) fn new(shard: ShardId, ending: Ending) -> Self {
-        Self { shard, ending, partitions: Vec::new(), groups: Vec::new() }
-    }
-
-    fn encode(&self) -> Bytes {
-        let mut out = PayloadWriter::default();
-        out.u32(self.shard.0);
-        self.ending.encode(&mut out);
-        out.u32(self.partitions.len() as u32);
-        self.partitions.iter().for_each(|partition| out.raw(&partition.to_bytes()));
-        out.u32(self.groups.len() as u32);
-        self.groups.iter().for_each(|group| out.bytes(group.as_bytes()));
-        out.finish().concat().into()
-    }
-
-    fn decode(body: Bytes) -> Result<Self, Corrupt> {
-        let mut input = PayloadReader::new(body);
-        let mut endings = Self::new(ShardId(input.u32()?), Ending::decode(&mut input)?);
-        for _ in 0..input.count(PartitionId::BYTES)? {
-            endings.partitions.push(PartitionId::from_bytes(input.array()?));
-        }
-        for _ in 0..input.count(4)? {
-            endings.groups.push(input.text()?.into());
-        }
-        Ok(endings)
-    }
-}
 
 impl Parts {
     /// Tells the participants, who may have heard it before.
@@ -64,7 +29,7 @@ impl Parts {
         }
         let (owner, _) = image.owner(endings.shard).ok_or(EffectError::NoOwner)?;
         let others = self.others().ok_or(EffectError::NoOwner)?;
-        Ok(others.call_around(image, owner, END, endings.encode(), CALL_MAX).await.map(drop)?)
+        Ok(others.call_or_relay(EndTransaction, image, owner, endings, CALL_MAX).await?)
     }
 
     async fn end_here(&self, endings: &Endings) -> Result<(), EffectError> {
@@ -103,9 +68,8 @@ impl Parts {
         Ok(())
     }
 
-    /// Answers [`Self::end`] of another broker.
-    pub(crate) async fn answer_end(&self, body: Bytes) -> Result<Bytes, String> {
-        let endings = Endings::decode(body).map_err(|corrupt| corrupt.to_string())?;
-        self.end_here(&endings).await.map(|()| Bytes::new()).map_err(|error| error.to_string())
+    /// Serves [`EndTransaction`].
+    pub(crate) async fn answer_end(&self, endings: Endings) -> Result<(), Refusal> {
+        Ok(self.end_here(&endings).await?)
     }
 }

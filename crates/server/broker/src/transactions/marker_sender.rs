@@ -12,17 +12,17 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream::FuturesUnordered};
-use klamm_env::Env;
+use klamm_env::{Backoff, Env};
 use klamm_model::{Bug, Epoch, planted};
 use klamm_partition::Ending;
 use klamm_shard::{Image, Shard, ShardError, ShardState};
 use klamm_transaction::{Command, Participants, Request, Stage, Transaction, TransactionalId};
 use tokio::sync::Notify;
 
-use super::{deadlines::Deadlines, endings::Endings};
+use super::deadlines::Deadlines;
 use crate::{
     Parts,
-    cluster::effects::EffectError,
+    cluster::{calls::Endings, effects::EffectError},
     groups::coordinators::{Coordinators, ask_transactions},
 };
 
@@ -32,8 +32,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const EXPIRE_EVERY: Duration = Duration::from_secs(600);
 /// So many are aborted or forgotten with one look.
 const AT_ONCE_MAX: usize = 1000;
-/// A participant that can't be told is told again after this time, which doubles each time up to the second.
-const RETRY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+/// The delay before a participant that could not be notified is retried.
+const BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(10), Duration::from_millis(500));
 
 /// After this time the log says that somebody can't be told.
 const SLOW: Duration = Duration::from_secs(5);
@@ -60,7 +60,7 @@ pub(crate) async fn run(
         let marker_sender = MarkerSender { env, shard, parts, epoch, ended: Arc::clone(&ended) };
         marker_sender.serve(&image).await;
         // The shard says that it is loading before it drops requests; do not spin meanwhile.
-        tokio::time::sleep(RETRY.0).await;
+        tokio::time::sleep(BACKOFF.initial()).await;
     }
 }
 
@@ -183,7 +183,7 @@ impl MarkerSender {
         if planted(Bug::LoseMarker) && left.partitions.len() > 1 {
             left.partitions.pop_last();
         }
-        let (mut pause, began, mut is_logged) = (RETRY.0, self.env.clock.monotonic(), false);
+        let (mut failures, began, mut is_logged) = (0u32, self.env.clock.monotonic(), false);
         while let Err(error) = self.tell(ending, &mut left).await {
             if !is_logged && self.env.clock.monotonic() - began > SLOW {
                 is_logged = true;
@@ -191,8 +191,8 @@ impl MarkerSender {
                 tracing::warn!(transactional_id = %id, partitions, groups, %error,
                     "a transaction has ended, and not all that take part could be told yet; trying again");
             }
-            tokio::time::sleep(pause).await;
-            pause = (2 * pause).min(RETRY.1);
+            failures = failures.saturating_add(1);
+            tokio::time::sleep(BACKOFF.delay(failures)).await;
         }
         let result = {
             let mut close = pin!(self.ask(&id, Request::Complete { number: transaction.number }));

@@ -5,17 +5,16 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_cluster::Cluster;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, Offset, PartitionId};
 use klamm_partition::{Command, Produce, Reply, Transactions};
+use klamm_peer::{PeerError, Refusal};
 use klamm_protocol::ErrorCode;
 use klamm_records::{BatchError, DecompressCap, Limits, ValidBatch, before, single, validate};
 use klamm_shard::TimestampQuery;
 
-use super::Until;
 use crate::{
     Broker, Others,
-    cluster::peer_rpc::{APPEND, CUT},
+    cluster::calls::{AppendBatch, FindForkCut, Until},
     request::errors,
 };
 
@@ -27,27 +26,6 @@ pub(super) struct Cut {
     pub(super) end: Offset,
     /// The first part of the batch that begins there.
     pub(super) rest: Option<ValidBatch>,
-}
-
-impl Until {
-    fn encode(self, out: &mut PayloadWriter) {
-        let (kind, value) = match self {
-            Self::Now => (0, 0),
-            Self::Offset(offset) => (1, offset),
-            Self::Time(time) => (2, time),
-        };
-        out.u8(kind);
-        out.i64(value);
-    }
-
-    fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(match (input.u8()?, input.i64()?) {
-            (0, _) => Self::Now,
-            (1, offset) => Self::Offset(offset),
-            (2, time) => Self::Time(time),
-            _ => return Err(Corrupt("the end of a fork")),
-        })
-    }
 }
 
 fn valid(batch: &Bytes) -> Result<ValidBatch, BatchError> {
@@ -81,13 +59,11 @@ impl Broker {
         let Some((others, image, leader)) = self.led_elsewhere(id)? else {
             return self.cut_here(id, until).await;
         };
-        let mut out = PayloadWriter::default();
-        out.raw(&id.to_bytes());
-        until.encode(&mut out);
-        let told = others.call(&image, leader, CUT, out.finish().concat().into(), CALL_MAX).await;
-        let mut input = PayloadReader::new(told.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?);
-        let read = |input: &mut PayloadReader| Ok((input.i64()?, input.bytes()?));
-        let (end, rest) = read(&mut input).map_err(|_: Corrupt| ErrorCode::KAFKA_STORAGE_ERROR)?;
+        let (end, rest) = match others.call(FindForkCut, &image, leader, &(id, until), CALL_MAX).await {
+            Ok(response) => response,
+            Err(PeerError::BadResponse(_)) => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
+            Err(_) => return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        };
         let rest = (!rest.is_empty()).then(|| valid(&rest)).transpose();
         Ok(Cut { end, rest: rest.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)? })
     }
@@ -128,11 +104,9 @@ impl Broker {
         let Some((others, image, leader)) = self.led_elsewhere(id)? else {
             return self.append_here(id, batch).await;
         };
-        let mut out = PayloadWriter::default();
-        out.raw(&id.to_bytes());
-        out.bytes(batch.bytes());
-        let told = others.call(&image, leader, APPEND, out.finish().concat().into(), CALL_MAX).await;
-        told.map(drop).map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        let request = (id, batch.bytes().clone());
+        let response = others.call(AppendBatch, &image, leader, &request, CALL_MAX).await;
+        response.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 
     async fn append_here(&self, partition: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
@@ -157,26 +131,18 @@ impl Broker {
         }
     }
 
-    /// Answers [`Self::cut`] of another broker.
-    pub(crate) async fn answer_cut(&self, body: Bytes) -> Result<Bytes, String> {
-        let mut input = PayloadReader::new(body);
-        let read =
-            |input: &mut PayloadReader| Ok((PartitionId::from_bytes(input.array()?), Until::decode(input)?));
-        let (id, until) = read(&mut input).map_err(|corrupt: Corrupt| corrupt.to_string())?;
-        let Cut { end, rest } = self.cut_here(id, until).await.map_err(|code| code.text().to_owned())?;
-        let mut out = PayloadWriter::default();
-        out.i64(end);
-        out.bytes(rest.as_ref().map_or(&[], |batch| &batch.bytes()[..]));
-        Ok(out.finish().concat().into())
+    /// Serves [`FindForkCut`].
+    pub(crate) async fn answer_cut(
+        &self,
+        (id, until): (PartitionId, Until),
+    ) -> Result<(Offset, Bytes), Refusal> {
+        let Cut { end, rest } = self.cut_here(id, until).await.map_err(|code| Refusal::new(code.text()))?;
+        Ok((end, rest.map(|batch| batch.bytes().clone()).unwrap_or_default()))
     }
 
-    /// Answers [`Self::append_own`] of another broker.
-    pub(crate) async fn answer_append(&self, body: Bytes) -> Result<Bytes, String> {
-        let mut input = PayloadReader::new(body);
-        let read = |input: &mut PayloadReader| Ok((PartitionId::from_bytes(input.array()?), input.bytes()?));
-        let (id, batch) = read(&mut input).map_err(|corrupt: Corrupt| corrupt.to_string())?;
-        let batch = valid(&batch).map_err(|error| error.to_string())?;
-        let done = self.append_here(id, batch).await;
-        done.map(|()| Bytes::new()).map_err(|code| code.text().to_owned())
+    /// Serves [`AppendBatch`].
+    pub(crate) async fn answer_append(&self, (id, batch): (PartitionId, Bytes)) -> Result<(), Refusal> {
+        let batch = valid(&batch)?;
+        self.append_here(id, batch).await.map_err(|code| Refusal::new(code.text()))
     }
 }

@@ -15,10 +15,10 @@ use klamm_shard::ShardError;
 
 use super::{
     error::MoveError,
-    site::{Cursor, PIECE_BYTES, Site},
+    site::{PIECE_BYTES, Site},
     throttles::Throttles,
 };
-use crate::Parts;
+use crate::{Parts, cluster::calls::Cursor};
 
 /// How long the partition may take no records before its old shard goes on with it.
 const LEAVING_MAX: Duration = Duration::from_secs(10);

@@ -4,10 +4,9 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use bytes::Bytes;
 use klamm_cluster::Cluster;
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, FormatLevel, Offset, PartitionId, ShardId, use_format_level};
 use klamm_partition::{Command, Move, Reply, Standing, Step};
-use klamm_peer::PeerError;
+use klamm_peer::{PeerError, Refusal, Repeated};
 use klamm_records::{Limits, ValidBatch, batches, validate};
 use klamm_shard::{Ack, ReadError, ShardError};
 use tokio::time::timeout;
@@ -15,7 +14,7 @@ use tokio::time::timeout;
 use super::error::MoveError;
 use crate::{
     Others, Parts,
-    cluster::peer_rpc::{OFFSET_RANGE, PULL, READ, STEPS},
+    cluster::calls::{BatchesRequest, Cursor, GetOffsetRange, PullBatches, ReadBatches, TakeMoveSteps},
 };
 
 /// How long a call about a partition may take.
@@ -23,15 +22,6 @@ const CALL_MAX: Duration = Duration::from_secs(8);
 
 /// Twice this is copied at a time, in bytes. A piece below it is small.
 pub(super) const PIECE_BYTES: usize = 2 << 20;
-
-/// The next piece of a partition that is to be copied.
-#[derive(Clone, Copy)]
-pub(super) struct Cursor {
-    pub(super) id: PartitionId,
-    /// The number of the move's try.
-    pub(super) number: u64,
-    pub(super) offset: Offset,
-}
 
 /// A shard.
 pub(crate) struct Site {
@@ -76,17 +66,8 @@ impl Site {
             let taken = timeout(CALL_MAX, self.parts.steps(self.shard, steps)).await;
             return taken.unwrap_or(Err(MoveError::Late));
         };
-        let mut out = PayloadWriter::default();
-        out.u32(self.shard.0);
-        steps.iter().for_each(|step| step.encode(&mut out));
-        let image = self.parts.image.load();
-        let told = others.call(&image, *owner, STEPS, out.finish().concat().into(), CALL_MAX).await?;
-        let mut input = PayloadReader::new(told);
-        let read = |input: &mut PayloadReader| match input.u8()? {
-            0 => Ok(None),
-            _ => Standing::decode(input).map(Some),
-        };
-        read(&mut input).map_err(damaged)
+        let (image, request) = (self.parts.image.load(), (self.shard, Repeated(steps)));
+        others.call(TakeMoveSteps, &image, *owner, &request, CALL_MAX).await.map_err(call_error)
     }
 
     /// The shard's owner, if that is another broker and knows the calls that keep batches away from the controller.
@@ -101,13 +82,8 @@ impl Site {
             return Ok(self.read(id, None, 1).await?.offset_range());
         };
         use_format_level(FormatLevel::SCALE_OUT);
-        let mut out = PayloadWriter::default();
-        out.u32(self.shard.0);
-        out.raw(&id.to_bytes());
-        let response =
-            others.call(&image, *owner, OFFSET_RANGE, out.finish().concat().into(), CALL_MAX).await?;
-        let mut input = PayloadReader::new(response);
-        Ok(input.i64().map_err(damaged)?..=input.i64().map_err(damaged)?)
+        let response = others.call(GetOffsetRange, &image, *owner, &(self.shard, id), CALL_MAX).await;
+        response.map(|(first, end)| first..=end).map_err(call_error)
     }
 
     /// Copies a piece from `source` into this shard, through this broker. Returns the offset after it, and its bytes.
@@ -134,18 +110,8 @@ impl Site {
             return self.import(source, cursor).await.map(Some);
         };
         use_format_level(FormatLevel::SCALE_OUT);
-        let mut out = PayloadWriter::default();
-        out.u32(self.shard.0);
-        out.u32(source.shard.0);
-        out.raw(&cursor.id.to_bytes());
-        out.u64(cursor.number);
-        out.i64(cursor.offset);
-        let response = others.call(&image, *owner, PULL, out.finish().concat().into(), 2 * CALL_MAX).await?;
-        if response.is_empty() {
-            return Ok(None);
-        }
-        let mut input = PayloadReader::new(response);
-        Ok(Some((input.i64().map_err(damaged)?, input.u64().map_err(damaged)? as usize)))
+        let request = (self.shard, source.shard, cursor);
+        others.call(PullBatches, &image, *owner, &request, 2 * CALL_MAX).await.map_err(call_error)
     }
 
     /// Reads a partition's batches from an offset on; None for the log's start.
@@ -158,22 +124,20 @@ impl Site {
         let Some((others, owner)) = &self.other else {
             return self.parts.read(self.shard, id, from, bytes_max).await;
         };
-        let mut out = PayloadWriter::default();
-        out.u32(self.shard.0);
-        out.raw(&id.to_bytes());
-        out.i64(from.unwrap_or(-1));
-        out.u64(bytes_max as u64);
-        let image = self.parts.image.load();
-        let told = others.call(&image, *owner, READ, out.finish().concat().into(), CALL_MAX).await?;
-        let mut input = PayloadReader::new(told);
-        let read = |input: &mut PayloadReader| Ok((input.i64()?, input.i64()?, input.bytes()?));
-        let (log_start, high_watermark, bytes) = read(&mut input).map_err(damaged)?;
+        let (image, request) =
+            (self.parts.image.load(), BatchesRequest { shard: self.shard, id, from, bytes_max });
+        let response = others.call(ReadBatches, &image, *owner, &request, CALL_MAX).await;
+        let (log_start, high_watermark, bytes) = response.map_err(call_error)?;
         Ok(Piece { log_start, high_watermark, batches: valid(&bytes)? })
     }
 }
 
-fn damaged(corrupt: Corrupt) -> MoveError {
-    MoveError::Read(ReadError::Storage(corrupt.to_string()))
+/// A response that can't be decoded counts as damaged records.
+fn call_error(error: PeerError) -> MoveError {
+    match error {
+        PeerError::BadResponse(corrupt) => MoveError::Read(ReadError::Storage(corrupt.to_string())),
+        other => MoveError::Peer(other),
+    }
 }
 
 fn valid(bytes: &Bytes) -> Result<Vec<ValidBatch>, MoveError> {
@@ -224,76 +188,44 @@ impl Parts {
         Ok(Piece { log_start: marks.log_start, high_watermark: view.watermarks().high_watermark, batches })
     }
 
-    /// Answers [`Site::steps`] of another broker.
-    pub(crate) async fn answer_steps(&self, body: Bytes) -> Result<Bytes, String> {
-        let mut input = PayloadReader::new(body);
-        let read = |input: &mut PayloadReader| {
-            let (shard, mut steps) = (ShardId(input.u32()?), Vec::new());
-            while input.remaining() > 0 {
-                steps.push(Move::decode(input)?);
-            }
-            Ok((shard, steps))
-        };
-        let (shard, steps) = read(&mut input).map_err(|corrupt: Corrupt| corrupt.to_string())?;
-        let standing = self.steps(shard, steps).await.map_err(|error| error.to_string())?;
-        let mut out = PayloadWriter::default();
-        out.u8(standing.is_some().into());
-        standing.iter().for_each(|standing| standing.encode(&mut out));
-        Ok(out.finish().concat().into())
+    /// Serves [`TakeMoveSteps`].
+    pub(crate) async fn answer_steps(
+        &self,
+        (shard, Repeated(steps)): (ShardId, Repeated<Move>),
+    ) -> Result<Option<Standing>, Refusal> {
+        Ok(self.steps(shard, steps).await?)
     }
 
-    /// Answers [`Site::offset_range`] of the controller.
-    pub(crate) async fn answer_offset_range(&self, body: Bytes) -> Result<Bytes, String> {
-        let mut input = PayloadReader::new(body);
-        let read =
-            |input: &mut PayloadReader| Ok((ShardId(input.u32()?), PartitionId::from_bytes(input.array()?)));
-        let (shard, id) = read(&mut input).map_err(|corrupt: Corrupt| corrupt.to_string())?;
-        let range = self.read(shard, id, None, 1).await.map_err(|error| error.to_string())?.offset_range();
-        let mut out = PayloadWriter::default();
-        out.i64(*range.start());
-        out.i64(*range.end());
-        Ok(out.finish().concat().into())
+    /// Serves [`GetOffsetRange`].
+    pub(crate) async fn answer_offset_range(
+        &self,
+        (shard, id): (ShardId, PartitionId),
+    ) -> Result<(Offset, Offset), Refusal> {
+        Ok(self.read(shard, id, None, 1).await?.offset_range().into_inner())
     }
 
-    /// Answers [`Site::pull`] of the controller. A late one is harmless: its imports carry the number of their try.
-    pub(crate) async fn answer_pull(&self, body: Bytes) -> Result<Bytes, String> {
-        let mut input = PayloadReader::new(body);
-        let read = |input: &mut PayloadReader| {
-            let (shard, source) = (ShardId(input.u32()?), ShardId(input.u32()?));
-            let id = PartitionId::from_bytes(input.array()?);
-            Ok((shard, source, Cursor { id, number: input.u64()?, offset: input.i64()? }))
-        };
-        let (shard, source, cursor) = read(&mut input).map_err(|corrupt: Corrupt| corrupt.to_string())?;
-        let source = Site::find(self, &self.image.load(), source).map_err(|error| error.to_string())?;
+    /// Serves [`PullBatches`]. A late call is harmless, because its imports carry the number of their attempt.
+    pub(crate) async fn answer_pull(
+        &self,
+        (shard, source, cursor): (ShardId, ShardId, Cursor),
+    ) -> Result<Option<(Offset, usize)>, Refusal> {
+        let source = Site::find(self, &self.image.load(), source)?;
         let target = Site { parts: self.clone(), shard, other: None };
-        let (next, bytes) = match target.import(&source, cursor).await {
-            Ok(copied) => copied,
-            Err(MoveError::Peer(PeerError::NotSent(_) | PeerError::Unanswered(_))) => return Ok(Bytes::new()),
-            Err(error) => return Err(error.to_string()),
-        };
-        let mut out = PayloadWriter::default();
-        out.i64(next);
-        out.u64(bytes as u64);
-        Ok(out.finish().concat().into())
+        match target.import(&source, cursor).await {
+            Ok(copied) => Ok(Some(copied)),
+            Err(MoveError::Peer(PeerError::NotSent(_) | PeerError::Unanswered(_))) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
-    /// Answers [`Site::read`] of another broker.
-    pub(crate) async fn answer_read(&self, body: Bytes) -> Result<Bytes, String> {
-        let mut input = PayloadReader::new(body);
-        let read = |input: &mut PayloadReader| {
-            let (shard, id) = (ShardId(input.u32()?), PartitionId::from_bytes(input.array()?));
-            Ok((shard, id, input.i64()?, input.u64()?))
-        };
-        let (shard, id, from, bytes_max) =
-            read(&mut input).map_err(|corrupt: Corrupt| corrupt.to_string())?;
-        let from = (from >= 0).then_some(from);
-        let piece = self.read(shard, id, from, usize::try_from(bytes_max).unwrap_or(usize::MAX)).await;
-        let Piece { log_start, high_watermark, batches } = piece.map_err(|error| error.to_string())?;
-        let mut out = PayloadWriter::default();
-        out.i64(log_start);
-        out.i64(high_watermark);
+    /// Serves [`ReadBatches`].
+    pub(crate) async fn answer_read(
+        &self,
+        request: BatchesRequest,
+    ) -> Result<(Offset, Offset, Bytes), Refusal> {
+        let BatchesRequest { shard, id, from, bytes_max } = request;
+        let Piece { log_start, high_watermark, batches } = self.read(shard, id, from, bytes_max).await?;
         let bytes: Vec<&[u8]> = batches.iter().map(|batch| &batch.bytes()[..]).collect();
-        out.bytes(&bytes.concat());
-        Ok(out.finish().concat().into())
+        Ok((log_start, high_watermark, bytes.concat().into()))
     }
 }

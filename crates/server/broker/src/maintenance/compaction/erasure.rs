@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use klamm_env::Backoff;
 use tokio::time::sleep;
 
 use crate::Broker;
@@ -10,19 +11,19 @@ use crate::Broker;
 /// The first pass comes so soon, or a broker that restarts within each interval would never erase.
 const FIRST_DELAY_MAX: Duration = Duration::from_secs(3600);
 /// A shard whose pass failed is tried again after this time.
-const RETRY: Duration = Duration::from_secs(300);
+const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(300));
 
 pub(super) async fn run(broker: Arc<Broker>, interval: Duration) {
     let clock = &broker.env.clock;
     let (mut next, mut pending) = (clock.monotonic() + interval.min(FIRST_DELAY_MAX), Vec::new());
     loop {
         let wait = next.saturating_sub(clock.monotonic());
-        if pending.is_empty() || wait <= RETRY {
+        if pending.is_empty() || wait <= BACKOFF.initial() {
             sleep(wait).await;
             next = clock.monotonic() + interval;
             pending = broker.parts.shards().keys().copied().collect();
         } else {
-            sleep(RETRY).await;
+            sleep(BACKOFF.initial()).await;
         }
         for id in std::mem::take(&mut pending) {
             let Some(shard) = broker.parts.shard(id) else { continue };
