@@ -20,6 +20,7 @@ mod doctor;
 mod escape;
 mod format;
 mod group;
+mod invalid_value;
 mod lines;
 mod listing;
 mod log;
@@ -59,6 +60,7 @@ use clap::{
 };
 use klamm::config::ConfigError;
 
+use invalid_value::InvalidValue;
 pub(crate) use remote::Remote;
 pub(crate) use serve::ServeArgs;
 
@@ -175,10 +177,10 @@ pub(crate) struct Invocation {
     pub(crate) remote: Remote,
 }
 
-fn assignment(text: &str) -> Result<(String, String), String> {
+fn assignment(text: &str) -> Result<(String, String), InvalidValue> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.trim().to_owned())),
-        _ => Err("expected KEY=VALUE, such as num.partitions=6".to_owned()),
+        _ => Err(InvalidValue::Assignment),
     }
 }
 

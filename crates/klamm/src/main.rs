@@ -15,8 +15,8 @@ const DISK_THREADS_MAX: usize = 64;
 
 fn main() -> ExitCode {
     #[cfg(feature = "planted")]
-    if let Err(why) = plant() {
-        return Stop::failed(why).print();
+    if let Err(stop) = plant() {
+        return stop.print();
     }
     let invocation = match cli::parse(std::env::args_os()) {
         Ok(invocation) => invocation,
@@ -40,8 +40,8 @@ fn main() -> ExitCode {
 
 /// Puts the bug into this process that the environment names.
 #[cfg(feature = "planted")]
-fn plant() -> Result<(), String> {
+fn plant() -> Result<(), Stop> {
     let Some(name) = std::env::var_os("PLANTED_BUG") else { return Ok(()) };
-    klamm_model::plant(klamm_model::Bug::named(&name.to_string_lossy())?);
+    klamm_model::plant(klamm_model::Bug::named(&name.to_string_lossy()).map_err(Stop::failed)?);
     Ok(())
 }

@@ -19,7 +19,7 @@ use rustix::{fs::Mode, process::umask};
 use serde_json::{Value, json};
 
 use super::{
-    Remote, Stop, datetime,
+    InvalidValue, Remote, Stop, datetime,
     listing::{ListArgs, Listing, Shape, print, print_json},
     say::{plural, say},
     text, units,
@@ -96,12 +96,10 @@ pub(crate) struct PruneArgs {
 }
 
 /// A duration with a unit.
-fn age(text: &str) -> Result<Duration, String> {
+fn age(text: &str) -> Result<Duration, InvalidValue> {
     let millis = units::number(Kind::Millis { min: 0, max: i64::MAX }, text)
         .filter(|_| text.trim().ends_with(char::is_alphabetic));
-    millis.map(Duration::from_millis).ok_or_else(|| {
-        "expected a whole number with one of the units ms, s, min, h and d, such as 30d".to_owned()
-    })
+    millis.map(Duration::from_millis).ok_or(InvalidValue::BackupAge)
 }
 
 /// Where the backups are, and their key.
@@ -189,16 +187,16 @@ pub(crate) struct RestoreArgs {
     no_verify: bool,
 }
 
-fn topic_choice(text: &str) -> Result<TopicChoice, &'static str> {
+fn topic_choice(text: &str) -> Result<TopicChoice, InvalidValue> {
     let (source, target) = text.split_once('=').unwrap_or((text, text));
     if source.is_empty() || target.is_empty() {
-        return Err("expected the name of a topic, or NAME=NEW");
+        return Err(InvalidValue::RestoreTopic);
     }
     Ok(TopicChoice { source: source.to_owned(), target: target.to_owned() })
 }
 
-fn until(text: &str) -> Result<i64, &'static str> {
-    datetime::parse(text).ok_or("expected a time such as 2026-11-21T10:00 or 2026-11-21T10:00:30.250+02:00")
+fn until(text: &str) -> Result<i64, InvalidValue> {
+    datetime::parse(text).ok_or(InvalidValue::RestoreTime)
 }
 
 /// Runs `klamm backup`.

@@ -12,7 +12,7 @@ use klamm::{
 use rustix::process::{Pid, getppid, test_kill_process};
 
 use super::{
-    ServeArgs, Stop, assignment, log, serve,
+    InvalidValue, ServeArgs, Stop, assignment, log, serve,
     signals::{HANG_UP, Signals},
 };
 
@@ -61,13 +61,13 @@ pub(crate) struct DevArgs {
 const DEFAULTS: &[(&str, &str)] =
     &[("store", "memory:"), ("auto.create.topics.enable", "true"), ("klamm.log", "warn")];
 
-fn topic(text: &str) -> Result<NewTopic, String> {
+fn topic(text: &str) -> Result<NewTopic, InvalidValue> {
     let mut parts = text.splitn(3, ':');
     let name = parts.next().unwrap_or_default().to_owned();
     let count = |text: &str| text.parse().ok().filter(|count| *count > 0);
-    let partitions = parts.next().filter(|text| !text.is_empty()).map(|text| {
-        count(text).ok_or_else(|| format!("expected a number of partitions after the name, such as {name}:3"))
-    });
+    let partitions = parts.next().filter(|text| !text.is_empty());
+    let partitions = partitions
+        .map(|text| count(text).ok_or_else(|| InvalidValue::PartitionCount { topic: name.clone() }));
     let configs = parts.next().into_iter().flat_map(|text| text.split(';')).filter(|text| !text.is_empty());
     let configs = configs.map(assignment).collect::<Result<_, _>>()?;
     Ok(NewTopic { partitions: partitions.transpose()?, name, replicas: None, configs })

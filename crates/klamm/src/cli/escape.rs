@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use super::InvalidValue;
+
 /// Reads `\n`, `\r`, `\t`, `\0`, `\\` and `\xNN`; any other character behind a backslash stands for itself.
 pub(super) fn unescape(text: &str) -> Vec<u8> {
     let mut out = Vec::new();
@@ -39,11 +41,11 @@ pub(super) fn unescape(text: &str) -> Vec<u8> {
 pub(super) struct Delimiter(pub(super) Vec<u8>);
 
 impl FromStr for Delimiter {
-    type Err = &'static str;
+    type Err = InvalidValue;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match unescape(text) {
-            empty if empty.is_empty() => Err("expected at least one character, such as ';' or '\\t'"),
+            empty if empty.is_empty() => Err(InvalidValue::EmptyDelimiter),
             bytes => Ok(Self(bytes)),
         }
     }

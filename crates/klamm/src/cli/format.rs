@@ -23,6 +23,17 @@ enum Part {
     Headers,
 }
 
+/// A format has an unknown character after a `%`, or ends with a `%`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "unknown token %{}; known are %t topic, %p partition, %o offset, %k key, %K its length, \
+     %s value, %S its length, %R the same in binary, %T timestamp, %h headers, %%",
+    .token.map(String::from).unwrap_or_default()
+)]
+pub(super) struct UnknownToken {
+    token: Option<char>,
+}
+
 /// How a record is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Format {
@@ -32,7 +43,7 @@ pub(super) struct Format {
 
 impl Format {
     /// Reads a format; `null` is written for a null key or value.
-    pub(super) fn parse(text: &str, null: &'static str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, null: &'static str) -> Result<Self, UnknownToken> {
         let mut parts = Vec::new();
         let mut rest = text;
         while let Some(at) = rest.find('%') {
@@ -52,13 +63,7 @@ impl Format {
                 Some('T') => Part::Timestamp,
                 Some('h') => Part::Headers,
                 Some('%') => Part::Text(b"%".to_vec()),
-                other => {
-                    let token = other.map(String::from).unwrap_or_default();
-                    return Err(format!(
-                        "unknown token %{token}; known are %t topic, %p partition, %o offset, %k key, %K its length, \
-                         %s value, %S its length, %R the same in binary, %T timestamp, %h headers, %%"
-                    ));
-                }
+                _ => return Err(UnknownToken { token }),
             });
             rest = &rest[at + 2..];
         }
@@ -134,7 +139,7 @@ mod tests {
         check("%h;100%%\\x21", b"a=1,b=NULL;100%!");
         check("%R%s", b"\0\0\0\x05hello");
         check("é%s", "éhello".as_bytes());
-        assert!(Format::parse("%x", "").unwrap_err().starts_with("unknown token %x"));
+        assert!(Format::parse("%x", "").unwrap_err().to_string().starts_with("unknown token %x"));
         assert!(Format::parse("%", "").is_err());
         let mut out = Vec::new();
         Format::plain(Some(b":".to_vec()), b"\n".to_vec(), "").write(&mut out, &of, &record).unwrap();

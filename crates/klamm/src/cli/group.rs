@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use self::config::GroupConfigCommand;
 use super::{
-    Remote, Stop,
+    InvalidValue, Remote, Stop,
     listing::{ListArgs, Listing, Shape, print, print_json},
     reset::{self, ResetArgs},
     say::plural,
@@ -127,8 +127,8 @@ async fn list(client: &Client, group_type: Option<GroupType>, args: &ListArgs) -
     listing.print(args)
 }
 
-fn type_named(text: &str) -> Result<GroupType, String> {
-    GroupType::named(text).ok_or_else(|| "expected classic, consumer or share".to_owned())
+fn type_named(text: &str) -> Result<GroupType, InvalidValue> {
+    GroupType::named(text).ok_or(InvalidValue::GroupType)
 }
 
 /// The group, or an error if there is none.

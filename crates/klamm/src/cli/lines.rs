@@ -2,7 +2,7 @@
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use klamm_client::Record;
-use klamm_registry_client::Encoders;
+use klamm_registry_client::{EncodeError, Encoders};
 use klamm_schema::Side;
 
 /// Cuts a stream at a delimiter. Never holds more than a piece may have, and what was pushed last.
@@ -67,6 +67,17 @@ fn find(bytes: &[u8], what: &[u8]) -> Option<usize> {
     }
 }
 
+/// A line can't be converted to a record.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum LineError {
+    #[error(transparent)]
+    TooLong(#[from] TooLong),
+    #[error("the input is UTF-16; convert it, such as with iconv -f UTF-16 -t UTF-8")]
+    Utf16,
+    #[error(transparent)]
+    Encode(#[from] EncodeError),
+}
+
 /// How a line becomes a record.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LineFormat {
@@ -92,7 +103,7 @@ impl LineFormat {
     }
 
     /// Reads a line; `None` for one that is empty, which kcat passes over. A record without a time gets `now_ms`.
-    pub(super) fn read(&self, line: &Bytes, now_ms: i64) -> Result<Option<Line>, String> {
+    pub(super) fn read(&self, line: &Bytes, now_ms: i64) -> Result<Option<Line>, LineError> {
         // Windows marks a file as UTF-8 by its first three bytes.
         let text = line.strip_prefix(b"\xef\xbb\xbf").filter(|_| self.has_json()).unwrap_or(line);
         let text = text.strip_suffix(b"\r").filter(|_| self.encoders.has(Side::Value)).unwrap_or(text);
@@ -102,7 +113,7 @@ impl LineFormat {
             return Ok(None);
         }
         if self.has_json() && matches!(text, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-            return Err("the input is UTF-16; convert it, such as with iconv -f UTF-16 -t UTF-8".to_owned());
+            return Err(LineError::Utf16);
         }
         let (mut record, partition) = if self.json {
             self.read_json(text, now_ms)?
@@ -124,7 +135,7 @@ impl LineFormat {
         Record { offset: -1, timestamp_ms: now_ms, key, value, headers: vec![] }
     }
 
-    fn read_json(&self, line: &[u8], now_ms: i64) -> Result<Line, String> {
+    fn read_json(&self, line: &[u8], now_ms: i64) -> Result<Line, EncodeError> {
         let (record, partition) = self.encoders.parse(line)?;
         let timestamp_ms = if record.timestamp_ms == -1 { now_ms } else { record.timestamp_ms };
         Ok((Record { timestamp_ms, ..record }, partition))
@@ -191,9 +202,9 @@ mod tests {
         check(format(":", true), ":v", "null 'v'");
         check(format("", true), "", "null null");
         let json = LineFormat { json: true, ..LineFormat::default() };
-        assert_eq!(json.read(&Bytes::from_static(b" \r"), 7), Ok(None));
+        assert_eq!(json.read(&Bytes::from_static(b" \r"), 7).unwrap(), None);
         let why = json.read(&Bytes::from_static(b"{\"value\":x}"), 7).unwrap_err();
-        assert_eq!(why, "not JSON: expected value at column 10");
+        assert_eq!(why.to_string(), "not JSON: expected value at column 10");
         check(format("", false), "", "none");
     }
 }

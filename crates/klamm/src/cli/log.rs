@@ -36,6 +36,19 @@ static FILTER: OnceLock<reload::Handle<EnvFilter, Traced>> = OnceLock::new();
 type Traced = Layered<Traces, Registry>;
 type Traces = Option<Box<dyn Layer<Registry> + Send + Sync>>;
 
+/// The traces that `klamm.traces` configures can't be sent.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TracesError {
+    #[cfg(feature = "traces")]
+    #[error("klamm.traces: {0}")]
+    Exporter(#[from] super::traces::ExporterError),
+    #[cfg(not(feature = "traces"))]
+    #[error(
+        "klamm.traces: this binary can't send traces; build one with cargo build --release --features traces"
+    )]
+    NotBuiltIn,
+}
+
 /// Logs from now on what `klamm.log` says.
 pub(super) fn set_filter(klamm_log: &str) {
     if let Some(handle) = FILTER.get() {
@@ -48,24 +61,21 @@ pub(super) fn set_filter(klamm_log: &str) {
 ///
 /// # Errors
 /// When traces are wanted that this binary can't send.
-pub(super) fn start(config: &Config) -> Result<(), String> {
+pub(super) fn start(config: &Config) -> Result<(), TracesError> {
     let log = log(config, traces(&config.klamm_traces)?, std::io::stderr);
     tracing::dispatcher::set_global_default(log).expect("a process starts its log once");
     panic::set_hook(Box::new(log_panic));
     Ok(())
 }
 
-fn traces(endpoint: &str) -> Result<Traces, String> {
+fn traces(endpoint: &str) -> Result<Traces, TracesError> {
     if endpoint.is_empty() {
         return Ok(None);
     }
     #[cfg(feature = "traces")]
     return Ok(Some(super::traces::layer(endpoint)?.boxed()));
     #[cfg(not(feature = "traces"))]
-    return Err(
-        "klamm.traces: this binary can't send traces; build one with cargo build --release --features traces"
-            .to_owned(),
-    );
+    return Err(TracesError::NotBuiltIn);
 }
 
 fn log<W: Write + 'static>(

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
-use klamm_mirror_api::{DEFAULT_NAME, Error, FailureKind, Mirrors, Verification, check_name};
+use klamm_mirror_api::{DEFAULT_NAME, Error, FailureKind, InvalidName, Mirrors, Verification, check_name};
 use serde_json::{Value, json};
 
 use self::{progress::Progress, report::printable};
@@ -111,7 +111,7 @@ Topics that were not promoted stay read-only. If there are none, the mirror is r
     Stop,
 }
 
-fn name(text: &str) -> Result<String, String> {
+fn name(text: &str) -> Result<String, InvalidName> {
     check_name(text).map(|()| text.to_owned())
 }
 

@@ -4,14 +4,14 @@ mod encode;
 mod failures;
 mod feed;
 
-use std::{io::IsTerminal as _, path::PathBuf, time::Duration};
+use std::{convert::Infallible, io::IsTerminal as _, path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
 use klamm_client::{Acks, Codec, Compression, Header, Producer, ProducerOptions, Summary};
 
 use self::{encode::EncodeArgs, failures::Failures, feed::Feed};
 use super::{
-    Remote, Stop,
+    InvalidValue, Remote, Stop,
     escape::Delimiter,
     say::{plural, say},
     signals::Signals,
@@ -88,15 +88,15 @@ pub(crate) struct ProduceArgs {
 /// While a terminal waits for the next line, what it has typed goes out after this time.
 const LINGER: Duration = Duration::from_millis(10);
 
-fn header(text: &str) -> Result<Header, String> {
+fn header(text: &str) -> Result<Header, Infallible> {
     match text.split_once('=') {
         Some((key, value)) => Ok((key.to_owned(), Some(value.to_owned().into()))),
         None => Ok((text.to_owned(), None)),
     }
 }
 
-fn codec(text: &str) -> Result<Codec, String> {
-    text.parse().map_err(|()| "expected none, gzip, snappy, lz4 or zstd".to_owned())
+fn codec(text: &str) -> Result<Codec, InvalidValue> {
+    text.parse().map_err(|()| InvalidValue::Codec)
 }
 
 /// Runs it.

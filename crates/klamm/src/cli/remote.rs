@@ -155,6 +155,7 @@ fn tokens_in(env: Env, file: PathBuf) -> TokenSource {
     TokenSource::from_fn(move || read_token(env.clone(), file.clone()))
 }
 
+/// The error is text because the released signature of [`TokenSource::from_fn`] requires it.
 async fn read_token(env: Env, file: PathBuf) -> Result<String, String> {
     let bytes = env.disk.read_input(&file).await.map_err(|error| format!("{}: {error}", file.display()))?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())

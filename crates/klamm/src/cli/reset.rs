@@ -53,20 +53,31 @@ enum Target {
     Offset(i64),
 }
 
-fn target(words: &[String]) -> Result<Target, String> {
+/// The value of `--to` can't be parsed. Each variant holds the rejected input.
+#[derive(Debug, thiserror::Error)]
+enum InvalidTarget {
+    #[error("--to offset {0}: expected a whole number from 0")]
+    Offset(String),
+    #[error("--to datetime {0}: expected a time such as 2026-11-21T10:00:00Z")]
+    Datetime(String),
+    #[error("--to {0}: expected earliest, latest, offset N or datetime TIME")]
+    Unknown(String),
+}
+
+fn target(words: &[String]) -> Result<Target, InvalidTarget> {
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     match words[..] {
         ["earliest"] => Ok(Target::Place(At::Earliest)),
         ["latest"] => Ok(Target::Place(At::Latest)),
         ["offset", text] => match text.parse() {
             Ok(offset) if offset >= 0 => Ok(Target::Offset(offset)),
-            _ => Err(format!("--to offset {text}: expected a whole number from 0")),
+            _ => Err(InvalidTarget::Offset(text.to_owned())),
         },
         ["datetime", text] => match datetime::parse(text) {
             Some(ms) if ms >= 0 => Ok(Target::Place(At::Time(ms))),
-            _ => Err(format!("--to datetime {text}: expected a time such as 2026-11-21T10:00:00Z")),
+            _ => Err(InvalidTarget::Datetime(text.to_owned())),
         },
-        _ => Err(format!("--to {}: expected earliest, latest, offset N or datetime TIME", words.join(" "))),
+        _ => Err(InvalidTarget::Unknown(words.join(" "))),
     }
 }
 

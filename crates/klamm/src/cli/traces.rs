@@ -3,21 +3,29 @@
 use std::sync::OnceLock;
 
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::{Resource, trace::SdkTracerProvider};
 use tracing_subscriber::{Layer, Registry, filter::filter_fn};
 
 static PROVIDER: OnceLock<SdkTracerProvider> = OnceLock::new();
+
+/// The exporter for a collector's address can't be created.
+#[derive(Debug, thiserror::Error)]
+#[error("{endpoint}: {error}")]
+pub(super) struct ExporterError {
+    endpoint: String,
+    error: ExporterBuildError,
+}
 
 /// Sends spans to the collector at `endpoint`, such as `http://localhost:4318`. OpenTelemetry's own variables (`OTEL_…`) say the rest, such as
 /// which part of the requests is traced.
 ///
 /// # Errors
 /// When there can't be a collector at such an address.
-pub(super) fn layer(endpoint: &str) -> Result<impl Layer<Registry> + Send + Sync + use<>, String> {
+pub(super) fn layer(endpoint: &str) -> Result<impl Layer<Registry> + Send + Sync + use<>, ExporterError> {
     let endpoint = format!("{}/v1/traces", endpoint.trim_end_matches('/'));
     let exporter = SpanExporter::builder().with_http().with_endpoint(&endpoint).build();
-    let exporter = exporter.map_err(|error| format!("klamm.traces: {endpoint}: {error}"))?;
+    let exporter = exporter.map_err(|error| ExporterError { endpoint, error })?;
     let mut resource = Resource::builder();
     if std::env::var_os("OTEL_SERVICE_NAME").is_none() {
         resource = resource.with_service_name("klamm");

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use klamm::config::{Kind, Value};
 
+use super::InvalidValue;
+
 /// A size or a number of milliseconds.
 pub(super) fn number(kind: Kind, text: &str) -> Option<u64> {
     match kind.read(text) {
@@ -13,7 +15,7 @@ pub(super) fn number(kind: Kind, text: &str) -> Option<u64> {
 }
 
 /// Bytes a second: with kB, MB and GB as powers of 1000, or as in the configuration.
-pub(super) fn rate(text: &str) -> Result<u64, String> {
+pub(super) fn rate(text: &str) -> Result<u64, InvalidValue> {
     let bytes = text.trim().trim_end_matches("/s");
     let decimal = [("kB", 1_000), ("MB", 1_000_000), ("GB", 1_000_000_000)];
     let decimal = decimal.iter().find_map(|(unit, factor)| Some((bytes.strip_suffix(unit)?.trim(), factor)));
@@ -21,16 +23,12 @@ pub(super) fn rate(text: &str) -> Result<u64, String> {
         Some((count, factor)) => count.parse::<u64>().ok().and_then(|count| count.checked_mul(*factor)),
         None => number(Kind::Bytes { min: 1, max: i64::MAX }, bytes),
     };
-    read.filter(|rate| *rate > 0)
-        .ok_or_else(|| "expected bytes per second, such as 500kB/s or 10MB/s".to_owned())
+    read.filter(|rate| *rate > 0).ok_or(InvalidValue::Rate)
 }
 
 /// A duration of up to 30 days. It needs a unit: who writes `60` hardly means milliseconds.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn duration(text: &str) -> Result<Duration, InvalidValue> {
     let millis = number(Kind::Millis { min: 0, max: 30 * 86_400_000 }, text);
     let millis = millis.filter(|_| text.trim().ends_with(char::is_alphabetic));
-    millis.map(Duration::from_millis).ok_or_else(|| {
-        "expected a whole number with one of the units ms, s, min, h and d, such as 30s; at most 30d"
-            .to_owned()
-    })
+    millis.map(Duration::from_millis).ok_or(InvalidValue::Duration)
 }

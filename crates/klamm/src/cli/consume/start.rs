@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, str::FromStr};
 
 use klamm_client::{At, Client, Isolation, TopicPartition};
 
-use crate::cli::{Stop, datetime};
+use crate::cli::{InvalidValue, Stop, datetime};
 
 /// A place to begin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,25 +24,25 @@ pub(crate) enum Start {
 }
 
 impl FromStr for Start {
-    type Err = String;
+    type Err = InvalidValue;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || "expected beginning, end, stored, an offset, -N for the last N, or s@TIME".to_owned();
+    fn from_str(text: &str) -> Result<Self, InvalidValue> {
         match text {
             "beginning" | "earliest" => return Ok(Self::Beginning),
             "end" | "latest" => return Ok(Self::End),
             "stored" => return Ok(Self::Stored),
-            "json" => return Err("-o sets the start offset; --json writes records as JSON".to_owned()),
+            "json" => return Err(InvalidValue::JsonAsStartOffset),
             _ => {}
         }
         if let Some(time) = text.strip_prefix("s@") {
             let millis = time.parse().ok().or_else(|| datetime::parse(time));
             let millis = millis.filter(|millis| *millis >= 0);
-            let wanted = "expected s@ and milliseconds since 1970, or a time such as s@2026-11-21T10:00";
-            return millis.map(Self::Time).ok_or_else(|| wanted.to_owned());
+            return millis.map(Self::Time).ok_or(InvalidValue::StartTime);
         }
-        match text.parse::<i64>().map_err(|_| bad())? {
-            back if text.starts_with('-') => back.checked_neg().map(Self::Back).ok_or_else(bad),
+        match text.parse::<i64>().map_err(|_| InvalidValue::StartOffset)? {
+            back if text.starts_with('-') => {
+                back.checked_neg().map(Self::Back).ok_or(InvalidValue::StartOffset)
+            }
             offset => Ok(Self::Offset(offset)),
         }
     }

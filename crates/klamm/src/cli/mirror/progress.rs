@@ -6,12 +6,12 @@ use std::{
 };
 
 use klamm::Env;
+use klamm_env::Backoff;
 
 use super::report::printable;
 
-/// The first pause. Each is twice as long as the one before, so that short work ends soon.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The delay between polls. It starts short, so that the command returns soon after short work.
+const POLL_BACKOFF: Backoff = Backoff::BROKER;
 /// A log gets a line of progress this often.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Goes back to the start of the line, and erases it.
@@ -21,7 +21,7 @@ const ERASE: &str = "\r\x1b[K";
 pub(super) struct Progress {
     env: Env,
     deadline: Option<Duration>,
-    pause: Duration,
+    polls: u32,
     logged_at: Duration,
     is_shown: bool,
 }
@@ -30,7 +30,7 @@ impl Progress {
     pub(super) fn new(env: &Env, limit: Option<Duration>) -> Self {
         let now = env.clock.monotonic();
         let deadline = limit.map(|limit| now + limit);
-        Self { env: env.clone(), deadline, pause: PAUSE_MIN, logged_at: now, is_shown: false }
+        Self { env: env.clone(), deadline, polls: 0, logged_at: now, is_shown: false }
     }
 
     /// Says what is waited for, and pauses. Returns false at once if the time is up.
@@ -49,8 +49,8 @@ impl Progress {
             let _ = writeln!(stderr, "{}", printable(line));
             self.logged_at = now;
         }
-        tokio::time::sleep(self.pause.min(left)).await;
-        self.pause = PAUSE_MAX.min(self.pause * 2);
+        self.polls = self.polls.saturating_add(1);
+        tokio::time::sleep(POLL_BACKOFF.delay(self.polls).min(left)).await;
         true
     }
 }

@@ -15,7 +15,7 @@ use klamm::Env;
 use klamm_mirror_api::{Part, Registry, Sasl, Secret, Settings, Source, Tls};
 
 use super::client_file;
-use crate::cli::{Stop, remote::addresses, say::say, text, tls_files::OF_MIRROR, units};
+use crate::cli::{InvalidValue, Stop, remote::addresses, say::say, text, tls_files::OF_MIRROR, units};
 
 /// The variable that has the password of `--from-user`.
 const PASSWORD: &str = "KLAMM_MIRROR_PASSWORD";
@@ -81,14 +81,12 @@ pub(super) struct SettingsArgs {
 }
 
 /// A topic's name, or a pattern. An empty one, as from an unset variable of a script, must not come to mean all topics.
-pub(super) fn pattern(text: &str) -> Result<String, &'static str> {
+pub(super) fn pattern(text: &str) -> Result<String, InvalidValue> {
     let text = text.trim();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte));
     match is_plain && !text.is_empty() {
         true => Ok(text.to_owned()),
-        false => {
-            Err("expected a topic's name, in which * stands for any characters; it is no regular expression")
-        }
+        false => Err(InvalidValue::TopicPattern),
     }
 }
 
@@ -97,14 +95,14 @@ fn part() -> impl clap::builder::TypedValueParser<Value = Part> {
     names.try_map(|name| serde_json::from_value::<Part>(name.into()))
 }
 
-fn throttle(text: &str) -> Result<u64, &'static str> {
+fn throttle(text: &str) -> Result<u64, InvalidValue> {
     let rate = units::rate(text).ok().filter(|rate| *rate >= 1024);
-    rate.ok_or("expected bytes per second, such as 50MiB or 10MB/s; at least 1KiB")
+    rate.ok_or(InvalidValue::MirrorThrottle)
 }
 
-fn sync_interval(text: &str) -> Result<Duration, &'static str> {
+fn sync_interval(text: &str) -> Result<Duration, InvalidValue> {
     let interval = units::duration(text).ok().filter(|time| (100..=3_600_000).contains(&time.as_millis()));
-    interval.ok_or("expected a duration from 100ms to 1h, such as 5s")
+    interval.ok_or(InvalidValue::MirrorSyncInterval)
 }
 
 impl SettingsArgs {

@@ -18,7 +18,7 @@ use tokio::{
 use super::{ProduceArgs, failures::Failures};
 use crate::cli::{
     Stop,
-    lines::{LineFormat, Splitter, TooLong},
+    lines::{LineError, LineFormat, Splitter, TooLong},
     say::say,
     signals::Signals,
 };
@@ -172,8 +172,7 @@ impl Feed {
         self.at.line += 1;
         self.note_carriage_return(&piece);
         let now_ms = self.client.env().clock.wall_ms();
-        let read =
-            piece.map_err(|error| error.to_string()).and_then(|piece| self.format.read(&piece, now_ms));
+        let read = piece.map_err(LineError::from).and_then(|piece| self.format.read(&piece, now_ms));
         let why = match read {
             Ok(None) => return Ok(()),
             Ok(Some((record, own))) => {
@@ -184,7 +183,7 @@ impl Feed {
                     sent => return Ok(sent?),
                 }
             }
-            Err(why) => why,
+            Err(error) => error.to_string(),
         };
         self.bad += 1;
         self.failures.tell(self.at, 1, &why);

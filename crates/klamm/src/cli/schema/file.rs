@@ -11,7 +11,7 @@ use klamm_env::OpenMode;
 use klamm_registry_client::{Definition, Reference};
 use klamm_schema::SchemaType;
 
-use crate::cli::{Stop, text};
+use crate::cli::{InvalidValue, Stop, text};
 
 /// No registry takes more, and a file of records is refused before it fills the memory.
 const FILE_BYTES_MAX: usize = 8 << 20;
@@ -33,13 +33,13 @@ pub(super) struct SchemaFile {
 }
 
 /// A name may be a URL with a query, and a subject with a context has colons.
-fn reference(text: &str) -> Result<Reference, &'static str> {
+fn reference(text: &str) -> Result<Reference, InvalidValue> {
     let parts = text.rsplit_once('=').and_then(|(name, rest)| Some((name, rest.rsplit_once(':')?)));
     match parts.map(|(name, (subject, version))| (name, subject, version.parse())) {
         Some((name, subject, Ok(version @ 1..))) if !name.is_empty() && !subject.is_empty() => {
             Ok(Reference { name: name.to_owned(), subject: subject.to_owned(), version })
         }
-        _ => Err("expected NAME=SUBJECT:VERSION, such as shop.Address=address:1"),
+        _ => Err(InvalidValue::SchemaReference),
     }
 }
 
@@ -69,9 +69,11 @@ impl SchemaFile {
         }
         // The same file from another system is the same schema. No format allows a line break inside a string.
         let schema = text.replace("\r\n", "\n").replace('\r', "\n");
-        let kind = self.kind.map_or_else(|| kind_of(&self.file, &schema), Ok);
-        let kind =
-            kind.map_err(|why| Stop::failed(format!("{name} {why}; pass --type avro, protobuf or json")))?;
+        let kind = self.kind.or_else(|| kind_of(&self.file, &schema)).ok_or_else(|| {
+            Stop::failed(format!(
+                "{name} has none of the extensions .avsc, .proto and .json; pass --type avro, protobuf or json"
+            ))
+        })?;
         let schema_type = (kind != SchemaType::Avro).then(|| kind.name().to_owned());
         Ok(Definition { schema, schema_type, references: self.references.clone(), ..Definition::default() })
     }
@@ -93,7 +95,8 @@ impl SchemaFile {
     }
 }
 
-fn kind_of(file: &Path, text: &str) -> Result<SchemaType, &'static str> {
+/// The schema type that the file's extension implies, if the extension is known.
+fn kind_of(file: &Path, text: &str) -> Option<SchemaType> {
     let is_avro = || {
         let json = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
         json.is_array()
@@ -101,11 +104,11 @@ fn kind_of(file: &Path, text: &str) -> Result<SchemaType, &'static str> {
             || matches!(json["type"].as_str(), Some("record" | "enum" | "fixed"))
     };
     match file.extension().unwrap_or_default().to_ascii_lowercase().to_str() {
-        Some("avsc" | "avro") => Ok(SchemaType::Avro),
-        Some("proto") => Ok(SchemaType::Protobuf),
+        Some("avsc" | "avro") => Some(SchemaType::Avro),
+        Some("proto") => Some(SchemaType::Protobuf),
         // Avro's schemas are often saved so, and these forms are no JSON Schema.
-        Some("json") if is_avro() => Ok(SchemaType::Avro),
-        Some("json") => Ok(SchemaType::Json),
-        _ => Err("has none of the extensions .avsc, .proto and .json"),
+        Some("json") if is_avro() => Some(SchemaType::Avro),
+        Some("json") => Some(SchemaType::Json),
+        _ => None,
     }
 }

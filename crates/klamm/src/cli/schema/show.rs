@@ -6,7 +6,7 @@ use klamm_schema::SchemaId;
 use serde_json::json;
 
 use crate::cli::{
-    Stop,
+    InvalidValue, Stop,
     listing::{ListArgs, Listing, Shape, print, print_json},
     say::say,
 };
@@ -53,9 +53,9 @@ pub(super) struct ShowArgs {
     list: ListArgs,
 }
 
-fn schema_id(text: &str) -> Result<SchemaId, &'static str> {
+fn schema_id(text: &str) -> Result<SchemaId, InvalidValue> {
     let id = text.parse().map(SchemaId::Id).or_else(|_| text.parse().map(SchemaId::Guid));
-    id.map_err(|_| "expected a number or a GUID")
+    id.map_err(|_| InvalidValue::SchemaId)
 }
 
 pub(super) async fn list(args: ListSchemasArgs, api: &Api) -> Result<(), Stop> {

@@ -21,7 +21,7 @@ use serde_json::{Number, json};
 use tokio::sync::oneshot;
 
 use crate::cli::{
-    Stop,
+    InvalidValue, Stop,
     listing::{ListArgs, Listing, Shape, print, print_json},
     log,
     say::say,
@@ -60,14 +60,14 @@ pub(crate) struct CostArgs {
     list: ListArgs,
 }
 
-fn time(text: &str) -> Result<Duration, String> {
+fn time(text: &str) -> Result<Duration, InvalidValue> {
     let millis = number(Kind::Millis { min: 1000, max: 86_400_000 }, text);
-    millis.map(Duration::from_millis).ok_or_else(|| "expected a time from 1s to 1d, such as 30s".to_owned())
+    millis.map(Duration::from_millis).ok_or(InvalidValue::LoadDuration)
 }
 
-fn record_bytes(text: &str) -> Result<usize, String> {
+fn record_bytes(text: &str) -> Result<usize, InvalidValue> {
     let bytes = number(Kind::Bytes { min: 1, max: 500_000 }, text);
-    bytes.map(|bytes| bytes as usize).ok_or_else(|| "expected bytes up to 500000".to_owned())
+    bytes.map(|bytes| bytes as usize).ok_or(InvalidValue::RecordSize)
 }
 
 /// Runs it.

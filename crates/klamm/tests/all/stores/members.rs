@@ -127,6 +127,11 @@ fn disks_are_lost_and_brokers_come_and_go() {
     let mut gone = brokers[0].take().expect("it runs").process;
     assert!(gone.wait(LIMIT).expect("it ends by itself").success());
     assert_eq!(read(&fourth), 500);
+    // The Kubernetes operator repeats these commands, and relies on their exit status.
+    assert!(cluster.change(&["init", "--if-not-exists"]).contains("has begun already"));
+    for command in ["remove", "replace-disk"] {
+        assert!(cluster.change(&[command, "9", "--if-exists"]).contains("the cluster has no broker 9"));
+    }
     for change in ["init", "replace-disk broker=2", "remove broker=1"] {
         let line = format!("cluster change requested change={change} address=127.0.0.1:");
         assert!(cluster.log().contains(&line), "{line}");
