@@ -8,7 +8,7 @@ use klamm_env::Env;
 
 use crate::{
     config::{Config, ConfigError, Door, LISTENER_KEYS, kafka::jaas},
-    jwks::Issuer,
+    jwks::{Issuer, IssuerError},
 };
 
 /// The section of a JAAS file for all listeners.
@@ -112,13 +112,13 @@ pub(crate) fn issuers(
     config: &Config,
     doors: &[&Door],
     cluster: &Cluster,
-) -> Result<(Vec<Issuer>, TokensByListener), String> {
+) -> Result<(Vec<Issuer>, TokensByListener), IssuerError> {
     let settings = |config: &Config| -> Vec<_> {
         let keys = LISTENER_KEYS.into_iter().filter(|key| key.starts_with("sasl.oauthbearer."));
         keys.map(|key| config.get(key)).collect()
     };
     let mut started = BTreeMap::new();
-    let mut tokens_of = |config: &Config| -> Result<_, String> {
+    let mut tokens_of = |config: &Config| -> Result<_, IssuerError> {
         let settings = settings(config);
         if !started.contains_key(&settings)
             && let Some(issuer) = Issuer::start(env, config, cluster)?

@@ -87,7 +87,9 @@ fn provider_error(what: &str, error: impl fmt::Display) -> SignOnError {
 
 fn bad_token(error: BadToken) -> SignOnError {
     SignOnError::Refused(match error {
-        BadToken::UnknownKey => "the ID token is not signed with one of the provider's keys".to_owned(),
+        BadToken::UnknownKey | BadToken::KeysNotLoaded => {
+            "the ID token is not signed with one of the provider's keys".to_owned()
+        }
         BadToken::Unfit(why) => format!("the ID token is refused: {why}"),
     })
 }

@@ -205,7 +205,7 @@ impl Rows {
 /// Object stores are opened as the broker's are, with the same credentials.
 fn opener() -> Arc<OpenStore> {
     Arc::new(|url| {
-        let objects = klamm_store_object::objects(url, &environment()).map_err(|error| error.to_string())?;
+        let objects = klamm_store_object::objects(url, &environment())?;
         Ok((objects.store, objects.prefix))
     })
 }

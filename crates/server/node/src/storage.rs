@@ -10,7 +10,7 @@ use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Env;
 use klamm_model::ShardId;
-use klamm_shard::{Inspected, inspect, inspect_partitions};
+use klamm_shard::{FollowError, Inspected, inspect, inspect_partitions};
 use klamm_store::StorageCheck;
 use tokio::time::timeout;
 
@@ -91,7 +91,7 @@ pub async fn check(config: &Config, env: &Env) -> Result<Vec<ShardReport>, Store
     let plan = Plan::of(config)?;
     let stores = Stores::open(env, plan, config, Patience::GiveUp, &connect).await?;
     let unreadable = |shard: ShardId| {
-        move |why: String| StoreError::Refused(format!("shard {shard} can't be read: {why}"))
+        move |error: FollowError| StoreError::Refused(format!("shard {shard} can't be read: {error}"))
     };
     fn report<M>(shard: ShardId, holds: String, found: Inspected<M>) -> ShardReport {
         ShardReport { shard: shard.0, holds, entries: found.entries, storage: found.storage }

@@ -19,7 +19,7 @@ use std::{
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use klamm_cluster::ShardRole;
-use klamm_env::Env;
+use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::{Backend, Blobs, ConnectError, ShardStore, Usage, memory::MemoryStore};
 use klamm_store_blobs::{BlobSnapshots, BlockCache};
@@ -39,8 +39,8 @@ use replication::Replication;
 pub(crate) use replication::seed_address;
 use shard_folders::ShardFolders;
 
-/// The pause after a store did not answer at the start.
-const RETRY: Duration = Duration::from_secs(2);
+/// The delay between checks of a store that is unreachable while the broker starts.
+const CONNECT_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 /// A store that takes longer to answer does not answer.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
@@ -166,7 +166,7 @@ async fn ready(url: &str, backend: &dyn Backend, patience: Patience) -> Result<(
             }
             Err(ConnectError::Unreachable(why)) => {
                 tracing::warn!(store = %without_secrets(url), "the store does not answer; waiting for it: {why}");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(CONNECT_BACKOFF.initial()).await;
             }
         }
     }

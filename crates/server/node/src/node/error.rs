@@ -2,8 +2,8 @@
 
 use std::io;
 
-use klamm_member::JoinError;
-use klamm_model::{ShardId, is_newer};
+use klamm_member::{JoinError, LoadCause, LoadError};
+use klamm_model::ShardId;
 
 use crate::{certificates::CertificateError, config::ConfigError, stores::StoreError};
 
@@ -34,13 +34,13 @@ pub enum StartError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A shard can't be loaded.
-    #[error("shard {shard} of {data} can't be loaded: {why}{}", remedy(.why))]
+    #[error("shard {shard} of {data} can't be loaded: {why}")]
     Shard {
         /// The shard.
         shard: ShardId,
         /// The stores.
         data: String,
-        /// What was found.
+        /// The cause, followed by the remedy if there is one.
         why: String,
     },
     /// A disk failed to sync while the broker started.
@@ -51,14 +51,21 @@ pub enum StartError {
     Join(#[from] JoinError),
 }
 
-fn remedy(why: &str) -> &'static str {
-    // Data of a later release is whole, and its error says what to do.
-    if is_newer(why) {
-        ""
-    } else if why.contains("no storage space") || why.contains("No space left") {
-        "; free some space and start again"
-    } else {
-        "; restore it from a backup, run `klamm storage salvage` on a damaged folder, or start over with another directory or store"
+impl StartError {
+    /// The error for a shard that can't be loaded. The released variant has no field for a typed cause, so the remedy is chosen here.
+    pub(super) fn shard(shard: ShardId, data: String, error: &LoadError) -> Self {
+        Self::Shard { shard, data, why: format!("{error}{}", remedy(error.cause())) }
+    }
+}
+
+fn remedy(cause: LoadCause) -> &'static str {
+    match cause {
+        // The data is intact, and the error already says what to do.
+        LoadCause::NewerFormat => "",
+        LoadCause::DiskFull => "; free some space and start again",
+        LoadCause::Damaged => {
+            "; restore it from a backup, run `klamm storage salvage` on a damaged folder, or start over with another directory or store"
+        }
     }
 }
 
@@ -76,6 +83,10 @@ fn hint(error: &io::Error) -> &'static str {
 
 #[test]
 fn a_full_disk_is_not_called_damaged() {
-    assert_eq!(remedy("its disk has no storage space"), "; free some space and start again");
-    assert!(remedy("a checksum does not match").contains("backup"));
+    assert_eq!(
+        StartError::shard(ShardId::CLUSTER, "data".to_owned(), &LoadError::DiskFull).to_string(),
+        "shard 0 of data can't be loaded: its disk has no storage space; free some space and start again"
+    );
+    assert!(remedy(LoadCause::Damaged).contains("backup"));
+    assert_eq!(remedy(LoadCause::NewerFormat), "");
 }

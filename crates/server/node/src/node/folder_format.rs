@@ -7,13 +7,14 @@ use std::{
 };
 
 use klamm_broker::Parts;
+use klamm_env::Backoff;
 use klamm_model::FormatLevel;
 use tokio::{task::JoinSet, time::sleep};
 
 use crate::stores::Stores;
 
-/// The pause after a format could not be written.
-const RETRY: Duration = Duration::from_secs(10);
+/// The delay after a failed write of the format file.
+const WRITE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 
 /// Raises the folders to the cluster's level now, and in a task whenever that rises.
 pub(super) async fn start(stores: &Arc<Stores>, parts: &Parts, tasks: &mut JoinSet<()>) {
@@ -41,7 +42,7 @@ async fn follow(stores: Weak<Stores>, parts: Parts, mut raised: FormatLevel) {
         if is_raised {
             raised = level;
         } else {
-            sleep(RETRY).await;
+            sleep(WRITE_BACKOFF.initial()).await;
         }
     }
 }

@@ -6,7 +6,7 @@ use klamm_broker::{AllowClients, Authorizer, BrokerConfig, ByAcls, Parts, Sasl};
 use klamm_cluster::{Endpoint, version_with_levels};
 use klamm_env::{Listener, SteadyClock, host_name};
 use klamm_group::{Assignor, ConsumerConfig, GroupConfig, MigrationPolicy};
-use klamm_member::Settings;
+use klamm_member::{LoadError, Settings};
 use klamm_model::{BrokerId, FormatLevel, ShardId};
 use klamm_net::Limits;
 
@@ -24,8 +24,8 @@ pub(super) struct Starting<'a> {
 }
 
 impl Starting<'_> {
-    pub(super) fn failed(&self, shard: ShardId, why: String) -> StartError {
-        StartError::Shard { shard, data: self.stores.plan.to_string(), why }
+    pub(super) fn failed(&self, shard: ShardId, error: &LoadError) -> StartError {
+        StartError::shard(shard, self.stores.plan.to_string(), error)
     }
 
     /// How the broker takes part in its cluster.

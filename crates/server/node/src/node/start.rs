@@ -3,9 +3,9 @@
 use std::{io, sync::Arc, time::Duration};
 
 use klamm_broker::{Broker, Compaction, Retention, Scrub, Tiering};
-use klamm_env::{Env, Listener, SteadyClock};
+use klamm_env::{Env, Listener, LogLimit, SteadyClock};
 use klamm_http::{Console, Http, IdentityProvider, Watched};
-use klamm_member::{JoinError, Member};
+use klamm_member::{JoinFailure, Member};
 use klamm_mirror::Mirroring;
 use klamm_model::{ShardId, StorageClass};
 use klamm_net::Server;
@@ -144,8 +144,8 @@ impl Klamm {
         let joined =
             klamm_member::join(stores.with_peer_port(between), Arc::clone(&stores) as _, settings).await;
         let joined = joined.map_err(|error| match error {
-            JoinError::Metadata(why) => start.failed(ShardId::CLUSTER, why),
-            error => error.into(),
+            JoinFailure::Metadata(error) => start.failed(ShardId::CLUSTER, &error),
+            JoinFailure::Other(error) => error.into(),
         })?;
         let (id, parts) = (joined.id, joined.parts.clone());
         let mut tasks = JoinSet::new();
@@ -153,8 +153,8 @@ impl Klamm {
         let authorizer = start.authorizer(&listeners, &parts);
         let first_door = doors.first().map(|door| (*door).clone());
         let tunables = Tuning::tunables(config, id, &parts);
-        let (issuers, tokens) =
-            logins::issuers(&env, config, &doors, &parts.image.load()).map_err(StartError::Tokens)?;
+        let (issuers, tokens) = logins::issuers(&env, config, &doors, &parts.image.load())
+            .map_err(|error| StartError::Tokens(error.to_string()))?;
         let broker_config = start.broker(id, &doors, &Verifiers { users, tokens })?;
         let logins = broker_config.logins.clone();
         let broker = Broker::new(broker_config, tunables, env.clone(), authorizer, parts.clone());
@@ -174,8 +174,8 @@ impl Klamm {
             }
         }
         let member = Member::start(joined, Arc::clone(&broker)).await.map_err(|error| match error {
-            klamm_member::StartError::Shard { shard, why } => start.failed(shard, why),
-            klamm_member::StartError::Store(why) => StoreError::Refused(why).into(),
+            klamm_member::StartError::Shard { shard, why } => start.failed(shard, &why),
+            klamm_member::StartError::Store(error) => StoreError::Refused(error.to_string()).into(),
         })?;
         broker.set_shard_dirs(stores.shard_dirs());
 
@@ -235,6 +235,7 @@ impl Klamm {
             allowed_hosts: config.allowed_hosts(&config.http),
             trusted_proxies,
             has_tls: config.http_ssl,
+            refusal_log_limit: Arc::new(LogLimit::of_clients()),
             metrics_partitions_max: config.klamm_metrics_partitions_max,
             console,
             env: env.clone(),

@@ -4,7 +4,7 @@ use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_broker::{Broker, INSIDE, Operation, Principal, Resource, TableStore, audit};
+use klamm_broker::{Broker, INSIDE, Operation, Principal, Resource, TableStore, TableStoreError, audit};
 use klamm_client::{Client, Options};
 use klamm_env::{Connection, Env, Listener, Net};
 use klamm_model::StorageClass;
@@ -82,16 +82,16 @@ struct Tables(StoreFiles);
 
 #[async_trait]
 impl TableStore for Tables {
-    async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>, String> {
-        self.0.list(folder).await.map_err(|error| error.to_string())
+    async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>, TableStoreError> {
+        Ok(self.0.list(folder).await?)
     }
 
-    async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, String> {
-        self.0.read(path, range).await.map_err(|error| error.to_string())
+    async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>, TableStoreError> {
+        Ok(self.0.read(path, range).await?)
     }
 
-    async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<(), String> {
-        self.0.write(path, chunk, chunks, bytes).await.map_err(|error| error.to_string())
+    async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<(), TableStoreError> {
+        Ok(self.0.write(path, chunk, chunks, bytes).await?)
     }
 }
 

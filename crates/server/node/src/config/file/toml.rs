@@ -23,6 +23,8 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError>
 }
 
 /// TOML takes `max.connections` for a table where `max.connections.per.ip` is set too.
+///
+/// The `toml` crate's errors have no kind, so this function matches their text.
 fn explained(problem: &str) -> String {
     let hint = match problem {
         _ if problem.contains("dotted key") => "",

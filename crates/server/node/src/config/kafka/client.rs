@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use super::{
-    jaas,
+    jaas::{self, BadJaas},
     properties::{self, MALFORMED},
     security::is_security,
 };
@@ -29,6 +29,43 @@ const STORE_KEYS: [&str; 10] = [
     "ssl.truststore.type",
 ];
 
+/// A setting in the file can't be applied.
+#[derive(Debug, thiserror::Error)]
+enum ClientFileError {
+    #[error("{location}: \\u needs four hex digits")]
+    MalformedEscape { location: Source },
+    /// `key` is `None` if the key may be a stray password.
+    #[error("{location}: {} {reason}", .key.as_deref().unwrap_or("this"))]
+    Rejected { location: Source, key: Option<String>, reason: Rejection },
+}
+
+/// The reason why a setting is rejected. Each message continues a sentence that begins with the setting's key.
+#[derive(Debug, thiserror::Error)]
+enum Rejection {
+    #[error("must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")]
+    UnknownProtocol,
+    #[error("needs security.protocol=SSL or SASL_SSL")]
+    RequiresTls,
+    #[error("needs security.protocol=SASL_SSL or SASL_PLAINTEXT")]
+    RequiresSasl,
+    #[error("must be JKS, PKCS12 or PEM")]
+    UnknownStoreType,
+    #[error("must allow TLSv1.2: TLS 1.2 and 1.3 are both offered")]
+    ExcludesTls12,
+    #[error("is for a schema registry; remove it, and name the registry by its URL")]
+    RegistrySetting,
+    #[error("is a security setting that is not supported; remove it")]
+    UnsupportedSecuritySetting,
+    #[error("must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")]
+    UnsupportedMechanism,
+    #[error("needs sasl.mechanism; its default, GSSAPI, is not supported")]
+    MissingMechanism,
+    #[error("needs sasl.jaas.config")]
+    MissingJaas,
+    #[error("is not understood; expected {0}")]
+    InvalidJaas(BadJaas),
+}
+
 /// A client's configuration. It has passwords, and so no `Debug`.
 #[derive(Default)]
 #[non_exhaustive]
@@ -48,6 +85,10 @@ impl ClientFile {
     /// # Errors
     /// The line of a security setting that can't be honoured, and what to do.
     pub fn read(path: &Path, text: &str) -> Result<Self, String> {
+        Self::parse(path, text).map_err(|error| error.to_string())
+    }
+
+    fn parse(path: &Path, text: &str) -> Result<Self, ClientFileError> {
         let settings = properties::read(path, text).into_iter().map(|one| (one.key.clone(), one)).collect();
         let mut file = Self { settings, ..Self::default() };
         let has_sasl;
@@ -57,15 +98,17 @@ impl ClientFile {
             Some("SASL_PLAINTEXT") => (false, true),
             Some("SASL_SSL") => (true, true),
             Some(_) => {
-                return Err(file.refuse(PROTOCOL, "must be PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL"));
+                return Err(file.refuse(PROTOCOL, Rejection::UnknownProtocol));
             }
         };
         let mut unused = Vec::new();
         for Setting { key, value, source } in file.settings.values() {
             let is_among =
                 |words: &[&str], value: &str| words.contains(&value.trim().to_ascii_uppercase().as_str());
-            let why = match key.as_str() {
-                _ if value.contains(MALFORMED) => return Err(format!("{source}: \\u needs four hex digits")),
+            let reason = match key.as_str() {
+                _ if value.contains(MALFORMED) => {
+                    return Err(ClientFileError::MalformedEscape { location: source.clone() });
+                }
                 "bootstrap.servers" | PROTOCOL => continue,
                 "ssl.endpoint.identification.algorithm" if value.is_empty() && file.has_tls => {
                     file.notes.push(format!(
@@ -74,14 +117,12 @@ impl ClientFile {
                     continue;
                 }
                 _ if value.is_empty() && key.contains('.') => continue,
-                _ if key.starts_with("ssl.") && !file.has_tls => "needs security.protocol=SSL or SASL_SSL",
-                _ if key.starts_with("sasl.") && !has_sasl => {
-                    "needs security.protocol=SASL_SSL or SASL_PLAINTEXT"
-                }
+                _ if key.starts_with("ssl.") && !file.has_tls => Rejection::RequiresTls,
+                _ if key.starts_with("sasl.") && !has_sasl => Rejection::RequiresSasl,
                 "ssl.keystore.type" | "ssl.truststore.type"
                     if !is_among(&["JKS", "PKCS12", "PEM"], value) =>
                 {
-                    "must be JKS, PKCS12 or PEM"
+                    Rejection::UnknownStoreType
                 }
                 MECHANISM | JAAS => continue,
                 _ if STORE_KEYS.contains(&key.as_str()) => continue,
@@ -90,14 +131,12 @@ impl ClientFile {
                 "ssl.enabled.protocols" if value.split(',').any(|one| is_among(&["TLSV1.2"], one)) => {
                     continue;
                 }
-                "ssl.protocol" | "ssl.enabled.protocols" => {
-                    "must allow TLSv1.2: TLS 1.2 and 1.3 are both offered"
-                }
+                "ssl.protocol" | "ssl.enabled.protocols" => Rejection::ExcludesTls12,
                 _ if key.starts_with("schema.registry.") || key.starts_with("basic.auth.") => {
-                    "is for a schema registry; remove it, and name the registry by its URL"
+                    Rejection::RegistrySetting
                 }
                 _ if key.contains('.') && (is_security(key) || key.starts_with("config.providers")) => {
-                    "is a security setting that is not supported; remove it"
+                    Rejection::UnsupportedSecuritySetting
                 }
                 _ => {
                     if let Source::File { line, .. } = source {
@@ -106,7 +145,7 @@ impl ClientFile {
                     continue;
                 }
             };
-            return Err(file.refuse(key, why));
+            return Err(file.refuse(key, reason));
         }
         if has_sasl {
             file.login = Some(file.read_login()?);
@@ -127,27 +166,25 @@ impl ClientFile {
         self.settings.get(key).map(|one| one.value.as_str()).filter(|value| !value.is_empty())
     }
 
-    fn read_login(&self) -> Result<(String, String, String), String> {
+    fn read_login(&self) -> Result<(String, String, String), ClientFileError> {
         let mechanism = match self.get(MECHANISM) {
             Some(mechanism @ ("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512")) => mechanism.to_owned(),
-            Some(_) => return Err(self.refuse(MECHANISM, "must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")),
+            Some(_) => return Err(self.refuse(MECHANISM, Rejection::UnsupportedMechanism)),
             None => {
-                return Err(
-                    self.refuse(PROTOCOL, "needs sasl.mechanism; its default, GSSAPI, is not supported")
-                );
+                return Err(self.refuse(PROTOCOL, Rejection::MissingMechanism));
             }
         };
-        let text = self.get(JAAS).ok_or_else(|| self.refuse(PROTOCOL, "needs sasl.jaas.config"))?;
+        let text = self.get(JAAS).ok_or_else(|| self.refuse(PROTOCOL, Rejection::MissingJaas))?;
         let login = jaas::entry(text).and_then(|entry| jaas::login(&entry));
-        let (user, password) =
-            login.map_err(|bad| self.refuse(JAAS, &format!("is not understood; expected {bad}")))?;
+        let (user, password) = login.map_err(|bad| self.refuse(JAAS, Rejection::InvalidJaas(bad)))?;
         Ok((mechanism, user, password))
     }
 
-    /// `key` is in the file.
-    fn refuse(&self, key: &str, why: &str) -> String {
+    /// The error for `key`, which must be in the file.
+    fn refuse(&self, key: &str, reason: Rejection) -> ClientFileError {
         let is_plain = key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'.');
-        format!("{}: {} {why}", self.settings[key].source, if is_plain { key } else { "this" })
+        let location = self.settings[key].source.clone();
+        ClientFileError::Rejected { location, key: is_plain.then(|| key.to_owned()), reason }
     }
 }
 
