@@ -2,13 +2,8 @@
 
 use std::fmt;
 
-/// What every error says about data that only a later release can read. It is not damage, so nothing may repair or delete it.
+/// The phrase in every message about data that only a later release can read. Such data is intact, so nothing may repair or delete it.
 pub const NEWER: &str = "written by a newer Klamm";
-
-/// Whether an error is about such data. Errors pass the released traits and enums as texts, so this looks for [`NEWER`].
-pub fn is_newer(error: &str) -> bool {
-    error.contains(NEWER)
-}
 
 /// A format level. A cluster's level only rises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

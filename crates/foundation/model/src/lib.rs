@@ -7,10 +7,12 @@ mod name;
 mod planted;
 mod replica;
 
-pub use format_level::{FormatLevel, LevelTooLow, NEWER, is_newer};
+pub use format_level::{FormatLevel, LevelTooLow, NEWER};
 pub use ids::{BrokerId, Epoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Slot, TopicId};
 pub use name::{InvalidTopicName, TOPIC_NAME_BYTES_MAX, TopicName};
-pub use planted::{Bug, combines_early, format_level_used, planted, repeats_calls, use_format_level};
+pub use planted::{
+    Bug, UnknownBug, combines_early, format_level_used, planted, repeats_calls, use_format_level,
+};
 #[cfg(feature = "planted")]
 pub use planted::{combine_early, plant, repeat_calls};
 pub use replica::Replica;

@@ -1,6 +1,8 @@
 //! Bugs on purpose, so that tests can show that they are found. Without the feature `planted` none is there: the
 //! compiler sees `false`. With it, at most one is, for the whole process.
 
+use std::fmt;
+
 use crate::FormatLevel;
 
 /// A mistake that a programmer could make.
@@ -173,8 +175,8 @@ impl Bug {
     /// Those that need full disks, damaged files and wrong clocks, in this order.
     pub const MACHINES: [Self; 3] = [Self::IgnoreFreeSpace, Self::CopyUnverified, Self::TrustWallClock];
 
-    /// The bug of that name; the error says which there are.
-    pub fn named(name: &str) -> Result<Self, String> {
+    /// Looks a bug up by the name of its variant.
+    pub fn named(name: &str) -> Result<Self, UnknownBug> {
         let all = [
             &Self::ALL[..],
             &Self::OBJECTS,
@@ -187,9 +189,24 @@ impl Bug {
         ]
         .concat();
         let found = all.iter().find(|bug| format!("{bug:?}") == name).copied();
-        found.ok_or_else(|| format!("no planted bug is called {name}; they are {all:?}"))
+        found.ok_or_else(|| UnknownBug { name: name.to_owned(), known: all })
     }
 }
+
+/// No [`Bug`] has the requested name.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnknownBug {
+    name: String,
+    known: Vec<Bug>,
+}
+
+impl fmt::Display for UnknownBug {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "no planted bug is called {}; they are {:?}", self.name, self.known)
+    }
+}
+
+impl std::error::Error for UnknownBug {}
 
 #[cfg(feature = "planted")]
 static PLANTED: std::sync::atomic::AtomicU8 = std::sync::atomic::AtomicU8::new(0);

@@ -20,7 +20,7 @@ pub(crate) type Decoded<T> = Result<T, Corrupt>;
 pub(crate) fn flag(input: &mut PayloadReader) -> Decoded<bool> {
     match input.u8()? {
         flag @ (0 | 1) => Ok(flag == 1),
-        _ => Err(Corrupt("an invalid flag")),
+        _ => Err(Corrupt::Malformed("an invalid flag")),
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn put_count(out: &mut PayloadWriter, count: usize) {
 }
 
 pub(crate) fn topic(input: &mut PayloadReader) -> Result<TopicName, Corrupt> {
-    TopicName::parse(&input.text()?).map_err(|_| Corrupt("a topic's name"))
+    TopicName::parse(&input.text()?).map_err(|_| Corrupt::Malformed("a topic's name"))
 }
 
 pub(crate) fn put_generation(out: &mut PayloadWriter, generation: &Generation) {
@@ -122,7 +122,7 @@ pub(crate) fn offset(input: &mut PayloadReader) -> Result<CommittedOffset, Corru
         expire_ms: match input.u8()? {
             0 => None,
             1 => Some(input.i64()?),
-            _ => return Err(Corrupt("an invalid presence flag of an expiry")),
+            _ => return Err(Corrupt::Malformed("an invalid presence flag of an expiry")),
         },
     })
 }

@@ -226,7 +226,7 @@ impl Record for GroupRecord {
                 let transaction = Transaction { producer: input.i64()?, number: input.u64()? };
                 let commit = match input.u8()? {
                     flag @ (0 | 1) => flag == 1,
-                    _ => return Err(Corrupt("the end of a transaction")),
+                    _ => return Err(Corrupt::Malformed("the end of a transaction")),
                 };
                 Self::TransactionEnded { group, transaction, commit }
             }
@@ -248,7 +248,7 @@ impl Record for GroupRecord {
                 let groups = (0..count).map(|_| codec::text(input)).collect::<Result<_, Corrupt>>()?;
                 Self::Expired { offsets, groups }
             }
-            _ => return Err(Corrupt("an unknown kind of group record")),
+            _ => return Err(Corrupt::Unknown("an unknown kind of group record")),
         })
     }
 }

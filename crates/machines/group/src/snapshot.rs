@@ -127,7 +127,7 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
     let (mut key, mut input) = (PayloadReader::new(key), PayloadReader::new(value));
     let (kind, id) = (key.u8()?, codec::text::<GroupId>(&mut key)?);
     if input.u8()? != VERSION {
-        return Err(Corrupt("a group snapshot of an unknown version"));
+        return Err(Corrupt::Unknown("a group snapshot of an unknown version"));
     }
     match kind {
         GROUP => {
@@ -135,7 +135,7 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
             let generation = match input.u8()? {
                 0 => None,
                 1 => Some(Arc::new(codec::generation(&mut input)?)),
-                _ => return Err(Corrupt("an invalid presence flag of a generation")),
+                _ => return Err(Corrupt::Malformed("an invalid presence flag of a generation")),
             };
             let group = group(groups, id);
             group.since_ms = since_ms;
@@ -171,7 +171,7 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
             let window = Arc::new(share::codec::window(&mut input)?);
             groups.share_mut(id).topics.entry(topic).or_default().windows.insert(index, window);
         }
-        _ => return Err(Corrupt("an unknown kind of group snapshot")),
+        _ => return Err(Corrupt::Unknown("an unknown kind of group snapshot")),
     }
     key.finish()?;
     input.finish()

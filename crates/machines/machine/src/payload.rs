@@ -1,26 +1,42 @@
 //! Reading and writing persisted records. Writing shares large byte strings and copies small ones, so that a small
 //! batch never pins the large frame that it came in; reading slices the entry's bytes.
 
-use std::fmt;
-
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use klamm_model::NEWER;
 
 /// Byte strings of at least this size are shared, smaller ones are copied.
 pub const SHARED_BYTES_MIN: usize = 2048;
 
-/// Persisted bytes that this release can't read.
-///
-/// A text with the word "unknown" is about a tag, a key or a version. Bytes are decoded after their checksum was verified, so such a
-/// value is reported as a later release's, and not as damage.
+/// Persisted bytes that this release can't read. Each variant holds a description for the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub struct Corrupt(pub &'static str);
+pub enum Corrupt {
+    /// The bytes do not follow the format.
+    #[error("corrupt record: {0}")]
+    Malformed(&'static str),
+    /// A tag, key or version is unknown. Bytes are decoded after their checksum was verified, so a later release wrote them.
+    #[error("{newer}: {0}; use a newer release", newer = NEWER)]
+    Unknown(&'static str),
+    /// A pair of a snapshot refers to something that no earlier pair defined.
+    #[error("corrupt record: {0}")]
+    MissingReferent(&'static str),
+    /// A pair of a snapshot defines something that an earlier pair defined.
+    #[error("corrupt record: {0}")]
+    Duplicate(&'static str),
+}
 
-impl fmt::Display for Corrupt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.contains("unknown") {
-            true => write!(f, "{NEWER}: {}; use a newer release", self.0),
-            false => write!(f, "corrupt record: {}", self.0),
+impl Corrupt {
+    /// True if a later release wrote the bytes. They are intact, and must not be repaired or deleted.
+    pub fn is_newer(&self) -> bool {
+        matches!(self, Self::Unknown(_))
+    }
+
+    /// The description, without the rest of the message.
+    pub fn detail(&self) -> &'static str {
+        match *self {
+            Self::Malformed(detail)
+            | Self::Unknown(detail)
+            | Self::MissingReferent(detail)
+            | Self::Duplicate(detail) => detail,
         }
     }
 }
@@ -165,7 +181,7 @@ impl PayloadReader {
     /// The next `bytes` bytes, shared.
     pub fn take(&mut self, bytes: usize) -> Result<Bytes, Corrupt> {
         if self.0.len() < bytes {
-            return Err(Corrupt("cut short"));
+            return Err(Corrupt::Malformed("cut short"));
         }
         Ok(self.0.split_to(bytes))
     }
@@ -174,7 +190,7 @@ impl PayloadReader {
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Corrupt> {
         let mut out = [0; N];
         if self.0.len() < N {
-            return Err(Corrupt("cut short"));
+            return Err(Corrupt::Malformed("cut short"));
         }
         self.0.copy_to_slice(&mut out);
         Ok(out)
@@ -213,21 +229,21 @@ impl PayloadReader {
 
     /// A text with its length.
     pub fn text(&mut self) -> Result<String, Corrupt> {
-        String::from_utf8(self.bytes()?.to_vec()).map_err(|_| Corrupt("text that is not UTF-8"))
+        String::from_utf8(self.bytes()?.to_vec()).map_err(|_| Corrupt::Malformed("text that is not UTF-8"))
     }
 
     /// A count of things that take at least `bytes_min` each; refused if they can't all be there.
     pub fn count(&mut self, bytes_min: usize) -> Result<usize, Corrupt> {
         let count = self.u32()? as usize;
         if count.checked_mul(bytes_min).is_none_or(|bytes| bytes > self.remaining()) {
-            return Err(Corrupt("a count beyond the bytes"));
+            return Err(Corrupt::Malformed("a count beyond the bytes"));
         }
         Ok(count)
     }
 
     /// Refuses leftovers.
     pub fn finish(&self) -> Result<(), Corrupt> {
-        if self.0.is_empty() { Ok(()) } else { Err(Corrupt("bytes left over")) }
+        if self.0.is_empty() { Ok(()) } else { Err(Corrupt::Malformed("bytes left over")) }
     }
 }
 
@@ -238,8 +254,10 @@ mod tests {
     #[test]
     fn unknown_tags_are_not_damage() {
         let newer = "written by a newer Klamm: an unknown kind of record; use a newer release";
-        assert_eq!(Corrupt("an unknown kind of record").to_string(), newer);
-        assert_eq!(Corrupt("cut short").to_string(), "corrupt record: cut short");
+        assert_eq!(Corrupt::Unknown("an unknown kind of record").to_string(), newer);
+        assert_eq!(Corrupt::Malformed("cut short").to_string(), "corrupt record: cut short");
+        assert!(Corrupt::Unknown("a tag").is_newer());
+        assert!(!Corrupt::Malformed("an unknown tag").is_newer(), "the description decides nothing");
     }
 
     #[test]

@@ -39,7 +39,7 @@ impl Ending {
     /// If these are other bytes.
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let (producer_id, epoch) = (input.i64()?, input.i32()?);
-        let producer_epoch = epoch.try_into().map_err(|_| Corrupt("a producer's epoch"))?;
+        let producer_epoch = epoch.try_into().map_err(|_| Corrupt::Malformed("a producer's epoch"))?;
         let (is_numbered, number) = (input.u8()? == 1, input.u64()?);
         let number = is_numbered.then_some(number);
         let (commit, coordinator_epoch) = (input.u8()? == 1, input.i32()?);

@@ -269,9 +269,10 @@ impl Record for PartitionRecord {
                 let is_numbered = matches!(tag, TRANSACTIONAL_BATCH | MIRRORED_ABORTED_BATCH);
                 let transaction = is_numbered.then(|| input.u64()).transpose()?;
                 let bytes = input.u32()? as usize;
-                let head = PatchedHead::from_stored(input.array()?).ok_or(Corrupt("a batch's head"))?;
+                let head =
+                    PatchedHead::from_stored(input.array()?).ok_or(Corrupt::Malformed("a batch's head"))?;
                 if head.header().batch_bytes() != bytes {
-                    return Err(Corrupt("a batch's length"));
+                    return Err(Corrupt::Malformed("a batch's length"));
                 }
                 let rest = input.take(bytes - HEAD_BYTES)?;
                 let foreign_producer = tag == FOREIGN_BATCH;
@@ -333,7 +334,7 @@ impl Record for PartitionRecord {
                 state: Arc::new(snapshot::decode(input.bytes()?)?),
             }),
             FORGOTTEN => Ok(Self::Forgotten(PartitionId::from_bytes(input.array()?))),
-            _ => Err(Corrupt("an unknown kind of partition record")),
+            _ => Err(Corrupt::Unknown("an unknown kind of partition record")),
         }
     }
 

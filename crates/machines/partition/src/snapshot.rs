@@ -37,7 +37,7 @@ pub(crate) fn phase_of(tag: u8) -> Result<Phase, Corrupt> {
         0 => Ok(Phase::Serving),
         1 => Ok(Phase::Arriving),
         2 => Ok(Phase::Leaving),
-        _ => Err(Corrupt("an unknown phase of a partition")),
+        _ => Err(Corrupt::Unknown("an unknown phase of a partition")),
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Partition, Corrupt> {
     let mut input = PayloadReader::new(bytes);
     let version = input.u8()?;
     if !(VERSION_1..=VERSION).contains(&version) {
-        return Err(Corrupt("a partition snapshot of an unknown version"));
+        return Err(Corrupt::Unknown("a partition snapshot of an unknown version"));
     }
     let mut partition = Partition::new(input.i64()?, 0, ProducerId::MAX);
     partition.next_offset = input.i64()?;
@@ -139,12 +139,12 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Partition, Corrupt> {
     for _ in 0..input.count(24)? {
         let (id, epoch) = (input.i64()?, input.i32()?);
         let mut producer =
-            Producer::new(id, i16::try_from(epoch).map_err(|_| Corrupt("a producer's epoch"))?);
+            Producer::new(id, i16::try_from(epoch).map_err(|_| Corrupt::Malformed("a producer's epoch"))?);
         producer.last_time_ms = input.i64()?;
         if version >= VERSION_3 {
             producer.foreign = match input.u8()? {
                 flag @ (0 | 1) => flag == 1,
-                _ => return Err(Corrupt("a producer's flag")),
+                _ => return Err(Corrupt::Malformed("a producer's flag")),
             };
         }
         if version >= VERSION_5 {

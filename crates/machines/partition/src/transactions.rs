@@ -169,7 +169,7 @@ impl Transactions {
         let mut transactions = Self::default();
         for _ in 0..input.count(28)? {
             let (producer, epoch) = (input.i64()?, input.i32()?);
-            let epoch = epoch.try_into().map_err(|_| Corrupt("a producer's epoch"))?;
+            let epoch = epoch.try_into().map_err(|_| Corrupt::Malformed("a producer's epoch"))?;
             let open = OpenTransaction { epoch, number: input.u64()?, first_offset: input.i64()? };
             transactions.open.insert(producer, open);
         }

@@ -70,13 +70,13 @@ impl Move {
             IMPORT => {
                 let bytes: Bytes = input.bytes()?;
                 let batch = single(&bytes).and_then(|batch| validate(batch, &Limits::broker()));
-                Step::Import(batch.map_err(|_| Corrupt("a batch on its way to another shard"))?)
+                Step::Import(batch.map_err(|_| Corrupt::Malformed("a batch on its way to another shard"))?)
             }
             LEAVE => Step::Leave,
             STAY => Step::Stay,
             SERVE => Step::Serve { from: Standing::decode(input)?, reserved_end: input.i64()? },
             FORGET => Step::Forget,
-            _ => return Err(Corrupt("an unknown step of a move")),
+            _ => return Err(Corrupt::Unknown("an unknown step of a move")),
         };
         Ok(Self { partition, number, step })
     }

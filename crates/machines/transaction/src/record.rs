@@ -70,7 +70,7 @@ pub(crate) fn put_producer(out: &mut PayloadWriter, producer: Producer) {
 
 pub(crate) fn producer(input: &mut PayloadReader) -> Result<Producer, Corrupt> {
     let (id, epoch) = (input.i64()?, input.i32()?);
-    Ok(Producer { id, epoch: epoch.try_into().map_err(|_| Corrupt("a producer's epoch"))? })
+    Ok(Producer { id, epoch: epoch.try_into().map_err(|_| Corrupt::Malformed("a producer's epoch"))? })
 }
 
 pub(crate) fn put_before(out: &mut PayloadWriter, before: Option<Producer>) {
@@ -81,7 +81,7 @@ pub(crate) fn put_before(out: &mut PayloadWriter, before: Option<Producer>) {
 pub(crate) fn flag(input: &mut PayloadReader) -> Result<bool, Corrupt> {
     match input.u8()? {
         flag @ (0 | 1) => Ok(flag == 1),
-        _ => Err(Corrupt("a flag of a transaction")),
+        _ => Err(Corrupt::Malformed("a flag of a transaction")),
     }
 }
 
@@ -164,7 +164,7 @@ impl Record for TransactionRecord {
             },
             COMPLETED => Self::Completed(id(input)?),
             FORGOTTEN => Self::Forgotten(id(input)?),
-            _ => return Err(Corrupt("an unknown kind of transaction record")),
+            _ => return Err(Corrupt::Unknown("an unknown kind of transaction record")),
         })
     }
 }

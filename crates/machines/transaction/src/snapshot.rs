@@ -40,7 +40,7 @@ pub(crate) fn encode(transactions: &Transactions) -> Vec<Pair> {
 pub(crate) fn restore(transactions: &mut Transactions, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
     let (mut key, mut input) = (PayloadReader::new(key), PayloadReader::new(value));
     if key.u8()? != KEYS_FROM || input.u8()? != VERSION {
-        return Err(Corrupt("a transaction snapshot of an unknown version"));
+        return Err(Corrupt::Unknown("a transaction snapshot of an unknown version"));
     }
     let id = id(&mut key)?;
     let transaction = Transaction {
@@ -48,7 +48,9 @@ pub(crate) fn restore(transactions: &mut Transactions, key: Bytes, value: Bytes)
         before: before(&mut input)?,
         marker: producer(&mut input)?,
         timeout_ms: input.i32()?,
-        stage: *Stage::ALL.get(usize::from(input.u8()?)).ok_or(Corrupt("a transaction's stage"))?,
+        stage: *Stage::ALL
+            .get(usize::from(input.u8()?))
+            .ok_or(Corrupt::Malformed("a transaction's stage"))?,
         number: input.u64()?,
         started_ms: input.i64()?,
         changed_ms: input.i64()?,

@@ -233,7 +233,7 @@ impl State {
         from.map(|((_, _, subject, version), &(id, deleted))| Use { subject, version: *version, id, deleted })
     }
 
-    /// An edit that fails changes nothing. A salvage knows the errors of a lost pair by the words "is not there".
+    /// An edit that fails changes nothing. A salvage skips the pairs that fail with [`Corrupt::MissingReferent`].
     pub(crate) fn apply(&mut self, edit: &Edit) -> Result<(), Corrupt> {
         match edit {
             Edit::Content(content) => {

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use futures_util::{StreamExt as _, stream};
-use klamm_model::{Offset, PartitionId, Slot, is_newer};
+use klamm_model::{Offset, PartitionId, Slot};
 use klamm_store::{
     BatchAt, Merge, Place, SegmentError, SegmentId, SegmentInfo, Value,
     index::{block_bytes, check_block, decode_block, encode_blocks},
@@ -113,7 +113,7 @@ impl RemoteShard {
             for extent in some {
                 let block = index.slice(at(extent.index_at)..at(extent.index_at + block_bytes(extent)));
                 check_block(extent, &block, stored.data_bytes)
-                    .map_err(|error| SegmentError::Damaged { id, what: format!("{name}: {error}") })?;
+                    .map_err(|error| self.unreadable_index(id, &name, &error))?;
                 let (partition, batches) = (extent.partition, decode_block(id, &block));
                 Merge::check_index(id, extent, &batches, None)?;
                 for batch in batches {
@@ -177,9 +177,7 @@ impl RemoteShard {
             for (part, batches) in stored.parts.iter().zip(by_part) {
                 check_order(stored.info.id, &batches, &mut last_offsets)?;
                 let changed = match self.changed_batches(merge, stored, part, &batches, &ends).await {
-                    Err(SegmentError::Damaged { what, .. })
-                        if !is_newer(&what) && self.heal_part(stored, Some(part)).await? =>
-                    {
+                    Err(error) if error.is_damage(self) && self.heal_part(stored, Some(part)).await? => {
                         self.changed_batches(merge, stored, part, &batches, &ends).await?
                     }
                     changed => changed?,
@@ -204,9 +202,7 @@ impl RemoteShard {
 
     async fn kept_batches(&self, stored: &Stored, merge: &Merge) -> Result<Vec<PartBatches>, SegmentError> {
         match self.batches_by_part(stored, Some(merge)).await {
-            Err(SegmentError::Damaged { what, .. })
-                if !is_newer(&what) && self.heal_part(stored, None).await? =>
-            {
+            Err(error) if error.is_damage(self) && self.heal_part(stored, None).await? => {
                 self.batches_by_part(stored, Some(merge)).await
             }
             read => read,

@@ -9,14 +9,14 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{TryStreamExt as _, future::try_join};
-use klamm_model::{Bug, Epoch, Offset, PartitionId, Slot, is_newer, planted};
+use klamm_model::{Bug, Epoch, Offset, PartitionId, Slot, planted};
 use klamm_store::{
     BatchAt, BlobError, CompressedSegment, Driver as _, DriverError, EntryKind, Extent, Header, Key, Listing,
     ManifestEntry, ManifestStream, Merge, MergeSink, Name, Pace, Place, SegmentError, SegmentId, SegmentInfo,
     Segments, SpacePressure, StorageCheck, Tiering, Value,
     entry::HEADER_BYTES,
     flatten,
-    index::{block_bytes, check_block, decode_block, encode_blocks},
+    index::{IndexError, block_bytes, check_block, decode_block, encode_blocks},
     slice, value_bytes,
 };
 
@@ -24,7 +24,7 @@ use crate::{
     RemoteShard,
     blocks::{BlockError, Wanted},
     parts::{Part, Written},
-    table::{Stored, Table},
+    table::{EntryError, Stored, Table},
 };
 
 /// No pace allows more entries in flight.
@@ -45,6 +45,23 @@ impl RemoteShard {
 
     pub(crate) fn index_name(&self, written: &Written) -> Arc<str> {
         format!("{}/indexes/{written}", self.folder).into()
+    }
+
+    /// Converts an error in the index `name` to the released error, and records whether a later release wrote the index.
+    pub(crate) fn unreadable_index(&self, id: SegmentId, name: &str, error: &IndexError) -> SegmentError {
+        if error.is_newer() {
+            self.newer.insert(id);
+        }
+        SegmentError::Damaged { id, what: format!("{name}: {error}") }
+    }
+
+    /// Like [`Self::unreadable_index`], for a checkpoint's manifest. The error is reported for the first segment.
+    fn unreadable_manifest(&self, error: &EntryError) -> SegmentError {
+        let id = SegmentId::sealed(Slot(0));
+        if matches!(error, EntryError::Directory(_, error) if error.is_newer()) {
+            self.newer.insert(id);
+        }
+        SegmentError::Damaged { id, what: error.to_string() }
     }
 
     fn begin_with(&self, epoch: Epoch, head: Slot, table: Table) {
@@ -259,6 +276,10 @@ impl Segments for RemoteShard {
         }
     }
 
+    fn is_newer(&self, id: SegmentId) -> bool {
+        self.newer.contains(&id)
+    }
+
     async fn heal(&self, id: SegmentId) -> Result<bool, SegmentError> {
         let stored = self.table.lock().get(id)?;
         self.heal_part(&stored, stored.parts.first().filter(|_| !stored.is_multipart())).await
@@ -293,7 +314,7 @@ impl Segments for RemoteShard {
         manifest: Vec<(Bytes, Bytes)>,
     ) -> Result<(), SegmentError> {
         let mut table = Table::default();
-        table.restore(manifest)?;
+        table.restore(manifest).map_err(|error| self.unreadable_manifest(&error))?;
         self.begin_with(epoch, head, table);
         Ok(())
     }
@@ -306,7 +327,7 @@ impl Segments for RemoteShard {
     ) -> Result<(), SegmentError> {
         let mut table = Table::default();
         while let Some(pairs) = manifest.try_next().await? {
-            table.restore(pairs)?;
+            table.restore(pairs).map_err(|error| self.unreadable_manifest(&error))?;
         }
         self.begin_with(epoch, head, table);
         Ok(())
@@ -319,7 +340,7 @@ impl Segments for RemoteShard {
         added: Vec<(Bytes, Bytes)>,
     ) -> Result<bool, SegmentError> {
         let mut table = Table::default();
-        table.restore(added)?;
+        table.restore(added).map_err(|error| self.unreadable_manifest(&error))?;
         self.table.lock().update(removed, table);
         self.begin_at(self.epoch(), head);
         Ok(true)
@@ -376,7 +397,7 @@ impl Segments for RemoteShard {
         let wanted = Wanted { within: range.clone(), range, total: stored.index_bytes };
         let block = flatten(self.cached(&self.index, id, &name, wanted).await?);
         check_block(extent, &block, stored.data_bytes)
-            .map_err(|error| SegmentError::Damaged { id, what: format!("{name}: {error}") })?;
+            .map_err(|error| self.unreadable_index(id, &name, &error))?;
         Ok(decode_block(id, &block))
     }
 
@@ -438,7 +459,7 @@ impl Segments for RemoteShard {
         merge.check_inputs(&inputs, self.head())?;
         let (id, mut sink) = (merge.output()?, Collected::default());
         match merge.copy(self, &inputs, &mut sink).await {
-            Err(SegmentError::Damaged { id, what }) if !is_newer(&what) && self.heal(id).await? => {
+            Err(SegmentError::Damaged { id, .. }) if !self.is_newer(id) && self.heal(id).await? => {
                 sink = Collected::default();
                 merge.copy(self, &inputs, &mut sink).await?;
             }

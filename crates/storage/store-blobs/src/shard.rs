@@ -11,7 +11,8 @@ use std::{
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    Blobs, Driver, DriverError, Listing, Name, PutError, Small, Value, Written as Ack, value_bytes,
+    Blobs, Driver, DriverError, Listing, Name, NewerSet, PutError, SegmentId, Small, Value, Written as Ack,
+    value_bytes,
 };
 use parking_lot::Mutex;
 
@@ -37,6 +38,8 @@ pub struct RemoteShard {
     pub(crate) abandoned: Mutex<Vec<String>>,
     /// The two stores that `log` is, if it is two.
     pub(crate) tiers: Option<Arc<Tiers>>,
+    /// The segments in whose index a read has found a format of a later release.
+    pub(crate) newer: NewerSet<SegmentId>,
 }
 
 impl RemoteShard {
@@ -58,6 +61,7 @@ impl RemoteShard {
             index,
             cache,
             folder,
+            newer: NewerSet::default(),
             entries,
             table,
             active_bytes,

@@ -23,7 +23,7 @@ type Pair = (Bytes, Bytes);
 
 /// Why a checkpoint's entry for a segment can't be decoded.
 #[derive(Debug, thiserror::Error)]
-enum EntryError {
+pub(crate) enum EntryError {
     #[error("the checkpoint's list of segments is cut short")]
     Truncated,
     #[error("the parts of segment {0}: {1}")]
@@ -167,11 +167,9 @@ pub(crate) struct Table {
 
 impl Table {
     /// Takes in pairs of the checkpoint at the head, with which an owner begins.
-    pub(crate) fn restore(&mut self, pairs: Vec<Pair>) -> Result<(), SegmentError> {
+    pub(crate) fn restore(&mut self, pairs: Vec<Pair>) -> Result<(), EntryError> {
         for pair in pairs {
-            let id = SegmentId::sealed(Slot(0));
-            let stored = Stored::decode(pair)
-                .map_err(|error| SegmentError::Damaged { id, what: error.to_string() })?;
+            let stored = Stored::decode(pair)?;
             self.head.insert(stored.info.id);
             self.insert(stored, &[]);
         }

@@ -46,7 +46,7 @@ impl Driver for FileStore {
         let mut at = place();
         if at.is_some_and(|(_, found, end)| found.position + u64::from(found.bytes) > end) {
             // It is staged only.
-            self.shared.durable().await.map_err(DriverError)?;
+            self.shared.durable().await.map_err(|error| DriverError(error.to_string()))?;
             at = place();
         }
         let Some((first, found, end)) = at else { return Ok(None) };
@@ -98,7 +98,7 @@ impl FileStore {
     async fn put_entry(&self, key: Key, value: Value, written: Written) -> Result<(), PutError> {
         if let Err(error) = check(self.shared.shard, key, &value) {
             if self.shared.taken(key) {
-                self.shared.durable().await.map_err(PutError::Refused)?;
+                self.shared.durable().await.map_err(|error| PutError::Refused(error.to_string()))?;
                 return Err(PutError::Exists);
             }
             return Err(PutError::Refused(format!("these are not the bytes of {key:?}: {error}")));

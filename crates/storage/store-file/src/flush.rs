@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_env::Blocks;
+use klamm_env::{Backoff, Blocks};
 use klamm_model::{Bug, Slot, planted};
 use klamm_store::Written;
 use tokio::time::sleep;
@@ -20,8 +20,8 @@ use crate::{
     staged::{self, Staged},
 };
 
-/// The pause before a write that waits for space is retried.
-const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+/// The delay before a write that found no space is retried.
+const WRITE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 
 /// Runs until an error or until it is aborted.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -91,7 +91,7 @@ async fn flush_with_retries(
                 path.display()
             );
         }
-        sleep(RETRY_BACKOFF).await;
+        sleep(WRITE_BACKOFF.initial()).await;
     }
 }
 

@@ -51,7 +51,7 @@ impl DataFolder {
                 Ok(found) => {
                     return Err(FolderError::Newer { path: path.to_owned(), found, known: FORMAT_MAX });
                 }
-                Err(what) => return Err(FolderError::Format { path: format, what }),
+                Err(error) => return Err(FolderError::Format { path: format, what: error.to_string() }),
             }
         } else if names.iter().any(|name| name.starts_with("shard-")) {
             let what = "the file is missing, yet there are shards; restore it from a backup, or run `klamm storage salvage`".to_owned();
@@ -117,13 +117,20 @@ fn encode_format(version: u32) -> String {
     format!("{FORMAT_PREFIX}{version}\n")
 }
 
-fn decode_format(bytes: &[u8]) -> Result<u32, String> {
+/// The format file does not name a version.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it says {start:?}, not \"{prefix}N\"", prefix = FORMAT_PREFIX)]
+struct InvalidFormatFile {
+    /// The first characters of the file.
+    start: String,
+}
+
+fn decode_format(bytes: &[u8]) -> Result<u32, InvalidFormatFile> {
     let text = String::from_utf8_lossy(bytes);
     let version = text.strip_prefix(FORMAT_PREFIX).and_then(|rest| rest.trim_end().parse().ok());
-    version.filter(|version| *version > 0).ok_or_else(|| {
-        let start: String = text.chars().take(40).collect();
-        format!("it says {start:?}, not \"{FORMAT_PREFIX}N\"")
-    })
+    version
+        .filter(|version| *version > 0)
+        .ok_or_else(|| InvalidFormatFile { start: text.chars().take(40).collect() })
 }
 
 #[cfg(test)]

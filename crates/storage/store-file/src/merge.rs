@@ -24,8 +24,8 @@ const TEMPORARY: &str = "merge.tmp";
 const SYNC_BYTES: u64 = 4 << 20;
 /// How much of an index is written before others may run.
 const WRITE_BYTES: usize = 256 << 10;
-/// After each piece, so that merging takes a part of the disk only.
-const PAUSE: Duration = Duration::from_millis(1);
+/// A merge sleeps this long after each write, which leaves disk bandwidth to the journal.
+const THROTTLE_DELAY: Duration = Duration::from_millis(1);
 
 impl FileStore {
     pub(crate) async fn merge_segments(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
@@ -150,7 +150,7 @@ impl Writer {
         if self.end - self.synced >= SYNC_BYTES {
             self.sync().await?;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(THROTTLE_DELAY).await;
         Ok(())
     }
 

@@ -11,13 +11,14 @@ use std::{
     time::Duration,
 };
 
+use klamm_env::Backoff;
 use tokio::time::{Sleep, sleep};
 
 pub(crate) use self::next_file::create_spare;
 use crate::{shared::Shared, writer::Need};
 
-/// How long a full disk is left alone.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
+/// The delay before a preallocation that found the disk full is retried.
+const DISK_FULL_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 /// What was written in this time says how much space is kept ahead.
 const LATELY: Duration = Duration::from_secs(5);
 
@@ -51,7 +52,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             if is_queued {
                 shared.refuse_next(&format!("{what}: {error}"));
             }
-            pause.set(sleep(FULL_PAUSE));
+            pause.set(sleep(DISK_FULL_BACKOFF.initial()));
         }
     }
 }

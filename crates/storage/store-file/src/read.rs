@@ -191,9 +191,8 @@ impl FileStore {
             let path = self.shared.segment_path(id);
             SegmentError::Io(format!("cannot read {} at byte {}: {error}", path.display(), extent.index_at))
         })?;
-        index::check_block(extent, &block, directory_at).map_err(|error| SegmentError::Damaged {
-            id,
-            what: format!("its index block at byte {}: {error}", extent.index_at),
+        index::check_block(extent, &block, directory_at).map_err(|error| {
+            self.shared.unreadable_index(id, &format!("its index block at byte {}", extent.index_at), &error)
         })?;
         self.reader.blocks.insert(name, block.clone());
         Ok(block)

@@ -72,7 +72,7 @@ impl Segments for FileStore {
     ) -> Result<SegmentInfo, SegmentError> {
         let _turn = self.seal_turn.lock().await;
         let id = SegmentId::sealed(slots.start);
-        self.shared.durable().await.map_err(SegmentError::Io)?;
+        self.shared.durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
         let (file, entries_end) = self.place(id, &slots, &mut batches).await?;
         let (mut index, extents) = encode_blocks(entries_end, &batches);
         let directory_at = entries_end + index.len() as u64;
@@ -132,6 +132,10 @@ impl Segments for FileStore {
         Ok(infos.into_iter().flatten().collect())
     }
 
+    fn is_newer(&self, id: SegmentId) -> bool {
+        self.shared.newer_segments.contains(&id)
+    }
+
     async fn index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
         let directory_at = self.shared.catalog.lock().segment(id).map(|trailer| trailer.directory_at);
         let block = self.block(id, extent, directory_at.ok_or(SegmentError::Gone(id))?).await?;
@@ -156,7 +160,7 @@ impl Segments for FileStore {
 
     async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
         let _turn = self.seal_turn.lock().await;
-        self.shared.durable().await.map_err(SegmentError::Io)?;
+        self.shared.durable().await.map_err(|error| SegmentError::Io(error.to_string()))?;
         if id.generation > 0 {
             return self.delete_merged(id).await;
         }
@@ -252,7 +256,7 @@ impl FileStore {
         let path = self.shared.segment_path(id);
         let bytes = read.map_err(|error| damaged(format!("cannot read {}: {error}", path.display())))?;
         let extents = decode_directory(&bytes, trailer.directory_at)
-            .map_err(|error| damaged(format!("its directory: {error}")))?;
+            .map_err(|error| self.shared.unreadable_index(id, "its directory", &error))?;
         let bytes = trailer.file_bytes();
         Ok(Some(SegmentInfo { id, slots: trailer.slots, bytes, extents }))
     }

@@ -12,7 +12,7 @@ use std::{
 
 use klamm_env::{Disk, File, Gate};
 use klamm_model::{ShardId, Slot};
-use klamm_store::{Key, SegmentId};
+use klamm_store::{Key, NewerSet, PutError, SegmentError, SegmentId, index::IndexError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
@@ -55,11 +55,34 @@ pub(crate) struct Shared {
     pub(crate) room: AtomicU64,
     pub(crate) room_owed: AtomicU64,
     pub(crate) syncs: AtomicU64,
+    /// The segments and snapshot chunks in which a read has found a format of a later release.
+    pub(crate) newer_segments: NewerSet<SegmentId>,
+    pub(crate) newer_chunks: NewerSet<String>,
+}
+
+/// Why written data did not become durable.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SyncError {
+    /// The store had already stopped, with this message.
+    #[error("{0}")]
+    Dead(String),
+    #[error(transparent)]
+    Write(PutError),
+    #[error("the store is closed")]
+    Closed,
 }
 
 impl Shared {
     pub(crate) fn journal(&self) -> PathBuf {
         self.folder.join("journal")
+    }
+
+    /// Converts an error in `part` of a segment's index to the released error, and records whether a later release wrote the index.
+    pub(crate) fn unreadable_index(&self, id: SegmentId, part: &str, error: &IndexError) -> SegmentError {
+        if error.is_newer() {
+            self.newer_segments.insert(id);
+        }
+        SegmentError::Damaged { id, what: format!("{part}: {error}") }
     }
 
     /// The file that begins with a slot.
@@ -166,12 +189,12 @@ impl Shared {
     }
 
     /// Returns once all that was written before the call is durable.
-    pub(crate) async fn durable(&self) -> Result<(), String> {
+    pub(crate) async fn durable(&self) -> Result<(), SyncError> {
         let (done, answer) = oneshot::channel();
         {
             let mut writer = self.writer.lock();
             if let Some(why) = &writer.dead {
-                return Err(why.clone());
+                return Err(SyncError::Dead(why.clone()));
             }
             if writer.synced == writer.written {
                 return Ok(());
@@ -182,8 +205,8 @@ impl Shared {
         self.dirty.notify_one();
         match answer.await {
             Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("the store is closed".to_owned()),
+            Ok(Err(error)) => Err(SyncError::Write(error)),
+            Err(_) => Err(SyncError::Closed),
         }
     }
 }

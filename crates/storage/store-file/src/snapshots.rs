@@ -10,7 +10,10 @@ use klamm_store::{SnapshotError, Snapshots};
 use crate::{
     FileStore,
     error::is_scarce,
-    format::chunk::{self, CHUNK_AT, chunk_name, file_name},
+    format::{
+        FormatError,
+        chunk::{self, CHUNK_AT, chunk_name, file_name},
+    },
 };
 
 #[async_trait]
@@ -40,9 +43,17 @@ impl Snapshots for FileStore {
                 _ => damaged(what),
             }
         })?);
-        let bytes = chunk::decode(&file)
-            .map_err(|error| damaged(error.text(&path.display().to_string(), chunk::VERSION)))?;
+        let bytes = chunk::decode(&file).map_err(|error| {
+            if matches!(error, FormatError::Newer(_)) {
+                self.shared.newer_chunks.insert(name.to_owned());
+            }
+            damaged(error.text(&path.display().to_string(), chunk::VERSION))
+        })?;
         Ok(file.slice(CHUNK_AT..CHUNK_AT + bytes))
+    }
+
+    fn is_newer(&self, name: &str) -> bool {
+        self.shared.newer_chunks.contains(name)
     }
 
     async fn list(&self) -> Result<Vec<String>, SnapshotError> {

@@ -28,7 +28,7 @@ const ROOMY_BYTES: u64 = 4 << 30;
 const INTERVALS: [Duration; 3] =
     [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(10)];
 /// Space that was released stays free for at least this long.
-const RESERVE_BACKOFF: Duration = Duration::from_secs(5);
+const RESERVE_COOLDOWN: Duration = Duration::from_secs(5);
 /// A writer waits at most so long for a measurement. The monitor may be writing the reserve.
 const MEASUREMENT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The reserve is written in pieces of this size.
@@ -188,7 +188,7 @@ impl Task {
             self.reserve_bytes = None;
             self.env.disk.remove(&path).await?;
             if let Err(error) = self.create_reserve(bytes, available).await {
-                self.reserve_not_before = self.env.clock.monotonic() + RESERVE_BACKOFF;
+                self.reserve_not_before = self.env.clock.monotonic() + RESERVE_COOLDOWN;
                 self.env.disk.remove(&path).await?;
                 return Err(error);
             }
@@ -217,7 +217,7 @@ impl Task {
         if reserve > 0 && (is_needed || is_outdated) {
             self.env.disk.remove(&path).await?;
             if is_needed {
-                self.reserve_not_before = self.env.clock.monotonic() + RESERVE_BACKOFF;
+                self.reserve_not_before = self.env.clock.monotonic() + RESERVE_COOLDOWN;
                 tracing::warn!(%data, bytes = reserve, "the disk is out of space; the broker's reserve is released");
             }
             reserve = 0;

@@ -121,6 +121,8 @@ impl FileStore {
             room: AtomicU64::new(0),
             room_owed: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
+            newer_segments: klamm_store::NewerSet::default(),
+            newer_chunks: klamm_store::NewerSet::default(),
         });
         shared.publish(&shared.writer.lock());
         shared.dirty.notify_one();

@@ -11,10 +11,11 @@ use tokio::time::timeout;
 
 use crate::{
     AppendError, Driver, DriverError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Listing, Name,
-    PutError, ReadError, Tail, TrimError, Value, Written,
+    NewerSet, PutError, ReadError, Tail, TrimError, Value, Written,
     ahead::Ahead,
     chain::Chain,
-    entry, flatten,
+    entry::{self, EntryError},
+    flatten,
     unconfirmed::{Unconfirmed, confirm},
 };
 
@@ -32,35 +33,58 @@ pub struct Carrier<D> {
     driver: Arc<D>,
     shard: ShardId,
     chain: Mutex<Chain>,
+    newer: NewerSet<Slot>,
 }
 
 /// What a scan met at the end of the chain.
 enum End {
     Absent,
-    Bad(String),
+    Bad(BadEntry),
+}
+
+/// Why the value under a key is not the next entry of the chain.
+#[derive(Debug, thiserror::Error)]
+enum BadEntry {
+    #[error(transparent)]
+    Undecodable(#[from] EntryError),
+    #[error("the entry at {key:?} says that it belongs to {claimed:?}")]
+    WrongKey { key: Key, claimed: Key },
+    #[error("the entry at {key:?} is of epoch {epoch}")]
+    WrongEpoch { key: Key, epoch: Epoch },
+    #[error("the entry does not follow the one before it (its hash differs)")]
+    WrongHash,
 }
 
 impl<D: Driver> Carrier<D> {
     /// A journal over `driver`, which holds this shard only.
     pub fn new(driver: Arc<D>, shard: ShardId) -> Self {
-        Self { driver, shard, chain: Mutex::new(Chain::from(Key { epoch: Epoch(0), slot: Slot(0) })) }
+        let chain = Mutex::new(Chain::from(Key { epoch: Epoch(0), slot: Slot(0) }));
+        Self { driver, shard, chain, newer: NewerSet::default() }
     }
 
-    async fn entry(&self, key: Key) -> Result<Option<Result<Entry, String>>, ReadError> {
+    /// Converts a bad entry to the released error, and records its cause for [`Journal::is_newer`].
+    fn unreadable(&self, slot: Slot, bad: &BadEntry) -> ReadError {
+        if matches!(bad, BadEntry::Undecodable(error) if error.is_newer()) {
+            self.newer.insert(slot);
+        }
+        ReadError::Damaged { slot, what: bad.to_string() }
+    }
+
+    async fn entry(&self, key: Key) -> Result<Option<Result<Entry, BadEntry>>, ReadError> {
         let value = self.driver.get(Name::Entry(key)).await.map_err(io)?;
         Ok(value.map(|value| self.decode(key, &value)))
     }
 
     /// The entry under a key, if its value is one that belongs there.
-    fn decode(&self, key: Key, value: &Value) -> Result<Entry, String> {
-        let entry = Entry::decode(value).map_err(|error| error.to_string())?;
+    fn decode(&self, key: Key, value: &Value) -> Result<Entry, BadEntry> {
+        let entry = Entry::decode(value)?;
         if entry.header.key != key || entry.header.shard != self.shard || key.slot >= SLOT_END {
-            return Err(format!("the entry at {key:?} says that it belongs to {:?}", entry.header.key));
+            return Err(BadEntry::WrongKey { key, claimed: entry.header.key });
         }
         let takeover = entry.header.kind == EntryKind::Takeover;
         let fits = if takeover { entry.header.epoch > key.epoch } else { entry.header.epoch == key.epoch };
         if !fits || entry.header.epoch >= EPOCH_END {
-            return Err(format!("the entry at {key:?} is of epoch {}", entry.header.epoch));
+            return Err(BadEntry::WrongEpoch { key, epoch: entry.header.epoch });
         }
         Ok(entry)
     }
@@ -82,7 +106,7 @@ impl<D: Driver> Carrier<D> {
             let guess = |n| Some(Key { slot: later(next.slot, n)?, ..next });
             let entry = match ahead.get(guess).await.map_err(io)?.map(|value| self.decode(next, &value)) {
                 None => return Ok((chain, next, hash, End::Absent)),
-                Some(Err(what)) => return Ok((chain, next, hash, End::Bad(what))),
+                Some(Err(bad)) => return Ok((chain, next, hash, End::Bad(bad))),
                 Some(Ok(entry)) => entry,
             };
             let own = entry.header.hash();
@@ -91,9 +115,8 @@ impl<D: Driver> Carrier<D> {
                 _ => entry.header.previous == hash,
             };
             if !chains && !planted(Bug::IgnoreHashChain) {
-                let what = "the entry does not follow the one before it (its hash differs)".to_owned();
                 unconfirmed.push_unchained(entry.header);
-                return Ok((chain, next, hash, End::Bad(what)));
+                return Ok((chain, next, hash, End::Bad(BadEntry::WrongHash)));
             }
             hash = own;
             unconfirmed.push(entry.header);
@@ -132,7 +155,7 @@ impl<D: Driver> Carrier<D> {
                     });
                 }
                 None => break,
-                Some(Err(what)) => return Err(ReadError::Damaged { slot: key.slot, what }),
+                Some(Err(bad)) => return Err(self.unreadable(key.slot, &bad)),
                 Some(Ok(entry)) => entry,
             };
             if hash.is_some_and(|hash| hash != entry.header.previous) {
@@ -332,8 +355,8 @@ impl<D: Driver> Journal for Carrier<D> {
             if !counts && now != head {
                 continue;
             }
-            if let End::Bad(what) = end {
-                return Err(ReadError::Damaged { slot: next.slot, what });
+            if let End::Bad(bad) = end {
+                return Err(self.unreadable(next.slot, &bad));
             }
             if !counts {
                 let what = "the entry that the head marker names is gone".to_owned();
@@ -369,6 +392,7 @@ impl<D: Driver> Journal for Carrier<D> {
                 return Head::decode(&value).map(Some).ok_or_else(|| {
                     let what = match Head::is_newer(&value) {
                         true => {
+                            self.newer.insert(slot);
                             format!("{NEWER}: the head marker has an unknown version; use a newer release")
                         }
                         false => "the head marker is damaged".to_owned(),
@@ -378,6 +402,10 @@ impl<D: Driver> Journal for Carrier<D> {
             }
         }
         Err(ReadError::Io("trims overtook every look at the head; try again".to_owned()))
+    }
+
+    fn is_newer(&self, slot: Slot) -> bool {
+        self.newer.contains(&slot)
     }
 
     async fn trim(&self, head: Head) -> Result<(), TrimError> {

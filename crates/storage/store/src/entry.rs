@@ -98,6 +98,13 @@ pub enum EntryError {
     Kind(u8),
 }
 
+impl EntryError {
+    /// True if a later release wrote the entry.
+    pub fn is_newer(&self) -> bool {
+        matches!(self, Self::Version(_) | Self::Kind(_))
+    }
+}
+
 /// CRC32C of bytes in pieces.
 pub fn crc32c<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
     let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);

@@ -26,6 +26,13 @@ pub struct IndexError(pub &'static str);
 const NEWER_INDEX: IndexError =
     IndexError("written by a newer Klamm: the index has an unknown version; use a newer release");
 
+impl IndexError {
+    /// True if a later release wrote the index. The released type has no variants, so one value is reserved for this cause.
+    pub fn is_newer(&self) -> bool {
+        *self == NEWER_INDEX
+    }
+}
+
 /// The size of the block of an extent.
 pub fn block_bytes(extent: &Extent) -> u64 {
     BLOCK_FRAME_BYTES + u64::from(extent.batches) * BATCH_BYTES as u64
@@ -319,9 +326,10 @@ mod tests {
         let (block, extents) = encode_blocks(1000, &[batch(1, 0, 500)]);
         assert_eq!(check_block(&extents[0], &next_version(block), 1000), Err(NEWER_INDEX));
         assert_eq!(decode_directory(&next_version(encode_directory(&extents)), 2000), Err(NEWER_INDEX));
+        assert!(NEWER_INDEX.is_newer() && !IndexError("it is cut short").is_newer());
         let id = SegmentId::sealed(Slot(7));
         let said = crate::SegmentError::Damaged { id, what: NEWER_INDEX.to_string() }.to_string();
-        assert!(klamm_model::is_newer(&said) && !said.contains("damaged"), "{said}");
+        assert!(said.contains(klamm_model::NEWER) && !said.contains("damaged"), "{said}");
     }
 
     /// The checksum is right: it was written so.

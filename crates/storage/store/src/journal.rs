@@ -2,9 +2,9 @@
 //! carrier; the rules are in `docs/adr/0002` and model-checked in `testing/journal-model/`.
 
 use async_trait::async_trait;
-use klamm_model::{Slot, is_newer};
+use klamm_model::Slot;
 
-use crate::{Entry, EntryHash, Head, Key, Written};
+use crate::{Entry, EntryHash, Head, Key, Written, newer::verdict};
 
 /// The end of the chain, as a scan that counts found it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub enum ReadError {
         /// Where the journal begins.
         head: Slot,
     },
-    /// What is there does not chain, something acknowledged is gone, or a later release wrote it ([`is_newer`]). The shard halts.
+    /// What is there does not chain, something acknowledged is gone, or a later release wrote it ([`Journal::is_newer`]). The shard halts.
     #[error("the journal {} at slot {slot}: {what}", verdict(.what))]
     Damaged {
         /// The first slot that can't be had.
@@ -55,9 +55,11 @@ pub enum ReadError {
     Io(String),
 }
 
-/// What is said of data that can't be read for this reason.
-pub(crate) fn verdict(what: &str) -> &'static str {
-    if is_newer(what) { "can't be read" } else { "is damaged" }
+impl ReadError {
+    /// True if this error of `journal` reports damage, and not data of a later release.
+    pub fn is_damage(&self, journal: &dyn Journal) -> bool {
+        matches!(self, Self::Damaged { slot, .. } if !journal.is_newer(*slot))
+    }
 }
 
 /// Why a trim failed. The journal is whole; a later trim does the rest.
@@ -80,4 +82,9 @@ pub trait Journal: Send + Sync + 'static {
     async fn head(&self) -> Result<Option<Head>, ReadError>;
     /// Makes `head` (whose Checkpoint entry is acknowledged) the head, then deletes what is below.
     async fn trim(&self, head: Head) -> Result<(), TrimError>;
+    /// True if a [`ReadError::Damaged`] at this slot was caused by an entry or head marker of a later release.
+    fn is_newer(&self, slot: Slot) -> bool {
+        let _ = slot;
+        false
+    }
 }

@@ -147,8 +147,8 @@ impl CompressedSegment {
 /// Why a segment could not be written or read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentError {
-    /// Bytes that are not what was written, or that a later release wrote ([`klamm_model::is_newer`]).
-    #[error("segment {id} {}: {what}", crate::journal::verdict(.what))]
+    /// Bytes that are not what was written, or that a later release wrote ([`Segments::is_newer`]).
+    #[error("segment {id} {}: {what}", crate::newer::verdict(.what))]
     Damaged {
         /// The segment.
         id: SegmentId,
@@ -164,6 +164,13 @@ pub enum SegmentError {
     /// The store did not do it.
     #[error("the store did not respond: {0}")]
     Io(String),
+}
+
+impl SegmentError {
+    /// True if this error of `segments` reports damage, which may be healed, and not data of a later release.
+    pub fn is_damage(&self, segments: &dyn Segments) -> bool {
+        matches!(self, Self::Damaged { id, .. } if !segments.is_newer(*id))
+    }
 }
 
 /// What is kept of a partition.
@@ -274,6 +281,11 @@ pub trait Segments: Send + Sync + 'static {
     async fn tier(&self, tiering: Tiering<'_>) -> Result<(), SegmentError> {
         let _ = tiering;
         Ok(())
+    }
+    /// True if a [`SegmentError::Damaged`] for this segment was caused by an index of a later release. It must not be healed.
+    fn is_newer(&self, id: SegmentId) -> bool {
+        let _ = id;
+        false
     }
     /// Bytes of a segment were found damaged: has another copy take its place, if the store keeps several. Whether it did.
     async fn heal(&self, id: SegmentId) -> Result<bool, SegmentError> {

@@ -42,6 +42,11 @@ pub trait Snapshots: Send + Sync + 'static {
         let _ = name;
         Ok(false)
     }
+    /// True if a [`SnapshotError::Damaged`] for this chunk was caused by a format of a later release.
+    fn is_newer(&self, name: &str) -> bool {
+        let _ = name;
+        false
+    }
     /// All names.
     async fn list(&self) -> Result<Vec<String>, SnapshotError>;
     /// Removes a chunk; one that is not there is fine.

@@ -74,7 +74,7 @@ impl RecoveryError {
     }
 
     pub(crate) fn unreadable(place: impl Display, corrupt: Corrupt) -> Self {
-        Self::Unreadable { place: place.to_string(), why: corrupt.0 }
+        Self::Unreadable { place: place.to_string(), why: corrupt.detail() }
     }
 
     pub(crate) fn survivor(path: &Path, why: impl Display) -> Self {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use klamm_machine::{Machine, PayloadReader, Record};
-use klamm_model::{BrokerId, FormatLevel, Replica, ShardId, StorageClass, TopicId, is_newer};
+use klamm_model::{BrokerId, FormatLevel, NEWER, Replica, ShardId, StorageClass, TopicId};
 
 use super::Story;
 use crate::{
@@ -87,7 +87,7 @@ fn after_the_raise_there_is_no_way_back() {
         let Reply::Unsupported(why) = story.tell(Command::Register(broker(id, ONE))) else {
             panic!("broker {id} is registered")
         };
-        assert!(is_newer(&why.to_string()), "{why}");
+        assert!(why.to_string().contains(NEWER), "{why}");
     }
     assert_eq!(raise(&mut story, ONE), Err(RaiseError::Lower(TWO)));
     assert_eq!(raise(&mut story, FormatLevel(FormatLevel::NEWEST.0 + 1)), Err(RaiseError::Unknown));
@@ -113,11 +113,11 @@ fn later_levels_records_and_keys_are_newer_data() {
     let next = FormatLevel::NEWEST.0 as u8 + 1;
     for record in [vec![26, 0, 0, 0, next], vec![200]] {
         let error = ClusterRecord::decode(&mut PayloadReader::new(record.into())).unwrap_err();
-        assert!(is_newer(&error.to_string()), "{error}");
+        assert!(error.is_newer() && error.to_string().contains(NEWER), "{error}");
     }
     for (key, value) in [(18, vec![1, 0, 0, 0, next]), (200, vec![1]), (0, vec![2])] {
         let error = Cluster::default().restore(Bytes::from(vec![key]), value.into()).unwrap_err();
-        assert!(is_newer(&error.to_string()), "{error}");
+        assert!(error.is_newer() && error.to_string().contains(NEWER), "{error}");
     }
 }
 

@@ -25,7 +25,7 @@ fn assignor(input: &mut PayloadReader) -> Decoded<Assignor> {
     match input.u8()? {
         0 => Ok(Assignor::Uniform),
         1 => Ok(Assignor::Range),
-        _ => Err(Corrupt("an unknown assignor")),
+        _ => Err(Corrupt::Unknown("an unknown assignor")),
     }
 }
 
@@ -174,7 +174,7 @@ fn progress(input: &mut PayloadReader) -> Decoded<Progress> {
         0 => MemberState::Stable,
         1 => MemberState::Unrevoked,
         2 => MemberState::Unreleased,
-        _ => return Err(Corrupt("an unknown state of a member")),
+        _ => return Err(Corrupt::Unknown("an unknown state of a member")),
     };
     Ok(Progress { epoch, previous_epoch, state, assigned: held(input)?, revoking: held(input)? })
 }

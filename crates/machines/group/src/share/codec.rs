@@ -26,11 +26,15 @@ pub(super) fn put_range(out: &mut PayloadWriter, offsets: &Range<Offset>) {
 
 pub(super) fn range(input: &mut PayloadReader) -> Decoded<Range<Offset>> {
     let offsets = input.i64()?..input.i64()?;
-    if offsets.start < 0 || offsets.is_empty() { Err(Corrupt("a range of offsets")) } else { Ok(offsets) }
+    if offsets.start < 0 || offsets.is_empty() {
+        Err(Corrupt::Malformed("a range of offsets"))
+    } else {
+        Ok(offsets)
+    }
 }
 
 pub(super) fn deliveries(input: &mut PayloadReader) -> Decoded<i16> {
-    i16::try_from(input.i32()?).map_err(|_| Corrupt("a delivery count"))
+    i16::try_from(input.i32()?).map_err(|_| Corrupt::Malformed("a delivery count"))
 }
 
 pub(super) fn put_cause(out: &mut PayloadWriter, cause: DeadLetterCause) {
@@ -77,7 +81,7 @@ fn span(input: &mut PayloadReader) -> Decoded<Span> {
         }),
         ARCHIVING => RecordState::Archiving(cause(input)?),
         DONE => RecordState::Done,
-        _ => return Err(Corrupt("an unknown state of a share group's records")),
+        _ => return Err(Corrupt::Unknown("an unknown state of a share group's records")),
     };
     Ok(Span { offsets, state, deliveries })
 }
@@ -91,7 +95,11 @@ pub(crate) fn put_window(out: &mut PayloadWriter, window: &Window) {
 pub(crate) fn window(input: &mut PayloadReader) -> Decoded<Window> {
     let window = Window { start: input.i64()?, version: input.u64()?, spans: list(input, 21, span)? };
     let follows = |at: Offset, span: &Span| (span.offsets.start == at).then_some(span.offsets.end);
-    window.spans.iter().try_fold(window.start, follows).ok_or(Corrupt("a gap in a share group's records"))?;
+    window
+        .spans
+        .iter()
+        .try_fold(window.start, follows)
+        .ok_or(Corrupt::Malformed("a gap in a share group's records"))?;
     Ok(window)
 }
 

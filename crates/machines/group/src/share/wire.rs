@@ -26,7 +26,9 @@ fn put_one_of<T: PartialEq>(out: &mut PayloadWriter, all: &[T], one: &T) {
 }
 
 fn one_of<T: Copy>(input: &mut PayloadReader, all: &[T]) -> Decoded<T> {
-    all.get(usize::from(input.u8()?)).copied().ok_or(Corrupt("an unknown choice in a share group's call"))
+    all.get(usize::from(input.u8()?))
+        .copied()
+        .ok_or(Corrupt::Unknown("an unknown choice in a share group's call"))
 }
 
 fn put_partition(out: &mut PayloadWriter, asked: &PartitionDelivery) {
@@ -155,7 +157,7 @@ impl Delivered {
                     UNSUBSCRIBED => Availability::Unsubscribed,
                     UNSET => Availability::Unset,
                     KNOWN => Availability::Known(outlook(input)?),
-                    _ => return Err(Corrupt("an unknown state of a share partition")),
+                    _ => return Err(Corrupt::Unknown("an unknown state of a share partition")),
                 },
             })
         })

@@ -2,3 +2,4 @@
 
 mod memory;
 mod mutants;
+mod newer;

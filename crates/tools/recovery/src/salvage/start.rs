@@ -60,8 +60,8 @@ impl Snapshot {
         let mut machine = M::default();
         for (key, value) in pairs {
             match machine.restore(key, value) {
-                // It refers to a lost pair, or contradicts a replayed one.
-                Err(Corrupt(why)) if why.contains("is not there") || why.contains("twice") => {}
+                // The pair refers to a lost pair, or contradicts a replayed one.
+                Err(Corrupt::MissingReferent(_) | Corrupt::Duplicate(_)) => {}
                 restored => restored?,
             }
         }
@@ -161,4 +161,44 @@ fn sealed_from_zero(files: &[Listed]) -> Slot {
     files.iter().fold(Slot(0), |end, file| {
         file.sealed_end().filter(|_| file.id == SegmentId::sealed(end)).unwrap_or(end)
     })
+}
+
+#[test]
+fn overlay_skips_only_inconsistent_pairs() {
+    /// Rejects each pair with the error that its key selects.
+    #[derive(Clone, Default)]
+    struct Rejecting;
+
+    impl Machine for Rejecting {
+        const HOLDS: &'static str = "nothing";
+        type Command = ();
+        type Reply = ();
+        type Record = <klamm_cluster::Cluster as Machine>::Record;
+
+        fn decide(&self, (): (), _: klamm_machine::Now) -> klamm_machine::Decision<Self::Record, ()> {
+            klamm_machine::Decision::reply(())
+        }
+        fn space_bytes((): &()) -> Option<u64> {
+            None
+        }
+        fn refuse((): (), _: klamm_machine::NoRoom) {}
+        fn replay(&mut self, _: &Self::Record, _: klamm_machine::At) {}
+        fn snapshot(&self) -> Vec<Pair> {
+            Vec::new()
+        }
+        fn restore(&mut self, key: Bytes, _: Bytes) -> Result<(), Corrupt> {
+            Err(match key[0] {
+                0 => Corrupt::MissingReferent("a topic"),
+                1 => Corrupt::Duplicate("a topic"),
+                2 => Corrupt::Malformed("a length that is not there, twice"),
+                _ => Corrupt::Unknown("a key"),
+            })
+        }
+    }
+
+    let is_skipped = |key: u8| {
+        let pairs = vec![(Bytes::from(vec![key]), Bytes::new())];
+        Snapshot { slot: Slot(1), pairs, faults: Vec::new() }.overlay(&Rejecting).is_ok()
+    };
+    assert_eq!([0, 1, 2, 3].map(is_skipped), [true, true, false, false]);
 }

@@ -1,0 +1,40 @@
+//! Tells data of a later release from damage. Such data is intact, so nothing may heal or delete it (`docs/adr/0025`).
+//!
+//! The released errors of the store traits have one variant, `Damaged`, for both, and can't gain another. So a store records the
+//! cause in a [`NewerSet`] before it returns the error, and callers query it through the traits' `is_newer` methods.
+
+use std::{borrow::Borrow, collections::BTreeSet};
+
+use klamm_model::NEWER;
+use parking_lot::Mutex;
+
+/// The slots, segments or chunks in which a store has found data of a later release. Only error paths use it.
+#[derive(Debug)]
+pub struct NewerSet<K>(Mutex<BTreeSet<K>>);
+
+impl<K> Default for NewerSet<K> {
+    fn default() -> Self {
+        Self(Mutex::new(BTreeSet::new()))
+    }
+}
+
+impl<K: Ord> NewerSet<K> {
+    /// Records that a later release wrote the data under `key`.
+    pub fn insert(&self, key: K) {
+        self.0.lock().insert(key);
+    }
+
+    /// True if `key` was inserted.
+    pub fn contains<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.0.lock().contains(key)
+    }
+}
+
+/// The verb in the message of a `Damaged` error. `Display` sees only the variant's released fields, so this has to go by the text.
+/// It affects nothing but the wording.
+pub(crate) fn verdict(what: &str) -> &'static str {
+    if what.contains(NEWER) { "can't be read" } else { "is damaged" }
+}
