@@ -74,7 +74,7 @@ pub(crate) struct Boundary<M> {
 }
 
 /// Why a snapshot could not be loaded.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoadError {
     #[error(transparent)]
     Store(#[from] SnapshotError),
@@ -180,12 +180,12 @@ impl Checkpoint {
         let mut input = PayloadReader::new(bytes);
         let version = input.u8()?;
         if !(VERSION_1..=VERSION_4).contains(&version) {
-            return Err(Corrupt("a checkpoint of an unknown version"));
+            return Err(Corrupt::Unknown("a checkpoint of an unknown version"));
         }
         let slot = Slot(input.u64()?);
         let epoch = if version == VERSION_1 { Epoch(0) } else { Epoch(input.u32()?) };
         if version > VERSION_1 && epoch == Epoch(0) {
-            return Err(Corrupt("a checkpoint of no owner"));
+            return Err(Corrupt::Malformed("a checkpoint of no owner"));
         }
         let mut list = || {
             let has_slots = version >= VERSION_4;
@@ -199,13 +199,13 @@ impl Checkpoint {
         let chunks = list()?;
         let segments = if version >= VERSION_3 { list()? } else { Vec::new() };
         if version == VERSION_3 && segments.is_empty() {
-            return Err(Corrupt("a checkpoint of version 3 without segments"));
+            return Err(Corrupt::Malformed("a checkpoint of version 3 without segments"));
         }
         input.finish()?;
         let checkpoint = Self { slot, epoch, chunks, segments };
         let saved = checkpoint.all().map(|chunk| chunk.saved).min();
         if version == VERSION_4 && saved.unwrap_or_default() == Slot(0) {
-            return Err(Corrupt("a checkpoint of version 4 with a chunk of no checkpoint"));
+            return Err(Corrupt::Malformed("a checkpoint of version 4 with a chunk of no checkpoint"));
         }
         Ok(checkpoint)
     }
@@ -260,7 +260,7 @@ impl Checkpoint {
             chunk = store.get(&name).await?;
         }
         if hash(&chunk) != expected.hash {
-            return Err(Corrupt("a snapshot chunk that is not what was saved").into());
+            return Err(Corrupt::Malformed("a snapshot chunk that is not what was saved").into());
         }
         Ok(chunk)
     }

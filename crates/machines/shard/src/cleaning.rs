@@ -8,7 +8,7 @@ use futures_util::{
     FutureExt as _,
     future::{BoxFuture, OptionFuture},
 };
-use klamm_env::LogLimit;
+use klamm_env::{Backoff, LogLimit};
 use klamm_machine::Machine;
 use klamm_model::{ShardId, Slot};
 use klamm_store::{Merge, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore};
@@ -16,8 +16,8 @@ use tokio::sync::{Semaphore, oneshot};
 
 use crate::{Progress, View};
 
-/// How long the cleaner rests after something failed.
-const RETRY: Duration = Duration::from_secs(2);
+/// The delay after a failed deletion, merge or sweep.
+const CLEANER_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 
 /// What came of a piece of work.
 pub(crate) enum Cleaned {
@@ -25,7 +25,7 @@ pub(crate) enum Cleaned {
     Merged(Merge, Result<Option<SegmentInfo>, SegmentError>),
     Combined(Merge, Option<SegmentInfo>),
     Swept(Result<(), SegmentError>),
-    Rested,
+    BackoffElapsed,
 }
 
 /// What earlier owners left unfinished goes once, after the first checkpoint of this owner.
@@ -109,7 +109,7 @@ impl Cleaner {
             self.has_merged = false;
             let (request, done) = oneshot::channel();
             progress.checkpoint_requests.lock().push(request);
-            self.work = Some(done.map(|_| Cleaned::Rested).boxed());
+            self.work = Some(done.map(|_| Cleaned::BackoffElapsed).boxed());
         } else if let Some(merge) = view.plan_merge(trimmed, merged_bytes) {
             let permits = view.merge_permits().filter(|_| is_in_memory);
             self.work = Some(
@@ -152,7 +152,7 @@ impl Cleaner {
     /// Takes in what came of it.
     pub(crate) fn done<M: Machine>(&mut self, cleaned: Cleaned, view: &mut impl View<M>, now: Duration) {
         match cleaned {
-            Cleaned::Rested => {}
+            Cleaned::BackoffElapsed => {}
             Cleaned::Deleted(Ok(())) => self.doomed.clear(),
             Cleaned::Deleted(Err(error)) => self.failed("can't delete segments; trying again", &error, now),
             Cleaned::Swept(Ok(())) => self.sweeps = Sweeps::Done,
@@ -175,7 +175,7 @@ impl Cleaner {
                     tracing::info!(shard = self.shard.0, segments, bytes, merges, "segments merged");
                 }
             }
-            Cleaned::Merged(_, Err(SegmentError::Damaged { id, what })) if klamm_model::is_newer(&what) => {
+            Cleaned::Merged(_, Err(SegmentError::Damaged { id, what })) if self.segments.is_newer(id) => {
                 tracing::error!(shard = self.shard.0, segment = %id, "{what}; the segment is not merged");
                 view.merge_failed(Some(id));
             }
@@ -196,6 +196,7 @@ impl Cleaner {
         if self.failed_lines.allows(now) {
             tracing::warn!(shard = self.shard.0, %error, "{what}");
         }
-        self.work = Some(tokio::time::sleep(RETRY).map(|()| Cleaned::Rested).boxed());
+        self.work =
+            Some(tokio::time::sleep(CLEANER_BACKOFF.initial()).map(|()| Cleaned::BackoffElapsed).boxed());
     }
 }

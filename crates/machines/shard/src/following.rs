@@ -18,28 +18,23 @@ pub struct Follower<M> {
 
 /// Why a shard can't be read; the error that its owner would report while it loads.
 #[derive(Debug, thiserror::Error)]
-#[error("{why}")]
+#[error("{error}")]
 pub struct FollowError {
-    why: String,
-    /// Whether the store did not answer: it may later.
+    error: RecoverError,
+    /// True if a retry can succeed.
     pub is_transient: bool,
+    is_newer: bool,
 }
 
 impl FollowError {
-    /// A durable entry is gone, or another one is in its place: the owner has trimmed the journal.
-    pub(crate) fn overtaken(slot: Slot) -> Self {
-        Self { why: format!("slot {slot} was trimmed before it was read"), is_transient: true }
+    /// Classifies an error that reading from `store` returned.
+    pub(crate) fn new(error: RecoverError, store: &ShardStore) -> Self {
+        Self { is_transient: error.is_transient(), is_newer: error.is_newer(store), error }
     }
 
-    /// Whether a later release wrote the shard. The state that was read so far can't become current any more.
+    /// True if a later release wrote the shard. The state that was read so far can't become current any more.
     pub fn is_newer(&self) -> bool {
-        !self.is_transient && klamm_model::is_newer(&self.why)
-    }
-}
-
-impl From<RecoverError> for FollowError {
-    fn from(error: RecoverError) -> Self {
-        Self { why: error.to_string(), is_transient: error.is_transient() }
+        self.is_newer
     }
 }
 
@@ -50,7 +45,7 @@ impl<M: Machine> Follower<M> {
     /// If the store does not answer, or what it has can't be read.
     pub async fn load(store: ShardStore) -> Result<Self, FollowError> {
         let mut follower = Self { store, machine: M::default(), next: Slot(0) };
-        follower.reload().await?;
+        follower.reload().await.map_err(|error| FollowError::new(error, &follower.store))?;
         Ok(follower)
     }
 
@@ -69,19 +64,19 @@ impl<M: Machine> Follower<M> {
     /// # Errors
     /// As [`Self::load`].
     pub async fn advance(&mut self) -> Result<(), FollowError> {
+        self.read_or_reload().await.map_err(|error| FollowError::new(error, &self.store))
+    }
+
+    async fn read_or_reload(&mut self) -> Result<(), RecoverError> {
         let before = self.next;
         let is_trimmed = match self.read().await {
             // The owner made a checkpoint, and trimmed its journal.
             Err(RecoverError::Read(ReadError::Trimmed { .. })) => true,
             // Perhaps before the next entry was ever seen here: then the journal looks as if it ended.
-            Ok(()) if self.next == before => self
-                .store
-                .journal
-                .head()
-                .await
-                .map_err(RecoverError::from)?
-                .is_some_and(|head| head.slot > before),
-            read => return Ok(read?),
+            Ok(()) if self.next == before => {
+                self.store.journal.head().await?.is_some_and(|head| head.slot > before)
+            }
+            read => return read,
         };
         if is_trimmed {
             self.reload().await?;
@@ -100,7 +95,7 @@ impl<M: Machine> Follower<M> {
                 Ok(None) | Err(RecoverError::Read(ReadError::Trimmed { .. })) => {
                     return self.advance().await;
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(FollowError::new(error, &self.store)),
             }
         }
         Ok(())

@@ -18,6 +18,8 @@ use tokio::sync::{
     oneshot,
 };
 
+use crate::halt::Halt;
+
 /// Requests that may wait in the queue.
 pub(crate) const QUEUE_MAX: usize = 1024;
 
@@ -40,8 +42,8 @@ pub enum ShardState {
     Loading,
     /// Answering, in this epoch.
     Serving(Epoch),
-    /// Damaged; it serves nothing.
-    Halted(String),
+    /// The shard failed permanently, and serves nothing.
+    Halted(Halt),
     /// Another broker took it over. It serves nothing more here.
     Replaced,
     /// Stopped in good order.
@@ -57,6 +59,17 @@ pub enum ShardError {
     /// The shard did not take the request up in time; it has no effect.
     #[error("the shard's queue is full")]
     Busy,
+}
+
+/// Why a shard will never serve.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ReadyError {
+    /// The shard failed permanently.
+    #[error(transparent)]
+    Halted(Halt),
+    /// The shard was stopped, or another broker took it over.
+    #[error("the shard was stopped")]
+    Stopped,
 }
 
 pub(crate) struct Request<M: Machine> {
@@ -331,22 +344,22 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Waits until the shard serves; the error says why it does not.
-    pub async fn ready(&self) -> Result<Epoch, String> {
+    pub async fn ready(&self) -> Result<Epoch, ReadyError> {
         let mut state = self.state.clone();
         let settled = state.wait_for(|state| !matches!(state, ShardState::Loading)).await;
         match settled.as_deref() {
             Ok(ShardState::Serving(epoch)) => Ok(*epoch),
-            Ok(ShardState::Halted(why)) => Err(why.clone()),
-            _ => Err("the shard was stopped".to_owned()),
+            Ok(ShardState::Halted(halt)) => Err(ReadyError::Halted(halt.clone())),
+            _ => Err(ReadyError::Stopped),
         }
     }
 
-    /// Waits until the shard halts, and says why. Of a shard that is stopped in good order it never tells.
-    pub async fn halted(&self) -> String {
+    /// Waits until the shard halts. It never completes for a shard that is stopped or replaced.
+    pub async fn halted(&self) -> Halt {
         let mut state = self.state.clone();
         let halted = state.wait_for(|state| matches!(state, ShardState::Halted(_))).await;
-        if let Ok(ShardState::Halted(why)) = halted.as_deref() {
-            return why.clone();
+        if let Ok(ShardState::Halted(halt)) = halted.as_deref() {
+            return halt.clone();
         }
         std::future::pending().await
     }

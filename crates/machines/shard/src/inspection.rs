@@ -7,7 +7,7 @@ use klamm_store::{CompressedSegment, ShardStore, StorageCheck};
 
 use crate::{
     checkpoint::{Checkpoint, LoadError},
-    following,
+    following::{self, FollowError},
     partitions::LiveOffsets,
     recovery::{READ_BYTES, RecoverError},
 };
@@ -28,8 +28,8 @@ pub struct Inspected<M> {
 /// Reads a shard without partitions.
 ///
 /// # Errors
-/// The error that [`crate::Shard`] would report while it loads, as readable text.
-pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, String> {
+/// The error that [`crate::Shard`] would report while it loads.
+pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, FollowError> {
     read_stable(store, |_| None).await
 }
 
@@ -38,7 +38,7 @@ pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, Str
 /// # Errors
 /// Those of [`inspect`].
 #[klamm_env::boxed]
-pub async fn inspect_partitions(store: &ShardStore) -> Result<Inspected<Partitions>, String> {
+pub async fn inspect_partitions(store: &ShardStore) -> Result<Inspected<Partitions>, FollowError> {
     read_stable(store, |machine: &Partitions| {
         let mut live = LiveOffsets::default();
         for (id, partition) in machine.iter() {
@@ -53,16 +53,16 @@ pub async fn inspect_partitions(store: &ShardStore) -> Result<Inspected<Partitio
 async fn read_stable<M: Machine>(
     store: &ShardStore,
     live: fn(&M) -> Option<LiveOffsets>,
-) -> Result<Inspected<M>, String> {
-    let (mut previous, mut retries) = (Vec::new(), 0);
+) -> Result<Inspected<M>, FollowError> {
+    let (mut previous, mut retries) = (Ok(Vec::new()), 0);
     loop {
-        let result = read(store, live).await.map_err(|error| error.to_string());
+        let result = read(store, live).await;
         let findings = match &result {
-            Ok(inspected) => inspected.storage.missing.clone(),
-            Err(error) => vec![error.clone()],
+            Ok(inspected) => Ok(inspected.storage.missing.clone()),
+            Err(error) => Err(error.clone()),
         };
-        if findings.is_empty() || findings == previous || retries == RETRIES_MAX {
-            return result;
+        if findings.as_ref().is_ok_and(Vec::is_empty) || findings == previous || retries == RETRIES_MAX {
+            return result.map_err(|error| FollowError::new(error, store));
         }
         (previous, retries) = (findings, retries + 1);
     }

@@ -14,6 +14,7 @@
 mod checkpoint;
 mod cleaning;
 mod following;
+mod halt;
 mod handle;
 mod image;
 mod inspection;
@@ -30,7 +31,8 @@ mod view;
 
 pub use checkpoint::{Checkpoint, is_chunk_intact, restore_chunk};
 pub use following::{FollowError, Follower};
-pub use handle::{Ack, Progress, Shard, ShardError, ShardState};
+pub use halt::{Halt, HaltCause};
+pub use handle::{Ack, Progress, ReadyError, Shard, ShardError, ShardState};
 pub use image::{Image, ImageView, Observer};
 pub use inspection::{Inspected, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication, ShardStore};

@@ -42,28 +42,27 @@ pub(crate) struct InFlight<M: Machine> {
     pub(crate) appended: (Duration, u32),
     pub(crate) content: Content<M>,
     pub(crate) waiting: Vec<Waiting<M>>,
-    pub(crate) told: Told,
+    pub(crate) write_notice: WriteNotice,
 }
 
-/// Whether an entry was handed to the device.
-pub(crate) enum Told {
-    /// Nobody asks, or it was, and those who ask know.
+/// The notification that an entry was handed to the device, which `acks=1` replies wait for.
+pub(crate) enum WriteNotice {
+    /// No reply waits for the notification, or it has arrived and those replies are released.
     Done,
     Waiting(oneshot::Receiver<()>),
-    /// It will not be told: the append failed, or will, or is told of as durable only (where a write and its durability
-    /// coincide).
+    /// The notification will not come: the append fails, or the store reports only durability.
     Never,
 }
 
 impl<M: Machine> InFlight<M> {
-    /// Releases the replies that wait for the write alone, once it is told of. Whether what follows may be told of, too.
+    /// Releases the `acks=1` replies once the entry is written. Returns true if those of later entries may be released too.
     fn poll_written(&mut self, cx: &mut Context<'_>, any: &mut bool) -> bool {
-        if let Told::Waiting(told) = &mut self.told {
-            match Pin::new(told).poll(cx) {
+        if let WriteNotice::Waiting(write_notice) = &mut self.write_notice {
+            match Pin::new(write_notice).poll(cx) {
                 Poll::Pending => return false,
-                Poll::Ready(Err(_)) => self.told = Told::Never,
+                Poll::Ready(Err(_)) => self.write_notice = WriteNotice::Never,
                 Poll::Ready(Ok(())) => {
-                    self.told = Told::Done;
+                    self.write_notice = WriteNotice::Done;
                     *any = true;
                     for waiting in self.waiting.extract_if(.., |waiting| waiting.ack == Ack::Written) {
                         waiting.release();
@@ -71,7 +70,7 @@ impl<M: Machine> InFlight<M> {
                 }
             }
         }
-        matches!(self.told, Told::Done)
+        matches!(self.write_notice, WriteNotice::Done)
     }
 }
 

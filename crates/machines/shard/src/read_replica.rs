@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use klamm_env::watch;
 use klamm_model::{Epoch, Slot};
 use klamm_partition::Partitions as Machine;
-use klamm_store::{CompressedSegment, Entry, EntryHash, EntryKind, ShardStore, Tail};
+use klamm_store::{CompressedSegment, Entry, EntryHash, EntryKind, Head, ShardStore, Tail};
 
 use crate::{
     FollowError, Partitions, PartitionsView, Shard, ShardState, View as _,
@@ -44,7 +44,8 @@ impl ReadReplica {
     /// # Errors
     /// If the store fails, or the owner trimmed the journal meanwhile.
     pub async fn load(store: ShardStore, tail_bytes: usize) -> Result<Self, FollowError> {
-        let Tail { head, next, .. } = store.journal.tail().await.map_err(RecoverError::from)?;
+        let tail = store.journal.tail().await;
+        let Tail { head, next, .. } = tail.map_err(|error| FollowError::new(error.into(), &store))?;
         let (partitions, view) = Partitions::new(Arc::clone(&store.segments), tail_bytes);
         let mut replica = Self {
             store,
@@ -58,8 +59,7 @@ impl ReadReplica {
             chunks: LoadedChunks::default(),
         };
         if let Some(head) = head {
-            let checkpoint = Checkpoint::decode(head.checkpoint).map_err(LoadError::from);
-            replica.restore(&checkpoint.map_err(RecoverError::from)?).await?;
+            replica.restore(head).await.map_err(|error| FollowError::new(error, &replica.store))?;
         }
         replica.advance_to(next.slot).await?;
         Ok(replica)
@@ -85,14 +85,18 @@ impl ReadReplica {
     /// # Errors
     /// As [`Self::load`]. The view stays correct as of an earlier slot; load another replica to go on.
     pub async fn advance_to(&mut self, end: Slot) -> Result<(), FollowError> {
+        self.publish_below(end).await.map_err(|error| FollowError::new(error, &self.store))
+    }
+
+    async fn publish_below(&mut self, end: Slot) -> Result<(), RecoverError> {
         let journal = Arc::clone(&self.store.journal);
         while self.next < end {
             let slots = self.next.0..end.0.min(self.next.0 + READS_MAX);
             let reads: Vec<_> = slots.map(|slot| journal.read(Slot(slot), 1)).collect();
             for read in join_all(reads).await {
-                let entry = read.map_err(RecoverError::from)?.into_iter().next();
+                let entry = read?.into_iter().next();
                 let entry = entry.filter(|entry| self.hash.is_none_or(|hash| hash == entry.header.previous));
-                let entry = entry.ok_or_else(|| FollowError::overtaken(self.next))?;
+                let entry = entry.ok_or(RecoverError::Trimmed(self.next))?;
                 let is_takeover = entry.header.kind == EntryKind::Takeover;
                 self.publish(entry).await?;
                 // The later slots were read under the previous owner's epoch.
@@ -104,9 +108,10 @@ impl ReadReplica {
         Ok(())
     }
 
-    async fn restore(&mut self, checkpoint: &Checkpoint) -> Result<(), RecoverError> {
+    async fn restore(&mut self, head: Head) -> Result<(), RecoverError> {
+        let checkpoint = Checkpoint::decode(head.checkpoint).map_err(LoadError::from)?;
         self.machine = checkpoint.load(&*self.store.snapshots).await?;
-        let segments = self.open_segments(checkpoint).await?;
+        let segments = self.open_segments(&checkpoint).await?;
         self.view.restore(&self.machine, &segments);
         (self.next, self.sealed) = (checkpoint.slot, checkpoint.slot);
         Ok(())

@@ -39,7 +39,7 @@ pub(crate) struct Loaded<M> {
 }
 
 /// Why a shard could not be loaded.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecoverError {
     #[error(transparent)]
     Acquire(#[from] AcquireError),
@@ -59,6 +59,9 @@ pub(crate) enum RecoverError {
     Replaced(Slot),
     #[error("slot {0}: the checkpoint differs from the state that replaying came to")]
     Diverged(Slot),
+    /// A read replica found a durable entry gone or replaced, because the owner has trimmed the journal.
+    #[error("slot {0} was trimmed before it was read")]
+    Trimmed(Slot),
 }
 
 impl RecoverError {
@@ -69,11 +72,26 @@ impl RecoverError {
             Self::Acquire(AcquireError::Read(error)) | Self::Read(error) => {
                 matches!(error, ReadError::Io(_) | ReadError::Trimmed { .. })
             }
-            Self::HeadReplaced(_) | Self::Replaced(_) => true,
+            Self::HeadReplaced(_) | Self::Replaced(_) | Self::Trimmed(_) => true,
             Self::Acquire(AcquireError::Append(_) | AcquireError::Overtaken) => true,
             Self::Segment(error) => matches!(error, SegmentError::Io(_) | SegmentError::Full(_)),
             Self::Snapshot(LoadError::Store(error)) => matches!(error, SnapshotError::Io { .. }),
             Self::Snapshot(LoadError::Corrupt(_)) | Self::Record(..) | Self::Diverged(_) => false,
+        }
+    }
+
+    /// True if a later release wrote the data that could not be read from `store`.
+    pub(crate) fn is_newer(&self, store: &ShardStore) -> bool {
+        use klamm_store::ReadError;
+        match self {
+            Self::Acquire(AcquireError::Read(ReadError::Damaged { slot, .. }))
+            | Self::Read(ReadError::Damaged { slot, .. }) => store.journal.is_newer(*slot),
+            Self::Segment(SegmentError::Damaged { id, .. }) => store.segments.is_newer(*id),
+            Self::Snapshot(LoadError::Store(SnapshotError::Damaged { name, .. })) => {
+                store.snapshots.is_newer(name)
+            }
+            Self::Snapshot(LoadError::Corrupt(corrupt)) | Self::Record(_, corrupt) => corrupt.is_newer(),
+            _ => false,
         }
     }
 }
@@ -90,7 +108,8 @@ pub(crate) async fn recover<M: Machine, V: View<M>>(
     if let Some(head) = &ownership.head {
         let checkpoint = Checkpoint::decode(head.checkpoint.clone()).map_err(LoadError::from)?;
         if checkpoint.slot != head.slot {
-            let what = Corrupt("the head marker's checkpoint is of other slots than those below it");
+            let what =
+                Corrupt::Malformed("the head marker's checkpoint is of other slots than those below it");
             return Err(LoadError::from(what).into());
         }
         start = Some(checkpoint);

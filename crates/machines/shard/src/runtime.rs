@@ -1,59 +1,59 @@
-//! The task of a shard: one loop. It publishes durable entries and releases their replies. It decides requests and
-//! appends the results. In the background it seals files and saves checkpoints, one at a time; segments are cleaned
-//! up beside that.
+//! The task of a shard. [`run`] takes the shard over, serves it, and reloads it after a failed append. [`Owner::serve`] is the event
+//! loop, in which a request passes through these steps:
+//!
+//! 1. It is received from the queue, and stays pending while a batch forms (`gathering`, `group_commit`, `backlog`).
+//! 2. The state machine decides its commands and replays their records (`deciding`).
+//! 3. The records are appended to the journal. Several entries can be in flight (`appending`).
+//! 4. When the entry is durable, its records are published to the view and the replies are released (`appending`).
+//!
+//! The same loop drives checkpoints (`background`) and the segment cleaner, each of which runs one job at a time.
 
 mod appending;
 mod background;
 mod backlog;
+mod deciding;
 mod gathering;
 mod group_commit;
 
 use std::{collections::VecDeque, future::poll_fn, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
-use klamm_env::{Env, LogLimit, watch};
-use klamm_machine::{At, Decision, Machine, NoRoom, Now};
-use klamm_model::{BrokerId, Bug, Epoch, ShardId, Slot, planted};
-use klamm_store::{
-    AppendError, Claim, EntryHash, Key, Nonce, Pace, SegmentError, Segments, ShardStore,
-    entry::PAYLOAD_BYTES_MAX,
-};
+use klamm_env::{Backoff, Env, LogLimit, watch};
+use klamm_machine::Machine;
+use klamm_model::{BrokerId, Epoch, ShardId, Slot};
+use klamm_store::{AppendError, Claim, EntryHash, Key, Nonce, SegmentError, Segments, ShardStore};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::gathering::RecentWrites;
 use self::{
-    background::{Done, sweep},
+    background::{JobOutput, sweep_snapshots},
     backlog::Backlog,
     gathering::Gathering,
     group_commit::GroupCommit,
 };
 use crate::{
-    Ack, Shard, ShardState, TakeoverPermit, View,
+    Shard, ShardState, TakeoverPermit, View,
     checkpoint::{Boundary, Checkpoint, ChunkHashes},
     cleaning::Cleaner,
+    halt::Halt,
     handle::{Progress, QUEUE_MAX, Request},
-    pipeline::{Draft, InFlight, Waiting, poll_written},
+    pipeline::{InFlight, poll_written},
     recovery::{self, Loaded},
-    room::{self, Room},
 };
 
-/// How many requests are taken from the queue at a time.
-const DRAIN_MAX: usize = 256;
-/// How many requests are gathered for one entry.
-const GATHERED_MAX: usize = 8192;
-/// Requests that [`GroupCommit`] holds are looked at again after this time, if no other request comes.
-const HOLD_RECHECK: Duration = Duration::from_millis(2);
-/// A request's records share the memory that they came in if they are at least this part of it; else they are copied out.
-const PINNED_MAX: usize = 2;
-/// The largest record: with what stands before it, it is no larger than an entry may be.
-const RECORD_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - Pace::ENTRY_BYTES_MAX;
-/// How long a failed background step or a failed load waits before it is tried again.
-const RETRY: Duration = Duration::from_secs(1);
-/// Each load that fails costs an entry and a scan: the next waits twice as long, but what heals serves within a minute. A
-/// full disk is looked at more often.
-const LOAD_RETRY_MAX: Duration = Duration::from_secs(30);
-/// A shard that stops does not wait for a shared store that has not answered for this time.
-const STORE_SILENCE_MAX: Duration = Duration::from_secs(3);
+/// The most requests that one iteration of the event loop receives from the queue.
+const RECEIVE_MAX: usize = 256;
+/// The shard stops receiving while this many requests are pending.
+const PENDING_MAX: usize = 8192;
+/// How often the loop checks whether [`GroupCommit`] still holds the pending requests, if no other event wakes it.
+const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// Each failed load costs a Takeover entry and a scan, so the delay grows. The cap lets the shard serve within a minute of the store's
+/// recovery.
+const LOAD_BACKOFF: Backoff = Backoff::exponential(Duration::from_secs(1), Duration::from_secs(30));
+/// How often a full disk is checked for free space during [`LOAD_BACKOFF`].
+const FREE_SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A stopping shard abandons its appends when a shared store has not responded for this long.
+const STOP_STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A shard's settings.
 #[derive(Debug, Clone)]
@@ -62,66 +62,107 @@ pub struct ShardConfig {
     pub shard: ShardId,
     /// The broker that owns it.
     pub broker: BrokerId,
-    /// The size at which a journal file is complete, in bytes. Local files grow with the shard ([`crate::grown_file_bytes`]).
+    /// The size at which a journal file is rolled, in bytes. Local files grow with the shard ([`crate::grown_file_bytes`]).
     pub file_bytes: u64,
-    /// The shard's epochs are above this one.
+    /// Every takeover uses an epoch above this one.
     pub epoch_above: Epoch,
-    /// The shard is taken over only if nobody has written to this slot, and in one try. [`ShardState::Replaced`] says that it was not.
+    /// If set, the first takeover is tried only once, and only if no other broker has written to this slot. If it fails, the state
+    /// becomes [`ShardState::Replaced`].
     pub only_at: Option<Slot>,
-    /// Whether the shard ends when another broker takes it over. Otherwise it takes the shard back.
+    /// True if the task exits when another broker takes the shard over. Otherwise it takes the shard back.
     pub ends_when_replaced: bool,
-    /// Shards that share this judge their load together.
+    /// The write counter from which the shard judges its load. Shards that share one start batching together.
     pub recent_writes: RecentWrites,
-    /// When the shard may be taken over: at first, and after it lost its journal.
+    /// Gates every takeover: the first one, and those after a failed append.
     pub permit: TakeoverPermit,
 }
 
 impl<M: Machine> Shard<M> {
-    /// Starts the shard's task; it takes over and loads first.
+    /// Spawns the shard's task. The shard is [`ShardState::Loading`] until it has been taken over and loaded.
     pub fn start<V: View<M>>(env: Env, store: ShardStore, config: ShardConfig, view: V) -> Self {
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
-        let (tell, state) = watch::channel(ShardState::Loading);
-        let (stop, stopping) = watch::channel(false);
+        let (state_sender, state) = watch::channel(ShardState::Loading);
+        let (stop, stop_signal) = watch::channel(false);
         let (progress, is_remote) = (Arc::<Progress>::default(), store.is_shared);
-        let context = Context { env, store, config, tell, stopping, progress: Arc::clone(&progress) };
+        let context =
+            Context { env, store, config, state: state_sender, stop_signal, progress: Arc::clone(&progress) };
         tokio::spawn(run(context, requests, view));
         Self { queue, line: Arc::default(), state, stop, progress, is_remote }
     }
 }
 
-impl Drop for Context {
-    /// A task that panics (an invariant does not hold) serves no more, and says so.
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.tell.send_replace(ShardState::Halted("an invariant was broken; see the log".to_owned()));
-        }
-    }
-}
-
+/// The part of the task's state that survives a reload.
 struct Context {
     env: Env,
     store: ShardStore,
     config: ShardConfig,
-    tell: watch::Sender<ShardState>,
-    stopping: watch::Receiver<bool>,
+    state: watch::Sender<ShardState>,
+    stop_signal: watch::Receiver<bool>,
     progress: Arc<Progress>,
 }
 
-/// Why an owner ended.
-enum Exit {
-    Stopped,
-    Failed(AppendError),
+impl Drop for Context {
+    /// Reports the shard as halted if its task panics.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.state.send_replace(ShardState::Halted(Halt::panicked()));
+        }
+    }
 }
 
+/// Takes the shard over and serves it, until it is stopped, replaced or halted.
 async fn run<M: Machine, V: View<M>>(
     mut context: Context,
     mut requests: mpsc::Receiver<Request<M>>,
     mut view: V,
 ) {
     let shard = context.config.shard;
-    let mut pause = RETRY;
-    let mut drained = Vec::with_capacity(DRAIN_MAX);
+    let mut pending = Vec::with_capacity(RECEIVE_MAX);
     let mut only_at = context.config.only_at;
+    loop {
+        let loaded = match take_over(&mut context, only_at.take(), &mut view).await {
+            Ok(loaded) => loaded,
+            Err(ShardState::Stopped) => break,
+            Err(final_state) => {
+                requests.close();
+                context.state.send_replace(final_state);
+                return;
+            }
+        };
+        context.progress.set_durable(loaded.ownership.next.slot);
+        context.progress.set_waits_since(None);
+        context.state.send_replace(ShardState::Serving(loaded.ownership.epoch));
+
+        let mut owner = Owner::new(&context, loaded, &mut view);
+        match owner.serve(&mut requests, &mut pending, context.stop_signal.clone()).await {
+            Ok(()) => break,
+            Err(AppendError::Occupied(slot)) if context.config.ends_when_replaced => {
+                tracing::info!(shard = shard.0, slot = slot.0, "another broker took the shard over");
+                requests.close();
+                context.state.send_replace(ShardState::Replaced);
+                return;
+            }
+            Err(error) => {
+                tracing::error!(shard = shard.0, %error, "the shard lost its journal; dropping its state and loading again");
+                // The state changes before the requests fail, so that their callers wait for the reload before they retry.
+                context.state.send_replace(ShardState::Loading);
+                drop(owner);
+                pending.clear();
+                while requests.try_recv().is_ok() {}
+            }
+        }
+    }
+    context.state.send_replace(ShardState::Stopped);
+}
+
+/// Fences the previous owner and loads the shard, retrying transient failures. The error is the state in which the task must exit.
+async fn take_over<M: Machine, V: View<M>>(
+    context: &mut Context,
+    only_at: Option<Slot>,
+    view: &mut V,
+) -> Result<Loaded<M>, ShardState> {
+    let shard = context.config.shard;
+    let mut failures = 0u32;
     loop {
         let claim = Claim {
             shard,
@@ -131,146 +172,112 @@ async fn run<M: Machine, V: View<M>>(
             epoch_above: context.config.epoch_above,
             only_at,
         };
-        let began = context.env.clock.monotonic();
-        let loaded = tokio::select! { biased;
-            loaded = recovery::recover(&context.store, claim, &context.config.permit, &mut view) => loaded,
-            () = unwanted(&mut context.stopping), if context.store.is_shared => break,
-        };
-        let loaded = match loaded {
-            Ok(loaded) => loaded,
-            Err(error) if error.is_transient() && only_at.is_some() => {
-                tracing::info!(shard = shard.0, %error, "the shard is left to others");
-                requests.close();
-                context.tell.send_replace(ShardState::Replaced);
-                return;
+        let started = context.env.clock.monotonic();
+        let result = tokio::select! { biased;
+            result = recovery::recover(&context.store, claim, &context.config.permit, view) => result,
+            // A shared store may never respond, so a stop cancels the load. A local load runs to its end.
+            () = stop_requested_or_handles_dropped(&mut context.stop_signal), if context.store.is_shared => {
+                return Err(ShardState::Stopped);
             }
-            Err(error) if error.is_transient() => {
-                let since = context.progress.waits_since().unwrap_or(began);
-                context.progress.set_waits_since(Some(since));
-                tracing::warn!(shard = shard.0, %error, "the shard could not be loaded; trying again");
-                tokio::select! { biased;
-                    () = unwanted(&mut context.stopping) => break,
-                    () = back_off(&*context.store.segments, pause) => {}
-                }
-                pause = LOAD_RETRY_MAX.min(pause * 2);
-                continue;
+        };
+        match result {
+            Ok(loaded) => {
+                let elapsed = context.env.clock.monotonic().saturating_sub(started);
+                tracing::info!(
+                    shard = shard.0,
+                    holds = M::HOLDS,
+                    epoch = loaded.ownership.epoch.0,
+                    entries_replayed = loaded.replayed,
+                    took_ms = elapsed.as_millis() as u64,
+                    "shard taken over"
+                );
+                return Ok(loaded);
+            }
+            Err(error) if !error.is_transient() => {
+                tracing::error!(shard = shard.0, %error, "the shard is halted and serves nothing");
+                return Err(ShardState::Halted(Halt::load_failed(error, &context.store)));
+            }
+            Err(error) if only_at.is_some() => {
+                tracing::info!(shard = shard.0, %error, "the shard is left to others");
+                return Err(ShardState::Replaced);
             }
             Err(error) => {
-                tracing::error!(shard = shard.0, %error, "the shard is halted and serves nothing");
-                requests.close();
-                context.tell.send_replace(ShardState::Halted(error.to_string()));
-                return;
-            }
-        };
-        let took = context.env.clock.monotonic().saturating_sub(began);
-        tracing::info!(
-            shard = shard.0,
-            holds = M::HOLDS,
-            epoch = loaded.ownership.epoch.0,
-            entries_replayed = loaded.replayed,
-            took_ms = took.as_millis() as u64,
-            "shard taken over"
-        );
-        (pause, only_at) = (RETRY, None);
-        context.progress.set_durable(loaded.ownership.next.slot);
-        context.progress.set_waits_since(None);
-        context.tell.send_replace(ShardState::Serving(loaded.ownership.epoch));
-        let mut owner = Owner::new(&context, loaded, &mut view);
-        match owner.serve(&mut requests, &mut drained, context.stopping.clone()).await {
-            Exit::Stopped => break,
-            Exit::Failed(AppendError::Occupied(slot)) if context.config.ends_when_replaced => {
-                tracing::info!(shard = shard.0, slot = slot.0, "another broker took the shard over");
-                requests.close();
-                context.tell.send_replace(ShardState::Replaced);
-                return;
-            }
-            Exit::Failed(error) => {
-                tracing::error!(shard = shard.0, %error, "the shard lost its journal; dropping its state and loading again");
-                // Before those who wait are told: they go on when it has loaded.
-                context.tell.send_replace(ShardState::Loading);
-                drop(owner);
-                drained.clear();
-                while requests.try_recv().is_ok() {}
+                let first_attempt = context.progress.waits_since().unwrap_or(started);
+                context.progress.set_waits_since(Some(first_attempt));
+                tracing::warn!(shard = shard.0, %error, "the shard could not be loaded; trying again");
             }
         }
-    }
-    context.tell.send_replace(ShardState::Stopped);
-}
-
-/// Waits before a load is tried again: this long, or until there is space again if there was none.
-async fn back_off(segments: &dyn Segments, pause: Duration) {
-    // A store that is full looks for space when it is asked.
-    let is_short = || segments.room().max(segments.room_owed()) == 0;
-    let (mut was_short, mut waited) = (is_short(), Duration::ZERO);
-    while waited < pause {
-        let step = RETRY.min(pause - waited);
-        tokio::time::sleep(step).await;
-        waited += step;
-        if std::mem::replace(&mut was_short, is_short()) && !was_short {
-            return;
+        failures = failures.saturating_add(1);
+        tokio::select! { biased;
+            () = stop_requested_or_handles_dropped(&mut context.stop_signal) => return Err(ShardState::Stopped),
+            () = sleep_or_space_freed(&*context.store.segments, LOAD_BACKOFF.delay(failures)) => {}
         }
     }
 }
 
-/// Waits until a stop is asked for, or there are no handles any more.
-async fn unwanted(stopping: &mut watch::Receiver<bool>) {
-    let _ = stopping.wait_for(|stop| *stop).await;
-}
-
-/// Waits; without a look at the timer if there is nothing to wait for.
-async fn until(wait: Duration) {
-    if !wait.is_zero() {
-        tokio::time::sleep(wait).await;
-    }
-}
-
-async fn stop_asked(stopping: &mut watch::Receiver<bool>) {
-    if stopping.wait_for(|stop| *stop).await.is_err() {
-        std::future::pending::<()>().await;
-    }
-}
-
+/// The state of one epoch of ownership. It is dropped as a whole when an append fails.
 struct Owner<'a, M: Machine, V> {
     context: &'a Context,
     view: &'a mut V,
+    /// Includes the records that are still in flight, unlike the view.
     machine: M,
     epoch: Epoch,
     nonce: Nonce,
-    /// Where the next entry goes, and the hash of the one before it.
+    /// The key of the next entry.
     next: Key,
-    hash: EntryHash,
-    /// All slots below are durable.
+    /// The hash of the last appended entry.
+    last_hash: EntryHash,
+    /// All slots below this one are durable.
     durable: Slot,
+    /// The entries that are appended but not yet durable, in slot order.
     in_flight: VecDeque<InFlight<M>>,
+    /// One future for each entry of `in_flight`.
     appends: FuturesOrdered<BoxFuture<'static, Result<(), AppendError>>>,
-    /// Complete files, oldest first; the first may be in work.
+    /// The rolled files that no checkpoint covers yet, oldest first. The background job works on the first.
     boundaries: VecDeque<Boundary<M>>,
     /// The first slot of the active file.
     file_start: Slot,
-    /// When the active file got its first records.
-    file_began: Option<Duration>,
+    /// When the active file received its first records, by the monotonic clock.
+    file_first_write: Option<Duration>,
     backlog: Backlog,
     gathering: Gathering,
     group_commit: GroupCommit,
     /// The wall time of the last entry of an earlier owner, in milliseconds.
     inherited_time_ms: i64,
+    /// The journal is trimmed below this slot.
     trimmed: Slot,
-    /// The newest one of this owner.
+    /// The newest checkpoint of this owner.
     checkpoint: Option<Checkpoint>,
     chunk_hashes: ChunkHashes,
     /// Callers of [`Shard::checkpoint`], each with the slot that the journal's head has to reach.
     checkpoint_waiters: Vec<(Slot, oneshot::Sender<()>)>,
-    background: Option<BoxFuture<'static, Result<Done, SegmentError>>>,
+    background_job: Option<BoxFuture<'static, Result<JobOutput, SegmentError>>>,
     cleaner: Cleaner,
-    checkpoint_lines: LogLimit,
-    seal_lines: LogLimit,
+    checkpoint_log_limit: LogLimit,
+    seal_log_limit: LogLimit,
+}
+
+/// The branches that one iteration of the event loop enables. A timer of None is disabled.
+struct Schedule {
+    /// True if more requests may be received from the queue.
+    can_receive: bool,
+    /// The time until the pending requests are decided and appended.
+    flush_in: Option<Duration>,
+    /// True if group commit holds requests while no append is in flight whose completion would wake the loop.
+    polls_hold: bool,
+    /// The time until the active file is rolled because of its age.
+    roll_in: Option<Duration>,
+    /// The time for which the shard receives no requests, because sealing lags.
+    throttle: Duration,
+    /// The time until a stopping shard gives up on an unresponsive store.
+    abandon_in: Option<Duration>,
 }
 
 impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
     fn new(context: &'a Context, loaded: Loaded<M>, view: &'a mut V) -> Self {
         let Loaded { machine, ownership, boundaries, file_start, named, trimmed, replayed: _, last_time_ms } =
             loaded;
-        let sweep = sweep(context.config.shard, ownership.epoch, named, context.store.clone());
+        let sweep = sweep_snapshots(context.config.shard, ownership.epoch, named, context.store.clone());
         Self {
             context,
             view,
@@ -278,14 +285,14 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             epoch: ownership.epoch,
             nonce: ownership.nonce,
             next: ownership.next,
-            hash: ownership.hash,
+            last_hash: ownership.hash,
             durable: ownership.next.slot,
             in_flight: VecDeque::new(),
             appends: FuturesOrdered::new(),
             boundaries: boundaries.into(),
             file_start,
-            // What was replayed counts as new: it is sealed a while after the start.
-            file_began: Some(context.env.clock.monotonic()),
+            // Replayed entries count as written now, so they are sealed even if the shard stays idle.
+            file_first_write: Some(context.env.clock.monotonic()),
             gathering: Gathering::new(context.store.pace, context.config.recent_writes.clone()),
             group_commit: GroupCommit::default(),
             backlog: Backlog::default(),
@@ -294,178 +301,158 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             checkpoint: None,
             chunk_hashes: ChunkHashes::default(),
             checkpoint_waiters: Vec::new(),
-            background: Some(sweep.map(Ok).boxed()),
+            background_job: Some(sweep.map(Ok).boxed()),
             cleaner: Cleaner::new(context.config.shard, &context.store, &context.progress),
-            checkpoint_lines: LogLimit::each_minute(),
-            seal_lines: LogLimit::each_minute(),
+            checkpoint_log_limit: LogLimit::each_minute(),
+            seal_log_limit: LogLimit::each_minute(),
         }
     }
 
-    /// The wall time for a new entry. A clock that nobody has confirmed may be far behind, and what it stamps would then expire as soon
-    /// as the clock is corrected. So it does not take the journal back in time.
+    /// The event loop. It returns Ok when the shard has stopped, and an error as soon as an append fails. `pending` holds the requests
+    /// that were received but not yet decided.
+    async fn serve(
+        &mut self,
+        requests: &mut mpsc::Receiver<Request<M>>,
+        pending: &mut Vec<Request<M>>,
+        mut stop_signal: watch::Receiver<bool>,
+    ) -> Result<(), AppendError> {
+        let mut is_stopping = false;
+        // This timer is reset only when it fires. Resetting it for each entry would wake the timer thread each time.
+        let mut hold_timer = pin!(tokio::time::sleep(Duration::ZERO));
+        loop {
+            // The cleaner goes first, because it may request a checkpoint.
+            self.cleaner.start(self.view, self.trimmed, self.context.config.file_bytes);
+            if !is_stopping {
+                self.roll_if_requested().await?;
+            }
+            self.start_seal_if_ready();
+            if is_stopping && self.in_flight.is_empty() && pending.is_empty() {
+                return Ok(());
+            }
+
+            let Schedule { can_receive, flush_in, polls_hold, roll_in, throttle, abandon_in } =
+                self.schedule(pending.len(), is_stopping);
+            // The branches are in order of priority: work in progress completes before new requests are received. All are cancel
+            // safe, because appends and jobs are stored in `self` and only polled here.
+            tokio::select! { biased;
+                // The oldest entry in flight is durable, or has failed.
+                Some(result) = self.appends.next(), if !self.appends.is_empty() => {
+                    result?;
+                    self.on_entry_durable(pending.len());
+                }
+                // An entry is written but not yet durable. Polling releases its `acks=1` replies.
+                () = poll_fn(|cx| poll_written(&mut self.in_flight, cx)), if !self.in_flight.is_empty() => {}
+                output = async { self.background_job.as_mut().expect("guarded").await }, if self.background_job.is_some() => {
+                    self.background_job = None;
+                    self.on_job_finished(output).await;
+                }
+                cleaned = self.cleaner.step() => {
+                    self.cleaner.done(cleaned, self.view, self.context.env.clock.monotonic());
+                }
+                () = stop_requested(&mut stop_signal), if !is_stopping => is_stopping = true,
+                () = sleep_unless_zero(abandon_in.unwrap_or_default()), if abandon_in.is_some() => return Ok(()),
+                () = sleep_unless_zero(flush_in.unwrap_or_default()), if flush_in.is_some() => {
+                    self.decide_and_append(pending).await?;
+                }
+                () = hold_timer.as_mut(), if polls_hold => hold_timer.set(tokio::time::sleep(HOLD_POLL_INTERVAL)),
+                () = sleep_unless_zero(roll_in.unwrap_or_default()), if roll_in.is_some() => {
+                    self.roll_aged_file().await?;
+                }
+                () = sleep_unless_zero(throttle), if !throttle.is_zero() => {}
+                count = requests.recv_many(pending, RECEIVE_MAX), if can_receive => {
+                    // The queue closes when the last handle is dropped.
+                    is_stopping = count == 0;
+                    self.on_requests_received(&pending[pending.len() - count..]);
+                }
+            }
+        }
+    }
+
+    /// Decides which branches the next iteration of the event loop enables, and when its timers fire.
+    fn schedule(&mut self, pending_count: usize, is_stopping: bool) -> Schedule {
+        let now = self.now();
+        let can_append = self.in_flight.len() < self.context.store.pace.in_flight_max;
+        let is_idle = self.in_flight.is_empty();
+        let has_pending = pending_count > 0;
+
+        let throttle = self.backlog.delay(now, self.unsealed_excess_bytes());
+        let is_batch_full = self.gathering.is_full() || pending_count >= PENDING_MAX;
+        let can_receive = !is_stopping && can_append && !is_batch_full && throttle.is_zero();
+
+        let linger = if is_stopping { Duration::ZERO } else { self.gathering.wait(now, is_idle) };
+        // Group commit waits for more requests, which is pointless unless they can be received.
+        let is_held = can_receive
+            && !self.context.store.is_shared
+            && self.group_commit.holds(now, pending_count, self.gathering.bytes(), is_idle);
+
+        Schedule {
+            can_receive,
+            flush_in: (has_pending && can_append && !is_held).then_some(linger),
+            polls_hold: has_pending && is_held && is_idle,
+            roll_in: self.time_until_file_age_max(now).filter(|_| !is_stopping),
+            throttle,
+            abandon_in: if is_stopping { self.time_until_store_timeout(now) } else { None },
+        }
+    }
+
+    fn on_requests_received(&mut self, received: &[Request<M>]) {
+        self.gathering.add(received.iter().map(|request| request.pinned_bytes).sum());
+        if received.iter().any(|request| request.expedites) {
+            self.gathering.expedite();
+        }
+    }
+
+    /// The time left of [`STOP_STORE_TIMEOUT`]. None if the store is local, or no append is waiting for it.
+    fn time_until_store_timeout(&self, now: Duration) -> Option<Duration> {
+        let waits_since = self.context.progress.waits_since().filter(|_| self.context.store.is_shared)?;
+        Some((waits_since + STOP_STORE_TIMEOUT).saturating_sub(now))
+    }
+
+    /// The wall time for a new entry. An unconfirmed clock may be far behind, and entries with its time would expire as soon as it is
+    /// corrected. So such a clock never stamps an entry earlier than the previous owner's last one.
     fn entry_time_ms(&self) -> i64 {
         let clock = &self.context.env.clock;
         let now_ms = clock.steady_ms();
         if now_ms < self.inherited_time_ms && !clock.may_expire() { self.inherited_time_ms } else { now_ms }
     }
 
-    async fn serve(
-        &mut self,
-        requests: &mut mpsc::Receiver<Request<M>>,
-        drained: &mut Vec<Request<M>>,
-        mut stopping: watch::Receiver<bool>,
-    ) -> Exit {
-        let (mut stop, pace) = (false, self.context.store.pace);
-        // It is not set anew for each entry: that would wake the timers' thread each time.
-        let mut recheck = pin!(tokio::time::sleep(Duration::ZERO));
-        loop {
-            // The cleaner may request a checkpoint.
-            self.cleaner.start(self.view, self.trimmed, self.context.config.file_bytes);
-            if !stop && let Err(error) = self.roll_if_requested().await {
-                return Exit::Failed(error);
-            }
-            self.start_background();
-            if stop && self.in_flight.is_empty() && drained.is_empty() {
-                return Exit::Stopped;
-            }
-            let has_room = self.in_flight.len() < pace.in_flight_max;
-            let now = self.now();
-            let delay = self.backlog.delay(now, self.unsealed_excess_bytes());
-            let takes_more = !stop
-                && has_room
-                && !self.gathering.is_full()
-                && drained.len() < GATHERED_MAX
-                && delay.is_zero();
-            let is_idle = self.in_flight.is_empty();
-            let wait = if stop { Duration::ZERO } else { self.gathering.wait(now, is_idle) };
-            let is_held = takes_more
-                && !self.context.store.is_shared
-                && self.group_commit.holds(now, drained.len(), self.gathering.bytes(), is_idle);
-            let aged = self.file_ages_in(now);
-            let patience = if stop { self.patience(now) } else { None };
-            tokio::select! { biased;
-                Some(appended) = self.appends.next(), if !self.appends.is_empty() => match appended {
-                    Ok(()) => self.release(drained.len()),
-                    Err(error) => return Exit::Failed(error),
-                },
-                () = poll_fn(|cx| poll_written(&mut self.in_flight, cx)), if !self.in_flight.is_empty() => {}
-                done = async { self.background.as_mut().expect("guarded").await }, if self.background.is_some() => {
-                    self.background = None;
-                    self.background_done(done).await;
-                }
-                cleaned = self.cleaner.step() => {
-                    self.cleaner.done(cleaned, self.view, self.context.env.clock.monotonic());
-                }
-                () = stop_asked(&mut stopping), if !stop => stop = true,
-                () = until(patience.unwrap_or_default()), if patience.is_some() => return Exit::Stopped,
-                () = until(wait), if has_room && !drained.is_empty() && !is_held => {
-                    if let Err(error) = self.decide(drained).await {
-                        return Exit::Failed(error);
-                    }
-                }
-                () = recheck.as_mut(), if is_held && is_idle && !drained.is_empty() => {
-                    recheck.set(tokio::time::sleep(HOLD_RECHECK));
-                }
-                () = until(aged.unwrap_or_default()), if aged.is_some() && !stop => {
-                    if let Err(error) = self.seal_aged().await {
-                        return Exit::Failed(error);
-                    }
-                }
-                () = until(delay), if !delay.is_zero() => {}
-                count = requests.recv_many(drained, DRAIN_MAX), if takes_more => {
-                    stop = count == 0;
-                    let new = &drained[drained.len() - count..];
-                    self.gathering.add(new.iter().map(|request| request.pinned_bytes).sum());
-                    if new.iter().any(|request| request.expedites) {
-                        self.gathering.expedite();
-                    }
-                }
-            }
-        }
-    }
-
     fn now(&self) -> Duration {
         self.context.env.clock.monotonic()
     }
+}
 
-    /// How long a shard that stops still waits for its store. None if it waits for as long as that takes.
-    fn patience(&self, now: Duration) -> Option<Duration> {
-        let waits_since = self.context.progress.waits_since().filter(|_| self.context.store.is_shared)?;
-        Some((waits_since + STORE_SILENCE_MAX).saturating_sub(now))
+/// Completes when [`Shard::stop`] is called. If all handles are dropped instead, it stays pending, so that the event loop serves the
+/// queued requests before it finds the queue closed.
+async fn stop_requested(stop_signal: &mut watch::Receiver<bool>) {
+    if stop_signal.wait_for(|stop| *stop).await.is_err() {
+        std::future::pending::<()>().await;
     }
+}
 
-    /// Decides drained requests and appends their records.
-    async fn decide(&mut self, drained: &mut Vec<Request<M>>) -> Result<(), AppendError> {
-        let began = self.now();
-        self.gathering.written(began);
-        self.group_commit.written(began, self.in_flight.is_empty());
-        self.roll_if_due().await?;
-        let entry_bytes = self.context.store.pace.entry_bytes;
-        let now = Now { epoch: self.epoch, wall_ms: self.entry_time_ms() };
-        let can_be_replaced = self.context.store.is_shared && !planted(Bug::JudgeOnOldState);
-        let segments = &*self.context.store.segments;
-        drained.iter_mut().for_each(Request::claim);
-        let is_full = M::STORES_RECORDS
-            && !planted(Bug::IgnoreFreeSpace)
-            && segments.pressure().is_some_and(|pressure| pressure.is_full);
-        let commands = drained.iter().flat_map(|request| &request.commands).filter(|_| !is_full);
-        // What finds no space after it was decided costs the shard its state.
-        if let Some(made) = segments.make_room(commands.filter_map(M::space_bytes).map(room::estimate).sum())
-        {
-            made.await;
+async fn stop_requested_or_handles_dropped(stop_signal: &mut watch::Receiver<bool>) {
+    let _ = stop_signal.wait_for(|stop| *stop).await;
+}
+
+/// Sleeps for `delay`, but returns early when a full store has free space again.
+async fn sleep_or_space_freed(segments: &dyn Segments, delay: Duration) {
+    // Querying a full store also makes it look for free space.
+    let is_full = || segments.room().max(segments.room_owed()) == 0;
+    let (mut was_full, mut slept) = (is_full(), Duration::ZERO);
+    while slept < delay {
+        let step = FREE_SPACE_POLL_INTERVAL.min(delay - slept);
+        tokio::time::sleep(step).await;
+        slept += step;
+        let is_full_now = is_full();
+        if was_full && !is_full_now {
+            return;
         }
-        let mut room = Room::of(segments);
-        if is_full {
-            room.only_owed();
-        }
-        let (mut draft, mut waiting) = (Draft::with_capacity(256), Vec::new());
-        for request in drained.drain(..) {
-            let mut replies = Vec::with_capacity(request.commands.len());
-            let (mut full, mut bytes) = (Vec::new(), 0);
-            draft.begin_request();
-            draft.is_proof |= request.ack == Ack::Proven && can_be_replaced;
-            for command in request.commands {
-                let space = M::space_bytes(&command);
-                let Decision { record, reply, needs_proof } = self.machine.decide(command, now);
-                draft.is_proof |= needs_proof && can_be_replaced;
-                // Only a change takes space. A duplicate is told so on a full disk, too: refused, it could fall out of its
-                // producer's window while its successors are taken.
-                let Some(record) = record else {
-                    replies.push(reply);
-                    continue;
-                };
-                if !room.take(space, &record) {
-                    replies.push(M::refuse(reply, NoRoom::Full));
-                    continue;
-                }
-                if draft.bytes() >= entry_bytes {
-                    full.push(std::mem::replace(&mut draft, Draft::with_capacity(256)));
-                    room.next_entry();
-                }
-                let Some((record, record_bytes)) = draft.push(record, RECORD_BYTES_MAX) else {
-                    replies.push(M::refuse(reply, NoRoom::TooLarge));
-                    continue;
-                };
-                let slot = Slot(self.next.slot.0 + full.len() as u64);
-                self.machine.replay(record, At { slot, epoch: self.epoch, time_ms: now.wall_ms });
-                bytes += record_bytes;
-                replies.push(reply);
-            }
-            if bytes < request.pinned_bytes / PINNED_MAX {
-                full.iter_mut().chain([&mut draft]).for_each(Draft::copy_out);
-            }
-            // What the request filled goes first; it is answered with the last of its entries.
-            for full in full {
-                self.append_records(full, std::mem::take(&mut waiting), now.wall_ms).await;
-            }
-            waiting.push(Waiting { reply: request.reply, replies, ack: request.ack });
-            if draft.bytes() >= entry_bytes {
-                let full = std::mem::replace(&mut draft, Draft::with_capacity(256));
-                self.append_records(full, std::mem::take(&mut waiting), now.wall_ms).await;
-                room.next_entry();
-            }
-        }
-        self.append_records(draft, waiting, now.wall_ms).await;
-        Ok(())
+        was_full = is_full_now;
+    }
+}
+
+/// Unlike `sleep(Duration::ZERO)`, which waits for the next timer tick, this completes on the first poll if `delay` is zero.
+async fn sleep_unless_zero(delay: Duration) {
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
     }
 }

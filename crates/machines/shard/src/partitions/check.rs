@@ -75,7 +75,7 @@ impl Partitions {
         if let Some((id, extent)) = sealed {
             step.next = extent.last_offset + 1;
             batches = match self.index(id, &extent).await {
-                Err(error) if is_damage(&error) => {
+                Err(error) if error.is_damage(&*self.segments) => {
                     if std::mem::take(may_heal) && self.heal(id, None).await == Ok(true) {
                         return Ok(None);
                     }
@@ -94,7 +94,7 @@ impl Partitions {
         step.next = batches[batches.len() - 1].last_offset + 1;
         step.bytes = batches.iter().map(|batch| u64::from(batch.bytes)).sum();
         match self.bytes_of(&batches).await {
-            Err(error) if is_damage(&error) => {
+            Err(error) if error.is_damage(&*self.segments) => {
                 if let Some(id) = batches[0].segment()
                     && std::mem::take(may_heal)
                     && self.heal(id, Some(batches[0])).await == Ok(true)
@@ -113,7 +113,7 @@ impl Partitions {
         let mut damaged = Vec::<Range<Offset>>::new();
         for batch in batches {
             match self.bytes_of(std::slice::from_ref(batch)).await {
-                Err(error) if is_damage(&error) => match damaged.last_mut() {
+                Err(error) if error.is_damage(&*self.segments) => match damaged.last_mut() {
                     Some(last) if last.end == batch.base_offset => last.end = batch.last_offset + 1,
                     _ => damaged.push(batch.base_offset..batch.last_offset + 1),
                 },
@@ -130,9 +130,4 @@ impl PartitionView {
         let state = self.state.lock();
         state.damaged.iter().find(|offsets| offsets.end > state.log_start).cloned()
     }
-}
-
-/// A segment of a later release is not damaged.
-fn is_damage(error: &SegmentError) -> bool {
-    matches!(error, SegmentError::Damaged { what, .. } if !klamm_model::is_newer(what))
 }

@@ -154,8 +154,8 @@ impl Partitions {
             match read {
                 Ok(fetched) => return Ok(fetched),
                 Err(SegmentError::Gone(_)) => "the file went away while it was read".clone_into(&mut last),
-                Err(SegmentError::Damaged { id, what })
-                    if !healed && !klamm_model::is_newer(&what) && self.heal(id, first).await == Ok(true) =>
+                Err(SegmentError::Damaged { id, .. })
+                    if !healed && !self.segments.is_newer(id) && self.heal(id, first).await == Ok(true) =>
                 {
                     healed = true;
                 }

@@ -19,13 +19,14 @@ use super::Owner;
 use crate::{
     Published, View,
     handle::Ack,
-    pipeline::{Content, Draft, InFlight, Told, Waiting},
+    pipeline::{Content, Draft, InFlight, Waiting, WriteNotice},
 };
 
 impl<M: Machine, V: View<M>> Owner<'_, M, V> {
+    /// Appends a draft. The `waiting` replies are released once it is durable.
     pub(super) async fn append_records(&mut self, draft: Draft<M>, waiting: Vec<Waiting<M>>, time_ms: i64) {
         if draft.is_empty() {
-            // Nothing changed, but what was read may not be durable yet.
+            // The requests changed nothing, but their replies may reflect records that are not durable yet.
             match self.in_flight.back_mut() {
                 Some(last) => last.waiting.extend(waiting),
                 None => waiting.into_iter().for_each(Waiting::release),
@@ -34,10 +35,11 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         }
         let (payload, placed) = draft.finish();
         assert!(payload.iter().map(Bytes::len).sum::<usize>() <= PAYLOAD_BYTES_MAX, "drafts are cut");
-        self.file_began.get_or_insert_with(|| self.context.env.clock.monotonic());
+        self.file_first_write.get_or_insert_with(|| self.context.env.clock.monotonic());
         self.append(EntryKind::Records, payload, Content::Records(placed), waiting, time_ms).await;
     }
 
+    /// Starts the append of an entry at the next slot. The event loop polls it to completion.
     pub(super) async fn append(
         &mut self,
         kind: EntryKind,
@@ -53,7 +55,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             epoch: self.epoch,
             writer: self.context.config.broker,
             nonce: self.nonce,
-            previous: self.hash,
+            previous: self.last_hash,
             durable: self.durable,
             time_ms,
             payload_bytes: u32::try_from(payload.iter().map(Bytes::len).sum::<usize>())
@@ -61,30 +63,30 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             payload_crc: crc32c(payload.iter().map(|piece| &piece[..])),
         };
         let payload_bytes = header.payload_bytes;
-        self.hash = header.hash();
+        self.last_hash = header.hash();
         if let Some(boundary) =
             self.boundaries.back_mut().filter(|boundary| boundary.slots.end == self.next.slot)
         {
-            boundary.entry = Some((self.next.epoch, self.hash));
+            boundary.entry = Some((self.next.epoch, self.last_hash));
         }
-        // Whoever waits for the write alone is told of it; for the others the sync is one step with it.
-        let told_early = waiting.iter().any(|waiting| waiting.ack == Ack::Written);
-        let (written, told) = if told_early {
-            let (written, told) = Written::channel();
-            (written, Told::Waiting(told))
+        // The store reports the write separately from the sync only if an `acks=1` reply waits for it.
+        let has_early_acks = waiting.iter().any(|waiting| waiting.ack == Ack::Written);
+        let (written, write_notice) = if has_early_acks {
+            let (written, write_notice) = Written::channel();
+            (written, WriteNotice::Waiting(write_notice))
         } else {
-            (Written::ignore(), Told::Done)
+            (Written::ignore(), WriteNotice::Done)
         };
         let journal = Arc::clone(&self.context.store.journal);
         let mut append = async move { journal.append(Entry { header, payload }, written).await }.boxed();
-        // The first poll gives the entry its place; entries are written in the order of their slots.
+        // The journal writes entries in the order in which they are first polled, so this polls once, without waiting.
         let append = match poll_fn(|context| Poll::Ready(append.as_mut().poll(context))).await {
             Poll::Ready(result) => Either::Left(ready(result)),
             Poll::Pending => Either::Right(append),
         };
         self.appends.push_back(append.boxed());
         let appended = (self.now(), payload_bytes);
-        let mut entry = InFlight { key: self.next, time_ms, appended, content, waiting, told };
+        let mut entry = InFlight { key: self.next, time_ms, appended, content, waiting, write_notice };
         if planted(Bug::AnswerEarly) {
             entry.waiting.drain(..).for_each(Waiting::release);
         }
@@ -101,8 +103,8 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         self.next.slot = self.next.slot.next();
     }
 
-    /// The oldest entry in flight is durable. `held`: so many requests wait for the next one.
-    pub(super) fn release(&mut self, held: usize) {
+    /// Publishes the oldest entry in flight, which is now durable, and releases its replies.
+    pub(super) fn on_entry_durable(&mut self, pending_count: usize) {
         let entry = self.in_flight.pop_front().expect("one entry an append");
         assert_eq!(entry.key.slot, self.durable, "replies are released in slot order");
         self.durable = entry.key.slot.next();
@@ -111,16 +113,16 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let now = self.now();
         let took = now.saturating_sub(appended);
         self.context.progress.count_append(took, bytes);
-        self.group_commit.released(now, took, entry.waiting.len() + held);
-        let others = !self.in_flight.is_empty();
-        self.context.progress.set_waits_since(others.then_some(now));
+        self.group_commit.released(now, took, entry.waiting.len() + pending_count);
+        let has_more = !self.in_flight.is_empty();
+        self.context.progress.set_waits_since(has_more.then_some(now));
         match entry.content {
             Content::Records(_) if planted(Bug::ServePastHighWatermark) => {}
             Content::Records(records) => {
                 let at = At { slot: entry.key.slot, epoch: self.epoch, time_ms: entry.time_ms };
                 self.view.publish(Published { key: entry.key, at, records: &records });
             }
-            Content::Checkpoint(checkpoint) => self.trim(checkpoint),
+            Content::Checkpoint(checkpoint) => self.start_trim(checkpoint),
         }
         entry.waiting.into_iter().for_each(Waiting::release);
     }

@@ -1,53 +1,80 @@
-//! The background work of a shard, one step at a time: seal a complete file, save a snapshot, trim the journal to its
-//! checkpoint. A step that fails is tried again.
+//! Rolls journal files and makes checkpoints. A checkpoint takes these steps, of which at most one runs at a time:
+//!
+//! 1. The active file is rolled because of its size or age, or on request.
+//! 2. Once the file is durable, a background job seals it and saves a snapshot of the state at its end.
+//! 3. A Checkpoint entry that names the snapshot is appended.
+//! 4. Once that entry is durable, a background job trims the journal.
+//!
+//! A failed job is retried until it succeeds.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::FutureExt as _;
-use klamm_env::LogLimit;
+use klamm_env::{Backoff, LogLimit};
 use klamm_machine::Machine;
 use klamm_model::{Epoch, ShardId, Slot};
-use klamm_store::{AppendError, EntryKind, Head, SegmentError, SegmentInfo, ShardStore};
+use klamm_store::{
+    AppendError, EntryKind, Head, SegmentError, SegmentInfo, ShardStore, SnapshotError, TrimError,
+};
 
-use super::{Owner, RETRY};
+use super::Owner;
 use crate::{
     View,
     checkpoint::{Boundary, Checkpoint, Manifest, sweep_left_over},
     pipeline::Content,
 };
 
-/// Makes the head known, then deletes what it replaces. May be repeated.
-async fn trim(store: &ShardStore, head: &Head, checkpoint: &Checkpoint) -> Result<(), String> {
-    store.journal.trim(head.clone()).await.map_err(|error| error.to_string())?;
-    checkpoint.sweep(&*store.snapshots).await.map_err(|error| error.to_string())
-}
+/// The delay before a failed seal, snapshot or trim is retried.
+const JOB_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 
-/// On a full disk each owner may leave a part of its first snapshot: it goes before there is another.
-pub(super) async fn sweep(shard: ShardId, epoch: Epoch, named: BTreeSet<String>, store: ShardStore) -> Done {
-    if let Err(error) = sweep_left_over(&*store.snapshots, epoch, &named).await {
-        tracing::warn!(shard = shard.0, %error, "old snapshot files were not removed; the next checkpoint removes them");
-    }
-    Done::Swept
-}
-
-/// A step of background work that is done.
-pub(super) enum Done {
+/// The result of a background job.
+pub(super) enum JobOutput {
+    /// The snapshot chunks that earlier owners left behind are deleted.
     Swept,
-    /// None: it was sealed before.
+    /// The file is sealed and its snapshot is saved. The segment is None if an earlier owner sealed it.
     Sealed(Option<SegmentInfo>, Checkpoint),
+    /// The journal now starts at this slot.
     Trimmed(Slot),
 }
 
+#[derive(Debug, thiserror::Error)]
+enum TrimJobError {
+    #[error(transparent)]
+    Journal(#[from] TrimError),
+    #[error(transparent)]
+    Snapshots(#[from] SnapshotError),
+}
+
+/// Writes the head marker, then deletes the entries and snapshot chunks that it supersedes. It is idempotent.
+async fn trim(store: &ShardStore, head: &Head, checkpoint: &Checkpoint) -> Result<(), TrimJobError> {
+    store.journal.trim(head.clone()).await?;
+    Ok(checkpoint.sweep(&*store.snapshots).await?)
+}
+
+/// Deletes the incomplete snapshots of earlier owners. It is an owner's first job, because on a full disk each owner could otherwise
+/// leave another one behind.
+pub(super) async fn sweep_snapshots(
+    shard: ShardId,
+    epoch: Epoch,
+    named: BTreeSet<String>,
+    store: ShardStore,
+) -> JobOutput {
+    if let Err(error) = sweep_left_over(&*store.snapshots, epoch, &named).await {
+        tracing::warn!(shard = shard.0, %error, "old snapshot files were not removed; the next checkpoint removes them");
+    }
+    JobOutput::Swept
+}
+
 impl<M: Machine, V: View<M>> Owner<'_, M, V> {
-    /// Begins a new file when the active one is complete, and no other waits to be sealed.
-    pub(super) async fn roll_if_due(&mut self) -> Result<(), AppendError> {
+    /// Rolls the active file if it has reached its limit of bytes or entries.
+    pub(super) async fn roll_if_full(&mut self) -> Result<(), AppendError> {
         let entries = self.next.slot.0 - self.file_start.0;
-        let is_full = self.has_file_size() || entries >= self.context.store.pace.file_entries_max;
+        let is_full = self.is_file_size_reached() || entries >= self.context.store.pace.file_entries_max;
         if is_full { self.roll().await } else { Ok(()) }
     }
 
-    /// Whether the active file has the size at which it is sealed.
-    fn has_file_size(&self) -> bool {
+    /// True if the active file has reached the size at which it is rolled.
+    fn is_file_size_reached(&self) -> bool {
         let (store, file_bytes) = (&self.context.store, self.context.config.file_bytes);
         let bytes = store.segments.active_bytes();
         if store.is_shared && bytes >= self.view.unsealed_bytes_max() {
@@ -67,23 +94,23 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         store.segments.active_bytes().checked_sub(self.view.unsealed_bytes_max())
     }
 
-    /// How long the active file may still grow before it is sealed for its age.
-    pub(super) fn file_ages_in(&self, now: Duration) -> Option<Duration> {
+    /// The time until the active file is rolled because of its age. None if it has no age limit or can't be rolled now.
+    pub(super) fn time_until_file_age_max(&self, now: Duration) -> Option<Duration> {
         let age_max = self.context.store.pace.file_age_max?;
-        let age = now.saturating_sub(self.file_began?);
+        let age = now.saturating_sub(self.file_first_write?);
         (self.boundaries.is_empty() && self.file_start < self.next.slot).then(|| age_max.saturating_sub(age))
     }
 
-    /// Seals the active file although it is small. An entry without records follows it, because a checkpoint needs an entry
+    /// Rolls the active file although it is not full. An empty entry follows it, because a checkpoint needs an entry
     /// at its slot, and there may be no request for a long time.
-    pub(super) async fn seal_aged(&mut self) -> Result<(), AppendError> {
-        self.file_began = None;
+    pub(super) async fn roll_aged_file(&mut self) -> Result<(), AppendError> {
+        self.file_first_write = None;
         self.roll().await?;
         self.append_empty().await;
         Ok(())
     }
 
-    /// Begins the checkpoint that callers of [`crate::Shard::checkpoint`] wait for, once earlier ones are done.
+    /// Starts the checkpoint that callers of [`crate::Shard::checkpoint`] wait for, once earlier ones are done.
     pub(super) async fn roll_if_requested(&mut self) -> Result<(), AppendError> {
         let context = self.context;
         let requests = &context.progress.checkpoint_requests;
@@ -113,6 +140,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         self.append(EntryKind::Records, Vec::new(), Content::Records(Vec::new()), Vec::new(), time_ms).await;
     }
 
+    /// Starts a new journal file, unless the active one is empty or an earlier one still waits for its checkpoint.
     async fn roll(&mut self) -> Result<(), AppendError> {
         if !self.boundaries.is_empty() || self.file_start == self.next.slot {
             return Ok(());
@@ -120,7 +148,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let at = self.next.slot;
         match self.context.store.segments.roll(at).await {
             Ok(()) => {}
-            // The active file goes on as far as there is space; the next requests ask again.
+            // The active file stays in use while it has space. The next batch retries the roll.
             Err(SegmentError::Full(_)) => return Ok(()),
             Err(error) => return Err(AppendError::Io(at, error.to_string())),
         }
@@ -131,30 +159,32 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             entry: None,
         });
         self.file_start = at;
-        self.file_began = None;
+        self.file_first_write = None;
         Ok(())
     }
 
-    pub(super) fn start_background(&mut self) {
-        if self.background.is_some() {
+    /// Starts sealing the oldest rolled file, if no job is running, the file is durable, and an entry follows it.
+    pub(super) fn start_seal_if_ready(&mut self) {
+        if self.background_job.is_some() {
             return;
         }
         if self.in_flight.iter().any(|entry| matches!(entry.content, Content::Checkpoint(_))) {
-            return; // its trim is next
+            return; // The next job is the trim for that checkpoint.
         }
         if let Some(boundary) = self.boundaries.front()
             && boundary.entry.is_some()
             && boundary.slots.end <= self.durable
         {
-            self.seal(Duration::ZERO);
+            self.start_seal(Duration::ZERO);
         }
     }
 
-    fn seal(&mut self, wait: Duration) {
+    /// Starts the job that, after `delay`, seals the oldest rolled file and saves its snapshot.
+    fn start_seal(&mut self, delay: Duration) {
         let boundary = self.boundaries.front().expect("called for a boundary");
         let (slots, machine, epoch, store) =
             (boundary.slots.clone(), boundary.machine.clone(), self.epoch, self.context.store.clone());
-        let (shard, clock, lines) =
+        let (shard, clock, log_limit) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::each_minute());
         let (before, hashes) = (self.checkpoint.clone(), self.chunk_hashes.clone());
         let mut batches = (!boundary.sealed).then(|| self.view.batches(&slots));
@@ -162,9 +192,9 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         if let Some(batches) = batches.as_mut().filter(|_| !store.is_shared) {
             self.view.mark_orphans(&slots, batches);
         }
-        self.background = Some(
+        self.background_job = Some(
             async move {
-                tokio::time::sleep(wait).await;
+                tokio::time::sleep(delay).await;
                 let end = slots.end;
                 let info = match batches {
                     Some(batches) => Some(store.segments.seal(slots, batches).await?),
@@ -174,46 +204,48 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                     let manifest = Manifest::new(store.segments.manifest_entries(end), hashes.clone());
                     let (before, snapshots) = (before.as_ref(), &*store.snapshots);
                     match Checkpoint::save(&machine, manifest, end, epoch, before, snapshots).await {
-                        Ok(checkpoint) => return Ok(Done::Sealed(info, checkpoint)),
-                        Err(error) if lines.allows(clock.monotonic()) => {
+                        Ok(checkpoint) => return Ok(JobOutput::Sealed(info, checkpoint)),
+                        Err(error) if log_limit.allows(clock.monotonic()) => {
                             tracing::warn!(shard = shard.0, %error, "can't save a snapshot; trying again each second");
                         }
                         Err(_) => {}
                     }
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(JOB_BACKOFF.initial()).await;
                 }
             }
             .boxed(),
         );
     }
 
-    pub(super) fn trim(&mut self, checkpoint: Checkpoint) {
+    /// Starts the job that trims the journal to a checkpoint whose entry is durable.
+    pub(super) fn start_trim(&mut self, checkpoint: Checkpoint) {
         let boundary = self.boundaries.pop_front().expect("a checkpoint is made of a boundary");
         assert_eq!(boundary.slots.end, checkpoint.slot, "checkpoints are made in order");
         let (key_epoch, hash) = boundary.entry.expect("a boundary is sealed once its entry is there");
         self.checkpoint = Some(checkpoint.clone());
         let store = self.context.store.clone();
-        let (shard, clock, lines) =
+        let (shard, clock, log_limit) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::each_minute());
         let head = Head { slot: checkpoint.slot, key_epoch, hash, checkpoint: checkpoint.encode() };
-        self.background = Some(
+        self.background_job = Some(
             async move {
-                // Nothing below may go before; on a full disk there may be no later checkpoint to wait for.
+                // No segment below the checkpoint can be deleted until this succeeds, and a full disk may get no later checkpoint.
                 while let Err(error) = trim(&store, &head, &checkpoint).await {
-                    if lines.allows(clock.monotonic()) {
+                    if log_limit.allows(clock.monotonic()) {
                         tracing::warn!(shard = shard.0, %error, "can't trim the journal; trying again each second");
                     }
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(JOB_BACKOFF.initial()).await;
                 }
-                Ok(Done::Trimmed(head.slot))
+                Ok(JobOutput::Trimmed(head.slot))
             }
             .boxed(),
         );
     }
 
-    pub(super) async fn background_done(&mut self, done: Result<Done, SegmentError>) {
-        match done {
-            Ok(Done::Sealed(info, checkpoint)) => {
+    /// Takes the step that follows a finished job.
+    pub(super) async fn on_job_finished(&mut self, output: Result<JobOutput, SegmentError>) {
+        match output {
+            Ok(JobOutput::Sealed(info, checkpoint)) => {
                 info.iter().for_each(|info| self.view.sealed(info));
                 let time_ms = self.entry_time_ms();
                 let payload = vec![checkpoint.encode()];
@@ -226,8 +258,8 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                 )
                 .await;
             }
-            Ok(Done::Swept) => {}
-            Ok(Done::Trimmed(slot)) => {
+            Ok(JobOutput::Swept) => {}
+            Ok(JobOutput::Trimmed(slot)) => {
                 self.trimmed = slot;
                 self.context.store.segments.head_moved(slot);
                 self.cleaner.head_moved();
@@ -235,17 +267,18 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                 for (_, waiter) in self.checkpoint_waiters.extract_if(.., |(end, _)| *end <= slot) {
                     let _ = waiter.send(());
                 }
-                if let Some(checkpoints) = self.checkpoint_lines.count(self.context.env.clock.monotonic()) {
+                if let Some(checkpoints) = self.checkpoint_log_limit.count(self.context.env.clock.monotonic())
+                {
                     let shard = self.context.config.shard;
                     tracing::info!(shard = shard.0, slot = slot.0, checkpoints, "checkpoint made");
                 }
             }
             Err(error) => {
-                if self.seal_lines.allows(self.context.env.clock.monotonic()) {
+                if self.seal_log_limit.allows(self.context.env.clock.monotonic()) {
                     let shard = self.context.config.shard;
                     tracing::warn!(shard = shard.0, %error, "can't seal a journal file; trying again each second");
                 }
-                self.seal(RETRY);
+                self.start_seal(JOB_BACKOFF.initial());
             }
         }
     }

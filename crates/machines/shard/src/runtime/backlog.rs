@@ -1,21 +1,21 @@
 //! Slows a remote shard down while its sealing lags, because unsealed entries stay in memory (`docs/adr/0052`). It never stops
-//! the shard: the store of the segments may be down while that of the journal works. Pure.
+//! the shard: the store of the segments may be down while that of the journal works. The caller passes the time.
 
 use std::time::Duration;
 
-/// The rate at which a shard takes records beyond its share of the memory.
+/// The rate to which a shard is throttled while it exceeds its share of the memory.
 const BYTES_PER_MS: u64 = 8 << 10;
-/// No request waits longer for the bytes before it.
+/// The longest delay that earlier bytes can impose on a request.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The excess that has been seen, and until when it delays the shard, by the monotonic clock.
+    /// The excess bytes that have been charged, and the monotonic time at which their delay ends.
     seen: Option<(u64, Duration)>,
 }
 
 impl Backlog {
-    /// How long the shard takes no further request. `excess_bytes` is None while sealing keeps up.
+    /// How long the shard must wait before it receives more requests. `excess_bytes` is None while sealing keeps up.
     pub(super) fn delay(&mut self, now: Duration, excess_bytes: Option<u64>) -> Duration {
         self.seen = excess_bytes.map(|excess| {
             let (seen, until) = self.seen.unwrap_or((0, now));

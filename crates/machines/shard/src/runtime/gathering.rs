@@ -1,16 +1,16 @@
-//! Decides how long requests from the queue are gathered before they are decided and written as one entry. Pure: the
-//! caller passes the time.
+//! Decides how long pending requests wait for others before they are written as one entry, like a producer's `linger.ms`. The caller
+//! passes the time.
 
 use std::{sync::Arc, time::Duration};
 
 use klamm_store::Pace;
 use parking_lot::Mutex;
 
-/// Writers that send less than this in an interval are few: they do not wait for others.
-const QUIET_BYTES: usize = 1 << 20;
+/// Below this many bytes per interval the load is light, and an idle shard writes without lingering.
+const LIGHT_LOAD_BYTES: usize = 1 << 20;
 
-/// What was written lately to journals that gather. A broker's shards with partitions share one, so that a load which is
-/// spread over several shards makes them gather as early as it would make a single one.
+/// Counts the bytes recently written to journals that linger. A broker's partition shards share one counter, so that they start
+/// lingering at the same total load as a single shard would.
 #[derive(Debug, Clone, Default)]
 pub struct RecentWrites(Arc<Mutex<Window>>);
 
@@ -22,9 +22,9 @@ struct Window {
 }
 
 impl RecentWrites {
-    fn are_few(&self, now: Duration, interval: Duration) -> bool {
+    fn is_load_light(&self, now: Duration, interval: Duration) -> bool {
         let window = self.0.lock();
-        window.bytes < QUIET_BYTES || now.saturating_sub(window.since) >= 2 * interval
+        window.bytes < LIGHT_LOAD_BYTES || now.saturating_sub(window.since) >= 2 * interval
     }
 
     fn add(&self, bytes: usize, now: Duration, interval: Duration) {
@@ -36,7 +36,7 @@ impl RecentWrites {
     }
 }
 
-/// What is gathered for the next entry.
+/// The size and timing of the batch that becomes the next entry.
 pub(super) struct Gathering {
     pace: Pace,
     bytes: usize,
@@ -52,7 +52,7 @@ impl Gathering {
         Self { pace, bytes: 0, written: Duration::ZERO, recent, is_expedited: false }
     }
 
-    /// Whether no more may be taken from the queue before the next entry is written.
+    /// True if the batch fills an entry, so that no more requests may be received until it is written.
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= self.pace.entry_bytes
     }
@@ -65,22 +65,22 @@ impl Gathering {
         self.bytes += bytes;
     }
 
-    /// What is gathered is written as soon as no entry is in flight.
+    /// Ends the linger of this batch as soon as no entry is in flight.
     pub(super) fn expedite(&mut self) {
         self.is_expedited = true;
     }
 
-    /// How long the gathered requests still wait for others.
+    /// The remaining linger time. `is_idle` is true if no entry is in flight.
     pub(super) fn wait(&self, now: Duration, is_idle: bool) -> Duration {
         let interval = self.pace.interval;
-        let goes_early = || is_idle && (self.is_expedited || self.recent.are_few(now, interval));
-        if interval.is_zero() || self.is_full() || goes_early() {
+        let skips_linger = || is_idle && (self.is_expedited || self.recent.is_load_light(now, interval));
+        if interval.is_zero() || self.is_full() || skips_linger() {
             return Duration::ZERO;
         }
         interval.saturating_sub(now.saturating_sub(self.written))
     }
 
-    /// What was gathered is written.
+    /// Records that the batch was written, and starts the next one.
     pub(super) fn written(&mut self, now: Duration) {
         let bytes = std::mem::take(&mut self.bytes);
         if !self.pace.interval.is_zero() {

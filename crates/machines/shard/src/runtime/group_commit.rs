@@ -7,13 +7,13 @@
 
 use std::time::Duration;
 
-/// So many bytes outweigh the fixed cost of an entry, and are never held.
+/// A batch of this size outweighs the fixed cost of an entry, and is never held.
 const HELD_BYTES_MAX: usize = 256 << 10;
-/// A slow append lengthens the wait only up to this.
+/// The longest wait, however slow the last append was.
 const WAIT_MAX: Duration = Duration::from_millis(10);
-/// After so long without a request, the load is a new one.
-const QUIET: Duration = Duration::from_millis(100);
-/// So many entries follow each other closely before the first wait. The number doubles whenever the credit runs out.
+/// After this long without a request, the state is reset.
+const IDLE_RESET: Duration = Duration::from_millis(100);
+/// The number of entries in close succession after which waiting starts. The number doubles whenever the credit runs out.
 const WARM_UP_MIN: u32 = 64;
 const WARM_UP_MAX: u32 = 8192;
 /// A wait that ends in time earns a credit of one, and one that expires costs this.
@@ -21,7 +21,7 @@ const EXPIRY_COST: u32 = 4;
 const CREDIT_FIRST: u32 = 2 * EXPIRY_COST;
 const CREDIT_MAX: u32 = 16 * EXPIRY_COST;
 
-/// Whether the requests for the next entry wait for others.
+/// Decides whether the pending requests are held until more arrive.
 #[derive(Debug)]
 pub(super) struct GroupCommit {
     /// How many requests the next entry should have, and until when they are waited for.
@@ -41,22 +41,22 @@ impl Default for GroupCommit {
 }
 
 impl GroupCommit {
-    /// Whether `requests` of so many `bytes` are held back. `is_idle`: no entry is in flight.
+    /// True if a batch of this many `requests` and `bytes` is held back. `is_idle` is true if no entry is in flight.
     pub(super) fn holds(&self, now: Duration, requests: usize, bytes: usize, is_idle: bool) -> bool {
         self.credit > 0
             && bytes < HELD_BYTES_MAX
             && (!is_idle || requests < self.expected && now < self.deadline)
     }
 
-    /// An entry is durable after `took`. `requests` are those that it answered, and those that are held.
+    /// Records that an append completed in `took`. `requests` counts those that it acknowledged and those that are pending.
     pub(super) fn released(&mut self, now: Duration, took: Duration, requests: usize) {
         (self.expected, self.deadline) = (requests, now + (2 * took).min(WAIT_MAX));
     }
 
-    /// The next entry is written.
+    /// Records that the batch was written, and adjusts the credit by whether the wait expired.
     pub(super) fn written(&mut self, now: Duration, is_idle: bool) {
         let is_in_time = !is_idle || now < self.deadline;
-        if !is_in_time && now >= self.deadline + QUIET {
+        if !is_in_time && now >= self.deadline + IDLE_RESET {
             *self = Self::default();
         } else if self.credit == 0 {
             self.streak = if is_in_time { self.streak + 1 } else { self.streak.saturating_sub(EXPIRY_COST) };
@@ -170,7 +170,7 @@ mod tests {
         (0..WARM_UP_MIN).for_each(|_| commit.written(now, false));
         commit.released(now, Duration::from_secs(5), 2);
         assert!(commit.holds(now, 1, 100, true) && !commit.holds(now + WAIT_MAX, 1, 100, true));
-        commit.written(now + WAIT_MAX + QUIET, true);
-        assert!(!commit.holds(now + WAIT_MAX + QUIET, 1, 100, false));
+        commit.written(now + WAIT_MAX + IDLE_RESET, true);
+        assert!(!commit.holds(now + WAIT_MAX + IDLE_RESET, 1, 100, false));
     }
 }

@@ -235,7 +235,7 @@ async fn halts(store: &ShardStore) -> String {
     let ready = tokio::time::timeout(Duration::from_secs(600), shard.ready()).await;
     assert!(ready.expect("it is told in time").is_err());
     match shard.state() {
-        ShardState::Halted(why) => why,
+        ShardState::Halted(halt) => halt.to_string(),
         other => panic!("{other:?}"),
     }
 }

@@ -140,7 +140,8 @@ async fn an_owner_that_finds_damage_halts_and_says_so() {
     *gate.unreadable.lock() = Some(ReadError::Damaged { slot: Slot(0), what: "a flipped bit".to_owned() });
     assert_eq!(served.send(0, batch("lost", 0, None)).await, Err(ShardError::NotServing));
     let why = timeout(Duration::from_secs(30), served.shard.halted()).await.expect("it tells");
-    assert!(why.contains("a flipped bit"), "{why}");
+    assert!(why.to_string().contains("a flipped bit"), "{why}");
+    assert_eq!(why.cause(), crate::HaltCause::Damaged);
     assert_eq!(served.send(0, batch("later", 0, None)).await, Err(ShardError::NotServing));
     served.shard.stop().await;
 }

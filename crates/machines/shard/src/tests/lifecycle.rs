@@ -177,7 +177,7 @@ async fn a_checkpoint_that_differs_from_the_replayed_state_halts_the_shard() {
     let store = strange_checkpoint(Epoch(2)).await;
     let (_, view) = Partitions::new(Arc::clone(&store.segments), 0);
     let shard = Shard::start(Env::os(), store, config(2000), view);
-    let why = shard.ready().await.expect_err("it halts");
+    let why = shard.ready().await.expect_err("it halts").to_string();
     assert!(why.contains("differs from the state"), "{why}");
     // Of version 1 nothing is known.
     let served = serve(&strange_checkpoint(Epoch(0)).await, 2000, 0).await;
@@ -206,7 +206,7 @@ async fn a_head_that_is_not_its_checkpoints_halts_the_shard() {
     store.journal.trim(head).await.unwrap();
     let (_, view) = Partitions::new(Arc::clone(&store.segments), 0);
     let shard = Shard::start(Env::os(), store, config(1 << 30), view);
-    let why = shard.ready().await.expect_err("it halts");
+    let why = shard.ready().await.expect_err("it halts").to_string();
     assert!(why.contains("of other slots"), "{why}");
 }
 
