@@ -94,11 +94,11 @@ impl Engine {
                 (rows.batches.iter().map(RecordBatch::num_rows).sum(), rows, how == InsertOp::Overwrite)
             }
             WriteOp::Update | WriteOp::Delete => {
-                let change = Change::of(&statement.input)?;
+                let change = Change::from_plan(&statement.input)?;
                 let table: DataFrame = self.context.table(statement.table_name.clone()).await?;
                 (
-                    change.matching(table.clone())?.count().await?,
-                    self.query(change.applied(table)?.logical_plan()).await?,
+                    change.matching_rows(table.clone())?.count().await?,
+                    self.query(change.apply_to(table)?.logical_plan()).await?,
                     true,
                 )
             }

@@ -1,13 +1,14 @@
-//! Keys, values and headers as text, without loss.
+//! Lossless conversion between bytes and text, for record keys, values and headers.
 //!
-//! Contract: UTF-8 without NUL is its own text. Other bytes are `\x` and their hexadecimal digits, as PostgreSQL writes `bytea`. So is a text
-//! that would be mistaken for such bytes. [`from_text`] undoes [`to_text`], so different bytes have different texts.
+//! Contract: valid UTF-8 without NUL is unchanged. Any other byte string becomes `\x` followed by hexadecimal digits, as PostgreSQL writes
+//! `bytea`. So does a text that would be mistaken for such an escape. [`from_text`] reverses [`to_text`], so different bytes have different
+//! texts.
 
 use std::{borrow::Cow, fmt::Write as _};
 
-/// The text that stands for bytes.
+/// Converts bytes to text, with hexadecimal escaping unless they are plain UTF-8.
 pub fn to_text(bytes: &[u8]) -> Cow<'_, str> {
-    plain(bytes).map_or_else(
+    as_plain_text(bytes).map_or_else(
         || {
             let mut text = "\\x".to_owned();
             bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
@@ -17,26 +18,26 @@ pub fn to_text(bytes: &[u8]) -> Cow<'_, str> {
     )
 }
 
-/// The bytes that a text stands for.
+/// Converts the output of `to_text` back to the original bytes.
 pub fn from_text(text: &str) -> Cow<'_, [u8]> {
-    escaped(text).map_or(text.as_bytes().into(), Cow::Owned)
+    decode_hex_escape(text).map_or(text.as_bytes().into(), Cow::Owned)
 }
 
-fn plain(bytes: &[u8]) -> Option<&str> {
-    str::from_utf8(bytes).ok().filter(|text| !bytes.contains(&0) && escaped(text).is_none())
+fn as_plain_text(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|text| !bytes.contains(&0) && decode_hex_escape(text).is_none())
 }
 
-fn escaped(text: &str) -> Option<Vec<u8>> {
+fn decode_hex_escape(text: &str) -> Option<Vec<u8>> {
     let (pairs, []) = text.strip_prefix("\\x")?.as_bytes().as_chunks::<2>() else { return None };
-    let digit = |sign: u8| char::from(sign).to_digit(16).map(|digit| digit as u8);
+    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
     let bytes: Vec<_> =
         pairs.iter().map(|[high, low]| Some(digit(*high)? << 4 | digit(*low)?)).collect::<Option<_>>()?;
-    plain(&bytes).is_none().then_some(bytes)
+    as_plain_text(&bytes).is_none().then_some(bytes)
 }
 
 #[cfg(test)]
 #[test]
-fn texts_stand_for_one_value_each() {
+fn round_trips_bytes_through_text() {
     let cases: [(&[u8], &str); 6] = [
         (b"", ""),
         ("grün".as_bytes(), "grün"),

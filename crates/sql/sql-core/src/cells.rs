@@ -1,4 +1,4 @@
-//! Makes a column of the cells of CSV, by the rules that hold for JSON.
+//! Builds a column from CSV cells, with the same conversion rules as for JSON values.
 
 use datafusion::{
     arrow::{array::ArrayRef, datatypes::Field},
@@ -7,19 +7,19 @@ use datafusion::{
 
 use crate::{Fault, column::Column, infer::Inference};
 
-/// A column that grows cell by cell.
+/// Builds one Arrow column from CSV cells.
 pub struct Cells {
     name: String,
     column: Column,
 }
 
 impl Cells {
-    /// `inference` is what the field's type was inferred from, or None if it is declared.
+    /// Creates an empty column. `inference` is the inference that produced the field's type, or `None` if the type is declared.
     pub fn new(field: &Field, inference: Option<&Inference>, capacity: usize) -> Self {
         Self { name: field.name().clone(), column: Column::new(field.data_type(), inference, capacity) }
     }
 
-    /// Adds a cell, or NULL.
+    /// Appends a cell, or NULL for `None`.
     #[inline]
     pub fn push(&mut self, cell: Option<&str>) {
         match cell {
@@ -28,12 +28,12 @@ impl Cells {
         }
     }
 
-    /// The column, and the cells that it does not hold as they are.
+    /// Returns the column, and a fault for each cell that it could not store exactly.
     ///
     /// # Errors
-    /// If the type can't be made of text.
+    /// If text can't be cast to the column's type.
     pub fn finish(self) -> Result<(ArrayRef, Vec<Fault>)> {
         let (array, faults) = self.column.finish()?;
-        Ok((array, faults.into_iter().map(|fault| fault.within(&self.name)).collect()))
+        Ok((array, faults.into_iter().map(|fault| fault.with_parent(&self.name)).collect()))
     }
 }

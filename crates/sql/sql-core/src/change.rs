@@ -1,4 +1,4 @@
-//! An `UPDATE` or a `DELETE`, as expressions over the columns of one table.
+//! Represents an `UPDATE` or a `DELETE` as expressions over the columns of one table.
 
 use datafusion::{
     common::{not_impl_err, tree_node::TreeNode as _},
@@ -7,21 +7,21 @@ use datafusion::{
     prelude::{DataFrame, Expr, ident, lit, when},
 };
 
-/// Which rows change, and how.
+/// The condition and the assignments of an `UPDATE` or a `DELETE`.
 #[derive(Debug, Clone)]
 pub struct Change {
-    /// The rows for which this is true change. All do if there is no condition.
+    /// The `WHERE` condition that selects the rows to change. `None` selects all rows.
     pub condition: Option<Expr>,
-    /// The columns that get new values. None if the rows are deleted.
+    /// The updated columns with their new values. `None` for a `DELETE`.
     pub assignments: Option<Vec<(String, Expr)>>,
 }
 
 impl Change {
-    /// Reads the input that DataFusion has planned for the statement.
+    /// Extracts the change from the input plan that DataFusion created for the statement.
     ///
     /// # Errors
-    /// If the statement looks at more than the row that it changes.
-    pub fn of(mut input: &LogicalPlan) -> Result<Self> {
+    /// If the statement depends on more than the row that it changes: it has a subquery, a join or a limit.
+    pub fn from_plan(mut input: &LogicalPlan) -> Result<Self> {
         let mut change = Self { condition: None, assignments: None };
         let is_subquery = |expr: &Expr| {
             Ok(matches!(
@@ -51,19 +51,19 @@ impl Change {
         )
     }
 
-    /// The rows of a table that change.
+    /// Returns the rows of `table` that the statement changes.
     ///
     /// # Errors
-    /// If the table lacks a column.
-    pub fn matching(&self, table: DataFrame) -> Result<DataFrame> {
+    /// If the table lacks a column that the statement uses.
+    pub fn matching_rows(&self, table: DataFrame) -> Result<DataFrame> {
         table.filter(self.matches())
     }
 
-    /// The whole table after the change.
+    /// Returns the entire table with the change applied.
     ///
     /// # Errors
-    /// If the table lacks a column.
-    pub fn applied(&self, table: DataFrame) -> Result<DataFrame> {
+    /// If the table lacks a column that the statement uses.
+    pub fn apply_to(&self, table: DataFrame) -> Result<DataFrame> {
         let Some(assignments) = &self.assignments else { return table.filter(self.matches().is_not_true()) };
         let column = |name: &String| match assignments.iter().find(|(assigned, _)| assigned == name) {
             Some((_, value)) => Ok(when(self.matches(), value.clone()).otherwise(ident(name))?.alias(name)),

@@ -1,6 +1,7 @@
-//! Columns that grow value by value. Unlike Arrow's builders they can shrink, so half a row can be taken back.
+//! Column builders that append one value at a time. Unlike Arrow's builders they can be truncated, so a partly decoded row can be rolled
+//! back.
 //!
-//! Contract: a value that a column does not hold as it is leaves a [`Fault`].
+//! Contract: each value that a column can't store exactly is recorded as a [`Fault`].
 
 mod object;
 mod scalar;
@@ -26,27 +27,27 @@ use crate::{
     infer::{Class, Inference},
 };
 
-/// A value that a column does not hold as it is.
+/// A value that could not be stored exactly: it does not fit its column's type, was rounded, or has no column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
-    /// The number of its row.
+    /// The index of the value's row.
     pub row: usize,
-    /// Its column, and the nested fields in that: `address.zip`.
+    /// The path of the value's column and nested fields, such as `address.zip`.
     pub column: String,
-    /// The start of its text.
+    /// An excerpt from the start of the value's text.
     pub value: String,
-    /// What became of it.
+    /// The reason why the value was not stored exactly.
     pub kind: FaultKind,
 }
 
-/// What became of a value.
+/// The reason why a value was not stored exactly in a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultKind {
-    /// It is NULL, since it is no value of this type.
+    /// The value is not valid for this type, so NULL was stored.
     Misfit(DataType),
-    /// It has more digits than this declared type.
+    /// The value was rounded, because it has more digits than this declared type.
     Rounded(DataType),
-    /// The inference does not know its field.
+    /// The value's field is not among the inferred columns.
     NewField,
 }
 
@@ -54,19 +55,20 @@ pub(crate) struct Column {
     data_type: DataType,
     is_valid: Vec<bool>,
     values: Values,
-    /// By row. Their columns are named by whoever knows the name.
+    /// The faults in row order. Their column names are empty until the parent, which knows this column's name, adds it.
     faults: Vec<Fault>,
 }
 
 enum Values {
     Scalars(Scalars),
-    /// The end of each list, after a first 0.
+    /// The offsets of the lists (0, then the end of each list), and the column of their items.
     Lists(Vec<i32>, Box<Column>),
     Objects(Object),
 }
 
 impl Column {
-    /// With an inference, only the values fit that leave it as it is. Without one, the type is declared, and takes any spelling of its values.
+    /// Creates an empty column. With an inference, it accepts only values that would not change the inferred type. Without one, the type is
+    /// declared, and the column accepts any spelling of its values.
     pub(crate) fn new(data_type: &DataType, inference: Option<&Inference>, capacity: usize) -> Self {
         let values = match data_type {
             DataType::List(item) => {
@@ -90,33 +92,33 @@ impl Column {
         self.is_valid.len()
     }
 
-    /// Adds the next value of JSON.
+    /// Parses the next JSON value and appends it.
     #[inline]
     fn read(&mut self, json: &mut Jiter<'_>, next: Peek) -> Result<(), JiterError> {
-        let (row, begin) = (self.len(), json.current_index());
+        let (row, start) = (self.len(), json.current_index());
         let fit = match (&mut self.values, next) {
             (_, Peek::Null) => {
                 self.resize(row + 1);
                 return json.known_null();
             }
             (Values::Scalars(scalars), _) => scalars.read(json, next)?,
-            (Values::Lists(ends, items), Peek::Array) => {
+            (Values::Lists(offsets, items), Peek::Array) => {
                 let mut item = json.known_array()?;
                 while let Some(next) = item {
                     items.read(json, next)?;
                     item = json.array_step()?;
                 }
-                ends.push(items.len() as i32);
+                offsets.push(items.len() as i32);
                 Fit::Exact
             }
             (Values::Objects(object), Peek::Object) => object.read(json, row).map(|()| Fit::Exact)?,
-            _ => json.known_skip(next).map(|()| Fit::No)?,
+            _ => json.known_skip(next).map(|()| Fit::Rejected)?,
         };
-        self.settle(fit, || json.slice_to_current(begin));
+        self.record_fit(fit, || json.slice_to_current(start));
         Ok(())
     }
 
-    /// Adds a cell of CSV. A list or an object is JSON there.
+    /// Appends a CSV cell. For a list or struct column, the cell is parsed as JSON.
     pub(crate) fn push_cell(&mut self, cell: &str) {
         let row = self.len();
         let fit = match &mut self.values {
@@ -132,15 +134,15 @@ impl Column {
                     return;
                 }
                 self.resize(row);
-                Fit::No
+                Fit::Rejected
             }
         };
-        self.settle(fit, || cell.as_bytes());
+        self.record_fit(fit, || cell.as_bytes());
     }
 
     #[inline]
-    fn settle<'a>(&mut self, fit: Fit, value: impl FnOnce() -> &'a [u8]) {
-        self.is_valid.push(fit != Fit::No);
+    fn record_fit<'a>(&mut self, fit: Fit, value: impl FnOnce() -> &'a [u8]) {
+        self.is_valid.push(fit != Fit::Rejected);
         if fit != Fit::Exact {
             self.add_fault(fit, value());
         }
@@ -149,32 +151,32 @@ impl Column {
     #[cold]
     fn add_fault(&mut self, fit: Fit, value: &[u8]) {
         let kind =
-            if fit == Fit::No { FaultKind::Misfit } else { FaultKind::Rounded }(self.data_type.clone());
+            if fit == Fit::Rejected { FaultKind::Misfit } else { FaultKind::Rounded }(self.data_type.clone());
         self.faults.push(Fault { row: self.len() - 1, column: String::new(), value: excerpt(value), kind });
         self.resize(self.len());
     }
 
-    /// Drops rows, or adds NULLs.
+    /// Sets the number of rows, by truncating the column or by appending NULLs.
     pub(crate) fn resize(&mut self, rows: usize) {
         self.is_valid.resize(rows, false);
         truncate(&mut self.faults, rows);
         match &mut self.values {
             Values::Scalars(scalars) => scalars.resize(rows),
-            Values::Lists(ends, items) => items.resize(resize_ends(ends, rows)),
+            Values::Lists(offsets, items) => items.resize(resize_offsets(offsets, rows)),
             Values::Objects(object) => object.resize(rows),
         }
     }
 
-    /// The faults' columns are relative to this one.
+    /// Returns the Arrow array and the faults, whose column paths are relative to this column.
     pub(crate) fn finish(self) -> Result<(ArrayRef, Vec<Fault>)> {
         let Self { data_type, is_valid, values, mut faults } = self;
         let nulls = is_valid.contains(&false).then(|| NullBuffer::from(&is_valid[..]));
         let array: ArrayRef = match (values, &data_type) {
             (Values::Scalars(scalars), _) => {
-                let (plain, array) = scalars.finish(nulls, &data_type)?;
-                if array.null_count() > plain.null_count() {
+                let (uncast, array) = scalars.finish(nulls, &data_type)?;
+                if array.null_count() > uncast.null_count() {
                     for row in (0..array.len()).filter(|row| is_valid[*row] && array.is_null(*row)) {
-                        let value = array_value_to_string(&plain, row)?;
+                        let value = array_value_to_string(&uncast, row)?;
                         let kind = FaultKind::Misfit(data_type.clone());
                         faults.push(Fault {
                             row,
@@ -186,11 +188,11 @@ impl Column {
                 }
                 array
             }
-            (Values::Lists(ends, items), DataType::List(item)) => {
+            (Values::Lists(offsets, items), DataType::List(item)) => {
                 let (items, inner) = items.finish()?;
-                let row = |at: usize| ends.partition_point(|end| *end as usize <= at) - 1;
+                let row = |item_index: usize| offsets.partition_point(|end| *end as usize <= item_index) - 1;
                 faults.extend(inner.into_iter().map(|fault| Fault { row: row(fault.row), ..fault }));
-                Arc::new(ListArray::try_new(Arc::clone(item), OffsetBuffer::new(ends.into()), items, nulls)?)
+                Arc::new(ListArray::try_new(Arc::clone(item), OffsetBuffer::new(offsets.into()), items, nulls)?)
             }
             (Values::Objects(object), DataType::Struct(fields)) => {
                 let (columns, inner) = object.finish(is_valid.len())?;
@@ -204,12 +206,12 @@ impl Column {
 }
 
 impl Fault {
-    pub(crate) fn within(self, name: &str) -> Self {
+    pub(crate) fn with_parent(self, name: &str) -> Self {
         let column = if self.column.is_empty() { name.to_owned() } else { format!("{name}.{}", self.column) };
         Self { column, ..self }
     }
 
-    /// What `_decode_error` says of it.
+    /// Returns the description of this fault for the `_decode_error` column.
     pub fn reason(&self) -> String {
         let column = excerpt(self.column.as_bytes());
         match &self.kind {
@@ -219,14 +221,15 @@ impl Fault {
         }
     }
 
-    /// How it proves an inference wrong. `place` is such as `orders[0] offset 7`. The remedy is the caller's to add.
-    pub fn contradiction(&self, place: &str) -> String {
+    /// Describes how this fault contradicts the inferred columns. `location` identifies the record, such as `orders[0] offset 7`. The
+    /// caller appends the remedy.
+    pub fn contradiction(&self, location: &str) -> String {
         let (column, value) = (excerpt(self.column.as_bytes()), &self.value);
         match &self.kind {
             FaultKind::Misfit(data_type) | FaultKind::Rounded(data_type) => {
-                format!("the column {column} was inferred as {data_type}, and {place} has the value {value}")
+                format!("the column {column} was inferred as {data_type}, and {location} has the value {value}")
             }
-            FaultKind::NewField => format!("{place} has the field {column}, which was not inferred"),
+            FaultKind::NewField => format!("{location} has the field {column}, which was not inferred"),
         }
     }
 }
@@ -235,13 +238,13 @@ fn truncate(faults: &mut Vec<Fault>, rows: usize) {
     while faults.pop_if(|fault| fault.row >= rows).is_some() {}
 }
 
-/// Returns the last end.
-fn resize_ends(ends: &mut Vec<i32>, rows: usize) -> usize {
-    ends.resize(rows + 1, ends[ends.len() - 1]);
-    ends[rows] as usize
+/// Resizes the offsets to `rows` rows, and returns the last offset.
+fn resize_offsets(offsets: &mut Vec<i32>, rows: usize) -> usize {
+    offsets.resize(rows + 1, offsets[offsets.len() - 1]);
+    offsets[rows] as usize
 }
 
-/// Whether the class takes values that are no strings as their JSON text.
-fn takes_anything(class: Option<&Class>) -> bool {
+/// Returns whether a text column of this class stores values other than strings as their JSON text. `None` is a declared column.
+fn accepts_any_json(class: Option<&Class>) -> bool {
     matches!(class, None | Some(Class::Any | Class::List | Class::Object))
 }

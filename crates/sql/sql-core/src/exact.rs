@@ -1,12 +1,12 @@
-//! Numbers and times keep their value in literals, casts, arithmetic and sums (`docs/sql/numbers.md`).
+//! Preserves the values of numbers and timestamps in literals, casts, arithmetic and sums (`docs/sql/numbers.md`).
 //!
-//! Contract: a statement has DataFusion's result types and column names as long as those hold its values. Where they don't, it fails, runs
-//! again with wider types ([`Widening`]), or has a warning.
+//! Contract: a statement has DataFusion's result types and column names as long as those types can hold its values. Otherwise it fails, is
+//! retried with wider types ([`Widening`]), or gets a warning.
 //!
-//! Code map: `literals` rewrites the parsed statement. `coercion` runs before DataFusion's type coercion, and picks the types in which
-//! `numbers` and `times` meet. `checks` runs after it, and puts in what fails instead of wrapping: `operation`, `convert` and `sum`.
-//! `average` is an exact `avg` of integers, and `overflow` decides what an overflow leads to. `operand` is an expression that meets
-//! others, and `digits` counts the digits of numbers and types.
+//! Code map: `literals` rewrites the parsed statement. `coercion` runs before DataFusion's type coercion, and chooses the common types of
+//! operands with the rules in `numbers` and `times`. `checks` runs after it, and substitutes the checked versions in `operation`, `convert`
+//! and `sum`, which fail instead of wrapping. `average` is an exact `avg` of integers, and `overflow` decides how an overflow is handled.
+//! `operand` has the inputs of the coercion rules, and `digits` counts the digits of numbers and types.
 
 mod average;
 mod checks;
@@ -41,7 +41,8 @@ pub use self::{
 };
 use crate::Warnings;
 
-/// Adds the rules to a session. Its statements also go through [`rewrite`]. Digits that they lose are noted in `warnings`.
+/// Adds the rules for exact numbers to a session. The caller must also pass each statement through [`rewrite`]. Lost digits are reported in
+/// `warnings`.
 pub fn configure(
     mut builder: SessionStateBuilder,
     warnings: &Arc<Warnings>,
@@ -49,22 +50,22 @@ pub fn configure(
 ) -> SessionStateBuilder {
     let reporter = Reporter { warnings: Arc::clone(warnings), widening: widening.clone() };
     let rules = &mut builder.analyzer().get_or_insert_with(Analyzer::new).rules;
-    let at = rules.iter().position(|rule| rule.name() == "type_coercion").unwrap_or(0);
-    rules.insert(at, Arc::new(coercion::Coercion(reporter.clone())));
-    rules.push(Arc::new(checks::Checks(reporter)));
+    let position = rules.iter().position(|rule| rule.name() == "type_coercion").unwrap_or(0);
+    rules.insert(position, Arc::new(coercion::Coercion(reporter.clone())));
+    rules.push(Arc::new(checks::OverflowChecks(reporter)));
     builder.expr_planners().get_or_insert_default().push(Arc::new(numbers::Products));
     builder.with_type_planner(Arc::new(literals::Floats))
 }
 
-/// Applies a session's rules to a plan. An `INSERT` or an `UPDATE` needs that before it is taken apart.
+/// Applies a session's analyzer rules to a plan. An `INSERT` or an `UPDATE` needs this before its input is extracted from the plan.
 ///
 /// # Errors
-/// If the plan's types don't go together.
+/// If the types in the plan are incompatible.
 pub fn analyze(state: &SessionState, plan: LogicalPlan) -> Result<LogicalPlan> {
     state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {})
 }
 
-/// Rewrites the expressions of one node from their leaves up. Its columns keep their names.
+/// Rewrites the expressions of one plan node bottom-up, and preserves the names of its output columns.
 fn rewrite_node(
     node: LogicalPlan,
     rule: impl Fn(Expr, &DFSchema) -> Result<Transformed<Expr>>,
@@ -74,17 +75,17 @@ fn rewrite_node(
         schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
     }
     let names = NamePreserver::new(&node);
-    let named = |expr: Expr| {
+    let rewrite_keeping_name = |expr: Expr| {
         let name = names.save(&expr);
         Ok(expr.transform_up(|expr| rule(expr, &schema))?.update_data(|expr| name.restore(expr)))
     };
     node.map_expressions(|expr| match expr {
-        Expr::GroupingSet(_) => expr.map_children(named),
-        _ => named(expr),
+        Expr::GroupingSet(_) => expr.map_children(rewrite_keeping_name),
+        _ => rewrite_keeping_name(expr),
     })
 }
 
-/// The value of a literal, or of a bound parameter.
+/// Returns the value of a literal or of a bound parameter.
 fn literal(expr: &Expr) -> Option<&datafusion::common::ScalarValue> {
     match expr {
         Expr::Alias(alias) => literal(&alias.expr),

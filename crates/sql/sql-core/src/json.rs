@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
         let rows = values.len();
         let (mut object, mut errors) = (Object::new(self.all, self.wanted, self.inference, rows), Vec::new());
         for (row, value) in values.enumerate() {
-            let Some(value) = value.filter(|value| !object.read_alike(value, row)) else { continue };
+            let Some(value) = value.filter(|value| !object.read_with_template(value, row)) else { continue };
             let mut json = parser(value);
             let read = match json.peek() {
                 Ok(Peek::Object) => object

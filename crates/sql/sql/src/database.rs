@@ -21,7 +21,7 @@ use crate::{
     shared::{Limits, Shared},
     store::{Store, StoreFiles},
     threads::Threads,
-    view_metrics::{Metrics, ViewMetrics},
+    view_metrics::{ViewMetricsRegistry, ViewMetrics},
 };
 
 /// How a database is set up.
@@ -75,7 +75,7 @@ impl Database {
             caches: Caches::default(),
             runs_views,
             views_changed: Notify::new(),
-            view_metrics: Metrics::default(),
+            view_metrics: ViewMetricsRegistry::default(),
         });
         if runs_views
             && shared.store.is_some()

@@ -78,13 +78,13 @@ impl Scope {
     /// Notes what the plan needs of inferred columns. It fails if the statement has to be planned again.
     fn check_guesses(&self, state: &SessionState, plan: &LogicalPlan) -> Result<()> {
         let guesses = &self.progress.guesses;
-        if usage::takes_objects(plan)? {
+        if usage::uses_entire_objects(plan)? {
             guesses.note_takes_all_fields();
         }
         // Errors of the analysis come again when the statement runs.
         if guesses.reads_times()
             && let Ok(analysed) = exact::analyze(state, plan.clone())
-            && usage::takes_times_as_text(&analysed)?
+            && usage::uses_timestamps_as_text(&analysed)?
         {
             return Err(guesses.needs_times_as_text());
         }

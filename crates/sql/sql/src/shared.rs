@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    Access, Caller, ErrorKind, Host, caches::Caches, file_access::Files, store::Store, view_metrics::Metrics,
+    Access, Caller, ErrorKind, Host, caches::Caches, file_access::Files, store::Store, view_metrics::ViewMetricsRegistry,
 };
 
 /// The access control lists of this topic hold for files, since Kafka has no resource type for them. The topic need not exist.
@@ -57,7 +57,7 @@ pub(crate) struct Shared {
     pub(crate) caches: Caches,
     pub(crate) runs_views: bool,
     pub(crate) views_changed: Notify,
-    pub(crate) view_metrics: Metrics,
+    pub(crate) view_metrics: ViewMetricsRegistry,
 }
 
 impl Shared {

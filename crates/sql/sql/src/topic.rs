@@ -40,7 +40,7 @@ use self::{
     decode::hidden_fields,
     insert::TopicSink,
     learnt::Learner,
-    scan::{Range, Scan},
+    scan::{PartitionRange, Scan},
     unseen::Unseen,
 };
 pub(crate) use self::{
@@ -202,22 +202,22 @@ impl TopicTable {
         self.scan_of(projection, shared(ranges, READERS_PER_CORE * cores))?.verify().await
     }
 
-    fn scan_of(&self, projection: Option<&Vec<usize>>, shares: Vec<Vec<Range>>) -> Result<Scan> {
+    fn scan_of(&self, projection: Option<&Vec<usize>>, reader_ranges: Vec<Vec<PartitionRange>>) -> Result<Scan> {
         Ok(Scan {
             client: self.client.clone(),
             progress: Arc::clone(&self.progress),
             decoder: Arc::new(self.decoder(projection)?),
-            shares,
+            reader_ranges,
             filter: None,
             learner: self.learner.clone(),
-            has_pass: Arc::default(),
+            is_pass_requested: Arc::default(),
             limit: None,
             unseen: None,
         })
     }
 
     /// The offsets to read of each partition: a half-open range.
-    async fn ranges(&self, bounds: &Bounds) -> klamm_client::Result<Vec<Range>> {
+    async fn ranges(&self, bounds: &Bounds) -> klamm_client::Result<Vec<PartitionRange>> {
         let client = &self.client;
         let stable =
             || async { client.offsets(&client.partitions(&self.name, None).await?, At::Latest, true).await };
@@ -243,14 +243,14 @@ fn schema_of(layout: &Layout) -> Result<SchemaRef> {
 }
 
 /// Shares ranges among readers: each has several, or a part of a large one.
-fn shared(ranges: Vec<Range>, readers: usize) -> Vec<Vec<Range>> {
+fn shared(ranges: Vec<PartitionRange>, readers: usize) -> Vec<Vec<PartitionRange>> {
     if ranges.len() >= readers {
         let mut shares = vec![Vec::new(); readers];
         ranges.into_iter().enumerate().for_each(|(at, range)| shares[at % readers].push(range));
         return shares;
     }
     let each = readers.div_ceil(ranges.len().max(1)) as i64;
-    let cut = |(of, from, to): Range| {
+    let cut = |(of, from, to): PartitionRange| {
         let count = ((to - from) / PIECE_RECORDS).clamp(1, each);
         let at = move |piece| from + (to - from) / count * piece;
         (0..count)
@@ -289,7 +289,7 @@ impl TableProvider for TopicTable {
         let mut scan =
             Scan { filter: bounds.filter(), limit, ..self.scan_of(projection, shared(ranges, readers))? };
         if self.layout.format == Format::Json && self.layout.inference.is_none() && filters.is_empty() {
-            let unseen = Unseen::new(&self.name, self.fields(), scan.decoder.schema(), scan.shares.len());
+            let unseen = Unseen::new(&self.name, self.fields(), scan.decoder.schema(), scan.reader_ranges.len());
             scan.unseen = Some(Arc::new(unseen));
         }
         if self.progress.guesses.writes() {

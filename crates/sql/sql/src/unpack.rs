@@ -1,7 +1,7 @@
-//! The bytes of a file, in order, and unpacked if its first bytes show a compression.
+//! Streams the bytes of a file, and decompresses them if the file starts with the magic number of a compression format.
 //!
-//! Contract: all members of gzip and all frames of zstd are read, and a file that is cut off is an error. A chunk is small, however well the
-//! file is packed.
+//! Contract: all gzip members and all zstd frames are read, and a truncated file is an error. Chunks stay small regardless of the
+//! compression ratio.
 
 use std::{
     io::{self, Read},
@@ -25,9 +25,9 @@ const CHUNK_BYTES: u64 = 256 << 10;
 
 pub(crate) type Chunks = BoxStream<'static, Result<Bytes>>;
 
-/// `name` is for errors.
-pub(crate) async fn unpacked(name: String, payload: GetResultPayload) -> Result<Chunks> {
-    let mut packed = match payload {
+/// Returns the contents of a file in chunks, decompressed if necessary. `name` is used in error messages.
+pub(crate) async fn decompress(name: String, payload: GetResultPayload) -> Result<Chunks> {
+    let mut compressed = match payload {
         GetResultPayload::Stream(bytes) => bytes.err_into().fuse().boxed(),
         GetResultPayload::File(local, _) => stream::try_unfold(local, async |mut local| {
             tokio::task::yield_now().await;
@@ -40,7 +40,7 @@ pub(crate) async fn unpacked(name: String, payload: GetResultPayload) -> Result<
     };
     let mut start = Vec::new();
     while start.len() < 16
-        && let Some(chunk) = packed.try_next().await?
+        && let Some(chunk) = compressed.try_next().await?
     {
         start.extend_from_slice(&chunk);
     }
@@ -49,19 +49,19 @@ pub(crate) async fn unpacked(name: String, payload: GetResultPayload) -> Result<
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => FileCompressionType::ZSTD,
         [b'B', b'Z', b'h', _, b'1', b'A', b'Y', ..] => FileCompressionType::BZIP2,
         [0xfd, b'7', b'z', b'X', b'Z', ..] => FileCompressionType::XZ,
-        _ => return Ok(stream::iter([Ok(start.into())]).chain(packed).boxed()),
+        _ => return Ok(stream::iter([Ok(start.into())]).chain(compressed).boxed()),
     };
-    // DataFusion's asynchronous decoders end after the first frame of zstd.
-    let inbox = Inbox(Arc::new(Mutex::new(Some(start.into()))));
-    let unpacker = Unpacker { name, decoder: compression.convert_read(inbox.clone())?, inbox, packed };
-    Ok(stream::try_unfold(unpacker, Unpacker::next).boxed())
+    // Use a synchronous decoder, because DataFusion's asynchronous ones stop after the first zstd frame.
+    let input = InputBuffer(Arc::new(Mutex::new(Some(start.into()))));
+    let decompressor = Decompressor { name, decoder: compression.convert_read(input.clone())?, input, compressed };
+    Ok(stream::try_unfold(decompressor, Decompressor::next).boxed())
 }
 
-/// The packed bytes that have arrived. None at the end of the file.
+/// The compressed bytes that have arrived and that the decoder has not read yet. It holds `None` at the end of the file.
 #[derive(Clone)]
-struct Inbox(Arc<Mutex<Option<Bytes>>>);
+struct InputBuffer(Arc<Mutex<Option<Bytes>>>);
 
-impl Read for Inbox {
+impl Read for InputBuffer {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match &mut *self.0.lock() {
             None => Ok(0),
@@ -71,24 +71,24 @@ impl Read for Inbox {
     }
 }
 
-struct Unpacker {
+struct Decompressor {
     name: String,
     decoder: Box<dyn Read + Send>,
-    inbox: Inbox,
-    packed: Chunks,
+    input: InputBuffer,
+    compressed: Chunks,
 }
 
-impl Unpacker {
+impl Decompressor {
     async fn next(mut self) -> Result<Option<(Bytes, Self)>> {
         tokio::task::yield_now().await;
         let mut chunk = Vec::with_capacity(CHUNK_BYTES as usize);
         loop {
-            let room = CHUNK_BYTES - chunk.len() as u64;
-            match self.decoder.by_ref().take(room).read_to_end(&mut chunk) {
+            let remaining = CHUNK_BYTES - chunk.len() as u64;
+            match self.decoder.by_ref().take(remaining).read_to_end(&mut chunk) {
                 Ok(_) => return Ok((!chunk.is_empty()).then(|| (chunk.into(), self))),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let next = self.packed.try_next().await?;
-                    *self.inbox.0.lock() = next;
+                    let next = self.compressed.try_next().await?;
+                    *self.input.0.lock() = next;
                 }
                 Err(error) => {
                     return exec_err!("{} is damaged or cut off, and can't be unpacked: {error}", self.name);

@@ -1,4 +1,4 @@
-//! How a plan uses its columns, as far as that matters to inferred ones. Pure.
+//! Pure checks for the ways of using a column in which an inferred type can change a plan's result.
 
 use datafusion::{
     arrow::datatypes::DataType,
@@ -13,18 +13,19 @@ use klamm_sql_core::windows::{END, START};
 
 use crate::topic::hidden;
 
-/// Whether it gives, compares or counts whole objects or lists. Then a field that they lack changes the result.
-pub(crate) fn takes_objects(plan: &LogicalPlan) -> Result<bool> {
-    any(plan, |expr, schema| {
-        is_read(expr).then(|| matches!(expr.get_type(schema), Ok(DataType::Struct(_) | DataType::List(_))))
+/// Returns whether the plan returns, compares or counts entire structs or lists. If so, a nested field that was not inferred changes the
+/// result.
+pub(crate) fn uses_entire_objects(plan: &LogicalPlan) -> Result<bool> {
+    any_expr(plan, |expr, schema| {
+        is_table_field(expr).then(|| matches!(expr.get_type(schema), Ok(DataType::Struct(_) | DataType::List(_))))
     })
 }
 
-/// Whether the analysed plan makes text of a column with timestamps. That text is in UTC, and not what the records have.
-pub(crate) fn takes_times_as_text(plan: &LogicalPlan) -> Result<bool> {
-    any(plan, |expr, schema| {
+/// Returns whether the analyzed plan converts a timestamp column to text. That text is in UTC, so it differs from the text in the records.
+pub(crate) fn uses_timestamps_as_text(plan: &LogicalPlan) -> Result<bool> {
+    any_expr(plan, |expr, schema| {
         let is_time =
-            |expr: &Expr| is_read(expr) && matches!(expr.get_type(schema), Ok(DataType::Timestamp(..)));
+            |expr: &Expr| is_table_field(expr) && matches!(expr.get_type(schema), Ok(DataType::Timestamp(..)));
         let found = match expr {
             Expr::Cast(Cast { expr: inner, .. }) | Expr::TryCast(TryCast { expr: inner, .. }) => {
                 is_time(inner) && expr.get_type(schema).is_ok_and(|to| to.is_string())
@@ -36,24 +37,25 @@ pub(crate) fn takes_times_as_text(plan: &LogicalPlan) -> Result<bool> {
     })
 }
 
-/// Whether it is a field of a table's rows, nested or not, and nothing computed.
-fn is_read(expr: &Expr) -> bool {
+/// Returns whether the expression is a table's column or a nested field of one, rather than a computed value.
+fn is_table_field(expr: &Expr) -> bool {
     match expr {
         Expr::Column(column) => {
             !column.name.contains('(') && ![hidden::TIMESTAMP, START, END].contains(&&*column.name)
         }
-        Expr::ScalarFunction(call) => call.name() == "get_field" && call.args.first().is_some_and(is_read),
+        Expr::ScalarFunction(call) => call.name() == "get_field" && call.args.first().is_some_and(is_table_field),
         _ => false,
     }
 }
 
-/// Asks of each expression from the top down. An answer other than None holds for all that is below it.
-fn any(plan: &LogicalPlan, ask: impl Fn(&Expr, &DFSchema) -> Option<bool>) -> Result<bool> {
-    let ended = plan.apply_with_subqueries(|node| {
+/// Returns whether `predicate` is `Some(true)` for any expression of the plan. It visits them top-down, and `Some(false)` skips the
+/// subexpressions.
+fn any_expr(plan: &LogicalPlan, predicate: impl Fn(&Expr, &DFSchema) -> Option<bool>) -> Result<bool> {
+    let recursion = plan.apply_with_subqueries(|node| {
         let schema = merge_schema(&node.inputs());
         node.apply_expressions(|expr| {
             expr.apply(|expr| {
-                Ok(match ask(expr, &schema) {
+                Ok(match predicate(expr, &schema) {
                     Some(true) => TreeNodeRecursion::Stop,
                     Some(false) => TreeNodeRecursion::Jump,
                     None => TreeNodeRecursion::Continue,
@@ -61,5 +63,5 @@ fn any(plan: &LogicalPlan, ask: impl Fn(&Expr, &DFSchema) -> Option<bool>) -> Re
             })
         })
     });
-    Ok(ended? == TreeNodeRecursion::Stop)
+    Ok(recursion? == TreeNodeRecursion::Stop)
 }

@@ -1,7 +1,7 @@
-//! The columns of an object's fields.
+//! Builds one column for each field of JSON objects.
 //!
-//! Contract: of a name that an object has twice, the last value counts. A declared column also takes a field whose name differs only in case,
-//! unless the object has the exact name, too.
+//! Contract: if an object has a duplicate key, the last value wins. A declared column also matches a key that differs only in case, unless
+//! the object also has the exact key.
 
 use std::collections::HashMap;
 
@@ -14,36 +14,36 @@ use jiter::{Jiter, JiterError};
 use super::{Column, Fault, FaultKind, template::Template, truncate};
 use crate::infer::Inference;
 
-/// Up to so many names are searched one by one.
-const SEARCHED_MAX: usize = 16;
+/// The maximum number of field names for a linear search. With more names, the hash map is used.
+const LINEAR_SEARCH_NAMES_MAX: usize = 16;
 
 pub(crate) struct Object {
-    /// The wanted fields first, in the order of `columns`.
+    /// The names of all known fields. The projected fields come first, in the order of `columns`.
     names: Vec<String>,
-    /// The places in `names`, if there are many.
-    places: HashMap<String, usize>,
-    /// For each position in the last object, the place of the name that it had there. Records mostly repeat their order.
-    expected: Vec<usize>,
-    /// Each with the last row in which its exact name was seen.
+    /// The index in `names` of each field name, for objects with many fields.
+    name_indexes: HashMap<String, usize>,
+    /// For each key position in the previous object, the index of that key in `names`. Records usually repeat their key order.
+    previous_key_order: Vec<usize>,
+    /// The projected columns, each with the last row in which its exact name occurred.
     columns: Vec<(Column, Option<usize>)>,
     is_inferred: bool,
     template: Option<Template>,
-    /// How many records had not the template's form.
-    misses: usize,
-    /// At most one for each row.
+    /// The number of records that did not match the template.
+    template_misses: usize,
+    /// The fields that were not inferred, at most one for each row.
     new_fields: Vec<Fault>,
 }
 
 impl Object {
-    pub(crate) fn new(all: &Fields, wanted: &Fields, inference: Option<&Inference>, capacity: usize) -> Self {
+    pub(crate) fn new(all: &Fields, projected: &Fields, inference: Option<&Inference>, capacity: usize) -> Self {
         let unknown = Inference::default();
-        let columns = wanted.iter().map(|field| {
+        let columns = projected.iter().map(|field| {
             let inference = inference.map(|object| object.field(field.name()).unwrap_or(&unknown));
             (Column::new(field.data_type(), inference, capacity), None)
         });
-        let (mut names, mut places) = (Vec::new(), HashMap::new());
-        for field in wanted.iter().chain(all) {
-            places.entry(field.name().clone()).or_insert_with(|| {
+        let (mut names, mut name_indexes) = (Vec::new(), HashMap::new());
+        for field in projected.iter().chain(all) {
+            name_indexes.entry(field.name().clone()).or_insert_with(|| {
                 names.push(field.name().clone());
                 names.len() - 1
             });
@@ -51,21 +51,21 @@ impl Object {
         let (columns, is_inferred) = (columns.collect(), inference.is_some());
         Self {
             names,
-            places,
-            expected: Vec::new(),
+            name_indexes,
+            previous_key_order: Vec::new(),
             template: None,
-            misses: 0,
+            template_misses: 0,
             columns,
             is_inferred,
             new_fields: Vec::new(),
         }
     }
 
-    /// Reads a whole record if it has the form of those before it. If not, it returns false, and has added nothing.
+    /// Fast path: reads an entire record if it matches the template from earlier records. Otherwise it appends nothing and returns false.
     #[inline]
-    pub(crate) fn read_alike(&mut self, record: &[u8], row: usize) -> bool {
-        // Records that mostly differ are not worth the attempts.
-        if self.misses > 8 + row / 4 {
+    pub(crate) fn read_with_template(&mut self, record: &[u8], row: usize) -> bool {
+        // Stop trying the template if too many records don't match it.
+        if self.template_misses > 8 + row / 4 {
             return false;
         }
         if self.template.as_ref().and_then(|template| template.read(record, &mut self.columns, row)).is_some()
@@ -73,24 +73,24 @@ impl Object {
             return true;
         }
         self.resize(row);
-        self.misses += 1;
-        if self.template.is_none() || self.misses.is_power_of_two() {
-            self.template = Template::of(record, |name| self.places.get(name).copied());
+        self.template_misses += 1;
+        if self.template.is_none() || self.template_misses.is_power_of_two() {
+            self.template = Template::from_record(record, |name| self.name_indexes.get(name).copied());
         }
         false
     }
 
-    /// Reads the object that comes next.
+    /// Parses the next JSON object and appends its fields to their columns.
     pub(crate) fn read(&mut self, json: &mut Jiter<'_>, row: usize) -> Result<(), JiterError> {
         let (mut key, mut position) = (json.known_object()?, 0);
         while let Some(name) = key {
-            let found = match self.expected.get(position) {
-                Some(&place) if self.names.get(place).is_some_and(|known| known == name) => {
-                    Some((place, true))
+            let found = match self.previous_key_order.get(position) {
+                Some(&index) if self.names.get(index).is_some_and(|field_name| field_name == name) => {
+                    Some((index, true))
                 }
                 _ => self.find(name, position, row),
             };
-            match found.and_then(|(place, is_exact)| Some((self.columns.get_mut(place)?, is_exact))) {
+            match found.and_then(|(index, is_exact)| Some((self.columns.get_mut(index)?, is_exact))) {
                 Some(((column, exact_row), is_exact)) if is_exact || *exact_row != Some(row) => {
                     if is_exact {
                         *exact_row = Some(row);
@@ -108,25 +108,26 @@ impl Object {
         Ok(())
     }
 
-    /// The place of a name, and whether it is the exact one.
+    /// Returns the index of a key in `names`, and whether its case matches exactly. If the columns are inferred, an unknown key is recorded
+    /// as a fault.
     fn find(&mut self, name: &str, position: usize, row: usize) -> Option<(usize, bool)> {
         let exact = match self.names.len() {
-            ..=SEARCHED_MAX => self.names.iter().position(|known| known == name),
-            _ => self.places.get(name).copied(),
+            ..=LINEAR_SEARCH_NAMES_MAX => self.names.iter().position(|field_name| field_name == name),
+            _ => self.name_indexes.get(name).copied(),
         };
-        match self.expected.get_mut(position) {
+        match self.previous_key_order.get_mut(position) {
             Some(expected) => *expected = exact.unwrap_or(usize::MAX),
-            None => self.expected.push(exact.unwrap_or(usize::MAX)),
+            None => self.previous_key_order.push(exact.unwrap_or(usize::MAX)),
         }
         if exact.is_some() {
-            return exact.map(|place| (place, true));
+            return exact.map(|index| (index, true));
         }
         if !self.is_inferred {
             return self
                 .names
                 .iter()
-                .position(|known| known.eq_ignore_ascii_case(name))
-                .map(|place| (place, false));
+                .position(|field_name| field_name.eq_ignore_ascii_case(name))
+                .map(|index| (index, false));
         }
         if self.new_fields.last().is_none_or(|last| last.row != row) {
             self.new_fields.push(Fault {
@@ -139,7 +140,7 @@ impl Object {
         None
     }
 
-    /// Drops rows, or adds NULLs.
+    /// Sets the number of rows, by truncating the columns or by appending NULLs.
     pub(crate) fn resize(&mut self, rows: usize) {
         truncate(&mut self.new_fields, rows);
         for (column, exact_row) in &mut self.columns {
@@ -154,7 +155,7 @@ impl Object {
         for ((column, _), name) in self.columns.into_iter().zip(&self.names) {
             let (array, inner) = column.finish()?;
             arrays.push(array);
-            faults.extend(inner.into_iter().map(|fault| fault.within(name)));
+            faults.extend(inner.into_iter().map(|fault| fault.with_parent(name)));
         }
         Ok((arrays, faults))
     }

@@ -1,7 +1,8 @@
-//! The values of a column that is not nested, and which spellings of them it takes.
+//! Stores the values of a scalar column, and decides which spellings of them it accepts.
 //!
-//! Contract: an inferred column takes exactly what it holds without loss, in the spellings that `infer` knows. A declared one also takes numbers
-//! in quotes or with leading zeros, 0 and 1 as booleans, and numbers as times and dates; it rounds to its scale, and says so.
+//! Contract: an inferred column accepts exactly the values that it can store without loss, in the spellings that `infer` recognizes. A
+//! declared column also accepts numbers in quotes or with leading zeros, 0 and 1 as booleans, and numbers as timestamps and dates. It
+//! rounds to its scale, and reports the rounding.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use datafusion::{
 };
 use jiter::{Jiter, JiterError, Peek};
 
-use super::{resize_ends, takes_anything};
+use super::{resize_offsets, accepts_any_json};
 use crate::{
     bytes,
     infer::Class,
@@ -27,17 +28,17 @@ use crate::{
     time::{self, DAY_NANOS, Time},
 };
 
-/// A number in a declared `DATE` counts days up to this one, 9999-12-31.
+/// The largest number that a declared `DATE` column reads as days since 1970. It is 9999-12-31.
 const DAYS_MAX: u64 = 2_932_896;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fit {
     Exact,
     Rounded,
-    No,
+    Rejected,
 }
 
-/// `digits` divided by 10 to the power of `scale`.
+/// A number without an exponent. Its magnitude is `digits` divided by 10 to the power of `scale`.
 #[derive(Clone, Copy)]
 pub(super) struct PlainNumber {
     pub(super) is_negative: bool,
@@ -48,23 +49,23 @@ pub(super) struct PlainNumber {
 pub(super) struct Scalars {
     values: Values,
     is_inferred: bool,
-    /// Whether only NULL was observed.
-    takes_nothing: bool,
-    takes_anything: bool,
+    /// Whether the inference observed only NULL, so that any other value is a misfit.
+    accepts_only_null: bool,
+    accepts_any_json: bool,
     is_time_of_day: bool,
 }
 
-/// Other types are cast from these.
+/// The buffer for a column's values. Columns of other types are cast from one of these when they are finished.
 enum Values {
     Integers(Vec<i64>),
-    /// With the largest magnitude.
+    /// The values, and the largest magnitude that the column's type can hold.
     Floats(Vec<f64>, f64),
-    /// With the scale.
+    /// The unscaled values, and the scale.
     Decimals(Vec<i256>, i8),
     Booleans(Vec<bool>),
-    /// With the nanoseconds of the unit, and whether the type has a zone.
+    /// The values, the length of their unit in nanoseconds, and whether the type has a time zone.
     Times(Vec<i64>, i128, bool),
-    /// The end of each text, after a first 0.
+    /// The offsets of the strings (0, then the end of each string), and their concatenated bytes.
     Texts(Vec<i32>, Vec<u8>),
     Bytes(Vec<i32>, Vec<u8>),
 }
@@ -73,7 +74,7 @@ impl Scalars {
     pub(super) fn new(data_type: &DataType, class: Option<&Class>, capacity: usize) -> Self {
         let values = match data_type {
             DataType::UInt64 => Values::Decimals(Vec::with_capacity(capacity), 0),
-            whole if whole.is_integer() => Values::Integers(Vec::with_capacity(capacity)),
+            integer if integer.is_integer() => Values::Integers(Vec::with_capacity(capacity)),
             DataType::Float64 => Values::Floats(Vec::with_capacity(capacity), f64::MAX),
             float if float.is_floating() => Values::Floats(Vec::with_capacity(capacity), f32::MAX.into()),
             DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => {
@@ -87,40 +88,40 @@ impl Scalars {
             DataType::Binary => Values::Bytes(vec![0], Vec::new()),
             _ => Values::Texts(vec![0], Vec::new()),
         };
-        let takes_nothing = class == Some(&Class::Unknown);
+        let accepts_only_null = class == Some(&Class::Unknown);
         let is_time_of_day = matches!(data_type, DataType::Time32(_) | DataType::Time64(_));
         Self {
             values,
             is_inferred: class.is_some(),
-            takes_nothing,
-            takes_anything: takes_anything(class),
+            accepts_only_null,
+            accepts_any_json: accepts_any_json(class),
             is_time_of_day,
         }
     }
 
-    /// Reads the next value, which is not NULL, and adds it if it fits.
+    /// Parses the next JSON value, which must not be `null`, and appends it if it fits the column.
     #[inline]
     pub(super) fn read(&mut self, json: &mut Jiter<'_>, next: Peek) -> Result<Fit, JiterError> {
-        let begin = json.current_index();
+        let start = json.current_index();
         match (&mut self.values, next) {
             (_, Peek::String) => return Ok(self.push_text(json.known_str()?, false)),
             (Values::Booleans(values), Peek::True | Peek::False) => values.push(json.known_bool(next)?),
-            (Values::Floats(values, largest), _) if next.is_num() => {
+            (Values::Floats(values, magnitude_max), _) if next.is_num() => {
                 let value = json.known_float(next)?;
-                let text = json.slice_to_current(begin);
-                // A double keeps 15 digits of any number within its range.
-                if text.len() > 15 || !(value.is_normal() && value.abs() <= *largest || text.len() <= 3) {
+                let text = json.slice_to_current(start);
+                // A double preserves 15 digits of any number in its range. Longer or out-of-range numbers need the exact check.
+                if text.len() > 15 || !(value.is_normal() && value.abs() <= *magnitude_max || text.len() <= 3) {
                     return Ok(self.push_number(str::from_utf8(text).unwrap_or_default()));
                 }
                 values.push(value);
             }
-            (Values::Texts(..) | Values::Bytes(..), _) if self.takes_anything => {
+            (Values::Texts(..) | Values::Bytes(..), _) if self.accepts_any_json => {
                 json.known_skip(next)?;
-                let value = json.slice_to_current(begin);
+                let value = json.slice_to_current(start);
                 return match str::from_utf8(value) {
                     Ok(text) => Ok(self.push_text(text, false)),
-                    // Skipping has not looked into its strings.
-                    Err(_) => Jiter::new(value).next_value().map(|_| Fit::No),
+                    // `known_skip` does not validate the UTF-8 of strings, so parse the value to get the error.
+                    Err(_) => Jiter::new(value).next_value().map(|_| Fit::Rejected),
                 };
             }
             _ if next.is_num() => {
@@ -128,12 +129,13 @@ impl Scalars {
                     self.push_number(str::from_utf8(json.known_number_bytes(next)?).unwrap_or_default())
                 );
             }
-            _ => return json.known_skip(next).map(|()| Fit::No),
+            _ => return json.known_skip(next).map(|()| Fit::Rejected),
         }
         Ok(Fit::Exact)
     }
 
-    /// Adds a number of at most 18 digits if that is simple and exact. Otherwise it is left to [`Self::read`].
+    /// Fast path: appends a number of at most 18 digits if the conversion is simple and exact. Otherwise it returns false, and the caller
+    /// uses [`Self::read`].
     #[inline]
     pub(super) fn push_plain(&mut self, PlainNumber { is_negative, digits, scale }: PlainNumber) -> bool {
         const POWERS: [f64; 16] =
@@ -141,7 +143,7 @@ impl Scalars {
         let signed = if is_negative { -(digits as i64) } else { digits as i64 };
         match &mut self.values {
             Values::Integers(values) if scale == 0 => values.push(signed),
-            // Both operands are exact, so the quotient is the nearest double.
+            // The dividend and the divisor are exact as doubles, so the quotient is the nearest double.
             Values::Floats(values, _)
                 if digits < 10_u64.pow(15) && scale < POWERS.len() && (digits > 0 || !is_negative) =>
             {
@@ -152,7 +154,7 @@ impl Scalars {
         true
     }
 
-    /// Adds a string of JSON.
+    /// Appends the contents of a JSON string.
     pub(super) fn push_string(&mut self, text: &str) -> Fit {
         self.push_text(text, false)
     }
@@ -161,21 +163,21 @@ impl Scalars {
         self.push_text(cell, true)
     }
 
-    /// A string of JSON, or a cell.
+    /// Converts the contents of a JSON string or a CSV cell to the column's type, and appends the value if it fits.
     fn push_text(&mut self, text: &str, is_cell: bool) -> Fit {
         let is_lenient = is_cell || !self.is_inferred;
-        let word = if is_lenient { text.trim_ascii() } else { text };
+        let trimmed = if is_lenient { text.trim_ascii() } else { text };
         match &mut self.values {
-            Values::Texts(..) if self.takes_nothing => Fit::No,
-            // Arrow's cast would count it in the column's unit.
-            Values::Texts(..) if self.is_time_of_day && word.parse::<i64>().is_ok() => Fit::No,
-            Values::Texts(ends, all) => push_bytes(ends, all, text.as_bytes()),
-            Values::Bytes(ends, all) => push_bytes(ends, all, &bytes::from_text(text)),
+            Values::Texts(..) if self.accepts_only_null => Fit::Rejected,
+            // Reject an integer as a time of day, because Arrow's cast would read it as a count of the column's unit.
+            Values::Texts(..) if self.is_time_of_day && trimmed.parse::<i64>().is_ok() => Fit::Rejected,
+            Values::Texts(offsets, buffer) => push_bytes(offsets, buffer, text.as_bytes()),
+            Values::Bytes(offsets, buffer) => push_bytes(offsets, buffer, &bytes::from_text(text)),
             Values::Booleans(values) => {
                 let count = if self.is_inferred { usize::from(is_cell) } else { usize::MAX };
                 let spellings =
                     [["false", "true"], ["0", "1"], ["f", "t"], ["no", "yes"], ["n", "y"], ["off", "on"]];
-                let value = |pair: &[&str; 2]| pair.iter().position(|known| known.eq_ignore_ascii_case(word));
+                let value = |pair: &[&str; 2]| pair.iter().position(|spelling| spelling.eq_ignore_ascii_case(trimmed));
                 push(
                     values,
                     spellings.iter().take(count).find_map(value).map(|value| (value == 1, true)),
@@ -184,22 +186,22 @@ impl Scalars {
             }
             Values::Times(values, unit_nanos, has_zone) => {
                 let time = match (self.is_inferred, *unit_nanos) {
-                    (false, DAY_NANOS) if Number::parse(word).is_some() => return self.push_number(word),
-                    (false, _) => Time::any(word),
-                    (true, DAY_NANOS) => time::date(word),
-                    (true, _) => Time::rfc3339(word)
-                        .or_else(|| time::date(word).filter(|_| is_cell))
+                    (false, DAY_NANOS) if Number::parse(trimmed).is_some() => return self.push_number(trimmed),
+                    (false, _) => Time::any(trimmed),
+                    (true, DAY_NANOS) => time::date(trimmed),
+                    (true, _) => Time::rfc3339(trimmed)
+                        .or_else(|| time::date(trimmed).filter(|_| is_cell))
                         .filter(|time| time.has_zone == *has_zone),
                 };
                 push(values, time.and_then(|time| time.in_units_of(*unit_nanos)), self.is_inferred)
             }
             _ if self.is_inferred
-                && Number::parse(word)
-                    .map_or(!is_cell && !NOT_FINITE.contains(&word), |number| number.is_code()) =>
+                && Number::parse(trimmed)
+                    .map_or(!is_cell && !NOT_FINITE.contains(&trimmed), |number| number.is_code()) =>
             {
-                Fit::No
+                Fit::Rejected
             }
-            _ => self.push_number(word),
+            _ => self.push_number(trimmed),
         }
     }
 
@@ -210,10 +212,10 @@ impl Scalars {
                 let value = text.parse().ok().or_else(|| number()?.to_i64());
                 push(values, value.map(|value| (value, true)), true)
             }
-            Values::Floats(values, largest) => {
+            Values::Floats(values, magnitude_max) => {
                 let value = match number() {
                     Some(number) if is_inferred => number.to_exact_f64(),
-                    Some(_) => text.parse::<f64>().ok().filter(|value| value.abs() <= *largest),
+                    Some(_) => text.parse::<f64>().ok().filter(|value| value.abs() <= *magnitude_max),
                     None => not_finite(text),
                 };
                 push(values, value.map(|value| (value, true)), true)
@@ -232,7 +234,7 @@ impl Scalars {
                 });
                 push(values, count, false)
             }
-            _ => Fit::No,
+            _ => Fit::Rejected,
         }
     }
 
@@ -242,17 +244,18 @@ impl Scalars {
             Values::Floats(values, _) => values.resize(rows, 0.0),
             Values::Decimals(values, _) => values.resize(rows, i256::ZERO),
             Values::Booleans(values) => values.resize(rows, false),
-            Values::Texts(ends, all) | Values::Bytes(ends, all) => all.truncate(resize_ends(ends, rows)),
+            Values::Texts(offsets, buffer) | Values::Bytes(offsets, buffer) => buffer.truncate(resize_offsets(offsets, rows)),
         }
     }
 
-    /// The values as they were gathered, and in their type. There, those that are out of its range are NULL.
+    /// Returns the values as they were buffered, and the same values cast to `data_type`. In the second array, out-of-range values are
+    /// NULL.
     pub(super) fn finish(
         self,
         nulls: Option<NullBuffer>,
         data_type: &DataType,
     ) -> Result<(ArrayRef, ArrayRef)> {
-        let plain: ArrayRef = match self.values {
+        let uncast: ArrayRef = match self.values {
             Values::Times(values, ..) if *data_type != DataType::Date32 => {
                 let counts = Int64Array::new(values.into(), nulls);
                 make_array(counts.into_data().into_builder().data_type(data_type.clone()).build()?)
@@ -265,19 +268,19 @@ impl Scalars {
                 Arc::new(Decimal256Array::new(values.into(), nulls).with_precision_and_scale(76, scale)?)
             }
             Values::Booleans(values) => Arc::new(BooleanArray::new(values.into(), nulls)),
-            Values::Texts(ends, all) => {
-                Arc::new(StringArray::try_new(OffsetBuffer::new(ends.into()), all.into(), nulls)?)
+            Values::Texts(offsets, buffer) => {
+                Arc::new(StringArray::try_new(OffsetBuffer::new(offsets.into()), buffer.into(), nulls)?)
             }
-            Values::Bytes(ends, all) => {
-                Arc::new(BinaryArray::try_new(OffsetBuffer::new(ends.into()), all.into(), nulls)?)
+            Values::Bytes(offsets, buffer) => {
+                Arc::new(BinaryArray::try_new(OffsetBuffer::new(offsets.into()), buffer.into(), nulls)?)
             }
         };
-        let typed = cast(&plain, data_type)?;
-        Ok((plain, typed))
+        let typed = cast(&uncast, data_type)?;
+        Ok((uncast, typed))
     }
 }
 
-/// Adds a value, which comes with whether it is exact.
+/// Appends a value, which is paired with a flag that is true if it is exact. With `must_be_exact`, a rounded value is rejected.
 #[inline]
 fn push<T>(values: &mut Vec<T>, value: Option<(T, bool)>, must_be_exact: bool) -> Fit {
     match value {
@@ -285,12 +288,12 @@ fn push<T>(values: &mut Vec<T>, value: Option<(T, bool)>, must_be_exact: bool) -
             values.push(value);
             if is_exact { Fit::Exact } else { Fit::Rounded }
         }
-        _ => Fit::No,
+        _ => Fit::Rejected,
     }
 }
 
-fn push_bytes(ends: &mut Vec<i32>, all: &mut Vec<u8>, value: &[u8]) -> Fit {
-    all.extend_from_slice(value);
-    ends.push(all.len() as i32);
+fn push_bytes(offsets: &mut Vec<i32>, buffer: &mut Vec<u8>, value: &[u8]) -> Fit {
+    buffer.extend_from_slice(value);
+    offsets.push(buffer.len() as i32);
     Fit::Exact
 }

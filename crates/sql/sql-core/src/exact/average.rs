@@ -1,6 +1,6 @@
-//! `avg` of 64-bit integers, whose sum is exact. DataFusion adds them as doubles, which lose the last digits of each.
+//! An `avg` of 64-bit integers that computes their sum exactly. DataFusion's adds them as doubles, which loses the last digits of each.
 //!
-//! Its state is not DataFusion's, so materialized views don't use it.
+//! Its accumulator state differs from DataFusion's, so materialized views don't use it.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use datafusion::{
     },
 };
 
-const SUM: DataType = DataType::Decimal128(38, 0);
+const SUM_TYPE: DataType = DataType::Decimal128(38, 0);
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct ExactAverage(Signature);
@@ -46,7 +46,7 @@ impl AggregateUDFImpl for ExactAverage {
     fn state_fields(&self, args: StateFieldsArgs<'_>) -> Result<Vec<FieldRef>> {
         let field =
             |part, data_type| Arc::new(Field::new(format_state_name(args.name, part), data_type, true));
-        Ok(vec![field("count", DataType::Int64), field("sum", SUM)])
+        Ok(vec![field("count", DataType::Int64), field("sum", SUM_TYPE)])
     }
 
     fn accumulator(&self, _: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
@@ -58,7 +58,7 @@ impl AggregateUDFImpl for ExactAverage {
     }
 
     fn create_groups_accumulator(&self, _: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
-        Ok(Box::<Means>::default())
+        Ok(Box::<GroupedMeans>::default())
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
@@ -70,7 +70,7 @@ impl AggregateUDFImpl for ExactAverage {
     }
 }
 
-/// The sum can't overflow before the count does.
+/// The accumulator of one average. The sum can't overflow before the count does.
 #[derive(Debug, Clone, Copy, Default)]
 struct Mean {
     count: i64,
@@ -92,31 +92,31 @@ impl Mean {
     }
 }
 
-/// A mean for each row. It is empty for NULL, and for a row that the filter rejects.
-fn of_rows<'a>(values: &'a ArrayRef, filter: Option<&'a BooleanArray>) -> impl Iterator<Item = Mean> + 'a {
-    let is_taken = move |row| filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
+/// Returns a one-value accumulator for each row. It is empty for NULL, and for a row that the filter rejects.
+fn means_from_rows<'a>(values: &'a ArrayRef, filter: Option<&'a BooleanArray>) -> impl Iterator<Item = Mean> + 'a {
+    let is_selected = move |row| filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
     let values = values.as_primitive::<Int64Type>().iter().enumerate();
-    values.map(move |(row, value)| value.filter(|_| is_taken(row)).map(Mean::of).unwrap_or_default())
+    values.map(move |(row, value)| value.filter(|_| is_selected(row)).map(Mean::of).unwrap_or_default())
 }
 
-fn of_states(states: &[ArrayRef]) -> impl Iterator<Item = Mean> + '_ {
+fn means_from_states(states: &[ArrayRef]) -> impl Iterator<Item = Mean> + '_ {
     let (counts, sums) = (states[0].as_primitive::<Int64Type>(), states[1].as_primitive::<Decimal128Type>());
     counts.iter().zip(sums).map(|(count, sum)| Mean { count: count.unwrap_or(0), sum: sum.unwrap_or(0) })
 }
 
 fn to_states(means: impl Iterator<Item = Mean>) -> Vec<ArrayRef> {
     let (counts, sums): (Vec<_>, Vec<_>) = means.map(|mean| (mean.count, mean.sum)).unzip();
-    vec![Arc::new(Int64Array::from(counts)), Arc::new(Decimal128Array::from(sums).with_data_type(SUM))]
+    vec![Arc::new(Int64Array::from(counts)), Arc::new(Decimal128Array::from(sums).with_data_type(SUM_TYPE))]
 }
 
 impl Accumulator for Mean {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        of_rows(&values[0], None).for_each(|row| self.add(row));
+        means_from_rows(&values[0], None).for_each(|row| self.add(row));
         Ok(())
     }
 
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
-        of_rows(&values[0], None).for_each(|row| self.add(Self { count: -row.count, sum: -row.sum }));
+        means_from_rows(&values[0], None).for_each(|row| self.add(Self { count: -row.count, sum: -row.sum }));
         Ok(())
     }
 
@@ -125,7 +125,7 @@ impl Accumulator for Mean {
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
-        of_states(states).for_each(|state| self.add(state));
+        means_from_states(states).for_each(|state| self.add(state));
         Ok(())
     }
 
@@ -142,11 +142,11 @@ impl Accumulator for Mean {
     }
 }
 
-/// The means of many groups.
+/// The accumulators of a grouped average, by group index.
 #[derive(Default)]
-struct Means(Vec<Mean>);
+struct GroupedMeans(Vec<Mean>);
 
-impl Means {
+impl GroupedMeans {
     fn add(&mut self, means: impl Iterator<Item = Mean>, groups: &[usize], count: usize) -> Result<()> {
         self.0.resize(count, Mean::default());
         means.zip(groups).for_each(|(mean, group)| self.0[*group].add(mean));
@@ -154,7 +154,7 @@ impl Means {
     }
 }
 
-impl GroupsAccumulator for Means {
+impl GroupsAccumulator for GroupedMeans {
     fn update_batch(
         &mut self,
         values: &[ArrayRef],
@@ -162,11 +162,11 @@ impl GroupsAccumulator for Means {
         filter: Option<&BooleanArray>,
         count: usize,
     ) -> Result<()> {
-        self.add(of_rows(&values[0], filter), groups, count)
+        self.add(means_from_rows(&values[0], filter), groups, count)
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef], groups: &[usize], count: usize) -> Result<()> {
-        self.add(of_states(states), groups, count)
+        self.add(means_from_states(states), groups, count)
     }
 
     fn evaluate(&mut self, emit: EmitTo) -> Result<ArrayRef> {
@@ -178,7 +178,7 @@ impl GroupsAccumulator for Means {
     }
 
     fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
-        Ok(to_states(of_rows(&values[0], filter)))
+        Ok(to_states(means_from_rows(&values[0], filter)))
     }
 
     fn size(&self) -> usize {

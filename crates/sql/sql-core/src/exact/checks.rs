@@ -1,7 +1,7 @@
-//! The rule after DataFusion's type coercion: it replaces the arithmetic, the casts and the sums that would wrap or cut off, and the `IN`
-//! lists that would lose their NULLs.
+//! The analyzer rule that runs after DataFusion's type coercion. It replaces the arithmetic, casts and sums that would wrap or truncate,
+//! and the `IN` lists that would lose their NULLs.
 //!
-//! Invariant: no expression changes its type, its name or whether it may be NULL.
+//! Invariant: no expression changes its type, name or nullability.
 
 use std::{mem::take, sync::Arc};
 
@@ -28,9 +28,9 @@ use super::{
 use crate::quantified;
 
 #[derive(Debug)]
-pub(super) struct Checks(pub(super) Reporter);
+pub(super) struct OverflowChecks(pub(super) Reporter);
 
-impl AnalyzerRule for Checks {
+impl AnalyzerRule for OverflowChecks {
     fn name(&self) -> &str {
         "exact_checks"
     }
@@ -44,7 +44,7 @@ impl AnalyzerRule for Checks {
     }
 }
 
-impl Checks {
+impl OverflowChecks {
     fn expr(&self, mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
         let has_changed = match &mut expr {
             Expr::InList(test) if test.list.iter().any(quantified::is_null) => {
@@ -65,7 +65,7 @@ impl Checks {
                 WindowFunctionDefinition::WindowUDF(_) => false,
             },
             Expr::ScalarFunction(call) if call.func.name() == "date_bin" => {
-                call.args.get_mut(1).is_some_and(|time| self.check_reach(time, schema))
+                call.args.get_mut(1).is_some_and(|time| self.check_nanosecond_range(time, schema))
             }
             Expr::BinaryExpr(BinaryExpr {
                 op: Operator::BitwiseShiftLeft | Operator::BitwiseShiftRight,
@@ -74,7 +74,7 @@ impl Checks {
             }) => self.check_shift(right, schema),
             _ => false,
         };
-        let Some((kind, to)) = checked(&expr, schema) else {
+        let Some((kind, to)) = checked_operation(&expr, schema) else {
             return Transformed::new_transformed(expr, has_changed);
         };
         let args = match expr {
@@ -89,15 +89,15 @@ impl Checks {
         Transformed::yes(Operation::call(kind, args, &to, &self.0))
     }
 
-    /// DataFusion takes the count of a shift modulo the bits of its type.
+    /// Adds a range check to the count of a bit shift, which DataFusion would take modulo the bit width of the type.
     fn check_shift(&self, count: &mut Expr, schema: &DFSchema) -> bool {
         let Some(to) = count.get_type(schema).ok().filter(DataType::is_integer) else { return false };
         *count = Operation::call(Kind::Shift, vec![count.clone()], &to, &self.0);
         true
     }
 
-    /// `date_bin` gives NULL for a time that nanoseconds don't reach.
-    fn check_reach(&self, time: &mut Expr, schema: &DFSchema) -> bool {
+    /// Adds a range check to the timestamp argument of `date_bin`, which would return NULL outside the range of nanosecond timestamps.
+    fn check_nanosecond_range(&self, time: &mut Expr, schema: &DFSchema) -> bool {
         let Ok(to @ DataType::Timestamp(TimeUnit::Microsecond, _)) = time.get_type(schema) else {
             return false;
         };
@@ -106,8 +106,8 @@ impl Checks {
     }
 }
 
-/// The operation that takes the place of an expression, and its type.
-fn checked(expr: &Expr, schema: &DFSchema) -> Option<(Kind, DataType)> {
+/// Returns the checked operation that replaces an expression, and its result type. Returns `None` if the expression needs no check.
+fn checked_operation(expr: &Expr, schema: &DFSchema) -> Option<(Kind, DataType)> {
     use Operator::{Divide, Minus, Modulo, Multiply, Plus};
     match expr {
         Expr::BinaryExpr(BinaryExpr {
@@ -115,7 +115,7 @@ fn checked(expr: &Expr, schema: &DFSchema) -> Option<(Kind, DataType)> {
         }) => {
             let to = expr.get_type(schema).ok()?;
             let may_overflow = match to {
-                // A result with fewer digits has room for any operands.
+                // Only a decimal result at its maximum precision can overflow. A smaller precision is enough for any operands.
                 DataType::Decimal32(9, _)
                 | DataType::Decimal64(18, _)
                 | DataType::Decimal128(38, _)
@@ -132,7 +132,7 @@ fn checked(expr: &Expr, schema: &DFSchema) -> Option<(Kind, DataType)> {
             Some((Kind::Negate, expr.get_type(schema).ok().filter(DataType::is_signed_integer)?))
         }
         Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
-            // PostgreSQL and DuckDB read 2.5 as a decimal.
+            // Round a literal as a decimal, because PostgreSQL and DuckDB parse 2.5 as one.
             let ties = if literal(value).is_some() { Ties::AwayFromZero } else { Ties::ToEven };
             let kind = Kind::Cast { ties, is_try: matches!(expr, Expr::TryCast(_)) };
             convert::differs_from_arrow(&value.get_type(schema).ok()?, field.data_type())
@@ -143,7 +143,7 @@ fn checked(expr: &Expr, schema: &DFSchema) -> Option<(Kind, DataType)> {
 }
 
 fn check_sum(function: &mut Arc<AggregateUDF>, args: &[Expr], schema: &DFSchema) -> bool {
-    let is_exact = |arg: &Expr| arg.get_type(schema).is_ok_and(|of| of.is_integer() || of.is_decimal());
+    let is_exact = |arg: &Expr| arg.get_type(schema).is_ok_and(|data_type| data_type.is_integer() || data_type.is_decimal());
     let wraps = function.name() == "sum"
         && function.inner().downcast_ref::<CheckedSum>().is_none()
         && args.iter().all(is_exact);

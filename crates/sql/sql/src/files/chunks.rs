@@ -5,10 +5,10 @@ use futures_util::{StreamExt as _, TryFutureExt as _};
 
 use super::file::File;
 pub(super) use crate::unpack::Chunks;
-use crate::unpack::unpacked;
+use crate::unpack::decompress;
 
 pub(super) fn chunks(file: &File) -> Chunks {
     let file = file.clone();
-    let open = async move { unpacked(file.name, file.store.get(&file.meta.location).await?.payload).await };
+    let open = async move { decompress(file.name, file.store.get(&file.meta.location).await?.payload).await };
     open.try_flatten_stream().fuse().boxed()
 }

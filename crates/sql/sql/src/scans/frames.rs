@@ -22,7 +22,7 @@ use datafusion::{
 };
 use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream::BoxStream};
 
-use crate::unpack::unpacked;
+use crate::unpack::decompress;
 
 /// None if the scan's files are not compressed. Nothing can be pushed into the new scan.
 pub(super) fn with_all_frames(scan: &FileScanConfig) -> Option<FileScanConfig> {
@@ -93,7 +93,7 @@ impl fmt::Display for UnpackingStore {
 impl ObjectStore for UnpackingStore {
     async fn get_opts(&self, path: &Path, options: GetOptions) -> object_store::Result<GetResult> {
         let packed = self.0.get_opts(path, options).await?;
-        let chunks = unpacked(path.to_string(), packed.payload).try_flatten_stream();
+        let chunks = decompress(path.to_string(), packed.payload).try_flatten_stream();
         let bytes =
             chunks.map_err(|error| object_store::Error::Generic { store: "file", source: error.into() });
         Ok(GetResult { payload: GetResultPayload::Stream(bytes.fuse().boxed()), ..packed })

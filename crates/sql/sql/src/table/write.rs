@@ -61,7 +61,7 @@ impl Stored {
                     .write(&writing.state, |table| writing.insert(table, rows.clone(), how).boxed())
                     .await;
             }
-            WriteOp::Update | WriteOp::Delete => Change::of(&statement.input)?,
+            WriteOp::Update | WriteOp::Delete => Change::from_plan(&statement.input)?,
             WriteOp::Truncate => Change { condition: None, assignments: None },
             _ => {
                 return not_impl_err!(
@@ -138,7 +138,7 @@ impl Writing<'_> {
 
     async fn change(&self, table: DeltaTable, change: &Change) -> Result<u64> {
         let rows = self.rows(&table).await?;
-        let count = change.matching(rows.clone())?.count().await? as u64;
+        let count = change.matching_rows(rows.clone())?.count().await? as u64;
         let condition = hide_floats(change.condition.clone().unwrap_or(lit(true)), rows.schema())?;
         let writer = writer_of(&table)?;
         match &change.assignments {
@@ -159,7 +159,7 @@ impl Writing<'_> {
                     if condition.is_volatile() || keys.iter().any(|(_, value)| value.is_volatile()) {
                         return plan_err!("a primary key can't be changed by a volatile expression");
                     }
-                    check_unique(change.applied(rows)?, self.key).await?;
+                    check_unique(change.apply_to(rows)?, self.key).await?;
                 }
                 let mut update = table.update().with_writer_properties(writer).with_predicate(condition);
                 for (column, value) in assignments {

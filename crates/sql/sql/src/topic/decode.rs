@@ -23,7 +23,7 @@ use klamm_sql_core::{Fault, FaultKind, bytes::to_text, json::Decoded};
 use super::{
     format::texts,
     hidden,
-    registry::{Resolved, Resolver},
+    registry::{ResolvedBatch, Resolver},
 };
 use crate::entry::{Format, Layout};
 
@@ -115,12 +115,12 @@ impl Decoder {
             true => Decoded::default(),
             false => self.layout.decode(&self.all, &self.wanted, values)?,
         };
-        let Resolved { mut errors, lacking_fields, .. } = resolved.unwrap_or_default();
+        let ResolvedBatch { mut errors, unmapped_fields, .. } = resolved.unwrap_or_default();
         errors.extend(unreadable);
         if self.layout.inference.is_none() {
             errors.extend(faults.drain(..).map(|fault| (fault.row, fault.reason())));
         }
-        faults.extend(lacking_fields);
+        faults.extend(unmapped_fields);
         errors.sort_by_key(|(row, _)| *row);
         errors.dedup_by_key(|(row, _)| *row);
         let (new_fields, misfits) = faults.into_iter().partition(|fault| fault.kind == FaultKind::NewField);

@@ -25,7 +25,7 @@ impl Scan {
         let (progress, topic) = (&self.progress, &fetched.of.topic);
         let place = |row: usize| place(&fetched.of, &fetched.records[row]);
         if let Some(message) = self.learn(fetched, &decoded) {
-            let pass = (!self.has_pass.swap(true, Relaxed)).then(|| self.pass());
+            let pass = (!self.is_pass_requested.swap(true, Relaxed)).then(|| self.pass());
             match (progress.guesses.writes(), decoded.misfits.is_empty()) {
                 (true, false) => return Err(ErrorKind::Invalid.because(message)),
                 (false, false) => return Err(progress.guesses.refuted(message, pass)),
@@ -66,7 +66,7 @@ impl Scan {
 
     async fn learn_all(&self) -> Result<Option<String>> {
         let (mut readers, mut first) = (JoinSet::new(), None);
-        for share in (0..self.shares.len()).filter(|_| self.learner.is_some() && self.decoder.is_guessing()) {
+        for share in (0..self.reader_ranges.len()).filter(|_| self.learner.is_some() && self.decoder.is_guessing()) {
             let (scan, mut reader) = (self.clone(), Reader::new(self, share));
             readers.spawn(async move {
                 let mut first = None;

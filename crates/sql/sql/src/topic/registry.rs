@@ -16,6 +16,6 @@ pub(crate) use self::discover::has_schemas;
 pub(super) use self::{
     discover::discover,
     framing::framed,
-    read::{Resolved, Resolver},
+    read::{ResolvedBatch, Resolver},
     write::Encoder,
 };

@@ -1,4 +1,4 @@
-//! Reads ranges of partitions.
+//! A DataFusion data source that reads offset ranges of a topic's partitions.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -23,49 +23,49 @@ use klamm_client::{At, Client, Error, Fetched, Fetcher, Filter, Isolation, Topic
 use super::{Decoder, learnt::Learner, unseen::Unseen};
 use crate::{error::of_broker, progress::Progress};
 
-/// A larger response would hold up the broker's other clients for longer.
+/// The size limit of a fetch response. A larger response would delay the broker's other clients for longer.
 const RESPONSE_BYTES: i32 = 1 << 20;
-/// What is decoded at a time, uncompressed.
+/// The number of uncompressed bytes that are decoded at a time.
 const FETCH_BYTES: usize = 4 << 20;
 
-/// A partition, and a half-open range of its offsets.
-pub(crate) type Range = (TopicPartition, i64, i64);
+/// A partition and a half-open range of its offsets.
+pub(crate) type PartitionRange = (TopicPartition, i64, i64);
 
-/// What a query reads of a topic.
+/// A query's scan of one topic: the offset ranges to read, and how to decode their records.
 #[derive(Clone)]
 pub(crate) struct Scan {
     pub(crate) client: Client,
     pub(crate) progress: Arc<Progress>,
     pub(crate) decoder: Arc<Decoder>,
-    /// The ranges of each reader.
-    pub(crate) shares: Vec<Vec<Range>>,
-    /// The broker need not send other records.
+    /// The offset ranges that are assigned to each parallel reader.
+    pub(crate) reader_ranges: Vec<Vec<PartitionRange>>,
+    /// A filter that is pushed down to the broker, which may omit the records that don't match.
     pub(crate) filter: Option<Filter>,
-    /// Learns from misfits, if the columns are inferred.
+    /// Widens the inferred columns when a value does not fit. `None` unless the columns are inferred.
     pub(crate) learner: Option<Learner>,
-    /// Whether one of its readers has asked for a pass over all shares.
-    pub(crate) has_pass: Arc<AtomicBool>,
-    /// Rows beyond this number are not wanted.
+    /// Whether one of the readers has already requested an inference pass over all ranges of the scan.
+    pub(crate) is_pass_requested: Arc<AtomicBool>,
+    /// The maximum number of rows that the query needs.
     pub(crate) limit: Option<usize>,
-    /// Looks for misspelt columns, if they are declared and the whole topic is read.
+    /// Detects misspelled column names. It is set only if the columns are declared and the entire topic is read.
     pub(crate) unseen: Option<Arc<Unseen>>,
 }
 
 impl fmt::Debug for Scan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let range = |(of, from, to): &Range| format!("{of} {from}..{to}");
-        f.write_str(&self.shares.iter().flatten().map(range).collect::<Vec<_>>().join(", "))
+        let range = |(partition, from, to): &PartitionRange| format!("{partition} {from}..{to}");
+        f.write_str(&self.reader_ranges.iter().flatten().map(range).collect::<Vec<_>>().join(", "))
     }
 }
 
-/// Reads one share.
+/// Fetches the offset ranges that a scan assigns to one parallel reader.
 pub(super) struct Reader {
     fetcher: Fetcher,
     progress: Arc<Progress>,
-    /// The offsets that are not read yet.
-    unread: BTreeMap<TopicPartition, std::ops::Range<i64>>,
+    /// The offsets of each partition that remain to be read.
+    unread: BTreeMap<TopicPartition, std::ops::PartitionRange<i64>>,
     fetched: VecDeque<Fetched>,
-    /// How many rows are wanted.
+    /// The number of rows that may still be returned under the scan's limit.
     left: usize,
 }
 
@@ -78,18 +78,18 @@ impl DataSource for Scan {
     }
 
     fn output_partitioning(&self) -> Partitioning {
-        Partitioning::UnknownPartitioning(self.shares.len().max(1))
+        Partitioning::UnknownPartitioning(self.reader_ranges.len().max(1))
     }
 
     fn eq_properties(&self) -> EquivalenceProperties {
         EquivalenceProperties::new(Arc::clone(self.decoder.schema()))
     }
 
-    /// By this, a join keeps its smaller side in memory. Markers and compaction make it an estimate.
+    /// Estimates the row count, which a join uses to keep its smaller side in memory. Transaction markers and compaction make it inexact.
     fn partition_statistics(&self, reader: Option<usize>) -> Result<Arc<Statistics>> {
-        let shares =
-            self.shares.iter().enumerate().filter(|(at, _)| reader.is_none_or(|reader| reader == *at));
-        let rows: i64 = shares.flat_map(|(_, ranges)| ranges).map(|(_, from, to)| to - from).sum();
+        let assignments =
+            self.reader_ranges.iter().enumerate().filter(|(index, _)| reader.is_none_or(|reader| reader == *index));
+        let rows: i64 = assignments.flat_map(|(_, ranges)| ranges).map(|(_, from, to)| to - from).sum();
         Ok(Arc::new(
             Statistics::new_unknown(self.decoder.schema()).with_num_rows(Precision::Inexact(rows as usize)),
         ))
@@ -119,7 +119,7 @@ impl DataSource for Scan {
         let batches = try_unfold(state, async |(mut reader, scan)| {
             let Some(fetched) = reader.read().await? else {
                 if let Some(unseen) = scan.unseen.as_ref().filter(|_| reader.left > 0) {
-                    unseen.finish().iter().for_each(|remark| scan.progress.warnings.note(remark));
+                    unseen.finish().iter().for_each(|warning| scan.progress.warnings.note(warning));
                 }
                 return Ok(None);
             };
@@ -134,10 +134,10 @@ impl DataSource for Scan {
 }
 
 impl Reader {
-    pub(super) fn new(scan: &Scan, share: usize) -> Self {
-        let ranges = scan.shares.get(share).map_or(&[][..], Vec::as_slice);
-        let begins = ranges.iter().map(|(of, from, _)| (of.clone(), *from)).collect();
-        let mut fetcher = Fetcher::new(scan.client.apart(), Isolation::ReadCommitted, begins)
+    pub(super) fn new(scan: &Scan, reader_index: usize) -> Self {
+        let ranges = scan.reader_ranges.get(reader_index).map_or(&[][..], Vec::as_slice);
+        let start_offsets = ranges.iter().map(|(partition, from, _)| (partition.clone(), *from)).collect();
+        let mut fetcher = Fetcher::new(scan.client.apart(), Isolation::ReadCommitted, start_offsets)
             .only(scan.filter.clone())
             .in_responses_of(RESPONSE_BYTES);
         fetcher.limit(FETCH_BYTES);
@@ -145,13 +145,13 @@ impl Reader {
         Self {
             fetcher,
             progress: Arc::clone(&scan.progress),
-            unread: ranges.iter().map(|(of, from, to)| (of.clone(), *from..*to)).collect(),
+            unread: ranges.iter().map(|(partition, from, to)| (partition.clone(), *from..*to)).collect(),
             fetched: VecDeque::new(),
             left: scan.limit.unwrap_or(usize::MAX),
         }
     }
 
-    /// The next records; None at the end.
+    /// Returns the next records, or `None` at the end of the ranges or at the limit.
     pub(super) async fn read(&mut self) -> Result<Option<Fetched>> {
         while self.left > 0 {
             if let Some(mut fetched) = self.fetched.pop_front() {
@@ -172,9 +172,9 @@ impl Reader {
             } else {
                 match self.fetcher.poll().await {
                     Ok(fetched) => self.fetched.extend(fetched),
-                    // Its time was over: the query goes on with what is left.
-                    Err(Error::OutOfRange { of, offset }) => {
-                        self.skip(of, offset).await.map_err(of_broker)?
+                    // Retention has deleted the offset, so the query continues with the remaining records.
+                    Err(Error::OutOfRange { of: partition, offset }) => {
+                        self.skip_deleted(partition, offset).await.map_err(of_broker)?
                     }
                     Err(error) => return Err(of_broker(error)),
                 }
@@ -183,30 +183,30 @@ impl Reader {
         Ok(None)
     }
 
-    /// Goes on where a partition begins by now.
-    async fn skip(&mut self, of: TopicPartition, offset: i64) -> klamm_client::Result<()> {
-        let begin = self.fetcher.client().offsets([&of], At::Earliest, true).await?[&of];
-        if begin <= offset {
-            return Err(Error::OutOfRange { of, offset });
+    /// Skips to the current log start offset of a partition, and counts the deleted offsets in a warning.
+    async fn skip_deleted(&mut self, partition: TopicPartition, offset: i64) -> klamm_client::Result<()> {
+        let log_start = self.fetcher.client().offsets([&partition], At::Earliest, true).await?[&partition];
+        if log_start <= offset {
+            return Err(Error::OutOfRange { of: partition, offset });
         }
-        let gone = self.unread.get(&of).map_or(0, |unread| begin.min(unread.end) - offset).max(0) as usize;
+        let deleted = self.unread.get(&partition).map_or(0, |unread| log_start.min(unread.end) - offset).max(0) as usize;
         self.progress.warnings.count(
             "offsets that were deleted before the statement read them",
-            gone,
-            || format!("{of} offset {offset}"),
+            deleted,
+            || format!("{partition} offset {offset}"),
         );
-        self.advance(&of, begin);
-        self.fetcher.seek(&of, begin);
+        self.advance(&partition, log_start);
+        self.fetcher.seek(&partition, log_start);
         Ok(())
     }
 
-    fn advance(&mut self, of: &TopicPartition, next: i64) {
-        let Some(unread) = self.unread.get_mut(of) else { return };
+    fn advance(&mut self, partition: &TopicPartition, next: i64) {
+        let Some(unread) = self.unread.get_mut(partition) else { return };
         self.progress.read.fetch_add(next.min(unread.end) - unread.start, Relaxed);
         unread.start = next;
         if next >= unread.end {
-            self.unread.remove(of);
-            self.fetcher.pause([of]);
+            self.unread.remove(partition);
+            self.fetcher.pause([partition]);
         }
     }
 }

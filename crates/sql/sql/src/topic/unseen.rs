@@ -1,7 +1,7 @@
-//! The declared columns that no record of a JSON topic has. Their names are probably wrong.
+//! Detects declared columns that no record of a JSON topic has. Their names are probably misspelled.
 //!
-//! Contract: a column is reported only after all readers have read their whole shares, and only if some record has a field that no column
-//! takes. So a column that was added ahead of its producers is not.
+//! Contract: a column is reported only after all readers have read all of their ranges, and only if some record has a field that matches no
+//! column. So a column that was added before the producers write it is not reported.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use klamm_sql_core::excerpt;
 use parking_lot::Mutex;
 use serde_json::value::RawValue;
 
-/// What the readers of one scan have not seen.
+/// Tracks the declared columns that no reader of a scan has found in any record so far.
 pub(crate) struct Unseen {
     topic: String,
     declared: Fields,
@@ -23,22 +23,23 @@ pub(crate) struct Unseen {
 
 struct State {
     columns: Vec<String>,
-    /// A field that no column takes.
+    /// An example of a record field that matches no declared column.
     undeclared: Option<String>,
-    /// How many have not finished.
+    /// The number of readers that have not finished.
     readers: usize,
 }
 
 impl Unseen {
-    /// For those of the `declared` columns that are `wanted`.
-    pub(super) fn new(topic: &str, declared: Fields, wanted: &Schema, readers: usize) -> Self {
+    /// Creates a tracker for the `declared` columns that are also in the `projection`.
+    pub(super) fn new(topic: &str, declared: Fields, projection: &Schema, readers: usize) -> Self {
         let names = declared.iter().map(|field| field.name());
-        let columns = names.filter(|name| wanted.column_with_name(name).is_some()).cloned().collect();
+        let columns = names.filter(|name| projection.column_with_name(name).is_some()).cloned().collect();
         let state = Mutex::new(State { columns, undeclared: None, readers });
         Self { topic: topic.to_owned(), declared, state }
     }
 
-    /// The records are parsed again only while a column has had nothing but NULL.
+    /// Stops tracking the columns that occur in these records. The records are parsed a second time only while some column has been all
+    /// NULL.
     pub(super) fn observe(&self, records: &[Record], rows: &RecordBatch) {
         let is_null = |name: &String| {
             rows.column_by_name(name).is_some_and(|column| column.logical_null_count() == column.len())
@@ -65,17 +66,17 @@ impl Unseen {
         self.declared.iter().any(|field| field.name().eq_ignore_ascii_case(name))
     }
 
-    /// A reader has read its whole share. The last one gets the warnings.
+    /// Records that a reader has read all of its ranges. Returns the warnings to the last reader, and nothing to the others.
     pub(super) fn finish(&self) -> Vec<String> {
         let mut state = self.state.lock();
         state.readers = state.readers.saturating_sub(1);
-        let (0, Some(other)) = (state.readers, &state.undeclared) else { return Vec::new() };
-        let (topic, other) = (&self.topic, excerpt(other.as_bytes()));
-        let remark = |column: &String| {
+        let (0, Some(example)) = (state.readers, &state.undeclared) else { return Vec::new() };
+        let (topic, example) = (&self.topic, excerpt(example.as_bytes()));
+        let warning = |column: &String| {
             format!(
-                "the column {column} of {topic} is NULL, since no record has such a field; check its name (one field without a column is {other})"
+                "the column {column} of {topic} is NULL, since no record has such a field; check its name (one field without a column is {example})"
             )
         };
-        state.columns.iter().map(remark).collect()
+        state.columns.iter().map(warning).collect()
     }
 }

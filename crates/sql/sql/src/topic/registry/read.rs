@@ -1,7 +1,8 @@
-//! Reads framed values by their writers' schemas, and gives what the topic's format decodes: JSON, or Avro of the declared schema.
+//! Decodes values in the schema registry's framing with their writer schemas, and converts them to the input of the topic's format: JSON,
+//! or Avro in the declared schema.
 //!
-//! Contract: a record is resolved to the reader schema of its type. Without one, or if that can't hold it, its fields go to the columns of
-//! their names. So a view goes on when a field is removed or widened, and each value that this changes has an error.
+//! Contract: a record is resolved to the reader schema of its record type. If there is none, or the resolution fails, its fields are mapped
+//! to columns by name. So a view keeps running when a field is removed or widened, and each value that this changes gets an error.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -29,55 +30,55 @@ use crate::{
     error::{is_out_of_reach, of_registry},
 };
 
-const READINGS_MAX: usize = 256;
-/// Names and defaults make a record's JSON far longer than the record.
+const READ_PLANS_MAX: usize = 256;
+/// The limit on the converted size of one batch. Field names and defaults can make a record's JSON far longer than its binary form.
 const BATCH_BYTES_MAX: usize = 1 << 30;
 
-/// The schemas that some records name, or why there is none.
-type Writers = HashMap<SchemaId, Result<Arc<Schema>, RegistryError>>;
-/// A schema, and for Protobuf the name of a message.
+/// The writer schemas of a batch of records by id, or the error from each lookup.
+type WriterSchemas = HashMap<SchemaId, Result<Arc<Schema>, RegistryError>>;
+/// Identifies a writer's record type: the schema id, and for Protobuf the message name.
 type WriterType = (SchemaId, Option<String>);
 
-/// Resolves the values of one topic, for some of its columns.
+/// Resolves the record values of one topic against their registry schemas, for the columns that a query reads.
 pub(in crate::topic) struct Resolver {
     registry: RegistryClient,
     subject: String,
     format: Format,
-    /// That of the declared schema of `avro-confluent`.
-    own_id: Option<u32>,
+    /// The registry id of the schema that an `avro-confluent` table declares.
+    declared_schema_id: Option<u32>,
     all: Fields,
     wanted: Fields,
-    finds_lacking_fields: bool,
-    /// Each with the name of its records.
+    reports_unmapped_fields: bool,
+    /// The reader schemas, each with the name of its record type. They are loaded on first use.
     readers: OnceCell<Vec<(Arc<Schema>, Option<String>)>>,
-    readings: Mutex<HashMap<WriterType, Arc<Reading>>>,
+    read_plans: Mutex<HashMap<WriterType, Arc<ReadPlan>>>,
 }
 
-/// A value for each record, and what was lost.
+/// The result of resolving a batch: a converted value for each record, the errors by row, and the fields that have no column.
 #[derive(Default)]
-pub(in crate::topic) struct Resolved {
+pub(in crate::topic) struct ResolvedBatch {
     pub(in crate::topic) records: Vec<Record>,
     pub(in crate::topic) errors: Vec<(usize, String)>,
-    pub(in crate::topic) lacking_fields: Vec<Fault>,
+    pub(in crate::topic) unmapped_fields: Vec<Fault>,
 }
 
-/// How the records of one writer's type are read.
-struct Reading {
+/// The cached plan for decoding the records of one writer type.
+struct ReadPlan {
     written: Shape,
     reader: Option<(Arc<Schema>, Shape)>,
-    /// Whether the reader is the writer's own schema.
+    /// Whether the reader schema equals the writer schema.
     is_identical: bool,
-    /// The error of a record that the reader can't hold.
-    doubt: Option<String>,
+    /// The error to report for a record that can't be resolved to the reader schema, if its column values may differ as a result.
+    fallback_error: Option<String>,
     aliases: BTreeSet<String>,
 }
 
-/// What became of one value.
+/// The result of resolving one record's value.
 #[derive(Default)]
-struct Outcome {
+struct ResolvedValue {
     value: Option<Bytes>,
     error: Option<String>,
-    lacking_field: Option<String>,
+    unmapped_field: Option<String>,
 }
 
 impl fmt::Debug for Resolver {
@@ -87,7 +88,8 @@ impl fmt::Debug for Resolver {
 }
 
 impl Resolver {
-    /// `takes_all_fields` if a field without a column is missing from the result.
+    /// Creates a resolver. `takes_all_fields` is true if the statement selects all fields, so that a field without a column would be
+    /// missing from its result.
     pub(in crate::topic) fn new(
         registry: RegistryClient,
         topic: &str,
@@ -99,40 +101,40 @@ impl Resolver {
             registry,
             subject: Side::Value.subject(topic),
             format: layout.format.clone(),
-            own_id: layout.schema_id,
+            declared_schema_id: layout.schema_id,
             all,
             wanted,
-            finds_lacking_fields: takes_all_fields && layout.has_reader_schemas(),
+            reports_unmapped_fields: takes_all_fields && layout.has_reader_schemas(),
             readers: OnceCell::new(),
-            readings: Mutex::default(),
+            read_plans: Mutex::default(),
         }
     }
 
-    /// None if the format decodes the records as they are.
-    pub(in crate::topic) async fn resolve(&self, records: &[Record]) -> Result<Option<Resolved>> {
+    /// Converts the values of a batch. Returns `None` if the topic's format can decode the records unchanged.
+    pub(in crate::topic) async fn resolve(&self, records: &[Record]) -> Result<Option<ResolvedBatch>> {
         if self.format == Format::Json && !records.iter().any(is_framed) {
             return Ok(None);
         }
         let readers = self.readers.get_or_try_init(|| self.find_readers()).await?;
         let writers = self.writers(records).await?;
-        let converts = self.wanted.iter().any(|field| convert::is_needed(field.data_type()));
-        let (mut resolved, mut bytes) = (Resolved::default(), 0);
+        let needs_conversion = self.wanted.iter().any(|field| convert::is_needed(field.data_type()));
+        let (mut resolved, mut bytes) = (ResolvedBatch::default(), 0);
         for (row, record) in records.iter().enumerate() {
             let outcome = match (framed(record), &self.format) {
-                (None, _) => Ok(Outcome::default()),
+                (None, _) => Ok(ResolvedValue::default()),
                 (Some(Err(_)), Format::Json) => {
-                    Ok(Outcome { value: record.value.clone(), ..Outcome::default() })
+                    Ok(ResolvedValue { value: record.value.clone(), ..ResolvedValue::default() })
                 }
-                // A header has named a schema that is not to be had, and the value may be JSON.
+                // Only a header named the schema, and the schema is unavailable. The value may be plain JSON, so pass it through.
                 (Some(Ok(framed)), Format::Json) if writers[&framed.id].is_err() && !has_prefix(record) => {
-                    Ok(Outcome { value: record.value.clone(), ..Outcome::default() })
+                    Ok(ResolvedValue { value: record.value.clone(), ..ResolvedValue::default() })
                 }
-                (Some(Err(why)), _) => Err(why),
+                (Some(Err(reason)), _) => Err(reason),
                 (Some(Ok(framed)), Format::AvroConfluent(_)) => self.as_avro(&framed, &writers, readers),
-                (Some(Ok(framed)), _) => self.as_json(&framed, &writers, readers, converts),
+                (Some(Ok(framed)), _) => self.as_json(&framed, &writers, readers, needs_conversion),
             };
-            let Outcome { value, error, lacking_field } =
-                outcome.unwrap_or_else(|why| Outcome { error: Some(why.to_string()), ..Outcome::default() });
+            let ResolvedValue { value, error, unmapped_field } =
+                outcome.unwrap_or_else(|reason| ResolvedValue { error: Some(reason.to_string()), ..ResolvedValue::default() });
             bytes += value.as_ref().map_or(0, Bytes::len);
             if bytes > BATCH_BYTES_MAX {
                 return Err(ErrorKind::OutOfMemory.because(format!(
@@ -140,9 +142,9 @@ impl Resolver {
                 )));
             }
             resolved.records.push(Record { value, ..Record::default() });
-            resolved.errors.extend(error.map(|why| (row, why)));
+            resolved.errors.extend(error.map(|reason| (row, reason)));
             let fault = |column| Fault { row, column, value: String::new(), kind: FaultKind::NewField };
-            resolved.lacking_fields.extend(lacking_field.map(fault));
+            resolved.unmapped_fields.extend(unmapped_field.map(fault));
         }
         Ok(Some(resolved))
     }
@@ -150,19 +152,19 @@ impl Resolver {
     async fn find_readers(&self) -> Result<Vec<(Arc<Schema>, Option<String>)>> {
         let mut readers = Vec::new();
         match &self.format {
-            // A schema that a registry would refuse still reads the records of its own id.
+            // Ignore a parse error: a declared schema that a registry would reject can still decode the records that carry its id.
             Format::AvroConfluent(text) => {
                 if let Ok(schema) = Schema::parse(SchemaType::Avro, text, Vec::new()) {
                     let name = schema.record_name(&[]);
                     readers.push((Arc::new(schema), name));
                 }
             }
-            Format::Registry(named) => {
-                for reader in named {
+            Format::Registry(reader_refs) => {
+                for reader in reader_refs {
                     let Some(id) = reader.schema_id() else { continue };
                     match self.registry.schema(&self.subject, id).await {
                         Ok(schema) => readers.push((schema, reader.name.clone())),
-                        // It was deleted, and the columns stay.
+                        // The schema was deleted from the registry. The table keeps its columns.
                         Err(RegistryError::Record(_)) => {}
                         Err(error) => return Err(of_registry(error)),
                     }
@@ -173,8 +175,8 @@ impl Resolver {
         Ok(readers)
     }
 
-    async fn writers(&self, records: &[Record]) -> Result<Writers> {
-        let (mut writers, needs_registry) = (Writers::new(), matches!(self.format, Format::Registry(_)));
+    async fn writers(&self, records: &[Record]) -> Result<WriterSchemas> {
+        let (mut writers, needs_registry) = (WriterSchemas::new(), matches!(self.format, Format::Registry(_)));
         for record in records {
             let Some(Ok(Framed { id, .. })) = framed(record) else { continue };
             if writers.contains_key(&id) {
@@ -190,105 +192,106 @@ impl Resolver {
         Ok(writers)
     }
 
-    fn reading(
+    fn read_plan(
         &self,
         (id, body): (SchemaId, &[u8]),
         writer: &Schema,
         readers: &[(Arc<Schema>, Option<String>)],
-    ) -> Result<Arc<Reading>, Mismatch> {
+    ) -> Result<Arc<ReadPlan>, Mismatch> {
         let key = (id, (writer.kind() == SchemaType::Protobuf).then(|| writer.record_name(body)).flatten());
-        if let Some(known) = self.readings.lock().get(&key) {
-            return Ok(Arc::clone(known));
+        if let Some(cached) = self.read_plans.lock().get(&key) {
+            return Ok(Arc::clone(cached));
         }
-        let shape = |of: RecordType<'_>| of.schema.shape(of.message()).map_err(|why| Mismatch::new(why.0));
+        let shape = |record_type: RecordType<'_>| record_type.schema.shape(record_type.message()).map_err(|error| Mismatch::new(error.0));
         let name = writer.record_name(body);
-        let own = RecordType { schema: writer, name: name.as_deref() };
-        let (written, aliases) = (shape(own)?, BTreeSet::new());
-        let mut reading = Reading { written, reader: None, is_identical: false, doubt: None, aliases };
+        let writer_type = RecordType { schema: writer, name: name.as_deref() };
+        let (writer_shape, aliases) = (shape(writer_type)?, BTreeSet::new());
+        let mut plan = ReadPlan { written: writer_shape, reader: None, is_identical: false, fallback_error: None, aliases };
         let mut types =
             readers.iter().map(|(schema, name)| (schema, RecordType { schema, name: name.as_deref() }));
-        if let Some((schema, reader)) = types.find(|(_, reader)| reader.reads(own)) {
+        if let Some((schema, reader)) = types.find(|(_, reader)| reader.reads(writer_type)) {
             let shape = shape(reader)?;
-            reading.is_identical =
+            plan.is_identical =
                 std::ptr::eq(&**schema, writer) || schema.canonical() == writer.canonical();
-            reading.doubt = columns::doubt(&shape, &reading.written, &self.wanted)
-                .map(|doubt| format!("{doubt} in the schema {id}"));
-            reading.aliases = convert::aliases(schema.text());
-            reading.reader = Some((Arc::clone(schema), shape));
+            plan.fallback_error = columns::doubt(&shape, &plan.written, &self.wanted)
+                .map(|difference| format!("{difference} in the schema {id}"));
+            plan.aliases = convert::aliases(schema.text());
+            plan.reader = Some((Arc::clone(schema), shape));
         }
-        let (reading, mut readings) = (Arc::new(reading), self.readings.lock());
-        if readings.len() == READINGS_MAX {
-            readings.clear();
+        let (plan, mut plans) = (Arc::new(plan), self.read_plans.lock());
+        if plans.len() == READ_PLANS_MAX {
+            plans.clear();
         }
-        readings.insert(key, Arc::clone(&reading));
-        Ok(reading)
+        plans.insert(key, Arc::clone(&plan));
+        Ok(plan)
     }
 
     fn as_json(
         &self,
         framed: &Framed<'_>,
-        writers: &Writers,
+        writers: &WriterSchemas,
         readers: &[(Arc<Schema>, Option<String>)],
-        converts: bool,
-    ) -> Result<Outcome, Mismatch> {
+        needs_conversion: bool,
+    ) -> Result<ResolvedValue, Mismatch> {
         let writer = writers[&framed.id].as_ref().map_err(|why| Mismatch::new(why.to_string()))?;
         let body = framed.body();
-        let reading = self.reading((framed.id, &body), writer, readers)?;
-        let resolved = reading.reader.as_ref().and_then(|(reader, shape)| {
-            Some((writer.decode(&body, Some(&**reader).filter(|_| !reading.is_identical)).ok()?, shape))
+        let plan = self.read_plan((framed.id, &body), writer, readers)?;
+        let resolved = plan.reader.as_ref().and_then(|(reader, shape)| {
+            Some((writer.decode(&body, Some(&**reader).filter(|_| !plan.is_identical)).ok()?, shape))
         });
-        let is_as_written = resolved.is_none() || reading.is_identical || writer.kind() == SchemaType::Json;
-        let error = reading.doubt.as_ref().filter(|_| resolved.is_none()).cloned();
+        let is_as_written = resolved.is_none() || plan.is_identical || writer.kind() == SchemaType::Json;
+        let error = plan.fallback_error.as_ref().filter(|_| resolved.is_none()).cloned();
         let (mut json, shape) = match resolved {
             Some(resolved) => resolved,
-            None => (writer.decode(&body, None)?, &reading.written),
+            None => (writer.decode(&body, None)?, &plan.written),
         };
         let is_declared = !matches!(&self.format, Format::Registry(readers) if !readers.is_empty());
         let is_single = columns::fields_of(shape).is_none() && !(is_declared && json.starts_with('{'));
-        let object = |json: String| if is_single { format!(r#"{{"{VALUE}":{json}}}"#) } else { json };
-        json = object(json);
-        // Only JSON Schema lets a record have more fields than its schema.
-        let may_lack =
-            self.finds_lacking_fields && (!reading.is_identical || writer.kind() == SchemaType::Json);
-        let lacking = |json: &str| convert::lacking(json, &self.all, &reading.aliases);
-        let lacking_field = match (may_lack, is_as_written) {
+        let wrap_in_object = |json: String| if is_single { format!(r#"{{"{VALUE}":{json}}}"#) } else { json };
+        json = wrap_in_object(json);
+        // If the writer schema is the reader schema, only JSON Schema allows a record to have fields without a column.
+        let may_have_unmapped =
+            self.reports_unmapped_fields && (!plan.is_identical || writer.kind() == SchemaType::Json);
+        let find_unmapped = |json: &str| convert::lacking(json, &self.all, &plan.aliases);
+        let unmapped_field = match (may_have_unmapped, is_as_written) {
             (false, _) => None,
-            (true, true) => lacking(&json),
-            (true, false) => lacking(&object(writer.decode(&body, None)?)),
+            (true, true) => find_unmapped(&json),
+            (true, false) => find_unmapped(&wrap_in_object(writer.decode(&body, None)?)),
         };
-        if converts || convert::has_extreme_number(&json, writer.kind() == SchemaType::Json) {
+        if needs_conversion || convert::has_extreme_number(&json, writer.kind() == SchemaType::Json) {
             let single = is_single.then(|| {
                 Shape::Record(vec![klamm_schema::Field { name: VALUE.to_owned(), shape: shape.clone() }])
             });
             json = convert::object(&json, single.as_ref().unwrap_or(shape), &self.wanted).unwrap_or(json);
         }
-        Ok(Outcome { value: Some(json.into()), error, lacking_field })
+        Ok(ResolvedValue { value: Some(json.into()), error, unmapped_field })
     }
 
-    /// The ids may be those of another registry. So one that names an unrelated schema counts as unknown.
+    /// Converts a value to Avro in the declared schema. The records' schema ids may come from another registry, so an id that names an
+    /// unrelated schema is treated as unknown.
     fn as_avro(
         &self,
         framed: &Framed<'_>,
-        writers: &Writers,
+        writers: &WriterSchemas,
         readers: &[(Arc<Schema>, Option<String>)],
-    ) -> Result<Outcome, Mismatch> {
+    ) -> Result<ResolvedValue, Mismatch> {
         let (id, body) = (framed.id, framed.body());
         let writer = writers[&id].as_ref().ok().filter(|writer| writer.kind() == SchemaType::Avro);
-        let reading = writer.map(|writer| self.reading((id, &body), writer, readers)).transpose()?;
-        let value = match writer.zip(reading.as_deref()) {
-            Some((_, Reading { is_identical: true, .. })) => body.into_owned(),
-            Some((writer, Reading { reader: Some((reader, _)), .. })) => {
+        let plan = writer.map(|writer| self.read_plan((id, &body), writer, readers)).transpose()?;
+        let value = match writer.zip(plan.as_deref()) {
+            Some((_, ReadPlan { is_identical: true, .. })) => body.into_owned(),
+            Some((writer, ReadPlan { reader: Some((reader, _)), .. })) => {
                 reader.encode(&writer.decode(&body, Some(reader))?, None)?
             }
-            _ if self.own_id.is_some_and(|own| SchemaId::Id(own.cast_signed()) == id) => body.into_owned(),
+            _ if self.declared_schema_id.is_some_and(|declared_id| SchemaId::Id(declared_id.cast_signed()) == id) => body.into_owned(),
             _ => {
-                let own = self.own_id.map_or("none yet".to_owned(), |id| id.to_string());
+                let declared_id = self.declared_schema_id.map_or("none yet".to_owned(), |id| id.to_string());
                 return Err(Mismatch::new(format!(
-                    "the schema id is {id}, and that of the table is {own}; no registry has it as a version of the table's schema, \
+                    "the schema id is {id}, and that of the table is {declared_id}; no registry has it as a version of the table's schema, \
                      so declare a table for each id, with schema and schema_id"
                 )));
             }
         };
-        Ok(Outcome { value: Some(value.into()), ..Outcome::default() })
+        Ok(ResolvedValue { value: Some(value.into()), ..ResolvedValue::default() })
     }
 }

@@ -1,6 +1,7 @@
-//! Encodes rows with the latest version of a topic's subject.
+//! Encodes rows with the latest schema version of a topic's subject.
 //!
-//! Contract: a NULL is `null` where the schema takes that. Elsewhere its field is left out, so it has its default, or the row is refused.
+//! Contract: a NULL is written as `null` where the schema allows it. Elsewhere the field is omitted, so it gets its default or the row is
+//! rejected.
 
 use std::{collections::HashSet, sync::Arc};
 
@@ -29,32 +30,32 @@ use crate::{
     error::of_registry,
 };
 
-/// Makes the values of one statement.
+/// Encodes the rows of one statement as record values in the schema registry's framing.
 pub(in crate::topic) struct Encoder {
     subject: String,
     version: Version,
     message: Option<String>,
     shape: Shape,
-    /// Whether the column [`VALUE`] is the whole record.
-    is_single: bool,
-    /// The fields that have turned out to take no `null`, as [`Place::field`].
-    omitted: HashSet<String>,
+    /// Whether the column [`VALUE`] holds the entire record, instead of one column for each field.
+    is_single_column: bool,
+    /// The fields for which the schema has rejected `null`, as `FieldLocation::schema_path`. Their NULLs are omitted.
+    omitted_fields: HashSet<String>,
 }
 
-/// Where a value is in a record.
+/// The location of a value within a record.
 #[derive(Clone, Default)]
-struct Place {
-    /// As a [`Mismatch`] names it.
+struct FieldLocation {
+    /// The path in the form that a [`Mismatch`] reports.
     path: String,
-    /// The same without the keys of maps and the indexes of lists.
-    field: String,
+    /// The path without map keys and list indexes, which identifies the field in the schema.
+    schema_path: String,
 }
 
-impl Place {
+impl FieldLocation {
     fn member(&self, name: &str, is_field: bool) -> Self {
         let dot = if self.path.is_empty() { "" } else { "." };
-        let field = format!("{}.{}", self.field, if is_field { name } else { "" });
-        Self { path: format!("{}{dot}{name}", self.path), field }
+        let schema_path = format!("{}.{}", self.schema_path, if is_field { name } else { "" });
+        Self { path: format!("{}{dot}{name}", self.path), schema_path }
     }
 }
 
@@ -77,90 +78,91 @@ impl Encoder {
             names.find(|name| schema.kind() == SchemaType::Protobuf && schema.shape(Some(name)).is_ok());
         let shape = schema.shape(message.as_deref()).map_err(|error| ErrorKind::Invalid.because(error))?;
         let may_be_object = matches!(shape, Shape::Record(_) | Shape::Map(_) | Shape::Json);
-        let is_single = fields_of(&shape).is_none() && !(readers.is_empty() && may_be_object);
-        Ok(Self { subject, version, message, shape, is_single, omitted: HashSet::new() })
+        let is_single_column = fields_of(&shape).is_none() && !(readers.is_empty() && may_be_object);
+        Ok(Self { subject, version, message, shape, is_single_column, omitted_fields: HashSet::new() })
     }
 
-    /// A record for each row.
+    /// Encodes each row as a record.
     pub(in crate::topic) fn encode(&mut self, rows: &RecordBatch) -> Result<Vec<Record>> {
         let (lines, fields) = (json::lines(rows)?, rows.schema_ref().fields());
         let lines = String::from_utf8_lossy(&lines);
         let records = lines.lines().map(|row| {
-            let body = self.body(row, fields).map_err(|why| {
+            let body = self.body(row, fields).map_err(|error| {
                 let (version, subject) = (self.version.version, &self.subject);
-                exec_datafusion_err!("a row does not fit version {version} of the subject {subject}: {why}")
+                exec_datafusion_err!("a row does not fit version {version} of the subject {subject}: {error}")
             })?;
             Ok(Record::new(frame(self.version.id, &body)))
         });
         records.collect()
     }
 
-    /// A shape does not tell which fields take `null`, or which records are unions. So the schema's refusals do.
+    /// Encodes one row, without the framing. A `Shape` does not show which fields accept `null`, or which records are unions. So if the
+    /// schema rejects the row, this omits the NULLs nearest to the rejected field and retries.
     fn body(&mut self, row: &str, fields: &Fields) -> Result<Vec<u8>, Mismatch> {
         loop {
-            let mut writer = Writer { omitted: &self.omitted, nulls: Vec::new() };
-            let json = match self.is_single {
-                true => writer.single(row, &self.shape, fields)?,
-                false => writer.object(row, &self.shape, fields, &Place::default()).unwrap_or_default(),
+            let mut rewriter = JsonRewriter { omitted_fields: &self.omitted_fields, nulls: Vec::new() };
+            let json = match self.is_single_column {
+                true => rewriter.single(row, &self.shape, fields)?,
+                false => rewriter.object(row, &self.shape, fields, &FieldLocation::default()).unwrap_or_default(),
             };
-            let nulls = writer.nulls;
-            let refusal = match self.version.schema.encode(&json, self.message.as_deref()) {
+            let nulls = rewriter.nulls;
+            let mismatch = match self.version.schema.encode(&json, self.message.as_deref()) {
                 Ok(body) => return Ok(body),
-                Err(refusal) => refusal,
+                Err(mismatch) => mismatch,
             };
-            let depth_below = |null: &Place| {
-                let rest = null.path.strip_prefix(&refusal.field)?;
-                let is_below = refusal.field.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']);
+            let depth_below = |null: &FieldLocation| {
+                let rest = null.path.strip_prefix(&mismatch.field)?;
+                let is_below = mismatch.field.is_empty() || rest.is_empty() || rest.starts_with(['.', '[']);
                 is_below.then(|| rest.matches(['.', '[']).count())
             };
-            let Some(nearest) = nulls.iter().filter_map(depth_below).min() else { return Err(refusal) };
-            let refused = nulls.iter().filter(|null| depth_below(null) == Some(nearest));
-            self.omitted.extend(refused.map(|null| null.field.clone()));
+            let Some(nearest) = nulls.iter().filter_map(depth_below).min() else { return Err(mismatch) };
+            let rejected = nulls.iter().filter(|null| depth_below(null) == Some(nearest));
+            self.omitted_fields.extend(rejected.map(|null| null.schema_path.clone()));
         }
     }
 }
 
-/// Turns the JSON of a row into that of a record.
-struct Writer<'a> {
-    omitted: &'a HashSet<String>,
-    /// The fields that it has given `null`.
-    nulls: Vec<Place>,
+/// Rewrites the JSON of a row into the JSON that the schema expects for a record.
+struct JsonRewriter<'a> {
+    omitted_fields: &'a HashSet<String>,
+    /// The locations at which `null` has been written.
+    nulls: Vec<FieldLocation>,
 }
 
-impl Writer<'_> {
+impl JsonRewriter<'_> {
     fn single(&mut self, row: &str, shape: &Shape, fields: &Fields) -> Result<String, Mismatch> {
         let members = members(row).unwrap_or_default();
-        let mut given = members.iter().filter(|(_, member)| member.get() != "null");
-        match (given.next(), given.next(), fields.find(VALUE)) {
+        let mut non_null = members.iter().filter(|(_, member)| member.get() != "null");
+        match (non_null.next(), non_null.next(), fields.find(VALUE)) {
             (Some((name, member)), None, Some((_, field))) if name == VALUE => {
-                Ok(self.value(member.get(), shape, field.data_type(), &Place::default))
+                Ok(self.value(member.get(), shape, field.data_type(), &FieldLocation::default))
             }
             _ => Err(Mismatch::new(format!("the schema has no fields, and takes only the column {VALUE}"))),
         }
     }
 
-    fn object(&mut self, json: &str, shape: &Shape, fields: &Fields, place: &Place) -> Option<String> {
+    fn object(&mut self, json: &str, shape: &Shape, fields: &Fields, location: &FieldLocation) -> Option<String> {
         let (members, mut written) = (members(json)?, Vec::new());
-        // With its other branches as `null`, a union might pass for the contents of its branch `map`.
-        let is_union = !place.path.is_empty()
+        // Omit the NULL branches of a union. Otherwise the object could be mistaken for the contents of its `map` branch.
+        let is_union = !location.path.is_empty()
             && field_named(shape, "map").is_some_and(|field| matches!(field.shape, Shape::Map(_)))
             && members.values().filter(|member| member.get() != "null").count() == 1;
         for column in fields {
             let (member, field) = (members.get(column.name())?.get(), field_named(shape, column.name()));
             let (name, shape) =
                 field.map_or((column.name(), &Shape::Json), |field| (&field.name, &field.shape));
-            let place = || place.member(name, true);
+            let location = || location.member(name, true);
             if member == "null" {
-                let place = place();
-                if field.is_none() || is_union || self.omitted.contains(&place.field) {
+                let location = location();
+                if field.is_none() || is_union || self.omitted_fields.contains(&location.schema_path) {
                     continue;
                 }
-                self.nulls.push(place);
+                self.nulls.push(location);
             }
-            // Only a column that a schema has made holds JSON text.
+            // Only columns that are derived from a schema hold JSON text. Any other string column stays a plain string.
             let member = match field.is_none() && column.data_type().is_string() {
                 true => member.to_owned(),
-                false => self.value(member, shape, column.data_type(), &place),
+                false => self.value(member, shape, column.data_type(), &location),
             };
             written.push(format!("{}:{member}", Value::from(&**name)));
         }
@@ -172,7 +174,7 @@ impl Writer<'_> {
         json: &str,
         shape: &Shape,
         data_type: &DataType,
-        place: &dyn Fn() -> Place,
+        location: &dyn Fn() -> FieldLocation,
     ) -> String {
         let inner = match shape {
             Shape::List(inner) | Shape::Map(inner) => inner,
@@ -180,18 +182,18 @@ impl Writer<'_> {
         };
         let text = || serde_json::from_str::<String>(json).ok();
         let converted = match (data_type, shape) {
-            (DataType::Struct(fields), _) => self.object(json, shape, fields, &place()),
+            (DataType::Struct(fields), _) => self.object(json, shape, fields, &location()),
             (DataType::List(item), _) => items(json).map(|items| {
-                let list = place();
-                let items = items.iter().enumerate().map(|(index, one)| {
-                    let place =
-                        || Place { path: format!("{}[{index}]", list.path), field: list.field.clone() };
-                    self.value(one.get(), inner, item.data_type(), &place)
+                let list = location();
+                let items = items.iter().enumerate().map(|(index, element)| {
+                    let location =
+                        || FieldLocation { path: format!("{}[{index}]", list.path), schema_path: list.schema_path.clone() };
+                    self.value(element.get(), inner, item.data_type(), &location)
                 });
                 format!("[{}]", items.collect::<Vec<_>>().join(","))
             }),
             (DataType::Map(entries, _), _) => members(json).map(|members| {
-                let map = place();
+                let map = location();
                 let members = members.iter().map(|(key, member)| {
                     let member =
                         self.value(member.get(), inner, value_type(entries), &|| map.member(key, false));
