@@ -39,7 +39,7 @@ pub(crate) use self::{status::status_columns, supervisor::supervise};
 use crate::{
     Access,
     entry::{Emit, Source, VIEW_PREFIX, View},
-    error::of_broker,
+    error::broker_error,
     gc::{Data, Staged},
     options::Options,
     scope::Scope,
@@ -138,7 +138,7 @@ impl View {
             ("segment.bytes".to_owned(), (2 * checkpoint::RECORD_BYTES_MAX).to_string()),
         ];
         let state = NewTopic { name: view.state_name(), partitions: Some(1), replicas: None, configs };
-        scope.shared.own_client()?.create_topic(&state).await.map_err(of_broker)?;
+        scope.shared.own_client()?.create_topic(&state).await.map_err(broker_error)?;
         Ok((view, staged))
     }
 
@@ -156,9 +156,9 @@ impl View {
 
     /// Those that its topics have by now, once each.
     async fn partitions(&self, client: &Client) -> Result<Vec<TopicPartition>> {
-        let mut all = client.partitions(&self.source.topic, None).await.map_err(of_broker)?;
+        let mut all = client.partitions(&self.source.topic, None).await.map_err(broker_error)?;
         if let Some(joined) = self.joined.as_ref().filter(|joined| joined.topic != self.source.topic) {
-            all.extend(client.partitions(&joined.topic, None).await.map_err(of_broker)?);
+            all.extend(client.partitions(&joined.topic, None).await.map_err(broker_error)?);
         }
         Ok(all)
     }
@@ -193,6 +193,6 @@ impl View {
 
     /// Whoever runs the view commits nothing more, and has to look at the catalog again.
     pub(crate) async fn fence(&self, shared: &Shared) -> Result<()> {
-        shared.own_client()?.abort_transaction(&self.state_name()).await.map_err(of_broker)
+        shared.own_client()?.abort_transaction(&self.state_name()).await.map_err(broker_error)
     }
 }

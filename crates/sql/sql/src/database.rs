@@ -16,7 +16,7 @@ use crate::{
     Caller, Dialect, Error, FileAccess, Host, OpenStore, Session,
     caches::Caches,
     continuous,
-    file_access::Files,
+    file_access::FileStores,
     gc,
     shared::{Limits, Shared},
     store::{Store, StoreFiles},
@@ -58,7 +58,7 @@ impl Database {
             Arc::new(RuntimeEnv { memory_pool: pool, ..RuntimeEnv::clone(&runtime) })
         };
         let store = store.map(|url| Store::open(&url, &*open, &runtime)).transpose()?;
-        let files = Files::new(files, open, Arc::clone(&runtime))?;
+        let files = FileStores::new(files, open, Arc::clone(&runtime))?;
         let (threads, of_views) =
             (Threads::start("klamm-sql", limits.gives_way)?, Threads::start("klamm-views", false)?);
         let shared = Arc::new(Shared {

@@ -40,7 +40,7 @@ use self::{
 use crate::{
     ErrorKind, Progress,
     entry::{Debezium, Entry, Layout},
-    error::of_broker,
+    error::broker_error,
     options::Options,
     scope::Scope,
     size::check_types,
@@ -181,10 +181,10 @@ impl Source {
     async fn sample(&self, scope: &Scope) -> Result<Shape> {
         let (client, topic) = (scope.client()?, &self.topic.name);
         let mut parser = self.parser(&Fields::empty(), self.shapes.get(topic));
-        let mut partitions = client.partitions(topic, None).await.map_err(of_broker)?;
+        let mut partitions = client.partitions(topic, None).await.map_err(broker_error)?;
         partitions.truncate(SAMPLE_PARTITIONS_MAX);
-        for (of, offset) in client.tail(&partitions, SAMPLE_RECORDS).await.map_err(of_broker)? {
-            for record in client.read(&of, offset, Isolation::ReadCommitted).await.map_err(of_broker)?.records
+        for (of, offset) in client.tail(&partitions, SAMPLE_RECORDS).await.map_err(broker_error)? {
+            for record in client.read(&of, offset, Isolation::ReadCommitted).await.map_err(broker_error)?.records
             {
                 self.refuse_framed(record.value.as_deref(), || format!("{of} offset {}", record.offset))?;
                 let _ = parser.event(record.value.as_deref(), 0);

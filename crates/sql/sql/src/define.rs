@@ -11,7 +11,7 @@ use klamm_client::{ErrorCode, NewTopic};
 use crate::{
     Access, Caller, ErrorKind, debezium,
     entry::{Entry, Format, Layout, View},
-    error::of_broker,
+    error::broker_error,
     gc::{self, Data, Staged},
     lock::with_lock,
     plan::{IfExists, New},
@@ -109,7 +109,7 @@ impl Scope {
             return Ok(());
         }
         match self.client()?.create_topic(&topic).await {
-            Err(error) if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(of_broker(error)),
+            Err(error) if error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS) => Err(broker_error(error)),
             _ => Ok(()),
         }
     }

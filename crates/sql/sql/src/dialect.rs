@@ -13,15 +13,15 @@ use futures_util::FutureExt as _;
 
 use crate::{Caller, Statement, table::Stored, topic::TopicTable};
 
-/// The habits of another database, whose clients connect.
+/// Emulates the syntax and system tables of another database, so that its clients can connect.
 pub trait Dialect: Send + Sync {
-    /// Adds schemas and functions to a new session.
+    /// Adds the dialect's schemas and functions to a new session.
     ///
     /// # Errors
-    /// If the session can't take them.
+    /// If they can't be registered in the session.
     fn prepare(&self, context: &SessionContext, caller: &Caller) -> Result<()>;
 
-    /// Parses a statement. None leaves it to Klamm.
+    /// Parses a statement. Returns `None` to leave the statement to Klamm's own parser.
     fn parse(&self, statement: &Statement) -> Option<Ansi>;
 }
 
@@ -29,22 +29,23 @@ pub trait Dialect: Send + Sync {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Relation {
-    /// Its name.
+    /// The name of the table, topic or view.
     pub name: String,
-    /// Those that `SELECT *` gives.
+    /// The columns that `SELECT *` returns.
     pub columns: Fields,
-    /// SQL, by column.
+    /// The SQL text of each `DEFAULT`, by column name.
     pub defaults: BTreeMap<String, String>,
-    /// Empty if it has none.
+    /// The columns of the primary key. Empty if there is no primary key.
     pub primary_key: Vec<String>,
-    /// The columns of each index, by its name.
+    /// The columns of each index, by index name.
     pub indexes: BTreeMap<String, Vec<String>>,
 }
 
 impl Relation {
-    /// Those that the current statement has looked up in the session's default schema: all, if it reads `pg_catalog`.
+    /// Returns the relations that the current statement has resolved in the session's default schema. A statement that reads `pg_catalog`
+    /// resolves all of them.
     pub fn all(schema: &dyn SchemaProvider) -> Vec<Self> {
-        let one = |name: String| {
+        let describe = |name: String| {
             let table = schema.table(&name).now_or_never()?.ok()??;
             let columns = table
                 .downcast_ref::<TopicTable>()
@@ -58,6 +59,6 @@ impl Relation {
             let (primary_key, indexes) = table.downcast_ref::<Stored>().map(Stored::keys).unwrap_or_default();
             Some(Self { name, defaults: defaults.collect(), columns, primary_key, indexes })
         };
-        schema.table_names().into_iter().filter_map(one).collect()
+        schema.table_names().into_iter().filter_map(describe).collect()
     }
 }

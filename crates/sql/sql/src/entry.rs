@@ -1,4 +1,4 @@
-//! The persisted format of the catalog: what a name means. `table`, `topic` and `continuous` give these definitions their behaviour.
+//! The persisted format of catalog entries, each of which defines one name. `table`, `topic` and `continuous` implement these definitions.
 
 mod layout;
 mod view;
@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{layout::*, view::*};
 
-/// A view's state topic, group and transactional id have this before the view's id.
+/// A materialized view's state topic, consumer group and transactional id are named with this prefix followed by the view's id.
 pub(crate) const VIEW_PREFIX: &str = "__sql-";
 
-/// What a name means. This is a persisted format: new fields need defaults.
+/// The catalog's definition of one name. This is a persisted format: new fields need defaults.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub(crate) enum Entry {
@@ -21,7 +21,7 @@ pub(crate) enum Entry {
     Topic {
         topic: String,
         layout: Layout,
-        /// With this, the records are change events, and the layout is that of bytes.
+        /// If set, the records are Debezium change events, and `layout` has the format `Bytes`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         debezium: Option<Debezium>,
     },
@@ -51,29 +51,29 @@ impl Entry {
     }
 }
 
-/// What the catalog knows of a table. The columns are in the Delta log.
+/// The catalog entry of a table. The table's columns are stored in its Delta log instead.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Definition {
-    /// The name of its folder.
+    /// The table's unique id, which is also the name of its directory.
     pub(crate) id: String,
     pub(crate) primary_key: Vec<String>,
-    /// SQL, by column.
+    /// The SQL text of each `DEFAULT`, by column name.
     pub(crate) defaults: BTreeMap<String, String>,
 }
 
-/// How Debezium's events are read.
+/// Options for decoding Debezium change events.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Debezium {
-    /// Names, and Arrow's names of types. Empty if the columns come from the events.
+    /// The declared columns, as pairs of column name and Arrow type name. Empty if the columns are derived from the events.
     pub(crate) columns: Vec<(String, String)>,
-    /// Whether decimals are in base64, in events without a schema. None if nobody has said so.
+    /// Whether events without a schema encode decimals in base64. `None` if the table's definition does not specify it.
     pub(crate) has_base64_decimals: Option<bool>,
 }
 
 #[cfg(test)]
 #[test]
-fn entries_keep_their_form() {
+fn entry_json_round_trips() {
     for text in [
         r#"{"kind":"table","id":"t-1","primary_key":["a"],"defaults":{"b":"now()"}}"#,
         r#"{"kind":"topic","topic":"t","layout":{"format":"csv","columns":[["a","List(Int64)"]]}}"#,

@@ -1,42 +1,42 @@
-//! Why a statement failed. Inside the crate, errors travel in DataFusion's type.
+//! The error type of statements. Inside the crate, errors are wrapped in `DataFusionError`.
 
 use datafusion::{error::DataFusionError, object_store};
 use deltalake_core::DeltaTableError;
 use klamm_client::ErrorCode;
 use klamm_registry_client::Error as RegistryError;
 
-/// What a caller can do about an [`Error`].
+/// The category of an [`Error`], from which a caller can decide how to react.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorKind {
-    /// The text is no SQL.
+    /// The text is not valid SQL.
     Syntax,
-    /// The statement or its data are wrong.
+    /// The statement or its data is invalid.
     Invalid,
     /// There is no such table.
     NotFound,
-    /// The caller may not do this.
+    /// The caller lacks a required permission.
     Denied,
-    /// The name is taken.
+    /// The name is already in use.
     Exists,
-    /// Two rows would have one primary key.
+    /// Two rows would have the same primary key.
     DuplicateKey,
-    /// The statement needs more memory than it may have.
+    /// The statement exceeded the memory limit.
     OutOfMemory,
-    /// The statement took longer than it may.
+    /// The statement exceeded its time limit.
     TimedOut,
-    /// A broker or a store failed. Another try may succeed.
+    /// A broker or a store failed. A retry may succeed.
     Unavailable,
-    /// A bug.
+    /// An internal error, which indicates a bug.
     Internal,
 }
 
-/// Why a statement failed.
+/// The error of a failed statement.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
-    /// What kind of failure it is.
+    /// The category of the failure.
     pub kind: ErrorKind,
-    /// What happened, for people.
+    /// A human-readable description of the failure.
     pub message: String,
 }
 
@@ -46,8 +46,8 @@ impl ErrorKind {
     }
 }
 
-/// A Kafka client's error, as DataFusion carries it.
-pub(crate) fn of_broker(error: klamm_client::Error) -> DataFusionError {
+/// Classifies a Kafka client's error, and wraps it in a `DataFusionError`.
+pub(crate) fn broker_error(error: klamm_client::Error) -> DataFusionError {
     use klamm_client::Error::{NoPartition, NoTopic};
     let kind = match (&error, error.code()) {
         (NoTopic { topic, .. }, _) => {
@@ -68,31 +68,31 @@ pub(crate) fn of_broker(error: klamm_client::Error) -> DataFusionError {
     kind.because(error)
 }
 
-/// The same of a schema registry's client.
-pub(crate) fn of_registry(error: RegistryError) -> DataFusionError {
+/// Classifies a schema registry client's error, and wraps it in a `DataFusionError`.
+pub(crate) fn registry_error(error: RegistryError) -> DataFusionError {
     let kind = match &error {
         RegistryError::NoRegistry => return ErrorKind::Invalid.because(error),
-        denied if is_out_of_reach(denied) => ErrorKind::Denied,
+        denied if is_absent_or_denied(denied) => ErrorKind::Denied,
         RegistryError::Unavailable(_) => ErrorKind::Unavailable,
         _ => ErrorKind::Invalid,
     };
     kind.because(format!("schema registry: {error}"))
 }
 
-/// Whether there is no registry, or the caller lacks a right in it.
-pub(crate) fn is_out_of_reach(error: &RegistryError) -> bool {
+/// Returns true if there is no schema registry, or if the registry denied the caller access.
+pub(crate) fn is_absent_or_denied(error: &RegistryError) -> bool {
     matches!(error, RegistryError::NoRegistry | RegistryError::Refused { code: 403 | 40300..40400, .. })
 }
 
 impl From<DataFusionError> for Error {
     fn from(error: DataFusionError) -> Self {
         let causes = || std::iter::successors(Some(&error as &dyn std::error::Error), |cause| cause.source());
-        if let Some(own) = causes().find_map(|cause| cause.downcast_ref::<Self>()) {
-            return own.clone();
+        if let Some(wrapped) = causes().find_map(|cause| cause.downcast_ref::<Self>()) {
+            return wrapped.clone();
         }
         let root = error.find_root();
         let message = root.message().into_owned();
-        let is_of_store = causes().any(|cause| {
+        let is_store_error = causes().any(|cause| {
             matches!(cause.downcast_ref(), Some(object_store::Error::Generic { .. }))
                 || matches!(cause.downcast_ref(), Some(DeltaTableError::Transaction { .. }))
         });
@@ -106,7 +106,7 @@ impl From<DataFusionError> for Error {
             DataFusionError::Internal(_) | DataFusionError::ExecutionJoin(_) => {
                 (ErrorKind::Internal, message)
             }
-            _ if is_of_store => (ErrorKind::Unavailable, message),
+            _ if is_store_error => (ErrorKind::Unavailable, message),
             _ => (ErrorKind::Invalid, message),
         };
         Self { kind, message }

@@ -1,4 +1,4 @@
-//! Carries out actions.
+//! Executes the `Action` that a statement was planned into.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl Scope {
     pub(crate) async fn execute(&self, action: Action) -> Result<SendableRecordBatchStream> {
         match action {
             Action::Run(plan) => return Box::pin(self.run(*plan)).await,
-            Action::Show(show) => return Box::pin(show.rows(self)).await.map(only),
+            Action::Show(show) => return Box::pin(show.rows(self)).await.map(single_batch_stream),
             Action::Create { name, if_exists, what } => Box::pin(self.create(&name, if_exists, what)).await?,
             Action::Drop { names, if_exists } => Box::pin(self.drop_all(&names, if_exists)).await?,
             Action::AddColumns(new) => Box::pin(self.add_columns(new)).await?,
@@ -33,11 +33,11 @@ impl Scope {
             }
             Action::Pause { name, is_paused } => Box::pin(self.pause(&name, is_paused)).await?,
         }
-        Ok(only(RecordBatch::new_empty(Arc::new(Schema::empty()))))
+        Ok(single_batch_stream(RecordBatch::new_empty(Arc::new(Schema::empty()))))
     }
 
     async fn run(&self, mut plan: LogicalPlan) -> Result<SendableRecordBatchStream> {
-        plan.apply_with_subqueries(|node| self.admit(node).map(|()| TreeNodeRecursion::Continue))?;
+        plan.apply_with_subqueries(|node| self.check_plan_node(node).map(|()| TreeNodeRecursion::Continue))?;
         if let LogicalPlan::Dml(statement) = &mut plan
             && source_as_provider(&statement.target)?.is::<Stored>()
         {
@@ -50,7 +50,7 @@ impl Scope {
             && let Some(table) = source_as_provider(&statement.target)?.downcast_ref::<Stored>()
         {
             let count = UInt64Array::from(vec![Box::pin(table.change(self, statement)).await?]);
-            return Ok(only(RecordBatch::try_from_iter([("count", Arc::new(count) as _)])?));
+            return Ok(single_batch_stream(RecordBatch::try_from_iter([("count", Arc::new(count) as _)])?));
         }
         if let LogicalPlan::Dml(statement) = &mut plan {
             let target = source_as_provider(&statement.target)?;
@@ -59,7 +59,7 @@ impl Scope {
             {
                 lossless::for_inferred(&mut statement.input, &topic.name, &target.schema())?;
             }
-            // The order of a topic's records matters, and several threads would mix the rows.
+            // Run on one partition: the order of a topic's records matters, and parallel execution would reorder the rows.
             let mut state = self.context.state();
             state.config_mut().options_mut().execution.target_partitions = 1;
             return Box::pin(DataFrame::new(state, plan).execute_stream()).await;
@@ -69,8 +69,8 @@ impl Scope {
         Ok(if explains { self.with_used_indexes(rows) } else { rows })
     }
 
-    /// Refuses what DataFusion would do past the catalog and the limits.
-    fn admit(&self, node: &LogicalPlan) -> Result<()> {
+    /// Rejects a plan node that DataFusion would execute without regard to Klamm's catalog and limits.
+    fn check_plan_node(&self, node: &LogicalPlan) -> Result<()> {
         match node {
             LogicalPlan::Copy(copy) => {
                 self.shared.admit_file(&self.caller, Access::Write, &copy.output_url).map(drop)
@@ -95,6 +95,6 @@ impl Scope {
     }
 }
 
-fn only(rows: RecordBatch) -> SendableRecordBatchStream {
+fn single_batch_stream(rows: RecordBatch) -> SendableRecordBatchStream {
     Box::pin(RecordBatchStreamAdapter::new(rows.schema(), stream::iter([Ok(rows)])))
 }

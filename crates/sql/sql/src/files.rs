@@ -1,10 +1,11 @@
-//! Parquet, Avro, CSV and JSON files, in folders and in object stores.
+//! Reads Parquet, Avro, CSV and JSON files from local directories and object stores.
 //!
-//! Invariant: every location that a statement names passes [`Shared::admit_file`](crate::shared::Shared::admit_file), and only files below it
-//! are read.
+//! Invariant: every location that a statement names passes [`Shared::admit_file`](crate::shared::Shared::admit_file), and only files below
+//! that location are read.
 //!
-//! Code map: `listing` finds each `file` and `format` its format; `hive` makes columns of their folders, and `union` of their schemas. `table`
-//! scans them through `parquet`, `avro` or `text`, which reads `chunks`, several at a time with `parallel`. `calls` gives `read_csv(…)` and its kin.
+//! Code map: `listing` finds each `file`, and `format` detects the format. `hive` derives columns from directory names, and `union` merges
+//! the files' schemas. `table` scans the files through `parquet`, `avro` or `text`; the last two read `chunks` and decode them with
+//! `parallel`. `calls` implements `read_csv(…)` and the related table functions.
 
 mod avro;
 mod calls;
@@ -34,23 +35,25 @@ use klamm_sql_core::text_files::{ReadOptions, TextFormat};
 use self::{format::Format, table::FileTable};
 use crate::{Access, ErrorKind, scope::Scope};
 
-/// What a statement says about some files.
+/// The files that a statement wants to read, with the format and options that it specifies.
 #[derive(Default)]
-struct Request {
+struct FileRequest {
     locations: Vec<String>,
-    /// None if their names or their first bytes are to show it.
+    /// `None` if the format is to be detected from the files' names or first bytes.
     format: Option<Format>,
     options: ReadOptions,
-    /// Then a folder's subfolders are only read if they are partitions, and those are text.
+    /// True for `CREATE EXTERNAL TABLE`, which reads only those subdirectories that are Hive partitions, and gives partition columns the
+    /// type text.
     is_external: bool,
-    /// The declared columns of JSON.
+    /// The declared columns of an external JSON table.
     declared: Option<Fields>,
 }
 
 impl Scope {
-    /// The table in `FROM 'trips/*.parquet'`. None if there is no such file, and the name may as well be a topic's.
+    /// Opens the table in `FROM 'trips/*.parquet'`. Returns `None`, instead of an error, if there is no such file and the name could also
+    /// be a topic name.
     pub(crate) async fn file_table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
-        let request = Request { locations: vec![name.to_owned()], ..Request::default() };
+        let request = FileRequest { locations: vec![name.to_owned()], ..FileRequest::default() };
         if Format::of_name(name).is_some() || name.contains(['/', '*']) {
             return self.requested_table(request).await.map(Some);
         }
@@ -60,10 +63,10 @@ impl Scope {
         Box::pin(FileTable::open(self, request)).await
     }
 
-    /// The table of a `CREATE EXTERNAL TABLE`.
+    /// Opens the table that a `CREATE EXTERNAL TABLE` defines.
     pub(crate) async fn external_table(&self, plan: &LogicalPlan) -> Result<Arc<dyn TableProvider>> {
         let LogicalPlan::Ddl(DdlStatement::CreateExternalTable(table)) = plan else {
-            return internal_err!("no external table");
+            return internal_err!("the plan is not a CREATE EXTERNAL TABLE");
         };
         if table.unbounded {
             return plan_err!("an external table can't be UNBOUNDED: use a topic");
@@ -71,12 +74,12 @@ impl Scope {
         for location in &table.locations {
             self.shared.admit_file(&self.caller, Access::Read, location)?;
         }
-        let (mut table, request) = (CreateExternalTable::clone(table), request_of(table)?);
+        let (mut table, request) = (CreateExternalTable::clone(table), external_table_request(table)?);
         if let Some(request) = request {
             if let Some(found) = Box::pin(FileTable::open(self, request)).await? {
                 return Ok(found);
             }
-            // There are no files yet.
+            // There are no files yet, so fall back to DataFusion's listing table, without the options for Klamm's readers.
             table.options.clear();
         }
         let default = match Format::of_name(&format!(".{}", table.file_type)) {
@@ -90,14 +93,15 @@ impl Scope {
         ListingTableFactory::new().create(&self.context.state(), &table).await
     }
 
-    async fn requested_table(&self, request: Request) -> Result<Arc<dyn TableProvider>> {
+    async fn requested_table(&self, request: FileRequest) -> Result<Arc<dyn TableProvider>> {
         let missing = format!("there is no file {}", request.locations.join(", "));
         Box::pin(FileTable::open(self, request)).await?.ok_or_else(|| ErrorKind::NotFound.because(missing))
     }
 }
 
-/// None if the table has something that only DataFusion's readers know.
-fn request_of(table: &CreateExternalTable) -> Result<Option<Request>> {
+/// Converts an external table's definition to a request for Klamm's readers. Returns `None` if it uses a feature that only DataFusion's
+/// readers support.
+fn external_table_request(table: &CreateExternalTable) -> Result<Option<FileRequest>> {
     let (format, fields) = (Format::of_name(&format!(".{}", table.file_type)), table.schema.fields());
     let can_be_declared = format == Some(Format::Text(TextFormat::Json))
         && table.table_partition_cols.is_empty()
@@ -108,19 +112,19 @@ fn request_of(table: &CreateExternalTable) -> Result<Option<Request>> {
     }
     let mut options = ReadOptions::default();
     for (name, value) in &table.options {
-        let is_known = match name.strip_prefix("format.").filter(|_| matches!(format, Some(Format::Text(_))))
+        let is_supported = match name.strip_prefix("format.").filter(|_| matches!(format, Some(Format::Text(_))))
         {
-            // The reader sees both.
+            // Klamm's reader detects compression and newlines in values by itself.
             Some("compression" | "newlines_in_values") => true,
-            // DataFusion also takes the number of a character.
+            // DataFusion also accepts a character's numeric code here, so leave this table to its reader.
             Some("delimiter" | "quote" | "escape") if value.parse::<u8>().is_ok() => false,
             Some(name) => options.try_set(name, value)?,
             None => false,
         };
-        if !is_known {
+        if !is_supported {
             return Ok(None);
         }
     }
     let declared = (!fields.is_empty()).then(|| fields.clone());
-    Ok(Some(Request { locations: table.locations.clone(), format, options, is_external: true, declared }))
+    Ok(Some(FileRequest { locations: table.locations.clone(), format, options, is_external: true, declared }))
 }

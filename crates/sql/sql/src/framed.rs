@@ -1,6 +1,6 @@
-//! The functions `decode_key` and `decode_value`: a framed key or value as JSON text, by its writer's schema.
+//! The SQL functions `decode_key` and `decode_value`, which decode a key or value to JSON text with the writer's schema from the registry.
 //!
-//! Contract: what can't be decoded is NULL and counted in a warning. A view has no warnings, so there it is an error.
+//! Contract: data that can't be decoded becomes NULL and is counted in a warning. A materialized view has no warnings, so it gets an error.
 
 use std::{
     collections::HashMap,
@@ -24,28 +24,28 @@ use klamm_registry_client::{Error as RegistryError, RegistryClient};
 use klamm_schema::{Framed, Mismatch, Schema, SchemaId, Side};
 use klamm_sql_core::{Warnings, bytes::from_text, excerpt};
 
-use crate::{Access, Caller, ErrorKind, error::of_registry, shared::Shared};
+use crate::{Access, Caller, ErrorKind, error::registry_error, shared::Shared};
 
-/// What both functions need.
-pub(crate) struct Decoding {
+/// The state that `decode_key` and `decode_value` share.
+pub(crate) struct DecodeContext {
     pub(crate) shared: Arc<Shared>,
     pub(crate) caller: Caller,
     pub(crate) registry: RegistryClient,
-    /// None in a view.
+    /// `None` in a materialized view, where a decoding failure is an error instead of a warning.
     pub(crate) warnings: Option<Arc<Warnings>>,
 }
 
-impl Decoding {
-    /// Each takes a topic, the bytes as text, and optionally the header with the schema's id.
+impl DecodeContext {
+    /// Creates both functions. Each takes a topic name, the bytes as text, and optionally the value of the header that has the schema id.
     pub(crate) fn functions(self) -> [ScalarUDF; 2] {
         let decoding = Arc::new(self);
-        let forms = [2, 3].map(|count| TypeSignature::Exact(vec![DataType::Utf8; count]));
-        let signature = Signature::one_of(forms.to_vec(), Volatility::Immutable);
+        let signatures = [2, 3].map(|count| TypeSignature::Exact(vec![DataType::Utf8; count]));
+        let signature = Signature::one_of(signatures.to_vec(), Volatility::Immutable);
         [Side::Key, Side::Value]
-            .map(|side| Decode { side, signature: signature.clone(), decoding: Arc::clone(&decoding) }.into())
+            .map(|side| DecodeFunction { side, signature: signature.clone(), decoding: Arc::clone(&decoding) }.into())
     }
 
-    /// The inner error is the record's fault.
+    /// Fetches a schema from the registry. The outer error fails the statement; the inner error means that only this record is invalid.
     fn schema(&self, topic: &str, side: Side, id: SchemaId) -> Result<Result<Arc<Schema>, Mismatch>> {
         if !self.shared.host.allows(&self.caller, Access::Read, topic) {
             let who = self.caller.name();
@@ -55,19 +55,19 @@ impl Decoding {
         }
         match klamm_env::busy(|| self.shared.threads.block_on(self.registry.schema(&side.subject(topic), id)))
         {
-            Err(RegistryError::Record(why)) => Ok(Err(why)),
-            schema => schema.map(Ok).map_err(of_registry),
+            Err(RegistryError::Record(error)) => Ok(Err(error)),
+            schema => schema.map(Ok).map_err(registry_error),
         }
     }
 }
 
-struct Decode {
+struct DecodeFunction {
     side: Side,
     signature: Signature,
-    decoding: Arc<Decoding>,
+    decoding: Arc<DecodeContext>,
 }
 
-impl ScalarUDFImpl for Decode {
+impl ScalarUDFImpl for DecodeFunction {
     fn name(&self) -> &str {
         match self.side {
             Side::Key => "decode_key",
@@ -107,10 +107,10 @@ impl ScalarUDFImpl for Decode {
                     schemas.insert((topic, framed.id), schema.clone());
                     schema.and_then(|schema| schema.decode(&framed.body(), None))
                 }
-                Err(why) => Err(why),
+                Err(error) => Err(error),
             };
-            if let Err(why) = &json {
-                let example = format!("{} of {topic}: {why}", excerpt(given.as_bytes()));
+            if let Err(error) = &json {
+                let example = format!("{} of {topic}: {error}", excerpt(given.as_bytes()));
                 match &self.decoding.warnings {
                     Some(warnings) => warnings.count(&format!("NULLs of {}", self.name()), 1, || example),
                     None => return exec_err!("{} can't decode {example}", self.name()),
@@ -122,21 +122,21 @@ impl ScalarUDFImpl for Decode {
     }
 }
 
-impl fmt::Debug for Decode {
+impl fmt::Debug for DecodeFunction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl PartialEq for Decode {
+impl PartialEq for DecodeFunction {
     fn eq(&self, other: &Self) -> bool {
         self.side == other.side
     }
 }
 
-impl Eq for Decode {}
+impl Eq for DecodeFunction {}
 
-impl Hash for Decode {
+impl Hash for DecodeFunction {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.side.hash(state);
     }

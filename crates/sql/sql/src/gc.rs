@@ -20,7 +20,7 @@ use klamm_env::find_files;
 use crate::{
     ErrorKind,
     entry::{Entry, VIEW_PREFIX},
-    error::of_broker,
+    error::broker_error,
     shared::Shared,
     store::is_name,
 };
@@ -107,12 +107,12 @@ async fn remove_interrupted_puts(shared: &Shared, id: &str) -> Result<()> {
 /// Fences the view with this id, and deletes its state, if there is any. The topic with the results stays.
 async fn delete_view_state(shared: &Shared, id: &str) -> Result<()> {
     let (client, name) = (shared.own_client()?, format!("{VIEW_PREFIX}{id}"));
-    client.abort_transaction(&name).await.map_err(of_broker)?;
-    for (_, deleted) in client.delete_topics(std::slice::from_ref(&name)).await.map_err(of_broker)? {
+    client.abort_transaction(&name).await.map_err(broker_error)?;
+    for (_, deleted) in client.delete_topics(std::slice::from_ref(&name)).await.map_err(broker_error)? {
         if let Err(error) = deleted
             && error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
         {
-            return Err(of_broker(error));
+            return Err(broker_error(error));
         }
     }
     shared.views_changed.notify_one();

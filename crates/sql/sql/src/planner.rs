@@ -99,7 +99,7 @@ impl Scope {
     ) -> Result<(LogicalPlan, Vec<Window>)> {
         check_statement(&mut parsed)?;
         Box::pin(self.plan_source_apart(&mut parsed)).await?;
-        Box::pin(self.find_file_calls(&mut parsed)).await?;
+        Box::pin(self.resolve_file_calls(&mut parsed)).await?;
         exact::rewrite(&mut parsed)?;
         let state = Box::new(self.context.state());
         let mut missing = Vec::new();

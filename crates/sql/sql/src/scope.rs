@@ -19,7 +19,7 @@ use klamm_registry_client::RegistryClient;
 use parking_lot::Mutex;
 
 use crate::{
-    Access, Caller, Dialect, ErrorKind, Progress, entry::Entry, error::of_broker, framed::Decoding,
+    Access, Caller, Dialect, ErrorKind, Progress, entry::Entry, error::broker_error, framed::DecodeContext,
     shared::Shared, store::is_name,
 };
 
@@ -82,7 +82,7 @@ impl Scope {
         if let Some(registry) = registry.clone() {
             let warnings = (!Arc::ptr_eq(runtime, &shared.for_views)).then(|| Arc::clone(&progress.warnings));
             let decoding =
-                Decoding { shared: Arc::clone(shared), caller: caller.clone(), registry, warnings };
+                DecodeContext { shared: Arc::clone(shared), caller: caller.clone(), registry, warnings };
             decoding.functions().into_iter().for_each(|function| context.register_udf(function));
         }
         Ok(Arc::new(Self {
@@ -148,7 +148,7 @@ impl Scope {
         match client.topics().await {
             Err(klamm_client::Error::Connect { .. }) => Ok(Vec::new()),
             topics => Ok(topics
-                .map_err(of_broker)?
+                .map_err(broker_error)?
                 .into_iter()
                 .map(|topic| topic.name)
                 .filter(|name| !name.starts_with("__"))
@@ -161,7 +161,7 @@ impl Scope {
         match client.topic(name, false).await {
             Err(klamm_client::Error::NoTopic { .. } | klamm_client::Error::Connect { .. }) => Ok(false),
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Ok(false),
-            found => found.map(|_| true).map_err(of_broker),
+            found => found.map(|_| true).map_err(broker_error),
         }
     }
 

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    Access, Caller, ErrorKind, Host, caches::Caches, file_access::Files, store::Store, view_metrics::ViewMetricsRegistry,
+    Access, Caller, ErrorKind, Host, caches::Caches, file_access::FileStores, store::Store, view_metrics::ViewMetricsRegistry,
 };
 
 /// The access control lists of this topic hold for files, since Kafka has no resource type for them. The topic need not exist.
@@ -53,7 +53,7 @@ pub(crate) struct Shared {
     /// With memory of its own: a greedy statement must not make views fail.
     pub(crate) for_views: Arc<RuntimeEnv>,
     pub(crate) store: Option<Store>,
-    pub(crate) files: Files,
+    pub(crate) files: FileStores,
     pub(crate) caches: Caches,
     pub(crate) runs_views: bool,
     pub(crate) views_changed: Notify,

@@ -15,7 +15,7 @@ use datafusion::{
 use klamm_client::{GroupType, Lag};
 use serde_json::{Value, json};
 
-use crate::{continuous, entry::Entry, error::of_broker, scope::Scope};
+use crate::{continuous, entry::Entry, error::broker_error, scope::Scope};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Show {
@@ -67,14 +67,14 @@ impl Show {
 }
 
 async fn topics(scope: &Scope) -> Result<Vec<Value>> {
-    let topics = scope.client()?.topics().await.map_err(of_broker)?;
+    let topics = scope.client()?.topics().await.map_err(broker_error)?;
     let shown = topics.iter().filter(|topic| !topic.name.starts_with("__"));
     Ok(shown.map(|topic| json!({"topic": topic.name, "partitions": topic.partitions.len()})).collect())
 }
 
 async fn groups(scope: &Scope) -> Result<Vec<Value>> {
     let (client, mut rows) = (scope.client()?, Vec::new());
-    for group in client.groups().await.map_err(of_broker)? {
+    for group in client.groups().await.map_err(broker_error)? {
         // A caller may list groups whose offsets it may not see.
         let lag: Option<i64> = match group.group_type() {
             Some(GroupType::Share) => {

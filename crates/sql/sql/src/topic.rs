@@ -53,7 +53,7 @@ pub(crate) use self::{
 use crate::{
     Access,
     entry::{Format, Layout},
-    error::of_broker,
+    error::broker_error,
     progress::Progress,
     scope::Scope,
     shared::Shared,
@@ -196,7 +196,7 @@ impl TopicTable {
         if self.learner.is_none() {
             return Ok(());
         }
-        let mut ranges = self.ranges(&Bounds::default()).await.map_err(of_broker)?;
+        let mut ranges = self.ranges(&Bounds::default()).await.map_err(broker_error)?;
         let each = VERIFIED_RECORDS / ranges.len().max(1) as i64;
         ranges.iter_mut().for_each(|(_, from, to)| *from = (*to - each).max(*from));
         self.scan_of(projection, shared(ranges, READERS_PER_CORE * cores))?.verify().await
@@ -281,7 +281,7 @@ impl TableProvider for TopicTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let bounds = Bounds::of(filters);
-        let ranges = self.ranges(&bounds).await.map_err(of_broker)?;
+        let ranges = self.ranges(&bounds).await.map_err(broker_error)?;
         let readers = match state.config().target_partitions() {
             1 => 1,
             cores => READERS_PER_CORE * cores,

@@ -8,7 +8,7 @@ use datafusion::{common::runtime::JoinSet, error::Result};
 use klamm_client::{Client, Fetched, Fetcher, Isolation};
 
 use super::{View, event_time::EventTime, pipeline::Pipeline};
-use crate::{ErrorKind, error::of_broker};
+use crate::{ErrorKind, error::broker_error};
 
 const FETCH_BYTES: usize = 1 << 20;
 
@@ -81,7 +81,7 @@ impl Backlog {
         self.looking.spawn(async move {
             let mut all = BTreeMap::<_, Minima>::new();
             while !ends.is_empty() {
-                for mut fetched in fetcher.poll().await.map_err(of_broker)? {
+                for mut fetched in fetcher.poll().await.map_err(broker_error)? {
                     let number = view.number(&fetched.of);
                     let Some(&end) = ends.get(&number) else { continue };
                     fetched.records.retain(|record| record.offset < end);

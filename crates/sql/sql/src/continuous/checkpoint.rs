@@ -27,7 +27,7 @@ use super::{
     join::{Buffers, Row, RowId},
     watermark::Watermark,
 };
-use crate::{ErrorKind, entry::Layout, error::of_broker};
+use crate::{ErrorKind, entry::Layout, error::broker_error};
 
 /// The state of one group can't be larger.
 pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
@@ -137,8 +137,8 @@ impl Checkpoint {
     pub(super) async fn restore(client: &Client, topic: &str) -> Result<Self> {
         let (of, mut checkpoint) = (TopicPartition::new(topic, 0), Self::default());
         // Not only to the last stable offset: the marker of the last commit may still be on its way.
-        let end = client.offsets([&of], At::Latest, false).await.map_err(of_broker)?[&of];
-        let begin = client.offsets([&of], At::Earliest, false).await.map_err(of_broker)?[&of];
+        let end = client.offsets([&of], At::Latest, false).await.map_err(broker_error)?[&of];
+        let begin = client.offsets([&of], At::Earliest, false).await.map_err(broker_error)?[&of];
         read(client, of, begin..end, |record| {
             checkpoint.replay(&record).ok_or_else(|| damaged(topic, &record))
         })
@@ -202,8 +202,8 @@ impl Checkpoint {
 /// The last position, and why the view is failing.
 pub(super) async fn newest(client: &Client, topic: &str) -> Result<(Position, Option<String>)> {
     let of = TopicPartition::new(topic, 0);
-    let end = client.offsets([&of], At::Latest, true).await.map_err(of_broker)?[&of];
-    let begin = client.offsets([&of], At::Earliest, true).await.map_err(of_broker)?[&of];
+    let end = client.offsets([&of], At::Latest, true).await.map_err(broker_error)?[&of];
+    let begin = client.offsets([&of], At::Earliest, true).await.map_err(broker_error)?[&of];
     let (mut position, mut error, mut back) = (None, None, 8);
     loop {
         let note = |record: Record| {
@@ -235,7 +235,7 @@ async fn read(
 ) -> Result<()> {
     let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, [(of, offsets.start)].into());
     while !offsets.is_empty() {
-        for fetched in fetcher.poll().await.map_err(of_broker)? {
+        for fetched in fetcher.poll().await.map_err(broker_error)? {
             offsets.start = fetched.next;
             fetched.records.into_iter().try_for_each(&mut each)?;
         }

@@ -27,7 +27,7 @@ use super::{
 use crate::{
     ErrorKind,
     entry::{Entry, Layout},
-    error::of_broker,
+    error::broker_error,
     scope::Scope,
     shared::Shared,
     topic::{FirstError, TopicTable, producer},
@@ -185,18 +185,18 @@ impl Runner {
             Vec::from_iter(to_outputs.chain([(state.clone(), Some(0), output.state)]))
         {
             for record in records {
-                producer.send(&topic, partition, &record, Origin::default()).await.map_err(of_broker)?;
+                producer.send(&topic, partition, &record, Origin::default()).await.map_err(broker_error)?;
             }
         }
         // The position has the offsets that count. Those of the group show the lag to Kafka's tools.
         producer
             .send_offsets(GroupMetadata { group: state, member: String::new(), generation: -1 }, offsets)
             .await
-            .map_err(of_broker)?;
+            .map_err(broker_error)?;
         let committed = producer.commit().await;
         failed.check()?;
         self.committed = reached;
-        committed.map_err(of_broker)
+        committed.map_err(broker_error)
     }
 }
 

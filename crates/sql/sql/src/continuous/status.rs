@@ -21,7 +21,7 @@ use super::{
     checkpoint::{self, Position},
     name_of,
 };
-use crate::{Access, Error, ViewMetrics, error::of_broker, scope::Scope};
+use crate::{Access, Error, ViewMetrics, error::broker_error, scope::Scope};
 
 impl Position {
     /// The metrics of the view with this id.
@@ -45,8 +45,8 @@ impl View {
             let client = scope.shared.own_client()?;
             let (position, error) = checkpoint::newest(&client, &self.state_name()).await?;
             let partitions = self.partitions(&client).await?;
-            let begins = client.offsets(&partitions, At::Earliest, true).await.map_err(of_broker)?;
-            let ends = client.offsets(&partitions, At::Latest, true).await.map_err(of_broker)?;
+            let begins = client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)?;
+            let ends = client.offsets(&partitions, At::Latest, true).await.map_err(broker_error)?;
             let lag = ends.iter().map(|(of, end)| {
                 end - position.offsets.get(&self.number(of)).map_or(0, |next| *next).max(begins[of])
             });
@@ -98,7 +98,7 @@ struct Warning {
 impl Warning {
     async fn warn(&self) -> Result<()> {
         // This fails at once if no broker runs.
-        self.client.topic(&self.view.state_name(), false).await.map_err(of_broker)?;
+        self.client.topic(&self.view.state_name(), false).await.map_err(broker_error)?;
         let (Position { late, undecoded, has_cut_times, .. }, error) =
             checkpoint::newest(&self.client, &self.view.state_name()).await?;
         let all = [

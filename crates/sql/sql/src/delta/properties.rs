@@ -1,6 +1,6 @@
-//! The persisted format of what Klamm keeps among a Delta table's properties. It changes in the same commit as the rows.
+//! The persisted format of the indexes and defaults that Klamm stores in a Delta table property. It changes in the same commit as the rows.
 //!
-//! Other engines and earlier releases ignore it. The files that they write are not indexed, and are still read correctly.
+//! Other engines and earlier releases ignore the property. The files that they write are not indexed, but are still read correctly.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,13 @@ use crate::ErrorKind;
 
 const KEY: &str = "klamm.properties";
 
-/// New fields need defaults.
+/// The JSON value of the table property `klamm.properties`. New fields need defaults.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Properties {
-    /// The oldest first.
+    /// The table's indexes, oldest first.
     pub(crate) indexes: Vec<Index>,
-    /// SQL, by column. Only of columns that were added: the catalog has the others.
+    /// The SQL text of each `DEFAULT`, by column name. It covers only columns that `ALTER TABLE` added; the catalog has the other defaults.
     pub(crate) defaults: BTreeMap<String, String>,
 }
 
@@ -41,8 +41,8 @@ impl Properties {
         })
     }
 
-    /// The same metadata with these properties.
-    pub(super) fn put_into(&self, metadata: Metadata) -> Result<Metadata> {
+    /// Returns `metadata` with these properties stored in its configuration.
+    pub(super) fn store_in(&self, metadata: Metadata) -> Result<Metadata> {
         let text = serde_json::to_string(self).expect("all keys are texts");
         Ok(metadata.add_config_key(KEY.to_owned(), text).map_err(DeltaTableError::from)?)
     }
@@ -50,7 +50,7 @@ impl Properties {
 
 #[cfg(test)]
 #[test]
-fn properties_keep_their_form() {
+fn properties_json_round_trips() {
     let text = r#"{"indexes":[{"name":"i","columns":["a"]}],"defaults":{"b":"1"}}"#;
     assert_eq!(serde_json::to_string(&serde_json::from_str::<Properties>(text).unwrap()).unwrap(), text);
 }

@@ -1,6 +1,6 @@
-//! Commits that delta-rs has no operation for: new files, new columns and new properties at once, and a merge of small files that sorts.
+//! Commits for which delta-rs has no operation: changing files, columns and properties together, and merging small files in sorted order.
 //!
-//! Contract: each is one commit on the version that was read. Files of a commit that fails are deleted by a later vacuum.
+//! Contract: each operation is one commit on top of the version that was read. A later vacuum deletes the files of a failed commit.
 
 use std::{collections::HashMap, num::NonZeroU64, sync::Arc};
 
@@ -26,10 +26,10 @@ use serde_json::json;
 
 use super::{MERGED_BYTES, Properties, on_this_version};
 
-/// A lookup opens one file of this size.
+/// The target size of a rewritten file. An index lookup opens one such file.
 const FILE_BYTES: NonZeroU64 = NonZeroU64::new(2 * MERGED_BYTES.get()).unwrap();
 
-/// Gives a table these columns and properties. `rows` take the place of all of its rows.
+/// Sets a table's columns and properties in one commit. If `rows` is given, it replaces all rows of the table.
 pub(crate) async fn redefine(
     table: &DeltaTable,
     schema: SchemaRef,
@@ -37,7 +37,7 @@ pub(crate) async fn redefine(
     rows: Option<DataFrame>,
 ) -> Result<()> {
     let snapshot = table.snapshot()?;
-    let mut metadata = properties.put_into(snapshot.metadata().clone())?;
+    let mut metadata = properties.store_in(snapshot.metadata().clone())?;
     let mut actions = Vec::new();
     let has_new_columns = schema.fields().len() > snapshot.schema().fields().len();
     if has_new_columns {
@@ -53,19 +53,19 @@ pub(crate) async fn redefine(
         Some(rows) => {
             let old: Vec<_> = snapshot.log_data().into_iter().collect();
             let new = write(table, schema, properties, rows).await?;
-            actions.extend(replacing(&old, new, has_new_columns));
+            actions.extend(replacement_actions(&old, new, has_new_columns));
             match has_new_columns {
                 true => {
                     DeltaOperation::Write { mode: SaveMode::Overwrite, partition_by: None, predicate: None }
                 }
-                false => optimize(),
+                false => optimize_operation(),
             }
         }
     };
     commit(table, actions, operation).await
 }
 
-/// Merges the small files of a table with indexes.
+/// Merges the small files of an indexed table, and sorts the merged rows in the order that its indexes need.
 pub(super) async fn merge_sorted(
     table: &DeltaTable,
     properties: &Properties,
@@ -81,7 +81,7 @@ pub(super) async fn merge_sorted(
     let files = table.table_provider().with_session(Arc::clone(&state)).with_file_paths(paths).await?;
     let rows = SessionContext::new_with_state(Arc::unwrap_or_clone(state)).read_table(files)?;
     let new = write(table, snapshot.snapshot().arrow_schema(), properties, rows).await?;
-    commit(table, replacing(&small, new, false), optimize()).await
+    commit(table, replacement_actions(&small, new, false), optimize_operation()).await
 }
 
 async fn write(
@@ -104,7 +104,7 @@ async fn write(
     let mut writer = DeltaWriter::new(table.object_store(), config);
     let mut batches = properties.sorted(rows).await?.execute_stream().await?;
     while let Some(batch) = batches.try_next().await? {
-        // Scans give texts and bytes as views.
+        // Scans return strings and bytes as Arrow view types, so cast each column back to the table's type.
         let columns = batch
             .columns()
             .iter()
@@ -116,12 +116,12 @@ async fn write(
     Ok(Box::pin(writer.close()).await?)
 }
 
-fn replacing(old: &[LogicalFileView], new: Vec<Add>, data_change: bool) -> Vec<Action> {
+fn replacement_actions(old: &[LogicalFileView], new: Vec<Add>, data_change: bool) -> Vec<Action> {
     let removed = old.iter().map(|file| Action::Remove(file.remove_action(data_change)));
     removed.chain(new.into_iter().map(|file| Action::Add(Add { data_change, ..file }))).collect()
 }
 
-fn optimize() -> DeltaOperation {
+fn optimize_operation() -> DeltaOperation {
     DeltaOperation::Optimize { predicate: None, target_size: FILE_BYTES.get().cast_signed() }
 }
 
@@ -131,7 +131,7 @@ async fn commit(table: &DeltaTable, actions: Vec<Action>, operation: DeltaOperat
     Ok(())
 }
 
-/// The protocol that a column of timestamps without zone needs. None if the table has it.
+/// Returns the protocol upgraded with the feature for timestamps without a time zone, or `None` if the table already has that feature.
 fn with_local_timestamps(protocol: &Protocol) -> Result<Option<Protocol>> {
     const FEATURE: &str = "timestampNtz";
     let old = serde_json::to_value(protocol).map_err(DeltaTableError::from)?;
@@ -143,7 +143,7 @@ fn with_local_timestamps(protocol: &Protocol) -> Result<Option<Protocol>> {
             "another engine has changed this table's protocol: add a TIMESTAMP with it, or use TIMESTAMPTZ"
         );
     }
-    // Version 2 implies the first two features of writers.
+    // Writer version 2 implies `appendOnly` and `invariants`, but version 7 has to list them.
     let new = json!({
         "minReaderVersion": 3,
         "minWriterVersion": 7,

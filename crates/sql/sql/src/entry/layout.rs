@@ -9,60 +9,61 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Format {
-    /// Each value is an object. Declared columns also take values that name their schema in a registry.
+    /// Each value is a JSON object. A table with declared columns also reads values that refer to a schema in a registry.
     Json,
-    /// Each value is one line.
+    /// Each value is one line of CSV.
     Csv,
-    /// Each value is a record of this schema.
+    /// Each value is an Avro record of this schema.
     Avro(String),
-    /// The same behind the five bytes that a schema registry's serializers write.
+    /// Like `Avro`, but each value starts with the five-byte prefix that Confluent's serializers write.
     AvroConfluent(String),
-    /// Each value names its schema in a registry, and is resolved to one of these. There are none if the columns are declared.
+    /// Each value refers to its schema in a registry, and is resolved to one of these reader schemas. The list is empty if the columns are
+    /// declared.
     Registry(Vec<ReaderSchema>),
-    /// The columns are `key` and `value`.
+    /// Records are not decoded. The columns are `key` and `value`, as text.
     Text,
-    /// The same as bytes.
+    /// Like `Text`, but the two columns are binary.
     Bytes,
 }
 
-/// A schema in a registry that has given a topic columns.
+/// A schema in a registry from which some of a topic's columns were derived.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReaderSchema {
-    /// Its id or its GUID.
+    /// The schema's id or GUID in the registry.
     pub(crate) id: String,
-    /// The name of its records; for Protobuf, that of a message.
+    /// The name of the schema's record type; for Protobuf, the name of a message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) name: Option<String>,
 }
 
-/// A format and its columns. The catalog keeps it.
+/// A topic's value format and columns, as stored in the catalog.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Layout {
     pub(crate) format: Format,
-    /// Names, and Arrow's names of types. Avro, text and bytes have none.
+    /// Pairs of column name and Arrow type name. Empty for the formats Avro, text and bytes, which determine their own columns.
     pub(crate) columns: Vec<(String, String)>,
-    /// What the columns were inferred from. None if they are declared.
+    /// The observations from which the columns were inferred. `None` if the columns are declared.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "shared")]
     pub(crate) inference: Option<Arc<Inference>>,
-    /// The id that the schema has in records of the format `avro-confluent`.
+    /// The schema id in the prefix of each value, for the format `avro-confluent`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) schema_id: Option<u32>,
-    /// How the lines of the format CSV are written.
+    /// The delimiter and other conventions of the lines, for the format CSV.
     #[serde(default, skip_serializing_if = "LineDialect::is_default")]
     pub(crate) dialect: LineDialect,
-    /// How many columns there were before each `ADD COLUMN`. Lines of CSV may have so many fields, too.
+    /// The number of columns before each `ADD COLUMN`. CSV lines with one of these field counts are also valid.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) earlier_widths: Vec<usize>,
 }
 
 impl Layout {
-    /// Whether the columns have come from a schema registry.
+    /// Returns true if the columns were derived from a schema registry.
     pub(crate) fn has_reader_schemas(&self) -> bool {
         matches!(&self.format, Format::Registry(readers) if !readers.is_empty())
     }
 }
 
-/// Serde has `Arc` only behind a feature.
+/// Serializes an `Option<Arc<Inference>>`, because Serde supports `Arc` only behind a feature.
 mod shared {
     use serde::{Deserializer, Serializer};
 
@@ -70,12 +71,12 @@ mod shared {
 
     pub(super) fn serialize<S: Serializer>(
         inference: &Option<Arc<Inference>>,
-        to: S,
+        serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        inference.as_deref().serialize(to)
+        inference.as_deref().serialize(serializer)
     }
 
-    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Option<Arc<Inference>>, D::Error> {
-        Ok(Option::<Inference>::deserialize(from)?.map(Arc::new))
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(deserializer: D) -> Result<Option<Arc<Inference>>, D::Error> {
+        Ok(Option::<Inference>::deserialize(deserializer)?.map(Arc::new))
     }
 }

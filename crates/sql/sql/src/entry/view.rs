@@ -5,19 +5,19 @@ use serde::{Deserialize, Serialize};
 use super::Layout;
 use crate::Caller;
 
-/// What the catalog knows of a materialized view.
+/// The catalog entry of a materialized view.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct View {
-    /// Also the folder of its table.
+    /// The view's unique id, which is also the name of its table's directory.
     pub(crate) id: String,
     pub(crate) is_paused: bool,
     pub(crate) query: String,
-    /// Whether `FLOAT` in the query is a double. Otherwise it is a `REAL`, and so it is in the view's state.
+    /// Whether `FLOAT` in the query means `DOUBLE`. If false, it means `REAL`, both in the query and in the view's stored state.
     #[serde(default)]
     pub(crate) has_double_floats: bool,
     pub(crate) owner: Caller,
     pub(crate) source: Source,
-    /// The right side of a join of topics.
+    /// The right-hand topic, if the view joins two topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) joined: Option<Source>,
     pub(crate) topic: String,
@@ -28,21 +28,22 @@ pub(crate) struct View {
     pub(crate) dead_letter_topic: Option<String>,
 }
 
-/// A topic that a view follows, with the columns that it had when the view was created. The view's state has wider ones.
+/// An input topic of a view, with the columns that it had when the view was created. Columns that were widened later are in the view's
+/// state.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Source {
-    /// Its name in the query.
+    /// The name by which the query refers to the topic.
     pub(crate) table: String,
     pub(crate) topic: String,
     pub(crate) layout: Layout,
 }
 
-/// When a result goes out.
+/// When a materialized view emits a result row.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Emit {
-    /// Once, when it can't change any more.
+    /// Emits each result once, when it can no longer change.
     Final,
-    /// Whenever it changes.
+    /// Emits a result whenever it changes.
     Changes,
 }

@@ -1,6 +1,6 @@
-//! Avro's object container files.
+//! Reads Avro object container files.
 //!
-//! Contract: each block must end with the header's marker, so a file that is cut off within a block is an error.
+//! Contract: each block must end with the header's sync marker, so a file that is truncated within a block is an error.
 
 use std::{fmt::Display, sync::Arc};
 
@@ -27,10 +27,10 @@ use super::{
 const MARKER_BYTES: usize = 16;
 const HEADER_BYTES_MAX: usize = 16 << 20;
 const BLOCK_BYTES_MAX: usize = 256 << 20;
-/// Smaller blocks are decoded together.
+/// Consecutive blocks are combined until they reach this size, and are then decoded as one piece.
 const PIECE_BYTES: usize = 256 << 10;
 
-struct Container {
+struct ContainerReader {
     name: String,
     chunks: Chunks,
     header: Vec<u8>,
@@ -38,8 +38,8 @@ struct Container {
 }
 
 pub(super) async fn fields(file: &File) -> Result<Fields> {
-    let container = Container::open(file.clone()).await?;
-    let reader = ReaderBuilder::new().build(&container.header[..]).map_err(|why| damaged(&file.name, why))?;
+    let container = ContainerReader::open(file.clone()).await?;
+    let reader = ReaderBuilder::new().build(&container.header[..]).map_err(|error| invalid_avro_error(&file.name, error))?;
     let plain = |field: &Arc<Field>| match field.data_type() {
         DataType::Dictionary(_, symbols) => Field::new(field.name(), DataType::clone(symbols), true),
         other => Field::new(field.name(), other.clone(), true),
@@ -47,15 +47,16 @@ pub(super) async fn fields(file: &File) -> Result<Fields> {
     Ok(reader.schema().fields().iter().map(plain).collect())
 }
 
-/// Each is a container of its own.
+/// Splits a file into pieces that can be decoded independently. Each piece is a valid container: the file's header followed by complete
+/// blocks.
 pub(super) fn pieces(file: &File) -> BoxStream<'static, Result<Vec<u8>>> {
-    Container::open(file.clone())
-        .map_ok(|open| stream::try_unfold(open, Container::next))
+    ContainerReader::open(file.clone())
+        .map_ok(|open| stream::try_unfold(open, ContainerReader::next))
         .try_flatten_stream()
         .boxed()
 }
 
-/// The `wanted` columns of a piece.
+/// Decodes the `wanted` columns of a piece. A column that the file lacks is NULL.
 pub(super) fn decode(name: &str, piece: &[u8], wanted: &Fields) -> Result<Vec<RecordBatch>> {
     let (schema, exact) =
         (Arc::new(Schema::new(wanted.clone())), CastOptions { safe: false, ..CastOptions::default() });
@@ -72,30 +73,30 @@ pub(super) fn decode(name: &str, piece: &[u8], wanted: &Fields) -> Result<Vec<Re
             &options,
         )?)
     };
-    let reader = ReaderBuilder::new().build(piece).map_err(|why| damaged(name, why))?;
-    reader.map(|rows| fitted(rows.map_err(|why| damaged(name, why))?)).collect()
+    let reader = ReaderBuilder::new().build(piece).map_err(|error| invalid_avro_error(name, error))?;
+    reader.map(|rows| fitted(rows.map_err(|error| invalid_avro_error(name, error))?)).collect()
 }
 
-impl Container {
+impl ContainerReader {
     async fn open(file: File) -> Result<Self> {
-        let mut open =
+        let mut container =
             Self { chunks: chunks(&file), name: file.name, header: Vec::new(), unread: Vec::new() };
         loop {
-            let has_more = open.fill(2 * open.unread.len() + 1).await?;
-            match read_header_info(&open.unread[..]) {
+            let has_more = container.fill(2 * container.unread.len() + 1).await?;
+            match read_header_info(&container.unread[..]) {
                 Ok(header) => {
-                    open.header = open.unread.drain(..header.header_len() as usize).collect();
-                    return Ok(open);
+                    container.header = container.unread.drain(..header.header_len() as usize).collect();
+                    return Ok(container);
                 }
-                Err(why) if !has_more || open.unread.len() > HEADER_BYTES_MAX => {
-                    return Err(damaged(&open.name, why));
+                Err(error) if !has_more || container.unread.len() > HEADER_BYTES_MAX => {
+                    return Err(invalid_avro_error(&container.name, error));
                 }
                 Err(_) => {}
             }
         }
     }
 
-    /// Reads until so many bytes are there. False if the file ends before.
+    /// Reads until at least `bytes` bytes are buffered. Returns false if the file ends first.
     async fn fill(&mut self, bytes: usize) -> Result<bool> {
         while self.unread.len() < bytes {
             let Some(chunk) = self.chunks.try_next().await? else { return Ok(false) };
@@ -107,18 +108,18 @@ impl Container {
     async fn next(mut self) -> Result<Option<(Vec<u8>, Self)>> {
         let mut end = 0;
         while end < PIECE_BYTES && self.fill(end + 1).await? {
-            // The number of records and that of bytes take ten bytes each at most.
+            // A block starts with its record count and its size in bytes, two varints of at most ten bytes each.
             self.fill(end + 20).await?;
-            let sizes = long(&self.unread, end).and_then(|(_, at)| long(&self.unread, at));
+            let sizes = read_long(&self.unread, end).and_then(|(_, at)| read_long(&self.unread, at));
             let Some((bytes, at)) = sizes.filter(|(bytes, _)| *bytes <= BLOCK_BYTES_MAX) else {
-                return Err(damaged(
+                return Err(invalid_avro_error(
                     &self.name,
                     format!("a block is damaged, or has more than {} MiB", BLOCK_BYTES_MAX >> 20),
                 ));
             };
             end = at + bytes + MARKER_BYTES;
             if !self.fill(end).await? || !self.header.ends_with(&self.unread[end - MARKER_BYTES..end]) {
-                return Err(damaged(&self.name, "a block is damaged or cut off"));
+                return Err(invalid_avro_error(&self.name, "a block is damaged or cut off"));
             }
         }
         let piece = [&self.header, &self.unread[..end]].concat();
@@ -127,13 +128,13 @@ impl Container {
     }
 }
 
-/// The number at a place, unless it is negative, and the place behind it.
-fn long(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
+/// Parses the Avro `read_long` at offset `at`, and returns it with the offset after it. Returns `None` if it is negative or malformed.
+fn read_long(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     let length = 1 + bytes[at..].iter().take(9).position(|byte| *byte < 0x80)?;
     let zigzag = bytes[at..at + length].iter().rfold(0, |value, byte| value << 7 | u64::from(byte & 0x7f));
     (zigzag & 1 == 0).then_some(((zigzag >> 1).try_into().ok()?, at + length))
 }
 
-fn damaged(name: &str, why: impl Display) -> DataFusionError {
-    exec_datafusion_err!("{name} can't be read as Avro: {why}")
+fn invalid_avro_error(name: &str, error: impl Display) -> DataFusionError {
+    exec_datafusion_err!("{name} can't be read as Avro: {error}")
 }

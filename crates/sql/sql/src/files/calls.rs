@@ -1,6 +1,6 @@
-//! `read_csv('file', name => value, …)`, `read_json`, `read_parquet` and `read_avro` in the place of a table.
+//! The table functions `read_csv('file', name => value, …)`, `read_json`, `read_parquet` and `read_avro`.
 //!
-//! Contract: each call becomes a table whose name is the text of the call.
+//! Contract: each call is replaced by a table whose name is the text of the call.
 
 use std::ops::ControlFlow;
 
@@ -16,18 +16,18 @@ use datafusion::{
 };
 use klamm_sql_core::{spelled, visit};
 
-use super::{Request, format::Format};
+use super::{FileRequest, format::Format};
 use crate::scope::Scope;
 
 impl Scope {
-    /// Looks up the files that a statement's calls name, and puts tables in their places.
-    pub(crate) async fn find_file_calls(&self, statement: &mut Statement) -> Result<()> {
-        let mut calls = Calls(Vec::new());
+    /// Opens the files that the statement's `read_*` calls name, and replaces each call with a reference to that table.
+    pub(crate) async fn resolve_file_calls(&self, statement: &mut Statement) -> Result<()> {
+        let mut calls = ReadCallVisitor(Vec::new());
         if let ControlFlow::Break(error) = visit(statement, &mut calls) {
             return Err(error);
         }
         for (name, request) in calls.0 {
-            if self.found(&name).is_none() {
+            if self.resolved_table(&name).is_none() {
                 self.pin(&name, self.requested_table(request).await?);
             }
         }
@@ -35,9 +35,9 @@ impl Scope {
     }
 }
 
-struct Calls(Vec<(String, Request)>);
+struct ReadCallVisitor(Vec<(String, FileRequest)>);
 
-impl VisitorMut for Calls {
+impl VisitorMut for ReadCallVisitor {
     type Break = DataFusionError;
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<DataFusionError> {
@@ -58,16 +58,16 @@ impl VisitorMut for Calls {
     }
 }
 
-fn request(function: &str, format: Option<Format>, arguments: &[FunctionArg]) -> Result<Request> {
+fn request(function: &str, format: Option<Format>, arguments: &[FunctionArg]) -> Result<FileRequest> {
     use FunctionArgExpr::Expr as Value;
     let usage = || plan_err!("expected {function}('file', name => value, …), with constants");
     let locations = match arguments.first() {
-        Some(FunctionArg::Unnamed(Value(Expr::Array(list)))) => list.elem.iter().map(constant).collect(),
-        Some(FunctionArg::Unnamed(Value(one))) => constant(one).map(|one| vec![one]),
+        Some(FunctionArg::Unnamed(Value(Expr::Array(list)))) => list.elem.iter().map(constant_text).collect(),
+        Some(FunctionArg::Unnamed(Value(one))) => constant_text(one).map(|one| vec![one]),
         _ => None,
     };
     let Some(locations) = locations else { return usage() };
-    let mut request = Request { locations, format, ..Request::default() };
+    let mut request = FileRequest { locations, format, ..FileRequest::default() };
     for argument in &arguments[1..] {
         let (name, value) = match argument {
             FunctionArg::Named { name, arg: Value(value), .. }
@@ -79,7 +79,7 @@ fn request(function: &str, format: Option<Format>, arguments: &[FunctionArg]) ->
             }
             _ => return usage(),
         };
-        let Some(value) = constant(value) else { return usage() };
+        let Some(value) = constant_text(value) else { return usage() };
         if !matches!(format, Some(Format::Text(_))) {
             return plan_err!("{function} has no options");
         }
@@ -88,7 +88,7 @@ fn request(function: &str, format: Option<Format>, arguments: &[FunctionArg]) ->
     Ok(request)
 }
 
-fn constant(expr: &Expr) -> Option<String> {
+fn constant_text(expr: &Expr) -> Option<String> {
     match expr {
         Expr::Value(value) => value
             .clone()

@@ -1,4 +1,4 @@
-//! The bytes of a file from its store, in order and unpacked.
+//! Streams the decompressed bytes of a file from its store.
 
 use datafusion::object_store::ObjectStoreExt as _;
 use futures_util::{StreamExt as _, TryFutureExt as _};

@@ -7,13 +7,13 @@ use datafusion::{
     object_store::{ObjectMeta, ObjectStore},
 };
 
-/// A file that was found.
+/// A file that a listing has found.
 #[derive(Debug, Clone)]
 pub(super) struct File {
-    /// As the statement would spell it.
+    /// The file's path or URL, in the form that the statement used for the location.
     pub(super) name: String,
-    /// Its path below the location's folder. Empty if the location names it.
-    pub(super) below: String,
+    /// The path relative to the location's directory. Empty if the location names this file directly.
+    pub(super) relative_path: String,
     pub(super) meta: ObjectMeta,
     pub(super) store: Arc<dyn ObjectStore>,
     pub(super) store_url: ObjectStoreUrl,

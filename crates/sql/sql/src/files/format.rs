@@ -1,4 +1,4 @@
-//! The format of some files: as stated, or by their extensions, or by their first bytes.
+//! Determines the format of a table's files: from the statement, else from their extensions, else from their first bytes.
 
 use datafusion::{common::plan_err, error::Result};
 use futures_util::TryStreamExt as _;
@@ -7,7 +7,7 @@ use klamm_sql_core::{
     text_files::{TextFormat, foreign_format},
 };
 
-use super::{Request, chunks::chunks, file::File};
+use super::{FileRequest, chunks::chunks, file::File};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
@@ -25,16 +25,17 @@ impl Format {
         }
     }
 
-    /// Finds the format, and leaves out what a folder or a glob has beside it. `files` is not empty.
+    /// Determines the format, and removes from `files` those with another extension that a directory or glob also matched. `files` must not
+    /// be empty.
     pub(super) async fn choose(
-        request: &Request,
+        request: &FileRequest,
         files: &mut Vec<File>,
         warnings: &Warnings,
     ) -> Result<Self> {
         let named = || files.iter().filter_map(|file| Some((Self::of_name(&file.name)?, &file.name)));
         let format = match (request.format, named().next()) {
             (Some(stated), _) => stated,
-            (None, None) => return Self::of_content(&files[0]).await,
+            (None, None) => return Self::detect_from_content(&files[0]).await,
             (None, Some((format, one))) => match named().find(|(other, _)| *other != format) {
                 None => format,
                 Some((_, other)) => {
@@ -45,7 +46,7 @@ impl Format {
                 }
             },
         };
-        let fits = |file: &File| file.below.is_empty() || Self::of_name(&file.name) == Some(format);
+        let fits = |file: &File| file.relative_path.is_empty() || Self::of_name(&file.name) == Some(format);
         if files.iter().any(fits) {
             for other in files.extract_if(.., |file| !fits(file)) {
                 warnings.count("files with another extension that were left out", 1, || other.name);
@@ -54,7 +55,7 @@ impl Format {
         Ok(format)
     }
 
-    async fn of_content(file: &File) -> Result<Self> {
+    async fn detect_from_content(file: &File) -> Result<Self> {
         let (name, start) = (&file.name, chunks(file).try_next().await?.unwrap_or_default());
         let text = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start).trim_ascii_start();
         match (&start[..], foreign_format(&start)) {
@@ -72,7 +73,7 @@ impl Format {
     }
 }
 
-/// In lower case, and without that of a compression.
+/// Returns a file's extension in lower case, ignoring a compression suffix such as `.gz`.
 fn extension(name: &str) -> String {
     let name = name.rsplit('/').next().unwrap_or_default().to_lowercase();
     let mut extensions = name.split('.').skip(1).collect::<Vec<_>>();

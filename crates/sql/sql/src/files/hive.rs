@@ -1,6 +1,6 @@
-//! Makes columns of folders such as `year=2026/`.
+//! Derives columns from Hive partition directories such as `year=2026/`.
 //!
-//! Contract: types follow the rules for CSV, so `zip=01067` is text. A file outside of a partition has NULL.
+//! Contract: types are inferred by the rules for CSV, so `zip=01067` is text. For a file outside of a partition, the column is NULL.
 
 use datafusion::{
     arrow::{
@@ -15,14 +15,14 @@ use super::file::File;
 
 const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
 
-/// A row for each file. The files' `own` columns hide those of the same name.
+/// Returns the partition columns, with one row for each file. A column in `file_fields` hides a partition column of the same name.
 pub(super) fn partitions(
     files: &[File],
-    own: &Fields,
+    file_fields: &Fields,
     is_text: bool,
     warnings: &Warnings,
 ) -> Result<RecordBatch> {
-    let pairs: Vec<Vec<_>> = files.iter().map(|file| pairs(&file.below).collect()).collect();
+    let pairs: Vec<Vec<_>> = files.iter().map(|file| pairs(&file.relative_path).collect()).collect();
     let mut names = Vec::new();
     for (name, _) in pairs.iter().flatten() {
         if !names.contains(&name) {
@@ -31,7 +31,7 @@ pub(super) fn partitions(
     }
     let (mut fields, mut columns) = (Vec::new(), Vec::new());
     for name in names {
-        if own.find(name).is_some() {
+        if file_fields.find(name).is_some() {
             warnings.note(&format!(
                 "the column {name} is read from the files, and not from the names of their folders"
             ));
@@ -55,11 +55,11 @@ pub(super) fn partitions(
 fn pairs(path: &str) -> impl Iterator<Item = (String, String)> {
     let folders = path.rsplit_once('/').map_or("", |(folders, _)| folders).split('/');
     let pairs = folders.filter_map(|folder| folder.split_once('=')).filter(|(name, _)| !name.is_empty());
-    pairs.map(|(name, value)| (unescaped(name), unescaped(value)))
+    pairs.map(|(name, value)| (percent_decode(name), percent_decode(value)))
 }
 
-/// Undoes `%2F`. A text stays as it is if that gives no UTF-8.
-fn unescaped(text: &str) -> String {
+/// Decodes percent escapes such as `%2F`. Returns the text unchanged if the result is not valid UTF-8.
+fn percent_decode(text: &str) -> String {
     let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
     while let [first, after @ ..] = rest {

@@ -1,7 +1,7 @@
-//! Finds the files of a path, a folder or a glob.
+//! Lists the files that a path, a directory or a glob refers to.
 //!
-//! Contract: `*` stays within a folder and `**` crosses folders; partitions (`year=2026/`) need not be matched. Below a folder, names that
-//! begin with `.`, and the `_SUCCESS` and `_temporary/` of other engines, are no data.
+//! Contract: `*` matches within one directory and `**` across directories. A glob need not match partition directories (`year=2026/`).
+//! Below a directory, names that start with `.` are skipped, and so are the `_SUCCESS` and `_temporary/` that other engines write.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use glob::{MatchOptions, Pattern};
 use super::{file::File, format::Format};
 use crate::{Access, scope::Scope};
 
-/// The files of a location, sorted. Unless `is_deep`, a folder has only its own and those of its partitions.
-pub(super) async fn list(scope: &Scope, location: &str, is_deep: bool) -> Result<Vec<File>> {
+/// Returns the files of a location, sorted by name. Unless `is_recursive`, only those subdirectories are listed that are Hive partitions.
+pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> Result<Vec<File>> {
     let (folder, glob) = match location.find(['*', '?', '[']) {
         Some(at) => location.split_at(location[..at].rfind('/').map_or(0, |slash| slash + 1)),
         None => (location, ""),
@@ -29,9 +29,9 @@ pub(super) async fn list(scope: &Scope, location: &str, is_deep: bool) -> Result
         if folder.is_empty() { "./" } else { folder },
     )?;
     let store = scope.shared.files.runtime.object_store(&url)?;
-    let file = |name, below, meta| File {
+    let file = |name, relative_path, meta| File {
         name,
-        below,
+        relative_path,
         meta,
         store: Arc::clone(&store),
         store_url: url.object_store(),
@@ -44,24 +44,24 @@ pub(super) async fn list(scope: &Scope, location: &str, is_deep: bool) -> Result
     }
     let wanted = if !glob.is_empty() {
         glob
-    } else if is_deep {
+    } else if is_recursive {
         "**/*"
     } else {
         "*"
     };
     let pattern =
-        Pattern::new(wanted).map_err(|why| plan_datafusion_err!("{location} is no glob: {}", why.msg))?;
+        Pattern::new(wanted).map_err(|error| plan_datafusion_err!("{location} is not a valid glob: {}", error.msg))?;
     let matches = |path: &str| {
-        let how = MatchOptions {
+        let options = MatchOptions {
             require_literal_separator: true,
             require_literal_leading_dot: true,
             case_sensitive: true,
         };
-        // A name may have brackets.
-        path == glob || pattern.matches_with(path, how)
+        // Also compare literally, because a file name may contain brackets.
+        path == glob || pattern.matches_with(path, options)
     };
     let mut files = Vec::new();
-    for meta in objects(&*store, url.prefix(), wanted.contains('/') || wanted == "**").await? {
+    for meta in list_objects(&*store, url.prefix(), wanted.contains('/') || wanted == "**").await? {
         let parts = parts(&url, &meta.location);
         if glob.is_empty() && parts.first() == Some(&"_delta_log") {
             return plan_err!(
@@ -70,15 +70,15 @@ pub(super) async fn list(scope: &Scope, location: &str, is_deep: bool) -> Result
         }
         let Some((last, folders)) = parts.split_last() else { continue };
         let is_named = |part: &str| glob.split('/').any(|own| own == part);
-        let is_private =
+        let is_hidden =
             folders.iter().any(|part| part.starts_with('_') && !part.contains('=') && !is_named(part))
                 || last.starts_with('_') && Format::of_name(last).is_none();
         let plain: Vec<_> =
             folders.iter().filter(|part| !part.contains('=')).chain([last]).copied().collect();
-        let below = parts.join("/");
-        if !is_private && (matches(&below) || matches(&plain.join("/"))) {
+        let relative_path = parts.join("/");
+        if !is_hidden && (matches(&relative_path) || matches(&plain.join("/"))) {
             let slash = if folder.is_empty() || folder.ends_with('/') { "" } else { "/" };
-            files.push(file(format!("{folder}{slash}{below}"), below, meta));
+            files.push(file(format!("{folder}{slash}{relative_path}"), relative_path, meta));
         }
     }
     files.sort_by(|a, b| a.name.cmp(&b.name));
@@ -89,8 +89,8 @@ fn parts<'a>(url: &'a ListingTableUrl, path: &'a Path) -> Vec<&'a str> {
     url.strip_prefix(path).into_iter().flatten().collect()
 }
 
-async fn objects(store: &dyn ObjectStore, folder: &Path, is_deep: bool) -> Result<Vec<ObjectMeta>> {
-    if is_deep {
+async fn list_objects(store: &dyn ObjectStore, folder: &Path, is_recursive: bool) -> Result<Vec<ObjectMeta>> {
+    if is_recursive {
         return Ok(store.list(Some(folder)).try_collect().await?);
     }
     let mut listed = store.list_with_delimiter(Some(folder)).await?;

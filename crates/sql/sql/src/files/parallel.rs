@@ -1,6 +1,6 @@
-//! Requests and decoding for several files or pieces at a time.
+//! Runs store requests and decoding jobs concurrently, for several files or pieces of files.
 //!
-//! Contract: results keep their order, and only a bounded number of jobs is under way.
+//! Contract: results keep their order, and the number of jobs in flight is bounded.
 
 use datafusion::{common::runtime::SpawnedTask, error::Result};
 use futures_util::{
@@ -11,11 +11,11 @@ use futures_util::{
 
 use crate::ErrorKind;
 
-/// The starts of so many files are requested at a time.
-pub(super) const FILES_AT_A_TIME: usize = 16;
+/// The maximum number of files whose schemas, statistics or first records are requested concurrently.
+pub(super) const CONCURRENT_FILES_MAX: usize = 16;
 
-/// Runs a few jobs ahead on other threads, and gives their results in order.
-pub(super) fn on_cores<T: Send + 'static>(
+/// Runs up to two jobs per core as parallel tasks, and yields their results in order.
+pub(super) fn run_in_parallel<T: Send + 'static>(
     jobs: BoxStream<'static, Result<impl FnOnce() -> Result<T> + Send + 'static>>,
     cores: usize,
 ) -> BoxStream<'static, Result<T>> {
@@ -23,7 +23,7 @@ pub(super) fn on_cores<T: Send + 'static>(
     results.map(|joined| joined.map_err(|panic| ErrorKind::Internal.because(panic))?).boxed()
 }
 
-/// The results of a request for each file, in order.
-pub(super) async fn for_all<T: Send>(requests: Vec<BoxFuture<'_, Result<T>>>) -> Result<Vec<T>> {
-    stream::iter(requests).buffered(FILES_AT_A_TIME).try_collect().boxed().await
+/// Runs one request per file with bounded concurrency, and returns the results in order.
+pub(super) async fn join_requests<T: Send>(requests: Vec<BoxFuture<'_, Result<T>>>) -> Result<Vec<T>> {
+    stream::iter(requests).buffered(CONCURRENT_FILES_MAX).try_collect().boxed().await
 }

@@ -1,4 +1,4 @@
-//! The options and the columns of Parquet files, through DataFusion's reader.
+//! Configures DataFusion's Parquet reader, and reads the columns of Parquet files with it.
 
 use std::slice;
 
@@ -13,7 +13,8 @@ use datafusion::{
 
 use super::file::File;
 
-/// Nanoseconds would end in the year 2262, and Spark writes 9999-12-31.
+/// `INT96` timestamps are read in microseconds, because 64-bit nanoseconds overflow in the year 2262 and Spark writes dates such as
+/// 9999-12-31.
 pub(super) const INT96_UNIT: &str = "us";
 
 pub(super) fn format(state: &dyn Session) -> ParquetFormat {
@@ -25,14 +26,14 @@ pub(super) fn format(state: &dyn Session) -> ParquetFormat {
 pub(super) async fn fields(state: &dyn Session, file: &File) -> Result<Fields> {
     match format(state).infer_schema(state, &file.store, slice::from_ref(&file.meta)).await {
         Ok(schema) => Ok(schema.fields().clone()),
-        Err(DataFusionError::ParquetError(why)) if is_file_error(&why) => {
-            Err(exec_datafusion_err!("{} can't be read as Parquet: {why}", file.name))
+        Err(DataFusionError::ParquetError(error)) if is_file_error(&error) => {
+            Err(exec_datafusion_err!("{} can't be read as Parquet: {error}", file.name))
         }
         Err(other) => Err(other),
     }
 }
 
-/// Whether the file's content caused an error. An external error comes from the store.
+/// Returns true if the file's content caused the error. An `External` error comes from the store instead.
 fn is_file_error(error: &ParquetError) -> bool {
     !matches!(error, ParquetError::External(_))
 }

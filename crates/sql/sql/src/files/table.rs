@@ -1,6 +1,7 @@
-//! Some files as one table: their own columns, and then those of their partitions.
+//! A set of files as one table. Its columns are those in the files, followed by the Hive partition columns.
 //!
-//! Contract: text and Avro are split in order on one thread and decoded on all, so their rows come in the order of the files.
+//! Contract: text and Avro files are split sequentially on one thread and decoded on all threads, so their rows keep the order of the
+//! files.
 //!
 //! Code map: `parquet_scan` plans the scan of Parquet files.
 
@@ -36,47 +37,47 @@ use futures_util::{
 use klamm_sql_core::Warnings;
 
 use super::{
-    Request, avro,
+    FileRequest, avro,
     file::File,
     format::Format,
     hive,
     listing::list,
-    parallel::{for_all, on_cores},
+    parallel::{join_requests, run_in_parallel},
     parquet,
-    text::Text,
+    text::TextReader,
     union::union,
 };
 use crate::scope::Scope;
 
-/// Batches, each with the number of its file.
-type Numbered = BoxStream<'static, Result<(usize, RecordBatch)>>;
+/// A stream of record batches, each with the index of its file.
+type IndexedBatches = BoxStream<'static, Result<(usize, RecordBatch)>>;
 
 #[derive(Debug)]
 pub(super) struct FileTable {
     name: String,
     files: Vec<File>,
-    /// The columns within the files.
+    /// The columns that are stored in the files, without the partition columns.
     own: Fields,
-    /// A row for each file.
+    /// The values of the partition columns, with one row for each file.
     partitions: RecordBatch,
     schema: SchemaRef,
     reader: Reader,
-    /// For whoever reads the column that each names.
-    remarks: Vec<(String, String)>,
+    /// Pairs of column name and warning. A scan reports a warning only if it reads that column.
+    column_warnings: Vec<(String, String)>,
     warnings: Arc<Warnings>,
 }
 
 #[derive(Debug)]
 enum Reader {
-    /// With the columns of each file.
+    /// Parquet files, with the columns of each file.
     Parquet(Vec<Fields>),
     Avro,
-    Text(Arc<Text>),
+    Text(Arc<TextReader>),
 }
 
 impl FileTable {
-    /// None if there is no file.
-    pub(super) async fn open(scope: &Scope, request: Request) -> Result<Option<Arc<dyn TableProvider>>> {
+    /// Lists the requested files and determines their columns. Returns `None` if there are no files.
+    pub(super) async fn open(scope: &Scope, request: FileRequest) -> Result<Option<Arc<dyn TableProvider>>> {
         let (mut files, warnings) = (Vec::new(), Arc::clone(&scope.progress.warnings));
         for location in &request.locations {
             let found = list(scope, location, !request.is_external).await?;
@@ -93,22 +94,22 @@ impl FileTable {
         if files.is_empty() {
             return Ok(None);
         }
-        let (reader, (own, remarks)) = match Format::choose(&request, &mut files, &warnings).await? {
+        let (reader, (own, column_warnings)) = match Format::choose(&request, &mut files, &warnings).await? {
             Format::Parquet => {
                 let state = Box::new(scope.context.state());
                 let schemas =
-                    for_all(files.iter().map(|file| parquet::fields(&*state, file).boxed()).collect())
+                    join_requests(files.iter().map(|file| parquet::fields(&*state, file).boxed()).collect())
                         .await?;
                 let columns = union(&files, &schemas)?;
                 (Reader::Parquet(schemas), columns)
             }
             Format::Avro => {
-                let schemas = for_all(files.iter().map(|file| avro::fields(file).boxed()).collect()).await?;
+                let schemas = join_requests(files.iter().map(|file| avro::fields(file).boxed()).collect()).await?;
                 (Reader::Avro, union(&files, &schemas)?)
             }
             Format::Text(format) => {
                 let text =
-                    Text::open(scope, &files, format, request.options, request.declared.clone()).await?;
+                    TextReader::open(scope, &files, format, request.options, request.declared.clone()).await?;
                 let own = text.fields();
                 (Reader::Text(Arc::new(text)), (own, Vec::new()))
             }
@@ -119,15 +120,15 @@ impl FileTable {
         };
         let fields: Fields = own.iter().chain(partitions.schema_ref().fields()).cloned().collect();
         let (name, schema) = (request.locations.join(", "), Arc::new(Schema::new(fields)));
-        Ok(Some(Arc::new(Self { name, files, own, partitions, schema, reader, remarks, warnings })))
+        Ok(Some(Arc::new(Self { name, files, own, partitions, schema, reader, column_warnings, warnings })))
     }
 
     fn partition_values(&self, file: usize) -> Result<Vec<ScalarValue>> {
         self.partitions.columns().iter().map(|column| ScalarValue::try_from_array(column, file)).collect()
     }
 
-    /// The numbers of the files whose partitions pass the filters.
-    fn chosen(&self, state: &dyn Session, filters: &[Expr]) -> Result<Vec<usize>> {
+    /// Returns the indexes of the files whose partition values pass the filters.
+    fn prune_files(&self, state: &dyn Session, filters: &[Expr]) -> Result<Vec<usize>> {
         let all = 0..self.files.len();
         let Some(filter) = conjunction(filters.iter().cloned().map(unnormalize_col)) else {
             return Ok(all.collect());
@@ -166,15 +167,15 @@ impl TableProvider for FileTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let (schema, chosen) = (project_schema(&self.schema, projection)?, self.chosen(state, filters)?);
+        let (schema, chosen) = (project_schema(&self.schema, projection)?, self.prune_files(state, filters)?);
         let wanted: Fields =
             schema.fields().iter().filter(|field| self.own.find(field.name()).is_some()).cloned().collect();
-        for (_, remark) in self.remarks.iter().filter(|(column, _)| wanted.find(column).is_some()) {
+        for (_, remark) in self.column_warnings.iter().filter(|(column, _)| wanted.find(column).is_some()) {
             self.warnings.note(remark);
         }
         let files: Arc<[File]> = chosen.iter().map(|file| self.files[*file].clone()).collect();
         let cores = state.config().target_partitions();
-        let open: Box<dyn Fn() -> Numbered + Send + Sync> = match &self.reader {
+        let open: Box<dyn Fn() -> IndexedBatches + Send + Sync> = match &self.reader {
             _ if chosen.is_empty() => return Ok(Arc::new(EmptyExec::new(schema))),
             Reader::Parquet(schemas) => {
                 return parquet_scan::scan(state, self, schemas, &chosen, projection, limit).await;
@@ -186,27 +187,27 @@ impl TableProvider for FileTable {
             }
         };
         let source =
-            Source { schema: Arc::clone(&schema), partitions: self.partitions.clone(), chosen, open };
+            FileRowSource { schema: Arc::clone(&schema), partitions: self.partitions.clone(), chosen, open };
         Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(source)], None, [], false, limit)?))
     }
 }
 
-/// Adds the columns of the partitions to the rows of the files.
-struct Source {
+/// The stream of a text or Avro scan, which adds the partition columns to the rows of the files.
+struct FileRowSource {
     schema: SchemaRef,
     partitions: RecordBatch,
-    /// For each file that is read, its row in `partitions`.
+    /// For each scanned file, the index of its row in `partitions`.
     chosen: Vec<usize>,
-    open: Box<dyn Fn() -> Numbered + Send + Sync>,
+    open: Box<dyn Fn() -> IndexedBatches + Send + Sync>,
 }
 
-impl fmt::Debug for Source {
+impl fmt::Debug for FileRowSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} files", self.chosen.len())
     }
 }
 
-impl PartitionStream for Source {
+impl PartitionStream for FileRowSource {
     fn schema(&self) -> &SchemaRef {
         &self.schema
     }
@@ -232,7 +233,7 @@ impl PartitionStream for Source {
     }
 }
 
-fn avro_rows(files: Arc<[File]>, wanted: Fields, cores: usize) -> Numbered {
+fn avro_rows(files: Arc<[File]>, wanted: Fields, cores: usize) -> IndexedBatches {
     let jobs = stream::iter(0..files.len()).flat_map(move |file| {
         let (name, wanted) = (files[file].name.clone(), wanted.clone());
         avro::pieces(&files[file]).map_ok(move |piece| {
@@ -240,5 +241,5 @@ fn avro_rows(files: Arc<[File]>, wanted: Fields, cores: usize) -> Numbered {
             move || Ok(avro::decode(&name, &piece, &wanted)?.into_iter().map(move |rows| Ok((file, rows))))
         })
     });
-    on_cores(jobs.boxed(), cores).map_ok(stream::iter).try_flatten().boxed()
+    run_in_parallel(jobs.boxed(), cores).map_ok(stream::iter).try_flatten().boxed()
 }

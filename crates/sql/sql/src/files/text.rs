@@ -1,7 +1,7 @@
-//! CSV and JSON files, whose columns are inferred from the first records of each.
+//! Reads CSV and JSON files, whose columns are inferred from the first records of each file.
 //!
-//! Contract: that of [`Guesses`](crate::guess::Guesses). A value that does not fit widens its column, and the attempt ends. What was learnt
-//! holds until one of the files changes.
+//! Contract: see [`Guesses`](crate::guess::Guesses). A value that does not fit its column widens the column and fails the attempt. The
+//! widened columns are cached until one of the files changes.
 
 use std::{
     collections::VecDeque,
@@ -27,44 +27,45 @@ use parking_lot::Mutex;
 use super::{
     chunks::chunks,
     file::File,
-    parallel::{FILES_AT_A_TIME, on_cores},
+    parallel::{CONCURRENT_FILES_MAX, run_in_parallel},
 };
 use crate::{ErrorKind, Progress, scope::Scope};
 
-/// The files share so many records of the sample, and each has at least a few.
+/// The number of records to sample, divided among the files. Each file contributes at least `SAMPLE_RECORDS_MIN`.
 const SAMPLE_RECORDS: usize = 2048;
 const SAMPLE_RECORDS_MIN: usize = 16;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
-const TABLES_MAX: usize = 64;
+const CACHED_TABLES_MAX: usize = 64;
 
-/// The most recently widened columns, the oldest first, each with a hash of its files and options.
+/// A cache of the most recently widened columns, oldest first. The key is a hash of the table's files and options.
 #[derive(Debug, Default)]
-struct LearntColumns(Mutex<VecDeque<(u64, Columns)>>);
+struct WidenedColumnsCache(Mutex<VecDeque<(u64, Columns)>>);
 
-/// How the files of a table are read.
+/// The format, options and columns with which a table's CSV or JSON files are read.
 #[derive(Debug)]
-pub(super) struct Text {
+pub(super) struct TextReader {
     format: TextFormat,
     options: Arc<ReadOptions>,
     declared: Option<Fields>,
-    /// What learning begins with, and what this statement reads with.
-    known: Columns,
+    /// The sampled or cached columns from which widening starts. The statement reads with `columns`, a copy that may have its timestamps as
+    /// text.
+    initial_columns: Columns,
     columns: Columns,
-    key: u64,
-    learnt: Arc<LearntColumns>,
+    cache_key: u64,
+    cache: Arc<WidenedColumnsCache>,
     progress: Arc<Progress>,
 }
 
-/// What one scan reads.
+/// One scan over a list of CSV or JSON files.
 #[derive(Debug, Clone)]
 pub(super) struct Scan {
-    text: Arc<Text>,
+    text: Arc<TextReader>,
     decoder: Arc<Decoder>,
     files: Arc<[File]>,
     cores: usize,
 }
 
-impl Text {
+impl TextReader {
     pub(super) async fn open(
         scope: &Scope,
         files: &[File],
@@ -77,16 +78,16 @@ impl Text {
         for File { store_url, meta, .. } in files {
             (store_url, &meta.location, meta.size, meta.last_modified, &meta.e_tag).hash(&mut hasher);
         }
-        let (key, options, learnt) =
-            (hasher.finish(), Arc::new(options), scope.shared.caches.get::<LearntColumns>());
-        let remembered =
-            learnt.0.lock().iter().find(|(own, _)| *own == key).map(|(_, columns)| columns.clone());
-        let known = match remembered {
+        let (cache_key, options, cache) =
+            (hasher.finish(), Arc::new(options), scope.shared.caches.get::<WidenedColumnsCache>());
+        let cached =
+            cache.0.lock().iter().find(|(own, _)| *own == cache_key).map(|(_, columns)| columns.clone());
+        let initial_columns = match cached {
             _ if declared.is_some() => Columns::new(format, Arc::clone(&options)),
             Some(columns) => columns,
             None => sample(files, format, &options).await?,
         };
-        let (guesses, mut columns) = (&scope.progress.guesses, known.clone());
+        let (guesses, mut columns) = (&scope.progress.guesses, initial_columns.clone());
         if declared.is_none() {
             guesses.note_inferred(columns.has_times());
         }
@@ -97,10 +98,10 @@ impl Text {
             format,
             options,
             declared,
-            known,
+            initial_columns,
             columns,
-            key,
-            learnt,
+            cache_key,
+            cache,
             progress: Arc::clone(&scope.progress),
         })
     }
@@ -109,7 +110,7 @@ impl Text {
         self.declared.clone().unwrap_or_else(|| self.columns.fields())
     }
 
-    /// `table` is its name in warnings.
+    /// Prepares a scan of the `wanted` columns. `table` is the table's name in warnings.
     pub(super) async fn scan(
         self: &Arc<Self>,
         table: &str,
@@ -124,28 +125,29 @@ impl Text {
         decoder.remarks(table).iter().for_each(|remark| self.progress.warnings.note(remark));
         let scan = Scan { text: Arc::clone(self), decoder: Arc::new(decoder), files, cores };
         if self.progress.guesses.writes()
-            && let Some(message) = scan.clone().learn_all().await?
+            && let Some(message) = scan.clone().widen_from_all_files().await?
         {
             return Err(self.progress.guesses.refuted(message, None));
         }
         Ok(scan)
     }
 
-    /// Widens the columns for later lookups. Returns what was wrong with them, and the remedy for a statement that can't run again.
+    /// Widens the cached columns to fit `rows`, for later attempts and statements. Returns `None` if no widening is needed, or else an
+    /// error message with the mismatch and the remedy for a statement that can't be retried.
     fn learn(&self, piece: &Piece, rows: &Rows) -> Option<String> {
-        let takes_more = self.progress.guesses.takes_all_fields() && self.columns.has_room();
-        let faults = || rows.misfits.iter().chain(rows.new_fields.iter().filter(|_| takes_more));
+        let accepts_new_fields = self.progress.guesses.takes_all_fields() && self.columns.has_room();
+        let faults = || rows.misfits.iter().chain(rows.new_fields.iter().filter(|_| accepts_new_fields));
         let first = faults().next().filter(|_| self.declared.is_none())?;
         let mut records: Vec<_> = faults().map(|fault| fault.row).collect();
         records.dedup();
-        let mut all = self.learnt.0.lock();
-        let remembered = all.iter().position(|(key, _)| *key == self.key).and_then(|at| all.remove(at));
-        let mut columns = remembered.map_or_else(|| self.known.clone(), |(_, columns)| columns);
+        let mut entries = self.cache.0.lock();
+        let cached = entries.iter().position(|(key, _)| *key == self.cache_key).and_then(|at| entries.remove(at));
+        let mut columns = cached.map_or_else(|| self.initial_columns.clone(), |(_, columns)| columns);
         columns.observe(piece, records.into_iter());
-        if all.len() == TABLES_MAX {
-            all.pop_front();
+        if entries.len() == CACHED_TABLES_MAX {
+            entries.pop_front();
         }
-        all.push_back((self.key, columns));
+        entries.push_back((self.cache_key, columns));
         Some(format!(
             "{}; infer the columns from all rows: {}('…', sample_size => -1)",
             first.contradiction(&piece.place(first.row)),
@@ -155,9 +157,10 @@ impl Text {
 }
 
 impl Scan {
-    /// The rows in order, each batch with the number of its file. Only a scan of `everything` is worth a pass over all files.
-    pub(super) fn rows(self, is_everything: bool) -> BoxStream<'static, Result<(usize, RecordBatch)>> {
-        let mut wants_pass = is_everything;
+    /// Streams the rows in order, each batch with the index of its file. A mismatch schedules an inference pass over all files only if
+    /// `is_full_scan`.
+    pub(super) fn rows(self, is_full_scan: bool) -> BoxStream<'static, Result<(usize, RecordBatch)>> {
+        let mut wants_pass = is_full_scan;
         let decoded = self.decoded(Arc::clone(&self.text.progress.warnings));
         decoded
             .map(move |decoded| {
@@ -172,7 +175,7 @@ impl Scan {
         let Progress { guesses, warnings, .. } = &*self.text.progress;
         if let Some(message) = self.text.learn(piece, rows) {
             let pass =
-                std::mem::take(wants_pass).then(|| self.clone().learn_all().map(|all| all.map(drop)).boxed());
+                std::mem::take(wants_pass).then(|| self.clone().widen_from_all_files().map(|all| all.map(drop)).boxed());
             match (guesses.writes(), rows.misfits.is_empty()) {
                 (true, false) => return Err(ErrorKind::Invalid.because(message)),
                 (false, false) => return Err(guesses.refuted(message, pass)),
@@ -180,7 +183,7 @@ impl Scan {
                 (false, true) => guesses.revise(pass),
             }
         }
-        // These are left of declared columns.
+        // Any misfits that remain here belong to declared columns, which are never widened.
         for fault in &rows.misfits {
             let case = || format!("{}: {}: {}", piece.place(fault.row), fault.reason(), fault.value);
             match fault.kind {
@@ -198,8 +201,8 @@ impl Scan {
         Ok(())
     }
 
-    /// Reads all files, and returns the first misfit.
-    async fn learn_all(self) -> Result<Option<String>> {
+    /// Reads all files to widen the columns, and returns the error message for the first mismatch.
+    async fn widen_from_all_files(self) -> Result<Option<String>> {
         let (mut decoded, mut first) = (self.decoded(Arc::default()), None);
         while let Some((_, piece, rows)) = decoded.try_next().await? {
             first = first.or(self.text.learn(&piece, &rows));
@@ -216,24 +219,24 @@ impl Scan {
                 move || decoder.decode(&piece, &warnings).map(|rows| (file, piece, rows))
             })
         });
-        on_cores(jobs.boxed(), cores)
+        run_in_parallel(jobs.boxed(), cores)
     }
 }
 
 async fn sample(files: &[File], format: TextFormat, options: &Arc<ReadOptions>) -> Result<Columns> {
-    let each = options.sample_records().unwrap_or((SAMPLE_RECORDS / files.len()).max(SAMPLE_RECORDS_MIN));
+    let records_per_file = options.sample_records().unwrap_or((SAMPLE_RECORDS / files.len()).max(SAMPLE_RECORDS_MIN));
     let bytes_max = if options.sample_records().is_some() { usize::MAX } else { SAMPLE_BYTES_MAX };
     let open = |number: usize| pieces(&files[number], format, options, Arc::default()).into_future();
-    let mut opened = stream::iter(0..files.len()).map(open).buffered(FILES_AT_A_TIME).boxed();
+    let mut opened = stream::iter(0..files.len()).map(open).buffered(CONCURRENT_FILES_MAX).boxed();
     let mut columns = Columns::new(format, Arc::clone(options));
     while let Some((first, rest)) = opened.next().await {
         let (mut pieces, mut records, mut bytes) = (stream::iter(first).chain(rest), 0, 0);
-        while records < each
+        while records < records_per_file
             && bytes < bytes_max
             && let Some(piece) = pieces.try_next().await?
         {
-            columns.observe(&piece, 0..piece.record_count().min(each - records));
-            // Otherwise the statement would only say that its columns are missing.
+            columns.observe(&piece, 0..piece.record_count().min(records_per_file - records));
+            // Decode the piece to report its own error. Otherwise the statement would only report that its columns are missing.
             if records == 0 && format == TextFormat::Json && columns.fields().is_empty() {
                 Decoder::new(columns.clone(), Fields::empty()).decode(&piece, &Warnings::default())?;
             }
@@ -250,16 +253,16 @@ fn pieces(
     warnings: Arc<Warnings>,
 ) -> BoxStream<'static, Result<Piece>> {
     let splitter = Splitter::new(&file.name, format, Arc::clone(options), warnings);
-    stream::try_unfold((splitter, chunks(file), false), async |(mut splitter, mut chunks, mut is_all)| {
+    stream::try_unfold((splitter, chunks(file), false), async |(mut splitter, mut chunks, mut is_at_end)| {
         loop {
             if let Some(piece) = splitter.next_piece()? {
-                return Ok(Some((piece, (splitter, chunks, is_all))));
+                return Ok(Some((piece, (splitter, chunks, is_at_end))));
             }
-            if is_all {
+            if is_at_end {
                 return Ok(None);
             }
             let chunk = chunks.try_next().await?;
-            is_all = chunk.is_none();
+            is_at_end = chunk.is_none();
             splitter.push(chunk.as_deref())?;
         }
     })

@@ -1,6 +1,6 @@
-//! The columns of files whose schemas differ: the union of their names, with types that hold the values of all.
+//! Merges the schemas of files: the result has every column name, each with a type that holds the values of all files.
 //!
-//! Contract: a warning tells of each column that some file lacks, and of each type that may not hold a value as it is.
+//! Contract: there is a warning for each column that some file lacks, and for each merged type that may not hold every value exactly.
 
 use std::sync::Arc;
 
@@ -13,46 +13,46 @@ use klamm_sql_core::number::decimal_type;
 
 use super::file::File;
 
-/// The columns, and warnings, each with the name of its column.
+/// Returns the merged columns, and warnings as pairs of column name and text.
 pub(super) fn union(files: &[File], schemas: &[Fields]) -> Result<(Fields, Vec<(String, String)>)> {
     if schemas.iter().all(|schema| *schema == schemas[0]) {
         return Ok((schemas[0].clone(), Vec::new()));
     }
-    let (mut all, mut remarks) = (Vec::<Field>::new(), Vec::new());
+    let (mut merged, mut warnings) = (Vec::<Field>::new(), Vec::new());
     for (file, schema) in files.iter().zip(schemas) {
         for field in schema {
-            let (name, own) = (field.name(), field.data_type());
-            let Some(known) = all.iter_mut().find(|known| known.name() == name) else {
-                all.push(Field::new(name, own.clone(), true));
+            let (name, file_type) = (field.name(), field.data_type());
+            let Some(known) = merged.iter_mut().find(|known| known.name() == name) else {
+                merged.push(Field::new(name, file_type.clone(), true));
                 continue;
             };
             let conflict = format!(
-                "the column {name} is {own} in {}, and {} in the files before it",
+                "the column {name} is {file_type} in {}, and {} in the files before it",
                 file.name,
                 known.data_type()
             );
             let mut is_exact = true;
-            let Some(wider) = wider(known.data_type(), own, &mut is_exact) else {
+            let Some(wider) = wider(known.data_type(), file_type, &mut is_exact) else {
                 return plan_err!("{conflict}; read these files apart");
             };
-            if !is_exact && !remarks.iter().any(|(column, _)| column == name) {
-                remarks.push((name.clone(), format!("{conflict}; it is read as {wider}")));
+            if !is_exact && !warnings.iter().any(|(column, _)| column == name) {
+                warnings.push((name.clone(), format!("{conflict}; it is read as {wider}")));
             }
             known.set_data_type(wider);
         }
     }
-    for name in all.iter().map(Field::name) {
+    for name in merged.iter().map(Field::name) {
         if let Some((file, _)) = files.iter().zip(schemas).find(|(_, schema)| schema.find(name).is_none()) {
-            remarks.push((
+            warnings.push((
                 name.clone(),
                 format!("the column {name} is NULL for files that lack it, such as {}", file.name),
             ));
         }
     }
-    Ok((all.into(), remarks))
+    Ok((merged.into(), warnings))
 }
 
-/// Clears `is_exact` if values may be rounded, or become text.
+/// Returns a type that holds the values of both types, if there is one. Clears `is_exact` if values may be rounded or become text.
 fn wider(a: &DataType, b: &DataType, is_exact: &mut bool) -> Option<DataType> {
     use DataType::{Date32, Dictionary, LargeList, List, Null, Struct, Timestamp};
     Some(match (a, b) {
@@ -84,7 +84,7 @@ fn wider(a: &DataType, b: &DataType, is_exact: &mut bool) -> Option<DataType> {
         }
         (time @ Timestamp(_, None), Date32) | (Date32, time @ Timestamp(_, None)) => time.clone(),
         _ if a.is_string() && b.is_string() => DataType::Utf8View,
-        _ if a.is_numeric() && b.is_numeric() => match (digits(a), digits(b)) {
+        _ if a.is_numeric() && b.is_numeric() => match (max_digits(a), max_digits(b)) {
             (Some(x), Some(y)) if a.is_integer() && b.is_integer() && x.0.max(y.0) < 20 => DataType::Int64,
             (Some(x), Some(y)) => decimal_type(x.0.max(y.0), x.1.max(y.1))?,
             (x, y) => {
@@ -99,12 +99,12 @@ fn wider(a: &DataType, b: &DataType, is_exact: &mut bool) -> Option<DataType> {
     })
 }
 
-/// The most digits before and after the point. None for floating-point numbers.
-fn digits(data_type: &DataType) -> Option<(u32, u32)> {
+/// Returns a numeric type's maximum number of digits before and after the decimal point, or `None` for a floating-point type.
+fn max_digits(data_type: &DataType) -> Option<(u32, u32)> {
     use DataType::{Decimal32, Decimal64, Decimal128, Decimal256, Int64, UInt64};
     match data_type {
-        Decimal32(all, scale) | Decimal64(all, scale) | Decimal128(all, scale) | Decimal256(all, scale) => {
-            Some(((i32::from(*all) - i32::from(*scale)).max(0) as u32, (*scale).max(0) as u32))
+        Decimal32(precision, scale) | Decimal64(precision, scale) | Decimal128(precision, scale) | Decimal256(precision, scale) => {
+            Some(((i32::from(*precision) - i32::from(*scale)).max(0) as u32, (*scale).max(0) as u32))
         }
         UInt64 => Some((20, 0)),
         Int64 => Some((19, 0)),

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     entry::{Format, Layout},
-    error::of_broker,
+    error::broker_error,
 };
 
 pub(super) struct TopicSink {
@@ -60,7 +60,7 @@ pub(crate) async fn producer(client: Client, options: ProducerOptions) -> Result
         }
     };
     let options = ProducerOptions { create: false, ..options };
-    Ok((Producer::start(client, options, on_delivery).await.map_err(of_broker)?, failed))
+    Ok((Producer::start(client, options, on_delivery).await.map_err(broker_error)?, failed))
 }
 
 #[derive(Default)]
@@ -68,7 +68,7 @@ pub(crate) struct FirstError(Arc<Mutex<Option<klamm_client::Error>>>);
 
 impl FirstError {
     pub(crate) fn check(&self) -> Result<()> {
-        self.0.lock().take().map(of_broker).map_or(Ok(()), Err)
+        self.0.lock().take().map(broker_error).map_or(Ok(()), Err)
     }
 }
 
@@ -92,11 +92,11 @@ impl DataSink for TopicSink {
             let partitions = batch[hidden::PARTITION].as_primitive::<Int32Type>();
             let records = self.records(&batch, &mut encoder).await?;
             for (partition, record) in partitions.iter().zip(records) {
-                producer.send(&self.topic, partition, &record, Origin::default()).await.map_err(of_broker)?;
+                producer.send(&self.topic, partition, &record, Origin::default()).await.map_err(broker_error)?;
             }
             failed.check()?;
         }
-        let written = producer.finish().await.map_err(of_broker)?.records;
+        let written = producer.finish().await.map_err(broker_error)?.records;
         failed.check().map(|()| written)
     }
 }

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     Access, Error, ErrorKind, Statement,
     entry::{Format, Layout},
-    error::of_broker,
+    error::broker_error,
     scope::Scope,
     size::check_types,
 };
@@ -82,7 +82,7 @@ impl Layout {
     pub(super) async fn of_topic(scope: &Scope, topic: &str, known: Option<Self>) -> Result<Self> {
         let configs = match scope.shared.own_client()?.configs(&ConfigOwner::Topic(topic.to_owned())).await {
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Vec::new(),
-            configs => configs.map_err(of_broker)?,
+            configs => configs.map_err(broker_error)?,
         };
         let config = |name| configs.iter().find(|config| config.name == name)?.value.as_deref();
         let (format, schema) = (config("klamm.sql.format").unwrap_or("auto"), config("klamm.sql.schema"));
@@ -220,7 +220,7 @@ impl Layout {
             let mut oldest = None;
             for (of, begin) in begins(client, topic).await?.into_iter().take(SAMPLE_PARTITIONS_MAX) {
                 let records =
-                    client.read(&of, begin, Isolation::ReadCommitted).await.map_err(of_broker)?.records;
+                    client.read(&of, begin, Isolation::ReadCommitted).await.map_err(broker_error)?.records;
                 let first = records.iter().find_map(|record| {
                     Some((record.timestamp_ms, avro::schema_id(record.value.as_deref()?)?))
                 });

@@ -7,15 +7,15 @@ use datafusion::error::Result;
 use klamm_client::{At, Client, Isolation, Record, TopicPartition};
 use klamm_schema::Side;
 
-use crate::error::of_broker;
+use crate::error::broker_error;
 
 pub(super) const SAMPLE_PARTITIONS_MAX: usize = 50;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the earliest offset of each partition of a topic.
 pub(super) async fn begins(client: &Client, topic: &str) -> Result<BTreeMap<TopicPartition, i64>> {
-    let partitions = client.partitions(topic, None).await.map_err(of_broker)?;
-    client.offsets(&partitions, At::Earliest, true).await.map_err(of_broker)
+    let partitions = client.partitions(topic, None).await.map_err(broker_error)?;
+    client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)
 }
 
 /// Returns about `target_count` of the newest records, and as many of the oldest. Tombstones are skipped. Keys are dropped, as are all
@@ -24,14 +24,14 @@ pub(super) async fn sample(client: &Client, topic: &str, target_count: usize) ->
     let starts = begins(client, topic).await?;
     let partitions: Vec<_> = starts.keys().cloned().collect();
     let per_partition = (target_count / partitions.len().clamp(1, SAMPLE_PARTITIONS_MAX)).max(1);
-    let tails = client.tail(&partitions, per_partition as i64).await.map_err(of_broker)?;
+    let tails = client.tail(&partitions, per_partition as i64).await.map_err(broker_error)?;
     let heads = starts.into_iter().filter(|(partition, start)| *start < tails[partition]).collect();
     let mut sample = Vec::new();
     for offsets in [tails, heads] {
         let (mut count, mut bytes) = (0, 0);
         for (partition, offset) in offsets {
             let records =
-                client.read(&partition, offset, Isolation::ReadCommitted).await.map_err(of_broker)?.records;
+                client.read(&partition, offset, Isolation::ReadCommitted).await.map_err(broker_error)?.records;
             for record in records.into_iter().filter(|record| record.value.is_some()).take(per_partition) {
                 (count, bytes) = (count + 1, bytes + record.value.as_ref().map_or(0, Bytes::len));
                 sample.push(detached(record));

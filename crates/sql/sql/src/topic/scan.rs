@@ -21,7 +21,7 @@ use futures_util::stream::try_unfold;
 use klamm_client::{At, Client, Error, Fetched, Fetcher, Filter, Isolation, TopicPartition};
 
 use super::{Decoder, learnt::Learner, unseen::Unseen};
-use crate::{error::of_broker, progress::Progress};
+use crate::{error::broker_error, progress::Progress};
 
 /// The size limit of a fetch response. A larger response would delay the broker's other clients for longer.
 const RESPONSE_BYTES: i32 = 1 << 20;
@@ -163,7 +163,7 @@ impl Reader {
                 self.advance(&fetched.of, fetched.next);
                 if !fetched.records.is_empty() {
                     if self.fetched.iter().all(|other| other.records.is_empty()) {
-                        self.fetcher.prefetch().await.map_err(of_broker)?;
+                        self.fetcher.prefetch().await.map_err(broker_error)?;
                     }
                     return Ok(Some(fetched));
                 }
@@ -174,9 +174,9 @@ impl Reader {
                     Ok(fetched) => self.fetched.extend(fetched),
                     // Retention has deleted the offset, so the query continues with the remaining records.
                     Err(Error::OutOfRange { of: partition, offset }) => {
-                        self.skip_deleted(partition, offset).await.map_err(of_broker)?
+                        self.skip_deleted(partition, offset).await.map_err(broker_error)?
                     }
-                    Err(error) => return Err(of_broker(error)),
+                    Err(error) => return Err(broker_error(error)),
                 }
             }
         }

@@ -9,7 +9,7 @@ use klamm_client::{At, Fetcher, Isolation, Record, TopicPartition};
 use tokio::time::timeout;
 
 use super::{Records, Runner};
-use crate::{continuous::backlog::Backlog, error::of_broker};
+use crate::{continuous::backlog::Backlog, error::broker_error};
 
 /// A step ends early once it has so much input, counted once for each window of a record.
 const STEP_BYTES: usize = 16 << 20;
@@ -29,7 +29,7 @@ impl Runner {
     pub(super) async fn fetcher(&mut self) -> Result<Fetcher> {
         let (client, position) = (self.scope.client()?, &mut self.known.position);
         let partitions = self.view.partitions(client).await?;
-        for (of, begin) in client.offsets(&partitions, At::Earliest, true).await.map_err(of_broker)? {
+        for (of, begin) in client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)? {
             let next = position.offsets.entry(self.view.number(&of)).or_insert(begin);
             if *next < begin {
                 let first = std::mem::replace(next, begin);
@@ -50,7 +50,7 @@ impl Runner {
             return Ok(Backlog::default());
         }
         let partitions = Vec::from_iter(self.offsets().into_keys());
-        let ends = self.scope.client()?.offsets(&partitions, At::Latest, true).await.map_err(of_broker)?;
+        let ends = self.scope.client()?.offsets(&partitions, At::Latest, true).await.map_err(broker_error)?;
         Ok(Backlog::until(ends.iter().map(|(of, end)| (self.view.number(of), *end)).collect()))
     }
 
@@ -95,7 +95,7 @@ impl Runner {
             && !patience.is_zero()
             && let Ok(polled) = timeout(patience, fetcher.poll()).await
         {
-            for mut fetched in polled.map_err(of_broker)? {
+            for mut fetched in polled.map_err(broker_error)? {
                 let (now, number, position) =
                     (self.now(), self.view.number(&fetched.of), &mut self.known.position);
                 position.offsets.insert(number, fetched.next);

@@ -1,6 +1,4 @@
-//! The scan of a table's Parquet files, through DataFusion's reader.
-//!
-//! Contract: a file's statistics are only used if it has exactly the table's columns.
+//! Plans the scan of a table's Parquet files with DataFusion's reader.
 
 use std::sync::Arc;
 
@@ -20,37 +18,38 @@ use datafusion::{
 use futures_util::FutureExt as _;
 
 use super::FileTable;
-use crate::files::{parallel::for_all, parquet::format};
+use crate::files::{parallel::join_requests, parquet::format};
 
-/// Scans the files with these numbers; there is at least one. `schemas` has those of all files.
+/// Plans a scan of the files at the indexes in `selected_files`, which must not be empty. `schemas` has the columns of every file of the
+/// table.
 pub(super) async fn scan(
     state: &dyn Session,
     table: &FileTable,
     schemas: &[Fields],
-    chosen: &[usize],
+    selected_files: &[usize],
     projection: Option<&Vec<usize>>,
     limit: Option<usize>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
     let (format, schema) = (&format(state), &Arc::new(Schema::new(table.own.clone())));
-    let store_url = &table.files[chosen[0]].store_url;
+    let store_url = &table.files[selected_files[0]].store_url;
     if table.files.iter().any(|file| file.store_url != *store_url) {
         return plan_err!("the Parquet files of one table must be in one store");
     }
-    let described = |number: usize| {
+    let described = |index: usize| {
         async move {
-            let file = &table.files[number];
-            // Those of another type would not be the bounds of the column.
-            let statistics = match schemas[number] == table.own && state.config().collect_statistics() {
+            let file = &table.files[index];
+            // If the file has other types than the table, its statistics would not be valid bounds for the table's columns.
+            let statistics = match schemas[index] == table.own && state.config().collect_statistics() {
                 true => format.infer_stats(state, &file.store, Arc::clone(schema), &file.meta).await?,
                 false => Statistics::new_unknown(schema),
             };
             let mut described = PartitionedFile::from(file.meta.clone());
-            described.partition_values = table.partition_values(number)?;
+            described.partition_values = table.partition_values(index)?;
             Ok(described.with_statistics(Arc::new(statistics)))
         }
         .boxed()
     };
-    let files = for_all(chosen.iter().copied().map(described).collect()).await?;
+    let files = join_requests(selected_files.iter().copied().map(described).collect()).await?;
     let statistics = Statistics::try_merge_iter(
         files.iter().filter_map(|file| file.statistics.as_deref()),
         &table.schema,

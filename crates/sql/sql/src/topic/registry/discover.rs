@@ -22,7 +22,7 @@ use super::{
 use crate::{
     Caller, Error, ErrorKind,
     entry::ReaderSchema,
-    error::{is_out_of_reach, of_registry},
+    error::{is_absent_or_denied, registry_error},
     shared::Shared,
     topic::sample::sample,
 };
@@ -59,8 +59,8 @@ pub(in crate::topic) async fn discover(
     let subject = Side::Value.subject(topic);
     let latest = match registry.latest(&subject).await {
         Err(RegistryError::NoRegistry) => return Ok(None),
-        Err(error) if is_out_of_reach(&error) => None,
-        latest => latest.map_err(of_registry)?,
+        Err(error) if is_absent_or_denied(&error) => None,
+        latest => latest.map_err(registry_error)?,
     };
     let (writers, decodable) = writers(registry, &subject, sample, warnings).await?;
     let mut readers = Vec::new();
@@ -111,11 +111,11 @@ async fn writers(
             match registry.schema(subject, id).await {
                 Ok(schema) => _ = schemas.insert(id, schema),
                 Err(RegistryError::Record(_)) => _ = unknown_ids.insert(id),
-                Err(error) if is_out_of_reach(&error) => {
+                Err(error) if is_absent_or_denied(&error) => {
                     warnings.note(&format!("the schema {id} that records name gives no columns: {error}"));
                     unknown_ids.insert(id);
                 }
-                Err(error) => return Err(of_registry(error)),
+                Err(error) => return Err(registry_error(error)),
             }
         }
         let Some(schema) = schemas.get(&id) else { continue };

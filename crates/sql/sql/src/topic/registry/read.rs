@@ -27,7 +27,7 @@ use super::{
 use crate::{
     ErrorKind,
     entry::{Format, Layout},
-    error::{is_out_of_reach, of_registry},
+    error::{is_absent_or_denied, registry_error},
 };
 
 const READ_PLANS_MAX: usize = 256;
@@ -166,7 +166,7 @@ impl Resolver {
                         Ok(schema) => readers.push((schema, reader.name.clone())),
                         // The schema was deleted from the registry. The table keeps its columns.
                         Err(RegistryError::Record(_)) => {}
-                        Err(error) => return Err(of_registry(error)),
+                        Err(error) => return Err(registry_error(error)),
                     }
                 }
             }
@@ -184,8 +184,8 @@ impl Resolver {
             }
             let schema = match self.registry.schema(&self.subject, id).await {
                 Err(error @ RegistryError::Record(_)) => Err(error),
-                Err(error) if !needs_registry && is_out_of_reach(&error) => Err(error),
-                schema => Ok(schema.map_err(of_registry)?),
+                Err(error) if !needs_registry && is_absent_or_denied(&error) => Err(error),
+                schema => Ok(schema.map_err(registry_error)?),
             };
             writers.insert(id, schema);
         }

@@ -27,7 +27,7 @@ use super::{
 use crate::{
     ErrorKind,
     entry::{Format, Layout},
-    error::of_registry,
+    error::registry_error,
 };
 
 /// Encodes the rows of one statement as record values in the schema registry's framing.
@@ -66,7 +66,7 @@ impl Encoder {
         layout: &Layout,
     ) -> Result<Self> {
         let subject = Side::Value.subject(topic);
-        let Some(version) = registry.latest(&subject).await.map_err(of_registry)? else {
+        let Some(version) = registry.latest(&subject).await.map_err(registry_error)? else {
             return plan_err!(
                 "the records of {topic} need a schema, and the schema registry has no subject {subject}; register one, or insert _value"
             );
