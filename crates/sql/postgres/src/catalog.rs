@@ -1,4 +1,4 @@
-//! PostgreSQL's system tables and functions, by `datafusion-pg-catalog`. Tools list tables and columns with them.
+//! PostgreSQL's system tables and functions, provided by `datafusion-pg-catalog`. Tools use them to list tables and columns.
 
 use std::sync::Arc;
 
@@ -32,17 +32,17 @@ pub(crate) struct Catalog(PostgresCompatibilityParser);
 
 impl Dialect for Catalog {
     fn prepare(&self, context: &SessionContext, caller: &Caller) -> Result<()> {
-        // The library replaces the session's planner of types with its own.
-        let own = SessionStateBuilder::new_from_existing(context.state()).type_planner().take();
+        // `setup_pg_catalog` replaces the session's type planner with its own, so save ours and chain the two.
+        let session_planner = SessionStateBuilder::new_from_existing(context.state()).type_planner().take();
         setup_pg_catalog(context, CATALOG, EmptyContextProvider).map_err(|error| *error)?;
         let state =
-            SessionStateBuilder::new_from_existing(context.state()).with_type_planner(Arc::new(Types(own)));
+            SessionStateBuilder::new_from_existing(context.state()).with_type_planner(Arc::new(ChainedTypePlanner(session_planner)));
         *context.state_ref().write() = state.build();
         let user = caller.name().trim_start_matches("User:").to_owned();
         for (name, text) in [
             ("version", format!("PostgreSQL {VERSION} (Klamm {})", env!("CARGO_PKG_VERSION"))),
             ("session_user", user),
-            // Pools call it. There are no such locks.
+            // Connection pools call this function. Klamm has no advisory locks, so it does nothing.
             ("pg_advisory_unlock_all", String::new()),
         ] {
             let body = Arc::new(move |_: &[ColumnarValue]| Ok(ColumnarValue::Scalar(text.as_str().into())));
@@ -53,59 +53,60 @@ impl Dialect for Catalog {
             vec![DataType::Utf8],
             DataType::Int32,
             Volatility::Immutable,
-            Arc::new(type_ids),
+            Arc::new(type_oids),
         ));
         let text = DataType::Utf8;
-        for (name, takes) in [
+        for (name, argument_types) in [
             ("current_setting", vec![text.clone()]),
             ("set_config", vec![text.clone(), text.clone(), DataType::Boolean]),
         ] {
             context.register_udf(create_udf(
                 name,
-                takes,
+                argument_types,
                 text.clone(),
                 Volatility::Stable,
-                Arc::new(settings),
+                Arc::new(setting_values),
             ));
         }
         reflection::register(context);
         Ok(())
     }
 
-    /// The library rewrites much, to make tools' queries run. So it gets only those about the system: users' queries mean the same by every way in.
+    /// Parses queries about the system catalog, and returns `None` for all others. The library rewrites queries heavily to make tools work,
+    /// and a user's query must mean the same on every endpoint.
     fn parse(&self, statement: &Statement) -> Option<ast::Statement> {
         let words = statement.words();
-        let is_of_system = |pair: &[&str]| match pair {
+        let is_system_reference = |pair: &[&str]| match pair {
             [_, "pg_catalog" | "current_user" | "session_user" | "current_schema" | "current_catalog"] => {
                 true
             }
             ["from" | "join", table] => table.starts_with("pg_"),
             _ => false,
         };
-        if !matches!(words.first(), Some(&("select" | "with"))) || !words.windows(2).any(is_of_system) {
+        if !matches!(words.first(), Some(&("select" | "with"))) || !words.windows(2).any(is_system_reference) {
             return None;
         }
-        if let Some(equivalent) = reflection::equivalent(statement) {
+        if let Some(equivalent) = reflection::replacement_query(statement) {
             return reflection::parse(
                 &equivalent.replace("pg_catalog.pg_table_is_visible", "pg_table_is_visible"),
             );
         }
-        // A function's id is its name here. ADBC compares it with the id of none.
+        // These columns hold a function's name here, not its OID. ADBC compares them with OID 0, which means no function and is named `-`.
         let text = statement
             .to_string()
             .replace("typreceive != 0", "typreceive != '-'")
             .replace("typsend != 0", "typsend != '-'");
-        // JDBC names the schema of each operator.
-        let plain = |text: String, sign: &&str| text.replace(&format!("OPERATOR(pg_catalog.{sign})"), sign);
-        self.0.parse(&["=", "<>", "~", "!~", "~~", "||"].iter().fold(text, plain)).ok()?.pop()
+        // JDBC qualifies each operator with its schema. Strip the qualification.
+        let unqualify = |text: String, operator: &&str| text.replace(&format!("OPERATOR(pg_catalog.{operator})"), operator);
+        self.0.parse(&["=", "<>", "~", "!~", "~~", "||"].iter().fold(text, unqualify)).ok()?.pop()
     }
 }
 
-/// The session's types, and then those of the system tables.
+/// A type planner that tries the session's own planner first, and then the OID types of the system tables.
 #[derive(Debug)]
-struct Types(Option<Arc<dyn TypePlanner>>);
+struct ChainedTypePlanner(Option<Arc<dyn TypePlanner>>);
 
-impl TypePlanner for Types {
+impl TypePlanner for ChainedTypePlanner {
     fn plan_type_field(&self, name: &ast::DataType) -> Result<Option<FieldRef>> {
         match self.0.as_ref().map(|own| own.plan_type_field(name)).transpose()?.flatten() {
             None => PgOidTypePlanner.plan_type_field(name),
@@ -114,8 +115,8 @@ impl TypePlanner for Types {
     }
 }
 
-/// The values of settings. A second argument is a new value, which has to be the old one.
-fn settings(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
+/// Implements `current_setting` and `set_config`. Settings are fixed, so a new value in the second argument must equal the current one.
+fn setting_values(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     let arguments = ColumnarValue::values_to_arrays(arguments)?;
     let values = arguments[0].as_string::<i32>().iter().enumerate().map(|(row, name)| {
         let Some(name) = name else { return Ok(None) };
@@ -129,8 +130,8 @@ fn settings(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(values.collect::<Result<StringArray>>()?)))
 }
 
-/// The ids of types by their names. psycopg looks for extensions so.
-fn type_ids(names: &[ColumnarValue]) -> Result<ColumnarValue> {
+/// Implements `to_regtype`, which returns the OID for each type name. psycopg uses it to detect extensions.
+fn type_oids(names: &[ColumnarValue]) -> Result<ColumnarValue> {
     const BUILT_IN: std::ops::Range<u32> = 0..10_000;
     let id = |name: Option<&str>| {
         BUILT_IN

@@ -1,6 +1,6 @@
-//! The simple and the extended query protocol. `pgwire`'s own handlers keep a whole result in memory, so they are not used.
+//! The simple and extended query protocols. `pgwire`'s own handlers buffer a whole result in memory, so they are not used.
 //!
-//! Contract: each statement commits by itself. `BEGIN` and `COMMIT` are accepted, since drivers send them. A `ROLLBACK` after a write fails.
+//! Contract: each statement autocommits. `BEGIN` and `COMMIT` are accepted because drivers send them. A `ROLLBACK` after a write fails.
 
 mod execute;
 
@@ -15,7 +15,7 @@ use pgwire::{
     api::Type,
     error::{PgWireError, PgWireResult},
     messages::{
-        PgWireBackendMessage as Told, PgWireFrontendMessage as Asked,
+        PgWireBackendMessage as BackendMessage, PgWireFrontendMessage as FrontendMessage,
         data::{NoData, ParameterDescription},
         extendedquery::{
             Bind, BindComplete, CloseComplete, Parse, ParseComplete, TARGET_TYPE_BYTE_STATEMENT,
@@ -30,49 +30,49 @@ use crate::{
     decode,
     local::Command,
     reflection, types,
-    upload::{UPLOAD_BYTES_MAX, Upload},
-    wire::{Input, MESSAGE_BYTES_MAX, Output, Wire, of_sql, refusal, stale_plan},
+    upload::{UPLOAD_BYTES_MAX, CopyUpload},
+    wire::{Input, MESSAGE_BYTES_MAX, Output, Wire, sql_to_wire_error, user_error, stale_plan_error},
 };
 
-/// What a connection may keep of prepared statements. Each counts with its text and [`STATEMENT_BYTES`].
+/// The memory limit for one connection's prepared statements. Each is charged for its text plus [`STATEMENT_OVERHEAD_BYTES`].
 const PREPARED_BYTES_MAX: usize = 8 << 20;
-const STATEMENT_BYTES: usize = 4 << 10;
+const STATEMENT_OVERHEAD_BYTES: usize = 4 << 10;
 const PORTALS_MAX: usize = 16;
 
-pub(crate) struct Conversation {
+pub(crate) struct QueryHandler {
     session: Session,
-    statements: BTreeMap<Option<String>, Arc<Prepared>>,
+    statements: BTreeMap<Option<String>, Arc<PreparedStatement>>,
     portals: BTreeMap<Option<String>, Portal>,
-    /// After a `BEGIN`: whether something was written since.
-    transaction: Option<bool>,
-    /// A `COPY … FROM STDIN` that waits for its rows.
-    upload: Option<Upload>,
+    /// `None` outside a transaction block. After a `BEGIN`, true once a statement has written something.
+    transaction_has_writes: Option<bool>,
+    /// A `COPY … FROM STDIN` that is waiting for its rows.
+    upload: Option<CopyUpload>,
 }
 
-struct Prepared {
+struct PreparedStatement {
     command: Command,
     description: Description,
     parameters: Vec<Type>,
     bytes: usize,
 }
 
-/// A statement with its values.
+/// A statement that is bound to its parameter values.
 struct Portal {
     command: Command,
     values: Vec<ScalarValue>,
     formats: Vec<i16>,
-    /// The columns that the client was promised. A simple query tells them with its rows.
+    /// The result columns that were described to the client. `None` for a simple query, which sends the description with its rows.
     columns: Option<SchemaRef>,
     cursor: Option<Cursor>,
 }
 
-impl Conversation {
+impl QueryHandler {
     pub(crate) fn new(session: Session) -> Self {
         Self {
             session,
             statements: BTreeMap::new(),
             portals: BTreeMap::new(),
-            transaction: None,
+            transaction_has_writes: None,
             upload: None,
         }
     }
@@ -82,93 +82,93 @@ impl Conversation {
         Wire { input, output }: &mut Wire,
         cancel: &Notify,
     ) -> PgWireResult<()> {
-        self.ready(output).await?;
+        self.send_ready_for_query(output).await?;
         let mut skips_to_sync = false;
         loop {
             let message = match input.next().await {
-                Ok(Asked::Terminate(_)) => return Ok(()),
-                Ok(Asked::Sync(_)) => {
+                Ok(FrontendMessage::Terminate(_)) => return Ok(()),
+                Ok(FrontendMessage::Sync(_)) => {
                     skips_to_sync = false;
-                    self.ready(output).await?;
+                    self.send_ready_for_query(output).await?;
                     continue;
                 }
-                // The rest of a `COPY` that has failed.
-                Ok(Asked::CopyData(_) | Asked::CopyDone(_) | Asked::CopyFail(_)) => continue,
+                // Discard the remaining messages of a `COPY` that has already failed.
+                Ok(FrontendMessage::CopyData(_) | FrontendMessage::CopyDone(_) | FrontendMessage::CopyFail(_)) => continue,
                 Ok(_) if skips_to_sync => continue,
                 Ok(message) => message,
-                Err(error) => return output.fail("FATAL", error).await,
+                Err(error) => return output.send_error("FATAL", error).await,
             };
-            let is_simple = matches!(message, Asked::Query(_));
-            let answered = tokio::select! { biased;
-                () = cancel.notified() => Err(refusal("57014", "the statement was cancelled")),
-                answered = self.converse(message, input, output) => answered,
+            let is_simple = matches!(message, FrontendMessage::Query(_));
+            let outcome = tokio::select! { biased;
+                () = cancel.notified() => Err(user_error("57014", "the statement was cancelled")),
+                outcome = self.handle_with_upload(message, input, output) => outcome,
             };
             (self.upload, input.bytes_max) = (None, MESSAGE_BYTES_MAX);
-            match answered {
-                Err(gone @ PgWireError::IoError(_)) => return Err(gone),
+            match outcome {
+                Err(disconnected @ PgWireError::IoError(_)) => return Err(disconnected),
                 Err(error) => {
                     skips_to_sync = !is_simple;
-                    output.fail("ERROR", error).await?;
+                    output.send_error("ERROR", error).await?;
                 }
                 Ok(()) => {}
             }
             if is_simple {
-                self.ready(output).await?;
+                self.send_ready_for_query(output).await?;
             }
         }
     }
 
-    /// Responds to a message, and takes the rows that follow it.
-    async fn converse(&mut self, message: Asked, input: &mut Input, output: &mut Output) -> PgWireResult<()> {
+    /// Handles one message. If it starts a `COPY … FROM STDIN`, also receives and inserts the rows that follow.
+    async fn handle_with_upload(&mut self, message: FrontendMessage, input: &mut Input, output: &mut Output) -> PgWireResult<()> {
         tokio::select! { biased;
-            answered = self.answer(message, output) => answered?,
-            gone = input.closed() => return Err(gone.into()),
+            outcome = self.handle_message(message, output) => outcome?,
+            disconnected = input.closed() => return Err(disconnected.into()),
         }
         let Some(mut upload) = self.upload.take() else { return Ok(()) };
         input.bytes_max = UPLOAD_BYTES_MAX;
         loop {
             match input.next().await? {
-                Asked::CopyData(part) => upload.push(&part.data)?,
-                Asked::CopyDone(_) => break,
-                Asked::CopyFail(why) => {
-                    return Err(refusal("57014", format!("COPY was given up: {}", why.message)));
+                FrontendMessage::CopyData(part) => upload.push(&part.data)?,
+                FrontendMessage::CopyDone(_) => break,
+                FrontendMessage::CopyFail(failure) => {
+                    return Err(user_error("57014", format!("the client aborted COPY: {}", failure.message)));
                 }
-                Asked::Flush(_) | Asked::Sync(_) => {}
-                _ => return Err(refusal("08P01", "expected the data of COPY")),
+                FrontendMessage::Flush(_) | FrontendMessage::Sync(_) => {}
+                _ => return Err(user_error("08P01", "expected the data of COPY")),
             }
         }
         let written = async {
-            let (table, rows) = (upload.table.clone(), klamm_env::busy(move || upload.rows())?);
-            let answer = self.session.insert_batches(table, rows).await.map_err(of_sql)?;
-            self.finish(answer, |count| format!("COPY {count}"), output).await
+            let (table, rows) = (upload.table.clone(), klamm_env::busy(move || upload.decode_batches())?);
+            let result = self.session.insert_batches(table, rows).await.map_err(sql_to_wire_error)?;
+            self.finish_write(result, |count| format!("COPY {count}"), output).await
         };
         tokio::select! { biased;
             written = written => written,
-            gone = input.closed() => Err(gone.into()),
+            disconnected = input.closed() => Err(disconnected.into()),
         }
     }
 
-    async fn ready(&mut self, output: &mut Output) -> PgWireResult<()> {
-        if self.transaction.is_none() {
+    async fn send_ready_for_query(&mut self, output: &mut Output) -> PgWireResult<()> {
+        if self.transaction_has_writes.is_none() {
             self.portals.clear();
         }
         let status =
-            if self.transaction.is_some() { TransactionStatus::Transaction } else { TransactionStatus::Idle };
-        output.send(Told::ReadyForQuery(ReadyForQuery::new(status))).await
+            if self.transaction_has_writes.is_some() { TransactionStatus::Transaction } else { TransactionStatus::Idle };
+        output.send(BackendMessage::ReadyForQuery(ReadyForQuery::new(status))).await
     }
 
-    async fn answer(&mut self, message: Asked, output: &mut Output) -> PgWireResult<()> {
-        let no_portal = || refusal("34000", "there is no such portal");
-        let told = match message {
-            Asked::Query(query) => {
-                let commands = commands(&query.query)?;
+    async fn handle_message(&mut self, message: FrontendMessage, output: &mut Output) -> PgWireResult<()> {
+        let no_portal = || user_error("34000", "there is no such portal");
+        let response = match message {
+            FrontendMessage::Query(query) => {
+                let commands = parse_commands(&query.query)?;
                 if commands
                     .iter()
                     .rev()
                     .skip(1)
                     .any(|command| matches!(command, Command::Copy(copy) if copy.target.is_some()))
                 {
-                    return Err(refusal(
+                    return Err(user_error(
                         "0A000",
                         "COPY … FROM STDIN has to be the last statement of a query",
                     ));
@@ -185,37 +185,38 @@ impl Conversation {
                 }
                 return Ok(());
             }
-            Asked::Parse(parse) => {
-                self.prepare(parse).await.map(|()| Told::ParseComplete(ParseComplete::new()))?
+            FrontendMessage::Parse(parse) => {
+                self.prepare(parse).await.map(|()| BackendMessage::ParseComplete(ParseComplete::new()))?
             }
-            Asked::Bind(bind) => self.bind(bind).map(|()| Told::BindComplete(BindComplete::new()))?,
-            Asked::Describe(describe) if describe.target_type == TARGET_TYPE_BYTE_STATEMENT => {
-                let prepared = self.prepared(&describe.name)?;
+            FrontendMessage::Bind(bind) => self.bind(bind).map(|()| BackendMessage::BindComplete(BindComplete::new()))?,
+            FrontendMessage::Describe(describe) if describe.target_type == TARGET_TYPE_BYTE_STATEMENT => {
+                let prepared = self.prepared_statement(&describe.name)?;
                 output
-                    .add(Told::ParameterDescription(ParameterDescription::new(
+                    .enqueue(BackendMessage::ParameterDescription(ParameterDescription::new(
                         prepared.parameters.iter().map(Type::oid).collect(),
                     )))
                     .await?;
-                described(prepared.description.columns.as_ref(), &[])?
+                describe_rows(prepared.description.columns.as_ref(), &[])?
             }
-            Asked::Describe(describe) => {
+            FrontendMessage::Describe(describe) => {
                 let portal = self.portals.get_mut(&describe.name).ok_or_else(no_portal)?;
-                // Inferred columns are certain only once the query has begun. `EXPLAIN` has fixed ones, and may write.
+                // Inferred columns are final only once the query has started, so start it now. `EXPLAIN` is exempt: its columns are fixed,
+                // and running it may write.
                 if let (Command::Sql(statement), Some(_), None) =
                     (&portal.command, &portal.columns, &portal.cursor)
                     && !statement.words().starts_with(&["explain"])
                 {
-                    let answer =
-                        self.session.run(statement.clone(), portal.values.clone()).await.map_err(of_sql)?;
+                    let result =
+                        self.session.run(statement.clone(), portal.values.clone()).await.map_err(sql_to_wire_error)?;
                     if portal.formats.len() > 1 {
-                        portal.check_columns(&answer)?;
+                        portal.check_columns(&result)?;
                     }
-                    portal.columns = Some(Arc::clone(answer.schema()));
-                    portal.cursor = Some(Cursor::new(answer));
+                    portal.columns = Some(Arc::clone(result.schema()));
+                    portal.cursor = Some(Cursor::new(result));
                 }
-                described(portal.columns.as_ref(), &portal.formats)?
+                describe_rows(portal.columns.as_ref(), &portal.formats)?
             }
-            Asked::Execute(execute) => {
+            FrontendMessage::Execute(execute) => {
                 let mut portal = self.portals.remove(&execute.name).ok_or_else(no_portal)?;
                 self.execute(
                     &mut portal,
@@ -228,30 +229,30 @@ impl Conversation {
                 }
                 return Ok(());
             }
-            Asked::Close(close) => {
+            FrontendMessage::Close(close) => {
                 match close.target_type {
                     TARGET_TYPE_BYTE_STATEMENT => _ = self.statements.remove(&close.name),
                     _ => _ = self.portals.remove(&close.name),
                 }
-                Told::CloseComplete(CloseComplete::new())
+                BackendMessage::CloseComplete(CloseComplete::new())
             }
-            Asked::Flush(_) => return output.flush().await,
-            _ => return Err(refusal("08P01", "this message was not expected")),
+            FrontendMessage::Flush(_) => return output.flush().await,
+            _ => return Err(user_error("08P01", "this message was not expected")),
         };
-        output.add(told).await
+        output.enqueue(response).await
     }
 
-    fn prepared(&self, name: &Option<String>) -> PgWireResult<Arc<Prepared>> {
+    fn prepared_statement(&self, name: &Option<String>) -> PgWireResult<Arc<PreparedStatement>> {
         self.statements
             .get(name)
             .cloned()
-            .ok_or_else(|| refusal("26000", "there is no such prepared statement"))
+            .ok_or_else(|| user_error("26000", "there is no such prepared statement"))
     }
 
     async fn prepare(&mut self, parse: Parse) -> PgWireResult<()> {
         self.statements.remove(&parse.name);
-        let Ok([command]) = <[_; 1]>::try_from(commands(&parse.query)?) else {
-            return Err(refusal("42601", "only one statement can be prepared at a time"));
+        let Ok([command]) = <[_; 1]>::try_from(parse_commands(&parse.query)?) else {
+            return Err(user_error("42601", "only one statement can be prepared at a time"));
         };
         let mut declared = match &command {
             Command::Sql(statement) => reflection::parameter_types(statement),
@@ -261,41 +262,41 @@ impl Conversation {
         for (declared, oid) in declared.iter_mut().zip(&parse.type_oids) {
             *declared = Type::from_oid(*oid).filter(|known| *known != Type::UNKNOWN).or(declared.take());
         }
-        let given = declared.iter().map(|declared| types::received(declared.as_ref()?)).collect();
+        let declared_arrow_types = declared.iter().map(|declared| types::arrow_type(declared.as_ref()?)).collect();
         let description = match &command {
             Command::Sql(statement) => {
-                self.session.describe(statement.clone(), given).await.map_err(of_sql)?
+                self.session.describe(statement.clone(), declared_arrow_types).await.map_err(sql_to_wire_error)?
             }
             _ => Description::default(),
         };
-        let wanted = description.parameters.iter().enumerate();
-        let parameters: Vec<_> = wanted
-            .map(|(at, wanted)| {
+        let inferred = description.parameters.iter().enumerate();
+        let parameters: Vec<_> = inferred
+            .map(|(index, inferred)| {
                 declared
-                    .get(at)
+                    .get(index)
                     .cloned()
                     .flatten()
-                    .unwrap_or_else(|| wanted.as_ref().map_or(Type::TEXT, types::sent))
+                    .unwrap_or_else(|| inferred.as_ref().map_or(Type::TEXT, types::wire_type))
             })
             .collect();
-        let bytes = STATEMENT_BYTES
+        let bytes = STATEMENT_OVERHEAD_BYTES
             + parse.query.len()
             + parse.name.as_ref().map_or(0, String::len)
             + size_of_val(&*parameters);
         if self.statements.values().map(|prepared| prepared.bytes).sum::<usize>() + bytes > PREPARED_BYTES_MAX
         {
-            return Err(refusal("54000", "the connection has too many prepared statements; close some"));
+            return Err(user_error("54000", "the connection has too many prepared statements; close some"));
         }
-        self.statements.insert(parse.name, Arc::new(Prepared { command, description, parameters, bytes }));
+        self.statements.insert(parse.name, Arc::new(PreparedStatement { command, description, parameters, bytes }));
         Ok(())
     }
 
     fn bind(&mut self, bind: Bind) -> PgWireResult<()> {
         self.portals.remove(&bind.portal_name);
         if self.portals.len() == PORTALS_MAX {
-            return Err(refusal("54000", "the connection has too many open results; close some"));
+            return Err(user_error("54000", "the connection has too many open results; close some"));
         }
-        let Prepared { command, description, parameters, .. } = &*self.prepared(&bind.statement_name)?;
+        let PreparedStatement { command, description, parameters, .. } = &*self.prepared_statement(&bind.statement_name)?;
         let values = decode::parameters(&bind, parameters)?;
         self.portals.insert(
             bind.portal_name,
@@ -312,32 +313,32 @@ impl Conversation {
 }
 
 impl Portal {
-    /// Fails if the client expects other columns.
-    fn check_columns(&self, answer: &Answer) -> PgWireResult<()> {
-        let sent = |schema: &Schema| -> Vec<_> {
+    /// Fails if the columns of the result differ from those that were described to the client.
+    fn check_columns(&self, result: &Answer) -> PgWireResult<()> {
+        let wire_columns = |schema: &Schema| -> Vec<_> {
             schema
                 .fields()
                 .iter()
-                .map(|field| (field.name().clone(), types::sent(field.data_type())))
+                .map(|field| (field.name().clone(), types::wire_type(field.data_type())))
                 .collect()
         };
         match &self.columns {
-            Some(promised) if sent(promised) != sent(answer.schema()) => Err(stale_plan()),
+            Some(expected) if wire_columns(expected) != wire_columns(result.schema()) => Err(stale_plan_error()),
             _ => Ok(()),
         }
     }
 }
 
-fn commands(text: &str) -> PgWireResult<Vec<Command>> {
-    let statements = Statement::split(text).map_err(of_sql)?;
+fn parse_commands(text: &str) -> PgWireResult<Vec<Command>> {
+    let statements = Statement::split(text).map_err(sql_to_wire_error)?;
     if statements.is_empty() {
         Ok(vec![Command::Empty])
     } else {
-        statements.into_iter().map(Command::of).collect()
+        statements.into_iter().map(Command::from_statement).collect()
     }
 }
 
-fn described(columns: Option<&SchemaRef>, formats: &[i16]) -> PgWireResult<Told> {
-    let Some(columns) = columns else { return Ok(Told::NoData(NoData::new())) };
-    types::description(columns, formats).map(Told::RowDescription)
+fn describe_rows(columns: Option<&SchemaRef>, formats: &[i16]) -> PgWireResult<BackendMessage> {
+    let Some(columns) = columns else { return Ok(BackendMessage::NoData(NoData::new())) };
+    types::row_description(columns, formats).map(BackendMessage::RowDescription)
 }

@@ -1,6 +1,7 @@
-//! Writes values in PostgreSQL's text and binary forms. Pure.
+//! Encodes values in PostgreSQL's text and binary formats. No I/O.
 //!
-//! Contract: a value arrives as it is, or its column fails. Only nanoseconds are cut, which PostgreSQL lacks, and that is reported.
+//! Contract: a value is sent unchanged, or encoding its column fails. The one exception is nanoseconds, which PostgreSQL lacks: they are
+//! truncated, and the client gets a warning.
 
 use std::{cell::Cell, io::Write as _, rc::Rc, sync::Arc};
 
@@ -21,152 +22,152 @@ use pgwire::{api::Type, error::PgWireResult};
 use crate::{
     numeric,
     types::{self, EPOCH_DAYS, EPOCH_MICROS},
-    wire::{of_sql, refusal},
+    wire::{sql_to_wire_error, user_error},
 };
 
 const DAY_MICROS: i128 = 86_400_000_000;
 
-/// Appends the value of a row that is not NULL. None if it is out of range.
-type Writer = Box<dyn Fn(usize, &mut Vec<u8>) -> Option<()>>;
+/// Appends the non-NULL value in the given row to the buffer. Returns `None` if the value is out of range.
+type ValueWriter = Box<dyn Fn(usize, &mut Vec<u8>) -> Option<()>>;
 
-/// One column of a batch.
-pub(crate) struct Column {
+/// The encoder for one column of a record batch.
+pub(crate) struct ColumnEncoder {
     pub(crate) name: String,
     values: ArrayRef,
-    write: Writer,
-    was_cut: Rc<Cell<bool>>,
+    write: ValueWriter,
+    lost_nanos: Rc<Cell<bool>>,
 }
 
-/// `formats` tells for each column whether it is binary.
-pub(crate) fn columns(rows: &RecordBatch, formats: &[bool]) -> PgWireResult<Vec<Column>> {
-    let rows = as_text(rows, |data_type| types::counterpart(data_type).is_none()).map_err(of_sql)?;
-    let all = rows.schema_ref().fields().iter().zip(rows.columns()).zip(formats);
-    all.map(|((field, values), is_binary)| {
-        Column::new(field.name(), values, *is_binary, Rc::default()).map_err(|error| {
-            refusal("22000", format!("the column {} can't be sent: {error}; cast it to text", field.name()))
+/// Creates an encoder for each column of `rows`. `formats` has one flag per column, which is true for the binary format.
+pub(crate) fn columns(rows: &RecordBatch, formats: &[bool]) -> PgWireResult<Vec<ColumnEncoder>> {
+    let rows = as_text(rows, |data_type| types::postgres_equivalent(data_type).is_none()).map_err(sql_to_wire_error)?;
+    let inputs = rows.schema_ref().fields().iter().zip(rows.columns()).zip(formats);
+    inputs.map(|((field, values), is_binary)| {
+        ColumnEncoder::new(field.name(), values, *is_binary, Rc::default()).map_err(|error| {
+            user_error("22000", format!("the column {} can't be sent: {error}; cast it to text", field.name()))
         })
     })
     .collect()
 }
 
-impl Column {
+impl ColumnEncoder {
     fn new(
         name: &str,
         values: &ArrayRef,
         is_binary: bool,
-        was_cut: Rc<Cell<bool>>,
+        lost_nanos: Rc<Cell<bool>>,
     ) -> Result<Self, ArrowError> {
         let values = match values.data_type() {
-            DataType::Dictionary(_, plain) => cast(values, plain)?,
-            DataType::Null => cast(values, &DataType::Utf8)?,
+            DataType::Dictionary(_, plain) => strict_cast(values, plain)?,
+            DataType::Null => strict_cast(values, &DataType::Utf8)?,
             _ => Arc::clone(values),
         };
-        Ok(Self { name: name.to_owned(), write: writer(&values, is_binary, &was_cut)?, values, was_cut })
+        Ok(Self { name: name.to_owned(), write: value_writer(&values, is_binary, &lost_nanos)?, values, lost_nanos })
     }
 
-    /// Whether a value that was written has lost nanoseconds.
-    pub(crate) fn was_cut(&self) -> bool {
-        self.was_cut.get()
+    /// Returns true if any value written so far was truncated to microseconds.
+    pub(crate) fn lost_nanos(&self) -> bool {
+        self.lost_nanos.get()
     }
 
-    /// Appends a value. False if it is NULL.
-    pub(crate) fn plain(&self, row: usize, out: &mut Vec<u8>) -> PgWireResult<bool> {
+    /// Appends the value in `row` to `out`. Returns false, and appends nothing, if the value is NULL.
+    pub(crate) fn write_value(&self, row: usize, out: &mut Vec<u8>) -> PgWireResult<bool> {
         if self.values.is_null(row) {
             return Ok(false);
         }
         (self.write)(row, out).map(|()| true).ok_or_else(|| {
-            refusal(
+            user_error(
                 "22008",
                 format!("a time in the column {} is out of PostgreSQL's range; cast it to BIGINT", self.name),
             )
         })
     }
 
-    /// Appends a value after its length, which is -1 for NULL.
-    pub(crate) fn framed(&self, row: usize, out: &mut Vec<u8>) -> PgWireResult<()> {
+    /// Appends the length of the value in `row`, and then the value. The length of NULL is -1.
+    pub(crate) fn write_length_prefixed(&self, row: usize, out: &mut Vec<u8>) -> PgWireResult<()> {
         out.put_i32(-1);
-        let begin = out.len();
-        if self.plain(row, out)? {
-            let length = (out.len() - begin) as i32;
-            out[begin - 4..begin].copy_from_slice(&length.to_be_bytes());
+        let start = out.len();
+        if self.write_value(row, out)? {
+            let length = (out.len() - start) as i32;
+            out[start - 4..start].copy_from_slice(&length.to_be_bytes());
         }
         Ok(())
     }
 }
 
-pub(crate) fn cast(values: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
+pub(crate) fn strict_cast(values: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
     cast_with_options(values, to, &CastOptions { safe: false, ..CastOptions::default() })
 }
 
-fn primitive<T: ArrowPrimitiveType>(values: &ArrayRef) -> Result<PrimitiveArray<T>, ArrowError> {
-    Ok(cast(values, &T::DATA_TYPE)?.as_primitive().clone())
+fn cast_to_primitive<T: ArrowPrimitiveType>(values: &ArrayRef) -> Result<PrimitiveArray<T>, ArrowError> {
+    Ok(strict_cast(values, &T::DATA_TYPE)?.as_primitive().clone())
 }
 
 fn put(out: &mut Vec<u8>, bytes: impl AsRef<[u8]>) -> Option<()> {
     out.write_all(bytes.as_ref()).ok()
 }
 
-fn writer(values: &ArrayRef, is_binary: bool, was_cut: &Rc<Cell<bool>>) -> Result<Writer, ArrowError> {
-    let sent = types::sent(values.data_type());
-    if let Some(item) = &types::item(&sent) {
-        return array(values, item, is_binary, was_cut);
+fn value_writer(values: &ArrayRef, is_binary: bool, lost_nanos: &Rc<Cell<bool>>) -> Result<ValueWriter, ArrowError> {
+    let pg_type = types::wire_type(values.data_type());
+    if let Some(item) = &types::element_type(&pg_type) {
+        return array_writer(values, item, is_binary, lost_nanos);
     }
-    Ok(match sent {
+    Ok(match pg_type {
         Type::BOOL => {
-            let (all, forms) = (values.as_boolean().clone(), if is_binary { [0, 1] } else { *b"ft" });
-            Box::new(move |row, out| put(out, [forms[usize::from(all.value(row))]]))
+            let (typed, forms) = (values.as_boolean().clone(), if is_binary { [0, 1] } else { *b"ft" });
+            Box::new(move |row, out| put(out, [forms[usize::from(typed.value(row))]]))
         }
         Type::INT2 | Type::INT4 | Type::INT8 => {
-            let all = primitive::<Int64Type>(values)?;
-            let skipped = if sent == Type::INT2 {
+            let typed = cast_to_primitive::<Int64Type>(values)?;
+            let skipped = if pg_type == Type::INT2 {
                 6
-            } else if sent == Type::INT4 {
+            } else if pg_type == Type::INT4 {
                 4
             } else {
                 0
             };
             Box::new(move |row, out| match is_binary {
-                true => put(out, &all.value(row).to_be_bytes()[skipped..]),
-                false => write!(out, "{}", all.value(row)).ok(),
+                true => put(out, &typed.value(row).to_be_bytes()[skipped..]),
+                false => write!(out, "{}", typed.value(row)).ok(),
             })
         }
         Type::FLOAT4 => {
-            let all = primitive::<Float32Type>(values)?;
+            let typed = cast_to_primitive::<Float32Type>(values)?;
             Box::new(move |row, out| {
-                if is_binary { put(out, all.value(row).to_be_bytes()) } else { float(all.value(row), out) }
+                if is_binary { put(out, typed.value(row).to_be_bytes()) } else { write_float(typed.value(row), out) }
             })
         }
         Type::FLOAT8 => {
-            let all = primitive::<Float64Type>(values)?;
+            let typed = cast_to_primitive::<Float64Type>(values)?;
             Box::new(move |row, out| {
-                if is_binary { put(out, all.value(row).to_be_bytes()) } else { float(all.value(row), out) }
+                if is_binary { put(out, typed.value(row).to_be_bytes()) } else { write_float(typed.value(row), out) }
             })
         }
-        Type::NUMERIC => decimal(values, is_binary)?,
+        Type::NUMERIC => decimal_writer(values, is_binary)?,
         Type::TEXT => {
-            let all = cast(values, &DataType::Utf8View)?.as_string_view().clone();
-            Box::new(move |row, out| put(out, all.value(row)))
+            let typed = strict_cast(values, &DataType::Utf8View)?.as_string_view().clone();
+            Box::new(move |row, out| put(out, typed.value(row)))
         }
         Type::BYTEA => {
-            let all = cast(values, &DataType::Binary)?.as_binary::<i32>().clone();
+            let typed = strict_cast(values, &DataType::Binary)?.as_binary::<i32>().clone();
             Box::new(move |row, out| match is_binary {
-                true => put(out, all.value(row)),
+                true => put(out, typed.value(row)),
                 false => put(out, "\\x")
-                    .and(all.value(row).iter().try_for_each(|byte| write!(out, "{byte:02x}").ok())),
+                    .and(typed.value(row).iter().try_for_each(|byte| write!(out, "{byte:02x}").ok())),
             })
         }
         Type::DATE => {
-            let all = primitive::<Date32Type>(values)?;
+            let typed = cast_to_primitive::<Date32Type>(values)?;
             Box::new(move |row, out| match is_binary {
-                true => put(out, all.value(row).checked_sub(EPOCH_DAYS)?.to_be_bytes()),
-                false => dated(all.value(row), "", out),
+                true => put(out, typed.value(row).checked_sub(EPOCH_DAYS)?.to_be_bytes()),
+                false => write_date(typed.value(row), "", out),
             })
         }
-        _ => time(values, sent, is_binary, Rc::clone(was_cut))?,
+        _ => time_writer(values, pg_type, is_binary, Rc::clone(lost_nanos))?,
     })
 }
 
-fn float<T: std::fmt::Debug + Into<f64> + Copy>(value: T, out: &mut Vec<u8>) -> Option<()> {
+fn write_float<T: std::fmt::Debug + Into<f64> + Copy>(value: T, out: &mut Vec<u8>) -> Option<()> {
     match value.into() {
         f64::INFINITY => put(out, "Infinity"),
         f64::NEG_INFINITY => put(out, "-Infinity"),
@@ -174,18 +175,18 @@ fn float<T: std::fmt::Debug + Into<f64> + Copy>(value: T, out: &mut Vec<u8>) -> 
     }
 }
 
-fn decimal(values: &ArrayRef, is_binary: bool) -> Result<Writer, ArrowError> {
-    let all = Arc::clone(values);
+fn decimal_writer(values: &ArrayRef, is_binary: bool) -> Result<ValueWriter, ArrowError> {
+    let numbers = Arc::clone(values);
     let text: Box<dyn Fn(usize) -> String> = match *values.data_type() {
-        DataType::UInt64 => Box::new(move |row| all.as_primitive::<UInt64Type>().value(row).to_string()),
+        DataType::UInt64 => Box::new(move |row| numbers.as_primitive::<UInt64Type>().value(row).to_string()),
         DataType::Decimal128(_, scale) => Box::new(move |row| {
-            numeric::text(&all.as_primitive::<Decimal128Type>().value(row).to_string(), scale)
+            numeric::format_decimal(&numbers.as_primitive::<Decimal128Type>().value(row).to_string(), scale)
         }),
         DataType::Decimal256(_, scale) => Box::new(move |row| {
-            numeric::text(&all.as_primitive::<Decimal256Type>().value(row).to_string(), scale)
+            numeric::format_decimal(&numbers.as_primitive::<Decimal256Type>().value(row).to_string(), scale)
         }),
         DataType::Decimal32(_, scale) | DataType::Decimal64(_, scale) => {
-            return decimal(&cast(values, &DataType::Decimal128(38, scale))?, is_binary);
+            return decimal_writer(&strict_cast(values, &DataType::Decimal128(38, scale))?, is_binary);
         }
         _ => unreachable!("no other type is numeric"),
     };
@@ -199,17 +200,17 @@ fn decimal(values: &ArrayRef, is_binary: bool) -> Result<Writer, ArrowError> {
     }))
 }
 
-/// A time of day, a timestamp or an interval.
-fn time(
+/// Returns the writer for a column of times of day, timestamps or intervals.
+fn time_writer(
     values: &ArrayRef,
-    sent: Type,
+    pg_type: Type,
     is_binary: bool,
-    was_cut: Rc<Cell<bool>>,
-) -> Result<Writer, ArrowError> {
-    // Months, days and nanoseconds.
+    lost_nanos: Rc<Cell<bool>>,
+) -> Result<ValueWriter, ArrowError> {
+    // Splits the value in a row into months, days and nanoseconds.
     let parts: Box<dyn Fn(usize) -> (i32, i32, i128)> = match values.data_type() {
         DataType::Time32(_) => {
-            return time(&cast(values, &DataType::Time64(TimeUnit::Microsecond))?, sent, is_binary, was_cut);
+            return time_writer(&strict_cast(values, &DataType::Time64(TimeUnit::Microsecond))?, pg_type, is_binary, lost_nanos);
         }
         DataType::Timestamp(unit, _) | DataType::Time64(unit) | DataType::Duration(unit) => {
             let unit_nanos = match unit {
@@ -218,10 +219,10 @@ fn time(
                 TimeUnit::Microsecond => 1000,
                 TimeUnit::Nanosecond => 1,
             };
-            let (all, day) = (primitive::<Int64Type>(values)?, DAY_MICROS * 1000);
-            let has_days = sent == Type::INTERVAL;
+            let (typed, day) = (cast_to_primitive::<Int64Type>(values)?, DAY_MICROS * 1000);
+            let has_days = pg_type == Type::INTERVAL;
             Box::new(move |row| {
-                let nanos = i128::from(all.value(row)) * unit_nanos;
+                let nanos = i128::from(typed.value(row)) * unit_nanos;
                 i32::try_from(nanos / day)
                     .ok()
                     .filter(|_| has_days)
@@ -229,48 +230,48 @@ fn time(
             })
         }
         _ => {
-            let all = cast(values, &DataType::Interval(IntervalUnit::MonthDayNano))?;
+            let typed = strict_cast(values, &DataType::Interval(IntervalUnit::MonthDayNano))?;
             Box::new(move |row| {
-                let one = all.as_primitive::<IntervalMonthDayNanoType>().value(row);
-                (one.months, one.days, one.nanoseconds.into())
+                let value = typed.as_primitive::<IntervalMonthDayNanoType>().value(row);
+                (value.months, value.days, value.nanoseconds.into())
             })
         }
     };
     Ok(Box::new(move |row, out| {
         let (months, days, nanos) = parts(row);
-        was_cut.set(was_cut.get() || nanos % 1000 != 0);
+        lost_nanos.set(lost_nanos.get() || nanos % 1000 != 0);
         let micros = nanos.div_euclid(1000);
-        match (&sent, is_binary) {
+        match (&pg_type, is_binary) {
             (&Type::TIME, true) => out.put_i64(micros.try_into().ok()?),
-            (&Type::TIME, false) => put(out, clock(micros))?,
+            (&Type::TIME, false) => put(out, format_clock_time(micros))?,
             (&Type::INTERVAL, true) => {
                 out.put_i64(micros.try_into().ok()?);
                 out.put_i32(days);
                 out.put_i32(months);
             }
-            (&Type::INTERVAL, false) => put(out, interval(months, days, micros))?,
+            (&Type::INTERVAL, false) => put(out, format_interval(months, days, micros))?,
             (_, true) => out.put_i64((micros - i128::from(EPOCH_MICROS)).try_into().ok()?),
             (_, false) => {
-                let zone = if sent == Type::TIMESTAMPTZ { "+00" } else { "" };
-                let time = format!(" {}{zone}", clock(micros.rem_euclid(DAY_MICROS)));
-                dated(micros.div_euclid(DAY_MICROS).try_into().ok()?, &time, out)?;
+                let zone = if pg_type == Type::TIMESTAMPTZ { "+00" } else { "" };
+                let time_suffix = format!(" {}{zone}", format_clock_time(micros.rem_euclid(DAY_MICROS)));
+                write_date(micros.div_euclid(DAY_MICROS).try_into().ok()?, &time_suffix, out)?;
             }
         }
         Some(())
     }))
 }
 
-/// The year before 1 is 1 BC.
-fn dated(days: i32, time: &str, out: &mut Vec<u8>) -> Option<()> {
+/// Writes a date, given in days since 1970, followed by `time_suffix`. There is no year 0: the year before 1 is written as 1 BC.
+fn write_date(days: i32, time_suffix: &str, out: &mut Vec<u8>) -> Option<()> {
     let date = date32_to_datetime(days)?.date().to_string();
     let (year, rest) = date.split_at(date.len() - "-01-01".len());
     match year.parse::<i32>().ok()? {
-        year @ 1.. => write!(out, "{year:04}{rest}{time}").ok(),
-        year => write!(out, "{:04}{rest}{time} BC", 1 - year).ok(),
+        year @ 1.. => write!(out, "{year:04}{rest}{time_suffix}").ok(),
+        year => write!(out, "{:04}{rest}{time_suffix} BC", 1 - year).ok(),
     }
 }
 
-fn clock(micros: i128) -> String {
+fn format_clock_time(micros: i128) -> String {
     let (sign, seconds, fraction) =
         (if micros < 0 { "-" } else { "" }, micros.abs() / 1_000_000, micros.abs() % 1_000_000);
     let text =
@@ -278,15 +279,15 @@ fn clock(micros: i128) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// In the style `postgres`: a positive part after a negative one has its sign.
-fn interval(months: i32, days: i32, micros: i128) -> String {
+/// Formats an interval in the `postgres` IntervalStyle, in which a positive part after a negative one has an explicit `+`.
+fn format_interval(months: i32, days: i32, micros: i128) -> String {
     let counted = [(months / 12, "year"), (months % 12, "mon"), (days, "day")]
         .into_iter()
         .filter(|(count, _)| *count != 0);
     let mut parts: Vec<_> =
         counted.map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" })).collect();
     if micros != 0 || parts.is_empty() {
-        parts.push(clock(micros));
+        parts.push(format_clock_time(micros));
     }
     for at in (1..parts.len()).rev() {
         if parts[at - 1].starts_with('-') && !parts[at].starts_with('-') {
@@ -296,35 +297,35 @@ fn interval(months: i32, days: i32, micros: i128) -> String {
     parts.join(" ")
 }
 
-fn array(
+fn array_writer(
     values: &ArrayRef,
     item: &Type,
     is_binary: bool,
-    was_cut: &Rc<Cell<bool>>,
-) -> Result<Writer, ArrowError> {
+    lost_nanos: &Rc<Cell<bool>>,
+) -> Result<ValueWriter, ArrowError> {
     let lists = match values.data_type() {
         DataType::LargeList(field) | DataType::FixedSizeList(field, _) => {
-            cast(values, &DataType::List(Arc::new(Field::new_list_field(field.data_type().clone(), true))))?
+            strict_cast(values, &DataType::List(Arc::new(Field::new_list_field(field.data_type().clone(), true))))?
         }
         _ => Arc::clone(values),
     };
     let (lists, oid) = (lists.as_list::<i32>().clone(), item.oid());
-    let items = Column::new("", lists.values(), is_binary, Rc::clone(was_cut))?;
+    let items = ColumnEncoder::new("", lists.values(), is_binary, Rc::clone(lost_nanos))?;
     Ok(Box::new(move |row, out| {
         let mut range = lists.value_offsets()[row] as usize..lists.value_offsets()[row + 1] as usize;
         if is_binary {
             let has_nulls = range.clone().any(|at| items.values.is_null(at));
-            // Dimensions, whether there are NULLs, the type, and then the length and the first index of each dimension.
+            // The array header: number of dimensions, has-NULLs flag and element OID, then the length and lower bound of each dimension.
             let header = [(!range.is_empty()).into(), has_nulls.into(), oid, range.len() as u32, 1];
             header[..if range.is_empty() { 3 } else { 5 }].iter().for_each(|number| out.put_u32(*number));
-            return range.try_for_each(|at| items.framed(at, out).ok());
+            return range.try_for_each(|at| items.write_length_prefixed(at, out).ok());
         }
         out.push(b'{');
         for (index, at) in range.enumerate() {
             out.extend((index > 0).then_some(b','));
             let mut text = Vec::new();
             let is_special = |byte: &u8| b"{},\"\\ \t\n\r\x0b\x0c".contains(byte);
-            if !items.plain(at, &mut text).ok()? {
+            if !items.write_value(at, &mut text).ok()? {
                 out.extend(b"NULL");
             } else if text.is_empty() || text.eq_ignore_ascii_case(b"null") || text.iter().any(is_special) {
                 out.push(b'"');

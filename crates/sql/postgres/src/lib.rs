@@ -1,12 +1,13 @@
-//! SQL by PostgreSQL's wire protocol, for psql, JDBC, pandas and the like. `pgwire` has the messages.
+//! SQL over PostgreSQL's wire protocol, for psql, JDBC, pandas and similar clients. The message types come from `pgwire`.
 //!
-//! Contract: users log in with the passwords and tokens of the Kafka listeners, and the same access control lists hold. Rows are sent as they
-//! come. A connection holds a bounded amount of memory, and its statement ends when the client goes or cancels it. It ends with its login.
+//! Contract: users log in with the same passwords and tokens as on the Kafka listeners, and the same ACLs apply. Rows are streamed as they
+//! are produced. A connection uses a bounded amount of memory, and is closed when its login expires. A statement stops when the client
+//! disconnects or cancels it.
 //!
-//! Code map: `wire` reads and writes messages, `framing` checks them, and `login` lets a client in. `conversation` answers its messages. `local` has the statements that
-//! concern only the connection, and `cursor` sends rows. `types` maps types; `encode`, `decode` and `numeric` convert values. `copy` and `upload`
-//! are `COPY`. `catalog` has PostgreSQL's system tables, and `reflection` the queries by which drivers inspect them.
-//! `settings` has the fixed settings of a connection.
+//! Code map: `wire` reads and writes messages, `framing` validates them, and `login` authenticates a client. `conversation` handles the
+//! client's messages. `local` recognizes the statements that concern only the connection, and `cursor` sends rows. `types` maps types;
+//! `encode`, `decode` and `numeric` convert values. `copy` and `upload` implement `COPY`. `catalog` provides PostgreSQL's system tables,
+//! and `reflection` rewrites the queries with which drivers inspect them. `settings` lists the fixed settings of a connection.
 
 mod catalog;
 mod conversation;
@@ -40,14 +41,14 @@ use klamm_tls::Acceptor;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 
-use self::{catalog::Catalog, conversation::Conversation, wire::refusal};
+use self::{catalog::Catalog, conversation::QueryHandler, wire::user_error};
 
-/// Connections beyond this number wait.
+/// The maximum number of concurrent connections. Further clients wait to be accepted.
 const CONNECTIONS_MAX: usize = 500;
-/// A client that takes longer to log in is closed.
-const LOGIN_MAX: Duration = Duration::from_secs(10);
+/// A client that takes longer than this to log in is disconnected.
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The server. Dropping this ends it.
+/// A running server for PostgreSQL's wire protocol. Dropping it stops the server.
 pub struct Postgres {
     task: JoinHandle<()>,
     address: SocketAddr,
@@ -58,16 +59,16 @@ struct Server {
     database: Arc<Database>,
     tls: Option<Arc<Acceptor>>,
     env: Env,
-    catalog: Arc<Catalog>,
-    /// Cancels the statement of the connection with this id and secret.
-    cancels: Mutex<BTreeMap<(i32, i32), Weak<Notify>>>,
+    dialect: Arc<Catalog>,
+    /// The cancellation signal of each connection, keyed by the process id and secret that a CancelRequest must present.
+    cancel_signals: Mutex<BTreeMap<(i32, i32), Weak<Notify>>>,
 }
 
 impl Postgres {
-    /// Serves a database. With `tls`, clients must use it.
+    /// Starts serving `database` on `listener`. If `tls` is set, clients must use TLS.
     ///
     /// # Errors
-    /// If the listener has no address.
+    /// Fails if the listener has no local address.
     pub fn start(
         listener: Box<dyn Listener>,
         broker: Arc<Broker>,
@@ -81,15 +82,15 @@ impl Postgres {
             database,
             tls,
             env,
-            catalog: Arc::default(),
-            cancels: Mutex::default(),
+            dialect: Arc::default(),
+            cancel_signals: Mutex::default(),
         });
-        let answer = move |connection, peer| Arc::clone(&server).answer(connection, peer);
-        let failed = |error| tracing::warn!(%error, "cannot accept PostgreSQL connections; trying again");
-        Ok(Self { task: tokio::spawn(serve_each(listener, CONNECTIONS_MAX, answer, failed)), address })
+        let serve = move |connection, peer| Arc::clone(&server).serve_connection(connection, peer);
+        let on_accept_error = |error| tracing::warn!(%error, "cannot accept PostgreSQL connections; trying again");
+        Ok(Self { task: tokio::spawn(serve_each(listener, CONNECTIONS_MAX, serve, on_accept_error)), address })
     }
 
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -102,19 +103,19 @@ impl Drop for Postgres {
 }
 
 impl Server {
-    async fn answer(self: Arc<Self>, connection: Box<dyn Connection>, peer: SocketAddr) {
+    async fn serve_connection(self: Arc<Self>, connection: Box<dyn Connection>, peer: SocketAddr) {
         let cancel = Arc::default();
         let served = async {
             let admitted =
-                timeout(LOGIN_MAX, self.admit(connection, peer, &cancel)).await.map_err(io::Error::from)?;
+                timeout(LOGIN_TIMEOUT, self.admit(connection, peer, &cancel)).await.map_err(io::Error::from)?;
             let Some((mut wire, identity)) = admitted? else { return Ok(()) };
             let caller = Caller { principal: Some(identity.principal.to_text()), from: peer.ip() };
-            let session = self.database.session(caller, Some(self.catalog.clone()));
+            let session = self.database.session(caller, Some(self.dialect.clone()));
             let expired = tokio::select! { biased;
                 expired = identity.expired() => expired,
-                ended = Conversation::new(session).run(&mut wire, &cancel) => return ended,
+                ended = QueryHandler::new(session).run(&mut wire, &cancel) => return ended,
             };
-            wire.output.fail("FATAL", refusal("28000", expired.to_string())).await
+            wire.output.send_error("FATAL", user_error("28000", expired.to_string())).await
         };
         if let Err(error) = served.await {
             tracing::debug!(%error, %peer, "a PostgreSQL connection broke off");

@@ -1,4 +1,4 @@
-//! The statements that drivers send about the connection itself. Pure.
+//! Classifies statements, and recognizes those that concern only the connection, such as `BEGIN` and `SET`. No I/O.
 
 use std::time::Duration;
 
@@ -6,38 +6,39 @@ use klamm_sql::{Statement, quoted};
 use pgwire::error::PgWireResult;
 
 use crate::{
-    copy::Copy,
-    settings::{SETTINGS, unapplied},
-    wire::{of_sql, refusal},
+    copy::CopyStatement,
+    settings::{SETTINGS, unapplied_warning},
+    wire::{sql_to_wire_error, user_error},
 };
 
-/// What a statement means here.
+/// The action that the server takes for a statement.
 #[derive(Debug, Clone)]
 pub(crate) enum Command {
-    /// The database runs it.
+    /// A statement that is passed on to the SQL engine.
     Sql(Statement),
-    Copy(Box<Copy>),
+    Copy(Box<CopyStatement>),
     Empty,
     Begin,
     Commit,
     Rollback {
         to_savepoint: bool,
     },
-    /// `SET statement_timeout`.
-    LimitTime(Option<Duration>),
-    /// Forgets one prepared statement, or all.
+    /// Sets `statement_timeout`. `None` removes the limit.
+    SetTimeout(Option<Duration>),
+    /// Drops the named prepared statement, or all of them for `None`.
     Deallocate(Option<String>),
-    /// Closes one portal, or all.
+    /// Closes the named portal, or all of them for `None`.
     Close(Option<String>),
-    /// A `SET` that would change values in PostgreSQL, with the warning that it has no effect.
-    Unapplied(String),
-    /// Another `SET`, or a savepoint, with its tag. Drivers send many, and would not connect if they failed.
+    /// A `SET` that would change results in PostgreSQL but has no effect here. Holds the warning for the client.
+    UnappliedSet(String),
+    /// Any other `SET`, or a savepoint, which succeeds without effect. Holds the command tag. Drivers send many of these, and could not
+    /// connect if they failed.
     Ignored(String),
 }
 
 impl Command {
-    pub(crate) fn of(statement: Statement) -> PgWireResult<Self> {
-        if let Some(copy) = Copy::of(&statement)? {
+    pub(crate) fn from_statement(statement: Statement) -> PgWireResult<Self> {
+        if let Some(copy) = CopyStatement::parse(&statement)? {
             return Ok(Self::Copy(Box::new(copy)));
         }
         let setting = |name: &str| SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -46,58 +47,58 @@ impl Command {
             ["commit" | "end", ..] => Self::Commit,
             ["rollback" | "abort", rest @ ..] => Self::Rollback { to_savepoint: rest.contains(&"to") },
             ["set", "statement_timeout", ..] | ["set", "session", "statement_timeout", ..] => {
-                Self::LimitTime(time(&statement.to_string())?)
+                Self::SetTimeout(parse_timeout(&statement.to_string())?)
             }
-            ["reset", "statement_timeout" | "all"] => Self::LimitTime(None),
+            ["reset", "statement_timeout" | "all"] => Self::SetTimeout(None),
             ["deallocate" | "discard", .., "all"] => Self::Deallocate(None),
             ["deallocate", .., name] => Self::Deallocate(Some((*name).to_owned())),
             ["set", "role", ..] | ["set", _, "role" | "authorization", ..] => {
-                return Err(refusal("0A000", "the user of a connection can't be changed"));
+                return Err(user_error("0A000", "the user of a connection can't be changed"));
             }
             ["close", "all"] => Self::Close(None),
             ["close", name] => Self::Close(Some((*name).to_owned())),
-            ["set", ..] if let Some(warning) = unapplied_set(&statement.to_string()) => {
-                Self::Unapplied(warning)
+            ["set", ..] if let Some(warning) = unapplied_set_warning(&statement.to_string()) => {
+                Self::UnappliedSet(warning)
             }
-            ["set" | "reset" | "savepoint" | "release" | "unlisten", ..] => Self::Ignored(tag(&statement, 0)),
+            ["set" | "reset" | "savepoint" | "release" | "unlisten", ..] => Self::Ignored(command_tag(&statement, 0)),
             ["show", words @ ..]
                 if let Some((name, value)) = setting(words.join("_").trim_end_matches("_level")) =>
             {
-                Self::Sql(Statement::one(&format!("SELECT '{value}' AS {}", quoted(name))).map_err(of_sql)?)
+                Self::Sql(Statement::one(&format!("SELECT '{value}' AS {}", quoted(name))).map_err(sql_to_wire_error)?)
             }
             _ => Self::Sql(statement),
         })
     }
 }
 
-fn unapplied_set(text: &str) -> Option<String> {
+fn unapplied_set_warning(text: &str) -> Option<String> {
     let is = |word: &str, known: &str| word.eq_ignore_ascii_case(known);
     let words =
-        text.split(|sign: char| sign.is_whitespace() || sign == '=').filter(|word| !word.is_empty()).skip(1);
+        text.split(|character: char| character.is_whitespace() || character == '=').filter(|word| !word.is_empty()).skip(1);
     match &words
         .skip_while(|word| is(word, "session") || is(word, "local"))
         .filter(|word| !is(word, "to"))
         .collect::<Vec<_>>()[..]
     {
         [time, zone, value @ ..] if is(time, "time") && is(zone, "zone") => {
-            unapplied("TimeZone", &value.join(" "))
+            unapplied_warning("TimeZone", &value.join(" "))
         }
-        [name, value @ ..] => unapplied(name.trim_matches('"'), &value.join(" ")),
+        [name, value @ ..] => unapplied_warning(name.trim_matches('"'), &value.join(" ")),
         [] => None,
     }
 }
 
-/// The value at the end of a `SET`: milliseconds, or a number with a unit. Zero is no limit.
-fn time(text: &str) -> PgWireResult<Option<Duration>> {
-    let value = text.trim_start_matches(|sign: char| !sign.is_ascii_digit()).trim_end_matches('\'');
+/// Parses the value at the end of a `SET statement_timeout`: milliseconds, or a number with a unit. Zero means no limit.
+fn parse_timeout(text: &str) -> PgWireResult<Option<Duration>> {
+    let value = text.trim_start_matches(|character: char| !character.is_ascii_digit()).trim_end_matches('\'');
     let (number, unit) =
-        value.split_at(value.find(|sign: char| !sign.is_ascii_digit()).unwrap_or(value.len()));
+        value.split_at(value.find(|character: char| !character.is_ascii_digit()).unwrap_or(value.len()));
     let unit_ms = match unit.trim() {
         "" | "ms" => 1,
         "s" => 1000,
         "min" => 60_000,
         "h" => 3_600_000,
-        _ => return Err(refusal("22023", "statement_timeout is a whole number of ms, s, min or h")),
+        _ => return Err(user_error("22023", "statement_timeout is a whole number of ms, s, min or h")),
     };
     Ok(number
         .parse::<u64>()
@@ -106,8 +107,8 @@ fn time(text: &str) -> PgWireResult<Option<Duration>> {
         .map(|number| Duration::from_millis(number.saturating_mul(unit_ms))))
 }
 
-/// What PostgreSQL answers to a statement that is no query.
-pub(crate) fn tag(statement: &Statement, count: u64) -> String {
+/// Returns PostgreSQL's command tag, such as `INSERT 0 3`, for a statement that is not a query.
+pub(crate) fn command_tag(statement: &Statement, count: u64) -> String {
     let words = statement.words();
     match words.first().copied().unwrap_or_default() {
         "insert" | "replace" | "with" => format!("INSERT 0 {count}"),

@@ -1,4 +1,4 @@
-//! The start of a connection: TLS, who the client is, or the cancellation of another connection's statement.
+//! The startup phase of a connection: TLS negotiation and authentication, or a request to cancel another connection's statement.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -7,7 +7,7 @@ use klamm_env::Connection;
 use pgwire::{
     error::PgWireResult,
     messages::{
-        PgWireBackendMessage as Told, PgWireFrontendMessage as Asked,
+        PgWireBackendMessage as BackendMessage, PgWireFrontendMessage as FrontendMessage,
         SslNegotiationMetaMessage as Negotiation,
         response::{GssEncResponse, SslResponse},
         startup::{
@@ -19,15 +19,16 @@ use tokio::sync::Notify;
 
 use crate::{
     Server,
-    settings::{SETTINGS, unapplied},
-    wire::{MESSAGE_BYTES_MAX, Wire, refusal},
+    settings::{SETTINGS, unapplied_warning},
+    wire::{MESSAGE_BYTES_MAX, Wire, user_error},
 };
 
-/// This user's password is a token (OAUTHBEARER).
+/// The user name whose password is treated as an OAUTHBEARER token.
 const TOKEN_USER: &str = "$token";
 
 impl Server {
-    /// None if the connection ends here.
+    /// Negotiates TLS and authenticates the client. Returns `None` if the connection must close, as after a cancel request or a failed
+    /// login.
     pub(crate) async fn admit(
         &self,
         connection: Box<dyn Connection>,
@@ -37,52 +38,52 @@ impl Server {
         let (mut wire, mut tls) = (Wire::new(connection), self.tls.as_ref());
         let startup = loop {
             match wire.input.next().await? {
-                Asked::SslNegotiation(Negotiation::PostgresSsl(_)) => match tls.take() {
+                FrontendMessage::SslNegotiation(Negotiation::PostgresSsl(_)) => match tls.take() {
                     Some(acceptor) => {
-                        wire.output.send(Told::SslResponse(SslResponse::Accept)).await?;
+                        wire.output.send(BackendMessage::SslResponse(SslResponse::Accept)).await?;
                         wire = Wire::new(acceptor.accept(wire.into_connection(), None)?);
                     }
-                    None => wire.output.send(Told::SslResponse(SslResponse::Refuse)).await?,
+                    None => wire.output.send(BackendMessage::SslResponse(SslResponse::Refuse)).await?,
                 },
-                Asked::SslNegotiation(Negotiation::PostgresGss(_)) => {
-                    wire.output.send(Told::GssEncResponse(GssEncResponse::Refuse)).await?
+                FrontendMessage::SslNegotiation(Negotiation::PostgresGss(_)) => {
+                    wire.output.send(BackendMessage::GssEncResponse(GssEncResponse::Refuse)).await?
                 }
-                Asked::SslNegotiation(_) => wire.input.expects.awaiting_frontend_ssl = false,
-                Asked::Startup(startup) => break startup,
-                Asked::CancelRequest(request) => {
+                FrontendMessage::SslNegotiation(_) => wire.input.decode_context.awaiting_frontend_ssl = false,
+                FrontendMessage::Startup(startup) => break startup,
+                FrontendMessage::CancelRequest(request) => {
                     let found = request
                         .secret_key
                         .as_i32()
-                        .and_then(|secret| self.cancels.lock().get(&(request.pid, secret))?.upgrade());
+                        .and_then(|secret| self.cancel_signals.lock().get(&(request.pid, secret))?.upgrade());
                     found.inspect(|cancel| cancel.notify_waiters());
                     return Ok(None);
                 }
                 _ => return Ok(None),
             }
         };
-        wire.input.expects.awaiting_frontend_startup = false;
+        wire.input.decode_context.awaiting_frontend_startup = false;
         let caller = match tls {
-            Some(_) => Err(refusal("28000", "this server needs TLS: connect with sslmode=verify-full")),
-            None => self.identify(&mut wire, &startup, peer).await,
+            Some(_) => Err(user_error("28000", "this server needs TLS: connect with sslmode=verify-full")),
+            None => self.authenticate(&mut wire, &startup, peer).await,
         };
         match caller {
-            Ok(caller) => self.welcome(&mut wire, &startup, cancel).await.map(|()| Some((wire, caller))),
-            Err(error) => wire.output.fail("FATAL", error).await.map(|()| None),
+            Ok(caller) => self.complete_login(&mut wire, &startup, cancel).await.map(|()| Some((wire, caller))),
+            Err(error) => wire.output.send_error("FATAL", error).await.map(|()| None),
         }
     }
 
-    async fn identify(&self, wire: &mut Wire, startup: &Startup, peer: SocketAddr) -> PgWireResult<Identity> {
+    async fn authenticate(&self, wire: &mut Wire, startup: &Startup, peer: SocketAddr) -> PgWireResult<Identity> {
         let unknown: Vec<_> =
             startup.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
         if startup.protocol_number_minor != 0 || !unknown.is_empty() {
             wire.output
-                .add(Told::NegotiateProtocolVersion(NegotiateProtocolVersion::new(3 << 16, unknown)))
+                .enqueue(BackendMessage::NegotiateProtocolVersion(NegotiateProtocolVersion::new(3 << 16, unknown)))
                 .await?;
         }
         let mut identity = self.broker.authenticate(Proof::None, peer).await;
         if identity.is_err() {
-            wire.output.send(Told::Authentication(Authentication::CleartextPassword)).await?;
-            if let (Asked::PasswordMessageFamily(message), Some(user)) =
+            wire.output.send(BackendMessage::Authentication(Authentication::CleartextPassword)).await?;
+            if let (FrontendMessage::PasswordMessageFamily(message), Some(user)) =
                 (wire.input.next().await?, startup.parameters.get("user"))
             {
                 let password = &message.into_password()?.password;
@@ -94,26 +95,26 @@ impl Server {
                 identity = self.broker.authenticate(proof, peer).await;
             }
         }
-        identity.map_err(|error| refusal("28P01", error.to_string()))
+        identity.map_err(|error| user_error("28P01", error.to_string()))
     }
 
-    async fn welcome(&self, wire: &mut Wire, startup: &Startup, cancel: &Arc<Notify>) -> PgWireResult<()> {
+    async fn complete_login(&self, wire: &mut Wire, startup: &Startup, cancel: &Arc<Notify>) -> PgWireResult<()> {
         let random = self.env.entropy.u64();
         let (id, secret) = ((random >> 33) as i32, random as i32);
-        self.cancels.lock().retain(|_, cancel| cancel.strong_count() > 0);
-        self.cancels.lock().insert((id, secret), Arc::downgrade(cancel));
+        self.cancel_signals.lock().retain(|_, cancel| cancel.strong_count() > 0);
+        self.cancel_signals.lock().insert((id, secret), Arc::downgrade(cancel));
         wire.input.bytes_max = MESSAGE_BYTES_MAX;
-        wire.output.add(Told::Authentication(Authentication::Ok)).await?;
+        wire.output.enqueue(BackendMessage::Authentication(Authentication::Ok)).await?;
         for (name, value) in SETTINGS {
             wire.output
-                .add(Told::ParameterStatus(ParameterStatus::new(name.to_owned(), value.to_owned())))
+                .enqueue(BackendMessage::ParameterStatus(ParameterStatus::new(name.to_owned(), value.to_owned())))
                 .await?;
         }
         for (name, value) in &startup.parameters {
-            if let Some(warning) = unapplied(name, value) {
+            if let Some(warning) = unapplied_warning(name, value) {
                 wire.output.warn(&warning).await?;
             }
         }
-        wire.output.add(Told::BackendKeyData(BackendKeyData::new(id, SecretKey::I32(secret)))).await
+        wire.output.enqueue(BackendMessage::BackendKeyData(BackendKeyData::new(id, SecretKey::I32(secret)))).await
     }
 }

@@ -1,12 +1,13 @@
-//! The binary form of `numeric`: a count of digits, the weight of the first, a sign, a scale, and digits to the base 10,000. Pure.
+//! The binary format of `numeric`: the digit count, the weight of the first digit, the sign, the scale, and the digits in base 10,000. No
+//! I/O.
 
 use bytes::{Buf as _, BufMut as _};
 
 const NEGATIVE: u16 = 0x4000;
 const NOT_FINITE: [(u16, &str); 3] = [(0xC000, "NaN"), (0xD000, "Infinity"), (0xF000, "-Infinity")];
 
-/// The text of `integer` divided by 10 to the power of `scale`.
-pub(crate) fn text(integer: &str, scale: i8) -> String {
+/// Formats `integer` divided by 10 to the power of `scale` as a decimal number.
+pub(crate) fn format_decimal(integer: &str, scale: i8) -> String {
     let (sign, digits) = integer.split_at(usize::from(integer.starts_with('-')));
     let places = usize::from(scale.unsigned_abs());
     if scale <= 0 {
@@ -17,7 +18,7 @@ pub(crate) fn text(integer: &str, scale: i8) -> String {
     format!("{sign}{whole}.{fraction}")
 }
 
-/// `text` is one that [`text`] gives.
+/// Appends the binary encoding of a decimal number, which must come from `format_decimal`.
 pub(crate) fn encode(text: &str, out: &mut Vec<u8>) {
     let unsigned = text.trim_start_matches('-');
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
@@ -27,17 +28,17 @@ pub(crate) fn encode(text: &str, out: &mut Vec<u8>) {
     let groups: Vec<_> = aligned.as_bytes().chunks(4).map(group).collect();
     let end = groups.iter().rposition(|group| *group != 0).map_or(0, |last| last + 1);
     let first = groups.iter().position(|group| *group != 0);
-    let kept = &groups[first.unwrap_or(0)..end];
-    out.put_u16(kept.len() as u16);
+    let significant = &groups[first.unwrap_or(0)..end];
+    out.put_u16(significant.len() as u16);
     out.put_i16(first.map_or(0, |first| (before / 4) as i16 - 1 - first as i16));
     out.put_u16(if text.starts_with('-') { NEGATIVE } else { 0 });
     out.put_u16(fraction.len() as u16);
-    kept.iter().for_each(|group| out.put_u16(*group));
+    significant.iter().for_each(|group| out.put_u16(*group));
 }
 
-/// None if it is malformed, or far beyond any type.
+/// Decodes a binary `numeric` to decimal text. Returns `None` if it is malformed, or far outside the range of every supported type.
 pub(crate) fn decode(mut bytes: &[u8]) -> Option<String> {
-    /// Doubles have so many groups on each side of the point.
+    /// The maximum number of base-10,000 digits on each side of the decimal point, which is enough for any double.
     const GROUPS_MAX: i32 = 100;
     let (count, weight) = (i32::from(bytes.try_get_u16().ok()?), i32::from(bytes.try_get_i16().ok()?));
     let (sign, scale) = (bytes.try_get_u16().ok()?, i32::from(bytes.try_get_u16().ok()?));

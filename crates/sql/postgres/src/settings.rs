@@ -1,9 +1,9 @@
-//! The settings that every connection has, and the warnings for clients that ask for others. Pure.
+//! The fixed settings of every connection, and the warnings for clients that request other values. No I/O.
 
-/// The version of PostgreSQL whose system tables there are.
+/// The PostgreSQL version whose system tables are emulated.
 pub(crate) const VERSION: &str = "16.6";
 
-/// What clients are told, and can `SHOW`. None of it can be changed.
+/// The settings that are reported to a client at login, and that it can `SHOW`. None of them can be changed.
 pub(crate) const SETTINGS: [(&str, &str); 13] = [
     ("server_version", VERSION),
     ("server_version_num", "160006"),
@@ -24,17 +24,17 @@ pub(crate) fn is_utf8(encoding: &str) -> bool {
     matches!(&*encoding.to_lowercase().replace(['-', '_', '\''], ""), "utf8" | "unicode" | "sqlascii")
 }
 
-/// The warning for a setting that asks for other values than clients get.
-pub(crate) fn unapplied(name: &str, value: &str) -> Option<String> {
-    let plain = value.trim_matches(['\'', '"']).to_lowercase();
-    let zone = plain.trim_start_matches("etc/").trim_start_matches("utc").trim_start_matches("gmt");
+/// Returns a warning if setting `name` to `value` would change how PostgreSQL presents values. Klamm does not apply such a setting.
+pub(crate) fn unapplied_warning(name: &str, value: &str) -> Option<String> {
+    let normalized = value.trim_matches(['\'', '"']).to_lowercase();
+    let zone = normalized.trim_start_matches("etc/").trim_start_matches("utc").trim_start_matches("gmt");
     let is_utc = zone.trim_matches(['+', '-', '0', ':']).is_empty()
         || ["z", "zulu", "uct", "universal", "local"].contains(&zone);
     let remedy = match &*name.to_lowercase() {
-        _ if plain == "default" => return None,
+        _ if normalized == "default" => return None,
         "timezone" if !is_utc => "times are in UTC; use AT TIME ZONE",
-        "client_encoding" | "names" if !is_utf8(&plain) => "texts are in UTF8",
-        "datestyle" if !plain.starts_with("iso") || plain.contains("dmy") => {
+        "client_encoding" | "names" if !is_utf8(&normalized) => "texts are in UTF8",
+        "datestyle" if !normalized.starts_with("iso") || normalized.contains("dmy") => {
             "dates are in ISO 8601; use to_char and to_date"
         }
         _ => return None,

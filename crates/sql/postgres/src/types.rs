@@ -1,4 +1,4 @@
-//! Which of PostgreSQL's types stands for which of Arrow's. Structs, maps and nested lists are text. Pure.
+//! The mapping between Arrow's and PostgreSQL's types. Structs, maps and nested lists are sent as text. No I/O.
 
 use datafusion::arrow::datatypes::{DataType, IntervalUnit, Schema, TimeUnit};
 use pgwire::{
@@ -7,13 +7,13 @@ use pgwire::{
     messages::data::{FieldDescription, RowDescription},
 };
 
-use crate::wire::refusal;
+use crate::wire::user_error;
 
-/// PostgreSQL counts from 2000-01-01.
+/// PostgreSQL's epoch, 2000-01-01, in days since the Unix epoch.
 pub(crate) const EPOCH_DAYS: i32 = 10_957;
 pub(crate) const EPOCH_MICROS: i64 = EPOCH_DAYS as i64 * 86_400_000_000;
 
-/// Each type that results have, with the type of its arrays, and its name in SQL.
+/// Each type that can occur in a result, with its array type and its SQL name.
 const TYPES: [(Type, Type, &str); 14] = [
     (Type::BOOL, Type::BOOL_ARRAY, "boolean"),
     (Type::INT2, Type::INT2_ARRAY, "smallint"),
@@ -31,8 +31,8 @@ const TYPES: [(Type, Type, &str); 14] = [
     (Type::INTERVAL, Type::INTERVAL_ARRAY, "interval"),
 ];
 
-/// None if PostgreSQL lacks it.
-pub(crate) fn counterpart(data_type: &DataType) -> Option<Type> {
+/// Returns the PostgreSQL equivalent of an Arrow type, or `None` if there is none.
+pub(crate) fn postgres_equivalent(data_type: &DataType) -> Option<Type> {
     use DataType as D;
     Some(match data_type {
         D::Boolean => Type::BOOL,
@@ -51,46 +51,47 @@ pub(crate) fn counterpart(data_type: &DataType) -> Option<Type> {
         D::Timestamp(_, None) => Type::TIMESTAMP,
         D::Timestamp(_, Some(_)) => Type::TIMESTAMPTZ,
         D::Interval(_) | D::Duration(_) => Type::INTERVAL,
-        D::Dictionary(_, values) => return counterpart(values),
-        D::List(item) | D::LargeList(item) | D::FixedSizeList(item, _) => {
-            let item = if item.data_type().is_null() { Type::TEXT } else { counterpart(item.data_type())? };
-            TYPES.into_iter().find(|(known, ..)| *known == item)?.1
+        D::Dictionary(_, values) => return postgres_equivalent(values),
+        D::List(element) | D::LargeList(element) | D::FixedSizeList(element, _) => {
+            let element = if element.data_type().is_null() { Type::TEXT } else { postgres_equivalent(element.data_type())? };
+            TYPES.into_iter().find(|(known, ..)| *known == element)?.1
         }
         _ => return None,
     })
 }
 
-/// The type in which a column is sent, and in which a client is asked for a parameter.
-pub(crate) fn sent(data_type: &DataType) -> Type {
-    counterpart(data_type).unwrap_or(Type::TEXT)
+/// Returns the PostgreSQL type in which a column is sent, or in which a parameter is requested from the client. The fallback is `text`.
+pub(crate) fn wire_type(data_type: &DataType) -> Type {
+    postgres_equivalent(data_type).unwrap_or(Type::TEXT)
 }
 
-/// The type of an array's items. None for other types.
-pub(crate) fn item(array: &Type) -> Option<Type> {
+/// Returns the element type of an array type, or `None` for other types.
+pub(crate) fn element_type(array: &Type) -> Option<Type> {
     let name = array.name().strip_prefix('_')?;
-    let only_received =
+    let parameter_only =
         [Type::OID, Type::VARCHAR, Type::BPCHAR, Type::NAME, Type::JSON, Type::JSONB, Type::UUID];
-    TYPES.into_iter().map(|(one, ..)| one).chain(only_received).find(|one| one.name() == name)
+    TYPES.into_iter().map(|(scalar, ..)| scalar).chain(parameter_only).find(|scalar| scalar.name() == name)
 }
 
-/// What PostgreSQL's `format_type` calls it.
-pub(crate) fn name(data_type: &DataType) -> String {
-    let sent = sent(data_type);
-    match (data_type, TYPES.into_iter().find(|(one, many, _)| [one, many].contains(&&sent))) {
+/// Returns the name that PostgreSQL's `format_type` would report for the type.
+pub(crate) fn sql_name(data_type: &DataType) -> String {
+    let pg_type = wire_type(data_type);
+    match (data_type, TYPES.into_iter().find(|(scalar, array, _)| [scalar, array].contains(&&pg_type))) {
         (DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale), _) => {
             format!("numeric({precision},{scale})")
         }
-        (_, Some((one, _, name))) => format!("{name}{}", if one == sent { "" } else { "[]" }),
+        (_, Some((scalar, _, name))) => format!("{name}{}", if scalar == pg_type { "" } else { "[]" }),
         (_, None) => unreachable!("all types that are sent have names"),
     }
 }
 
-/// The type that a parameter is decoded to. Those of numbers with digits depend on their values. None if it is not supported.
-pub(crate) fn received(sent: &Type) -> Option<DataType> {
-    if let Some(item) = &item(sent) {
-        return Some(DataType::new_list(received(item)?, true));
+/// Returns the Arrow type that a parameter of `pg_type` is decoded to, or `None` if it is not supported. The actual precision and scale of
+/// a `numeric` depend on its value.
+pub(crate) fn arrow_type(pg_type: &Type) -> Option<DataType> {
+    if let Some(element_type) = &element_type(pg_type) {
+        return Some(DataType::new_list(arrow_type(element_type)?, true));
     }
-    Some(match *sent {
+    Some(match *pg_type {
         Type::BOOL => DataType::Boolean,
         Type::INT2 => DataType::Int16,
         Type::INT4 => DataType::Int32,
@@ -116,18 +117,19 @@ pub(crate) fn received(sent: &Type) -> Option<DataType> {
     })
 }
 
-/// For each of `count` values, whether it is binary. A message has no code, one for all, or one for each.
-pub(crate) fn formats(codes: &[i16], count: usize) -> PgWireResult<Vec<bool>> {
+/// Expands format codes into one flag for each of `count` values, which is true for the binary format. A message has no code, one code for
+/// all values, or one code per value.
+pub(crate) fn binary_flags(codes: &[i16], count: usize) -> PgWireResult<Vec<bool>> {
     match codes {
         [] | [_] => Ok(vec![codes == [1]; count]),
         _ if codes.len() == count => Ok(codes.iter().map(|code| *code == 1).collect()),
-        _ => Err(refusal("08P01", "the number of formats is not that of the values")),
+        _ => Err(user_error("08P01", "the number of formats is not that of the values")),
     }
 }
 
-pub(crate) fn description(schema: &Schema, codes: &[i16]) -> PgWireResult<RowDescription> {
+pub(crate) fn row_description(schema: &Schema, codes: &[i16]) -> PgWireResult<RowDescription> {
     let fields =
-        schema.fields().iter().zip(formats(codes, schema.fields().len())?).map(|(field, is_binary)| {
+        schema.fields().iter().zip(binary_flags(codes, schema.fields().len())?).map(|(field, is_binary)| {
             let modifier = match *field.data_type() {
                 DataType::Decimal128(precision, scale @ 0..)
                 | DataType::Decimal256(precision, scale @ 0..) => {
@@ -136,7 +138,7 @@ pub(crate) fn description(schema: &Schema, codes: &[i16]) -> PgWireResult<RowDes
                 _ => -1,
             };
             let name = field.name().replace('\0', "\\0");
-            FieldDescription::new(name, 0, 0, sent(field.data_type()).oid(), -1, modifier, is_binary.into())
+            FieldDescription::new(name, 0, 0, wire_type(field.data_type()).oid(), -1, modifier, is_binary.into())
         });
     Ok(RowDescription::new(fields.collect()))
 }

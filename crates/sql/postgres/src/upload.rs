@@ -1,4 +1,4 @@
-//! The rows of a `COPY … FROM STDIN`. They are gathered in memory, so that all are written or none. Pure.
+//! Decodes the rows of a `COPY … FROM STDIN`. The rows are buffered in memory, so that either all or none are written. No I/O.
 
 use std::sync::Arc;
 
@@ -10,28 +10,28 @@ use datafusion::arrow::{
 use pgwire::error::PgWireResult;
 
 use crate::{
-    copy::{BINARY_HEADER, BINARY_TRAILER, ESCAPES, Form, Layout},
-    decode::{self, Cell, ValueError},
-    encode::cast,
+    copy::{BINARY_HEADER, BINARY_TRAILER, ESCAPES, CopyFormat, CopyLayout},
+    decode::{self, RawValue, ValueError},
+    encode::strict_cast,
     types,
-    wire::refusal,
+    wire::user_error,
 };
 
-/// The most that one `COPY` takes.
+/// The maximum amount of data that one `COPY` accepts.
 pub(crate) const UPLOAD_BYTES_MAX: usize = 64 << 20;
-/// The most that its rows take as columns. An empty value is one byte when it is sent, and up to 32 then.
+/// The memory limit for the decoded rows of one `COPY`. An empty value takes one byte on the wire, but up to 32 bytes in a column.
 const DECODED_BYTES_MAX: usize = 8 * UPLOAD_BYTES_MAX;
 const BATCH_ROWS: usize = 8192;
 
-pub(crate) struct Upload {
+pub(crate) struct CopyUpload {
     pub(crate) table: String,
     pub(crate) columns: SchemaRef,
-    layout: Layout,
+    layout: CopyLayout,
     bytes: Vec<u8>,
 }
 
-impl Upload {
-    pub(crate) fn new(table: String, columns: &Schema, layout: Layout) -> Self {
+impl CopyUpload {
+    pub(crate) fn new(table: String, columns: &Schema, layout: CopyLayout) -> Self {
         let fields =
             columns.fields().iter().map(|field| Field::new(field.name(), field.data_type().clone(), true));
         Self { table, columns: Arc::new(Schema::new(fields.collect::<Vec<_>>())), layout, bytes: Vec::new() }
@@ -39,7 +39,7 @@ impl Upload {
 
     pub(crate) fn push(&mut self, bytes: &[u8]) -> PgWireResult<()> {
         if self.bytes.len() + bytes.len() > UPLOAD_BYTES_MAX {
-            return Err(refusal(
+            return Err(user_error(
                 "54000",
                 format!("one COPY takes {} MiB; send the rows in several", UPLOAD_BYTES_MAX >> 20),
             ));
@@ -48,16 +48,16 @@ impl Upload {
         Ok(())
     }
 
-    /// At least one batch.
-    pub(crate) fn rows(&self) -> PgWireResult<Vec<RecordBatch>> {
+    /// Decodes the buffered data into record batches. Always returns at least one batch, which may be empty.
+    pub(crate) fn decode_batches(&self) -> PgWireResult<Vec<RecordBatch>> {
         let (mut rest, width, is_binary) =
-            (&self.bytes[..], self.columns.fields().len(), self.layout.form == Form::Binary);
+            (&self.bytes[..], self.columns.fields().len(), self.layout.format == CopyFormat::Binary);
         if is_binary {
             rest = rest
                 .strip_prefix(BINARY_HEADER)
-                .ok_or_else(|| refusal("22P04", "COPY's binary header is missing"))?;
+                .ok_or_else(|| user_error("22P04", "COPY's binary header is missing"))?;
         } else if self.layout.has_header {
-            self.line(&mut rest);
+            self.read_line(&mut rest);
         }
         let ends: &[&[u8]] =
             if is_binary { &[b"", BINARY_TRAILER] } else { &[b"", b"\\.", b"\\.\n", b"\\.\r\n"] };
@@ -65,16 +65,16 @@ impl Upload {
         let mut decoded = 0;
         while !ends.contains(&rest) {
             count += 1;
-            let row = if is_binary { binary_row(&mut rest) } else { self.line(&mut rest) };
+            let row = if is_binary { read_binary_row(&mut rest) } else { self.read_line(&mut rest) };
             let row = row.filter(|row| row.len() == width).ok_or_else(|| {
-                refusal("22P04", format!("row {count} of COPY is malformed, or does not have {width} values"))
+                user_error("22P04", format!("row {count} of COPY is malformed, or does not have {width} values"))
             })?;
             cells.iter_mut().zip(row).for_each(|(column, cell)| column.push(cell));
             if count % BATCH_ROWS == 0 {
-                let batch = self.batch(&cells, count - BATCH_ROWS)?;
+                let batch = self.decode_batch(&cells, count - BATCH_ROWS)?;
                 decoded += batch.get_array_memory_size();
                 if decoded > DECODED_BYTES_MAX {
-                    return Err(refusal(
+                    return Err(user_error(
                         "54000",
                         format!(
                             "the first {count} rows of COPY take more than {} MiB of memory; send them in several",
@@ -86,46 +86,47 @@ impl Upload {
                 cells.iter_mut().for_each(Vec::clear);
             }
         }
-        batches.push(self.batch(&cells, count - count % BATCH_ROWS)?);
+        batches.push(self.decode_batch(&cells, count - count % BATCH_ROWS)?);
         Ok(batches)
     }
 
-    /// `before` rows came earlier.
-    fn batch(&self, cells: &[Vec<Cell>], before: usize) -> PgWireResult<RecordBatch> {
+    /// Decodes columns of raw values into one batch. `rows_before` is the number of earlier rows, for the row number in errors.
+    fn decode_batch(&self, cells: &[Vec<RawValue>], rows_before: usize) -> PgWireResult<RecordBatch> {
         let columns = self.columns.fields().iter().zip(cells).map(|(field, cells)| {
-            let read = |cells: &[Cell]| {
+            let read = |cells: &[RawValue]| {
                 let values =
-                    decode::column(cells, &types::sent(field.data_type()), self.layout.form == Form::Binary)?;
-                cast(&values, field.data_type()).map_err(ValueError::Cast)
+                    decode::column(cells, &types::wire_type(field.data_type()), self.layout.format == CopyFormat::Binary)?;
+                strict_cast(&values, field.data_type()).map_err(ValueError::Cast)
             };
-            read(cells).map_err(|why| {
-                let row = before + 1 + cells.chunks(1).position(|one| read(one).is_err()).unwrap_or(0);
-                refusal("22P02", format!("row {row} of COPY does not fit the column {}: {why}", field.name()))
+            read(cells).map_err(|reason| {
+                let row = rows_before + 1 + cells.chunks(1).position(|one| read(one).is_err()).unwrap_or(0);
+                user_error("22P02", format!("row {row} of COPY does not fit the column {}: {reason}", field.name()))
             })
         });
         RecordBatch::try_new(Arc::clone(&self.columns), columns.collect::<PgWireResult<_>>()?)
-            .map_err(|error| refusal("22P04", error.to_string()))
+            .map_err(|error| user_error("22P04", error.to_string()))
     }
 
-    /// Takes a row of text or CSV. None if a quote or an escape has no end. Of too many values it keeps one.
-    fn line(&self, rest: &mut &[u8]) -> Option<Vec<Cell>> {
-        let Layout { form, delimiter, quote, null, .. } = &self.layout;
-        let (mut cells, mut cell, mut begin, mut is_quoted) = (Vec::new(), Vec::new(), *rest, false);
+    /// Consumes one text or CSV row from `rest`. Returns `None` if a quote or an escape is unterminated. At most one surplus value is
+    /// retained, which is enough to detect the error.
+    fn read_line(&self, rest: &mut &[u8]) -> Option<Vec<RawValue>> {
+        let CopyLayout { format, delimiter, quote, null, .. } = &self.layout;
+        let (mut cells, mut cell, mut cell_start, mut is_quoted) = (Vec::new(), Vec::new(), *rest, false);
         loop {
-            let written = &begin[..begin.len() - rest.len()];
+            let raw = &cell_start[..cell_start.len() - rest.len()];
             match rest.split_off_first() {
                 None if is_quoted => return None,
-                Some(byte) if *form == Form::Csv && byte == quote => {
+                Some(byte) if *format == CopyFormat::Csv && byte == quote => {
                     match is_quoted && rest.first() == Some(quote) {
                         true => cell.push(rest.get_u8()),
                         false => is_quoted = !is_quoted,
                     }
                 }
                 Some(byte) if is_quoted => cell.push(*byte),
-                Some(b'\\') if *form == Form::Text => cell.push(escaped(rest)?),
+                Some(b'\\') if *format == CopyFormat::Text => cell.push(read_escape(rest)?),
                 Some(byte) if !b"\r\n".contains(byte) && byte != delimiter => cell.push(*byte),
                 end => {
-                    cells.push(Some(std::mem::take(&mut cell)).filter(|_| written != null.as_bytes()));
+                    cells.push(Some(std::mem::take(&mut cell)).filter(|_| raw != null.as_bytes()));
                     cells.truncate(self.columns.fields().len() + 1);
                     if end == Some(&b'\r') {
                         *rest = rest.strip_prefix(b"\n").unwrap_or(rest);
@@ -133,26 +134,27 @@ impl Upload {
                     if end != Some(delimiter) {
                         return Some(cells);
                     }
-                    begin = *rest;
+                    cell_start = *rest;
                 }
             }
         }
     }
 }
 
-/// Takes what follows a backslash: a letter, up to three octal digits, or `x` and up to two hex digits.
-fn escaped(rest: &mut &[u8]) -> Option<u8> {
+/// Consumes the escape sequence after a backslash and returns its byte: a letter, up to three octal digits, or `x` and up to two hex
+/// digits.
+fn read_escape(rest: &mut &[u8]) -> Option<u8> {
     let (skipped, radix, length_max) = if rest.first() == Some(&b'x') { (1, 16, 2) } else { (0, 8, 3) };
     let digits: Vec<_> =
         rest[skipped..].iter().take(length_max).map_while(|byte| char::from(*byte).to_digit(radix)).collect();
     if digits.is_empty() {
-        let sign = *rest.split_off_first()?;
-        return Some(ESCAPES.iter().find(|(_, letter)| *letter == sign).map_or(sign, |(byte, _)| *byte));
+        let symbol = *rest.split_off_first()?;
+        return Some(ESCAPES.iter().find(|(_, letter)| *letter == symbol).map_or(symbol, |(byte, _)| *byte));
     }
     rest.advance(skipped + digits.len());
     digits.iter().fold(0, |sum, digit| sum * radix + digit).try_into().ok()
 }
 
-fn binary_row(rest: &mut &[u8]) -> Option<Vec<Cell>> {
-    (0..rest.try_get_i16().ok()?).map(|_| decode::framed(rest)).collect()
+fn read_binary_row(rest: &mut &[u8]) -> Option<Vec<RawValue>> {
+    (0..rest.try_get_i16().ok()?).map(|_| decode::read_length_prefixed(rest)).collect()
 }

@@ -1,6 +1,7 @@
-//! The messages of one connection, and its errors with PostgreSQL's codes.
+//! Reads and writes the messages of one connection, and maps errors to PostgreSQL's SQLSTATE codes.
 //!
-//! Contract: dropping a future here tears no message apart. What the client has sent takes a bounded amount of memory.
+//! Contract: all futures here are cancel safe, so dropping one never corrupts a message. Buffered client input takes a bounded amount of
+//! memory.
 
 use std::{io, time::Duration};
 
@@ -10,7 +11,7 @@ use klamm_sql::ErrorKind;
 use pgwire::{
     error::{ErrorInfo, PgWireError, PgWireResult},
     messages::{
-        DecodeContext, PgWireBackendMessage as Told, PgWireFrontendMessage as Asked, ProtocolVersion,
+        DecodeContext, PgWireBackendMessage as BackendMessage, PgWireFrontendMessage as FrontendMessage, ProtocolVersion,
         response::CommandComplete,
     },
 };
@@ -19,15 +20,15 @@ use tokio::{
     time::timeout,
 };
 
-use crate::framing::is_whole;
+use crate::framing::has_complete_message;
 
-/// The largest message before the login, and after it.
+/// The maximum size of a client's message before login. `MESSAGE_BYTES_MAX` applies after login.
 const LOGIN_BYTES_MAX: usize = 64 << 10;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
-/// So much is gathered for one write.
-const WRITE_BYTES: usize = 64 << 10;
-/// A client that takes no bytes for so long is closed.
-const WRITE_MAX: Duration = Duration::from_secs(300);
+/// The output buffer is flushed once it holds this many bytes.
+const FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
+/// A client that does not accept a flush within this time is disconnected.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) struct Wire {
     pub(crate) input: Input,
@@ -35,45 +36,46 @@ pub(crate) struct Wire {
 }
 
 pub(crate) struct Input {
-    half: ReadHalf<Box<dyn Connection>>,
+    stream: ReadHalf<Box<dyn Connection>>,
     bytes: BytesMut,
-    pub(crate) expects: DecodeContext,
+    pub(crate) decode_context: DecodeContext,
     pub(crate) bytes_max: usize,
 }
 
 pub(crate) struct Output {
-    half: WriteHalf<Box<dyn Connection>>,
+    stream: WriteHalf<Box<dyn Connection>>,
     bytes: BytesMut,
 }
 
 impl Wire {
     pub(crate) fn new(connection: Box<dyn Connection>) -> Self {
         let (reading, writing) = split(connection);
-        let expects = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
+        let decode_context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
         Self {
-            input: Input { half: reading, bytes: BytesMut::new(), expects, bytes_max: LOGIN_BYTES_MAX },
-            output: Output { half: writing, bytes: BytesMut::new() },
+            input: Input { stream: reading, bytes: BytesMut::new(), decode_context, bytes_max: LOGIN_BYTES_MAX },
+            output: Output { stream: writing, bytes: BytesMut::new() },
         }
     }
 
-    /// What was read and not decoded is dropped: it must not pass for encrypted (CVE-2021-23214).
+    /// Returns the underlying connection for the TLS handshake. Buffered plaintext input is discarded, so that it cannot be mistaken for
+    /// encrypted input (CVE-2021-23214).
     pub(crate) fn into_connection(self) -> Box<dyn Connection> {
-        self.input.half.unsplit(self.output.half)
+        self.input.stream.unsplit(self.output.stream)
     }
 }
 
 impl Input {
-    pub(crate) async fn next(&mut self) -> PgWireResult<Asked> {
-        while !is_whole(&self.bytes, !self.expects.awaiting_frontend_startup, self.bytes_max)
-            .map_err(|error| refusal("08P01", error.to_string()))?
+    pub(crate) async fn next(&mut self) -> PgWireResult<FrontendMessage> {
+        while !has_complete_message(&self.bytes, !self.decode_context.awaiting_frontend_startup, self.bytes_max)
+            .map_err(|error| user_error("08P01", error.to_string()))?
         {
             self.read().await?;
         }
-        Asked::decode(&mut self.bytes, &self.expects)?
-            .ok_or_else(|| refusal("08P01", "a message is malformed"))
+        FrontendMessage::decode(&mut self.bytes, &self.decode_context)?
+            .ok_or_else(|| user_error("08P01", "a message is malformed"))
     }
 
-    /// Waits until the client is gone. What it sends meanwhile is kept.
+    /// Waits until the client disconnects. Data that it sends in the meantime is buffered for later reads.
     pub(crate) async fn closed(&mut self) -> io::Error {
         while self.bytes.len() <= self.bytes_max {
             if let Err(error) = self.read().await {
@@ -85,7 +87,7 @@ impl Input {
 
     async fn read(&mut self) -> io::Result<()> {
         self.bytes.reserve(4096);
-        match self.half.read_buf(&mut self.bytes).await? {
+        match self.stream.read_buf(&mut self.bytes).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
         }
@@ -93,58 +95,59 @@ impl Input {
 }
 
 impl Output {
-    pub(crate) async fn add(&mut self, message: Told) -> PgWireResult<()> {
+    pub(crate) async fn enqueue(&mut self, message: BackendMessage) -> PgWireResult<()> {
         message.encode(&mut self.bytes)?;
-        if self.bytes.len() >= WRITE_BYTES { self.flush().await } else { Ok(()) }
+        if self.bytes.len() >= FLUSH_THRESHOLD_BYTES { self.flush().await } else { Ok(()) }
     }
 
-    pub(crate) async fn send(&mut self, message: Told) -> PgWireResult<()> {
-        self.add(message).await?;
+    pub(crate) async fn send(&mut self, message: BackendMessage) -> PgWireResult<()> {
+        self.enqueue(message).await?;
         self.flush().await
     }
 
     pub(crate) async fn flush(&mut self) -> PgWireResult<()> {
         let written = async {
-            self.half.write_all_buf(&mut self.bytes).await?;
-            self.half.flush().await
+            self.stream.write_all_buf(&mut self.bytes).await?;
+            self.stream.flush().await
         };
-        Ok(timeout(WRITE_MAX, written).await.map_err(io::Error::from)??)
+        Ok(timeout(WRITE_TIMEOUT, written).await.map_err(io::Error::from)??)
     }
 
     pub(crate) async fn warn(&mut self, text: &str) -> PgWireResult<()> {
         let notice = ErrorInfo::new("WARNING".to_owned(), "01000".to_owned(), text.replace('\0', "\\0"));
-        self.add(Told::NoticeResponse(notice.into())).await
+        self.enqueue(BackendMessage::NoticeResponse(notice.into())).await
     }
 
-    /// Ends the response to a statement.
-    pub(crate) async fn complete(&mut self, tag: &str, warnings: &[String]) -> PgWireResult<()> {
+    /// Completes the response to a statement with its warnings and a CommandComplete message.
+    pub(crate) async fn complete_command(&mut self, tag: &str, warnings: &[String]) -> PgWireResult<()> {
         for warning in warnings {
             self.warn(warning).await?;
         }
-        self.add(Told::CommandComplete(CommandComplete::new(tag.to_owned()))).await
+        self.enqueue(BackendMessage::CommandComplete(CommandComplete::new(tag.to_owned()))).await
     }
 
-    /// `severity` is `ERROR`, or `FATAL` if the connection ends.
-    pub(crate) async fn fail(&mut self, severity: &str, error: PgWireError) -> PgWireResult<()> {
-        let mut told = ErrorInfo::from(error);
-        (told.severity, told.message) = (severity.to_owned(), told.message.replace('\0', "\\0"));
-        self.send(Told::ErrorResponse(told.into())).await
+    /// Sends an ErrorResponse. `severity` is `ERROR`, or `FATAL` if the connection will be closed.
+    pub(crate) async fn send_error(&mut self, severity: &str, error: PgWireError) -> PgWireResult<()> {
+        let mut info = ErrorInfo::from(error);
+        (info.severity, info.message) = (severity.to_owned(), info.message.replace('\0', "\\0"));
+        self.send(BackendMessage::ErrorResponse(info.into())).await
     }
 }
 
-/// `code` is an SQLSTATE, from appendix A of PostgreSQL's manual.
-pub(crate) fn refusal(code: &str, message: impl Into<String>) -> PgWireError {
+/// Creates an error for the client. `code` is an SQLSTATE, from appendix A of PostgreSQL's manual.
+pub(crate) fn user_error(code: &str, message: impl Into<String>) -> PgWireError {
     PgWireError::UserError(Box::new(ErrorInfo::new("ERROR".to_owned(), code.to_owned(), message.into())))
 }
 
-/// The columns of a topic follow its records. Drivers know these words and this routine, and prepare the statement again.
-pub(crate) fn stale_plan() -> PgWireError {
-    let mut error = ErrorInfo::from(refusal("0A000", "cached plan must not change result type"));
+/// Creates the error for a prepared statement whose result columns have changed, as a topic's inferred columns can. Drivers recognize this
+/// message and routine name, and prepare the statement again.
+pub(crate) fn stale_plan_error() -> PgWireError {
+    let mut error = ErrorInfo::from(user_error("0A000", "cached plan must not change result type"));
     error.routine = Some("RevalidateCachedQuery".to_owned());
     PgWireError::UserError(Box::new(error))
 }
 
-pub(crate) fn of_sql(error: impl Into<klamm_sql::Error>) -> PgWireError {
+pub(crate) fn sql_to_wire_error(error: impl Into<klamm_sql::Error>) -> PgWireError {
     let error = error.into();
     let code = match error.kind {
         ErrorKind::Syntax => "42601",
@@ -158,5 +161,5 @@ pub(crate) fn of_sql(error: impl Into<klamm_sql::Error>) -> PgWireError {
         ErrorKind::Unavailable => "58000",
         ErrorKind::Internal => "XX000",
     };
-    refusal(code, error.message)
+    user_error(code, error.message)
 }

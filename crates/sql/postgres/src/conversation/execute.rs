@@ -1,24 +1,24 @@
-//! Runs the command of a portal, and sends its rows or its tag.
+//! Runs the command of a portal, and sends its rows or its command tag.
 //!
-//! Contract: a portal that has a cursor goes on with it, and does not run its statement again.
+//! Contract: a portal that has a cursor resumes from it, and does not run its statement again.
 
 use datafusion::arrow::{array::AsArray as _, datatypes::UInt64Type};
 use klamm_sql::Answer;
 use pgwire::{
     error::PgWireResult,
-    messages::{PgWireBackendMessage as Told, copy::CopyInResponse, response::EmptyQueryResponse},
+    messages::{PgWireBackendMessage as BackendMessage, copy::CopyInResponse, response::EmptyQueryResponse},
 };
 
-use super::{Conversation, Portal, described};
+use super::{QueryHandler, Portal, describe_rows};
 use crate::{
-    copy::{Copy, Form},
+    copy::{CopyStatement, CopyFormat},
     cursor::Cursor,
-    local::{Command, tag},
-    upload::Upload,
-    wire::{Output, of_sql, refusal},
+    local::{Command, command_tag},
+    upload::CopyUpload,
+    wire::{Output, sql_to_wire_error, user_error},
 };
 
-impl Conversation {
+impl QueryHandler {
     pub(super) async fn execute(
         &mut self,
         portal: &mut Portal,
@@ -28,48 +28,48 @@ impl Conversation {
         if let Some(cursor) = &mut portal.cursor {
             return cursor.send(&portal.formats, rows_max, output).await;
         }
-        let tag = match &portal.command {
+        let command_tag = match &portal.command {
             Command::Sql(statement) => {
-                let answer = self
+                let result = self
                     .session
                     .run(statement.clone(), std::mem::take(&mut portal.values))
                     .await
-                    .map_err(of_sql)?;
-                if !answer.is_query() {
-                    return self.finish(answer, |count| tag(statement, count), output).await;
+                    .map_err(sql_to_wire_error)?;
+                if !result.is_query() {
+                    return self.finish_write(result, |count| command_tag(statement, count), output).await;
                 }
-                portal.check_columns(&answer)?;
+                portal.check_columns(&result)?;
                 if portal.columns.is_none() {
-                    output.add(described(Some(answer.schema()), &portal.formats)?).await?;
+                    output.enqueue(describe_rows(Some(result.schema()), &portal.formats)?).await?;
                 }
                 return portal
                     .cursor
-                    .insert(Cursor::new(answer))
+                    .insert(Cursor::new(result))
                     .send(&portal.formats, rows_max, output)
                     .await;
             }
-            Command::Copy(copy) => return self.copy(copy, output).await,
+            Command::Copy(copy) => return self.start_copy(copy, output).await,
             Command::Close(name) => {
                 self.portals.retain(|known, _| name.is_some() && known != name);
                 "CLOSE CURSOR"
             }
-            Command::Unapplied(warning) => {
+            Command::UnappliedSet(warning) => {
                 output.warn(warning).await?;
                 "SET"
             }
-            Command::Empty => return output.add(Told::EmptyQueryResponse(EmptyQueryResponse::new())).await,
+            Command::Empty => return output.enqueue(BackendMessage::EmptyQueryResponse(EmptyQueryResponse::new())).await,
             Command::Begin => {
-                self.transaction.get_or_insert(false);
+                self.transaction_has_writes.get_or_insert(false);
                 "BEGIN"
             }
             Command::Commit => {
-                self.transaction = None;
+                self.transaction_has_writes = None;
                 "COMMIT"
             }
             Command::Rollback { to_savepoint } => {
-                match if *to_savepoint { self.transaction } else { self.transaction.take() } {
+                match if *to_savepoint { self.transaction_has_writes } else { self.transaction_has_writes.take() } {
                     Some(true) => {
-                        return Err(refusal(
+                        return Err(user_error(
                             "0A000",
                             "nothing was rolled back: each statement commits by itself",
                         ));
@@ -77,7 +77,7 @@ impl Conversation {
                     _ => "ROLLBACK",
                 }
             }
-            Command::LimitTime(time_max) => {
+            Command::SetTimeout(time_max) => {
                 self.session.limit_time(*time_max);
                 "SET"
             }
@@ -85,39 +85,39 @@ impl Conversation {
                 self.statements.retain(|known, _| name.is_some() && known != name);
                 "DEALLOCATE"
             }
-            Command::Ignored(tag) => tag,
+            Command::Ignored(command_tag) => command_tag,
         };
-        output.complete(tag, &[]).await
+        output.complete_command(command_tag, &[]).await
     }
 
-    /// Waits for a statement that is no query. `tag` gets the number of rows that it wrote.
-    pub(super) async fn finish(
+    /// Runs a statement that is not a query to completion, and sends its command tag. `format_tag` receives the number of rows written.
+    pub(super) async fn finish_write(
         &mut self,
-        mut answer: Answer,
-        tag: impl FnOnce(u64) -> String,
+        mut result: Answer,
+        format_tag: impl FnOnce(u64) -> String,
         output: &mut Output,
     ) -> PgWireResult<()> {
-        self.transaction = self.transaction.and(Some(true));
+        self.transaction_has_writes = self.transaction_has_writes.and(Some(true));
         let mut count = 0;
-        while let Some(rows) = answer.next().await.map_err(of_sql)? {
+        while let Some(rows) = result.next().await.map_err(sql_to_wire_error)? {
             let counts =
                 rows.column_by_name("count").and_then(|counts| counts.as_primitive_opt::<UInt64Type>());
             count += counts.into_iter().flatten().flatten().sum::<u64>();
         }
-        output.complete(&tag(count), answer.warnings()).await
+        output.complete_command(&command_tag(count), result.warnings()).await
     }
 
-    async fn copy(&mut self, Copy { query, target, layout }: &Copy, output: &mut Output) -> PgWireResult<()> {
+    async fn start_copy(&mut self, CopyStatement { query, target, layout }: &CopyStatement, output: &mut Output) -> PgWireResult<()> {
         let Some(table) = target else {
-            let answer = self.session.run(query.clone(), Vec::new()).await.map_err(of_sql)?;
-            return Cursor::new(answer).copy(layout, output).await;
+            let result = self.session.run(query.clone(), Vec::new()).await.map_err(sql_to_wire_error)?;
+            return Cursor::new(result).send_copy_data(layout, output).await;
         };
-        let columns = self.session.describe(query.clone(), Vec::new()).await.map_err(of_sql)?.columns;
-        let upload = Upload::new(table.clone(), &columns.expect("it is a SELECT"), layout.clone());
-        let (width, is_binary) = (upload.columns.fields().len(), layout.form == Form::Binary);
+        let columns = self.session.describe(query.clone(), Vec::new()).await.map_err(sql_to_wire_error)?.columns;
+        let upload = CopyUpload::new(table.clone(), &columns.expect("it is a SELECT"), layout.clone());
+        let (width, is_binary) = (upload.columns.fields().len(), layout.format == CopyFormat::Binary);
         self.upload = Some(upload);
         output
-            .send(Told::CopyInResponse(CopyInResponse::new(
+            .send(BackendMessage::CopyInResponse(CopyInResponse::new(
                 is_binary.into(),
                 width as i16,
                 vec![is_binary.into(); width],
