@@ -13,8 +13,8 @@ use serde_json::json;
 pub use self::plan::{Credential, Rights, Step, plan};
 use self::plan::{Limits, Rule};
 pub use self::spec::{Acl, Quotas};
-use crate::admin::{self, Claim, Ledger, Problem, Reporter, encode};
-use crate::rest::{Rest, RestError};
+use crate::managed::{Claim, Ledger, Problem, Reporter};
+use crate::rest::{Rest, RestError, encode, list};
 
 /// A kind of resource that manages a principal.
 pub trait AccessResource: Claim {
@@ -92,7 +92,7 @@ impl Access {
             name: String,
             mechanisms: Vec<String>,
         }
-        let users = admin::list::<User>(rest, "users").await?;
+        let users = list::<User>(rest, "users").await?;
         let mechanisms = users.into_iter().map(|user| (user.name, user.mechanisms.len())).collect();
         Ok(Self { mechanisms, ..Self::load_rules_and_quotas(rest).await? })
     }
@@ -104,7 +104,7 @@ impl Access {
             members: BTreeSet<String>,
         }
         let mut access = Self::load_rules_and_quotas(rest).await?;
-        for Role { name, members } in admin::list(rest, "roles").await? {
+        for Role { name, members } in list(rest, "roles").await? {
             access.rights.entry(Principal::Role(&name).to_string()).or_default().members = members;
         }
         Ok(access)
@@ -119,10 +119,10 @@ impl Access {
             limits: Limits,
         }
         let mut access = Self::default();
-        for rule in admin::list::<Rule>(rest, "acls").await? {
+        for rule in list::<Rule>(rest, "acls").await? {
             access.rights.entry(rule.principal.clone()).or_default().rules.insert(rule);
         }
-        for quota in admin::list::<Quota>(rest, "quotas").await? {
+        for quota in list::<Quota>(rest, "quotas").await? {
             if let (Some(name), None) = (quota.user, quota.client) {
                 access.limits.insert(name, quota.limits);
             }

@@ -1,14 +1,10 @@
 //! The controller of KlammTopics, KlammUsers and KlammRoles. It works cluster by cluster, so that one pass sees all resources
 //! that claim a name.
 //!
-//! Invariant: a cluster has at most one pass at a time. No resource gets a finalizer: `ledger` remembers what to clean up.
+//! Invariant: a cluster has at most one pass at a time. No resource gets a finalizer: the ledger remembers what to clean up.
 
-mod claims;
-mod ledger;
 mod pass;
-mod problem;
 mod triggers;
-mod url;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -17,17 +13,11 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use serde::Deserialize;
 use tokio::time::Instant;
 
-pub use self::claims::Claim;
-pub use self::ledger::Ledger;
 use self::pass::Work;
-pub use self::problem::{Problem, Reporter};
 use self::triggers::{ClusterKey, Triggers};
-pub use self::url::encode;
 use crate::context::Context;
-use crate::rest::{Rest, RestError};
 
 /// Changes that arrive within this time share a pass.
 const DEBOUNCE: Duration = Duration::from_millis(100);
@@ -106,22 +96,5 @@ pub async fn run(context: Arc<Context>, resync: Duration) {
             }
             () = tokio::time::sleep_until(next) => {}
         }
-    }
-}
-
-/// All pages of the list `/api/v1/KIND`.
-pub async fn list<T: serde::de::DeserializeOwned>(rest: &Rest, kind: &str) -> Result<Vec<T>, RestError> {
-    #[derive(Deserialize)]
-    struct Page<T> {
-        #[serde(alias = "users", alias = "acls", alias = "quotas", alias = "roles")]
-        items: Vec<T>,
-        next: Option<String>,
-    }
-    let (mut all, mut after) = (Vec::new(), String::new());
-    loop {
-        let page: Page<T> = rest.get(&format!("/api/v1/{kind}?limit=1000{after}")).await?;
-        all.extend(page.items);
-        let Some(next) = page.next else { return Ok(all) };
-        after = format!("&after={}", encode(&next));
     }
 }

@@ -4,6 +4,8 @@
 
 mod claims;
 mod config;
+pub mod connection;
+mod error;
 mod names;
 mod objects;
 mod observed;
@@ -28,8 +30,8 @@ use kube::runtime::events::EventType;
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 
+use self::error::ProgramError;
 use self::plan::Decision;
-use self::program::ProgramError;
 use self::spec::ClusterStatus;
 pub use self::spec::{KlammCluster, definition};
 use crate::condition;

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::context::MANAGER;
 
-/// Between two tries to take or renew the lease.
-const PAUSE: Duration = Duration::from_secs(2);
+/// The time between two attempts to take or renew the lease.
+const CLAIM_INTERVAL: Duration = Duration::from_secs(2);
 
 pub struct Election {
     api: Api<Lease>,
@@ -41,14 +41,14 @@ impl Election {
                 }
                 _ => {}
             }
-            sleep(PAUSE).await;
+            sleep(CLAIM_INTERVAL).await;
         }
     }
 
     /// Renews the lease, and returns when this process must stop leading.
     pub async fn hold(&mut self, mut renewed: Instant) {
         loop {
-            let (deadline, pause) = (renewed + self.duration * 2 / 3, PAUSE.min(self.duration / 7));
+            let (deadline, pause) = (renewed + self.duration * 2 / 3, CLAIM_INTERVAL.min(self.duration / 7));
             let renewal = async {
                 sleep(pause).await;
                 (Instant::now(), self.claim().await)

@@ -4,14 +4,15 @@ mod access;
 mod admin;
 mod cluster;
 mod condition;
-mod connection;
 mod context;
 mod crds;
 mod lease;
+mod managed;
 mod rest;
 mod role;
 mod topic;
 mod user;
+mod validation;
 
 use std::process::ExitCode;
 use std::sync::Arc;

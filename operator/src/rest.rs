@@ -1,5 +1,7 @@
 //! A client of the brokers' REST API (docs/http.md). No error and no `Debug` output has the password.
 
+mod url;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +16,11 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+pub use self::url::encode;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -130,6 +135,23 @@ impl Rest {
             .and_then(|json| json["error"].as_str().map(str::to_owned))
             .unwrap_or_else(|| String::from_utf8_lossy(&body).trim().chars().take(500).collect());
         Err(RestError::Refused { status: status.as_u16(), message })
+    }
+}
+
+/// All pages of the list `/api/v1/KIND`.
+pub async fn list<T: DeserializeOwned>(rest: &Rest, kind: &str) -> Result<Vec<T>, RestError> {
+    #[derive(Deserialize)]
+    struct Page<T> {
+        #[serde(alias = "users", alias = "acls", alias = "quotas", alias = "roles")]
+        items: Vec<T>,
+        next: Option<String>,
+    }
+    let (mut all, mut after) = (Vec::new(), String::new());
+    loop {
+        let page: Page<T> = rest.get(&format!("/api/v1/{kind}?limit=1000{after}")).await?;
+        all.extend(page.items);
+        let Some(next) = page.next else { return Ok(all) };
+        after = format!("&after={}", encode(&next));
     }
 }
 

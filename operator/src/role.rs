@@ -10,7 +10,7 @@ use http::Method;
 pub use self::spec::RoleSpec;
 pub use self::spec::{KlammRole, definition};
 use crate::access::{Access, AccessResource, Credential, Principal, Rights, execute, plan};
-use crate::admin::{Claim, Ledger, Problem, Reporter};
+use crate::managed::{Claim, Ledger, Problem, Reporter};
 use crate::rest::{Rest, RestError};
 
 /// The format level that brought roles.

@@ -12,9 +12,9 @@ pub use self::plan::{Farewell, farewell};
 use self::plan::{Observed, STORAGE_CLASS, Step, plan};
 use self::spec::TopicStatus;
 pub use self::spec::{DeletionPolicy, KlammTopic, definition};
-use crate::admin::{Claim, Problem, Reporter, encode};
 use crate::context::Context;
-use crate::rest::{Rest, RestError};
+use crate::managed::{Claim, Problem, Reporter};
+use crate::rest::{Rest, RestError, encode};
 
 /// Applies the resource, or reports why there is no `rest` for it. Returns what keeps it from being ready.
 pub async fn reconcile(
@@ -129,11 +129,18 @@ pub async fn exists(rest: &Rest, name: &str) -> Result<bool, RestError> {
     Ok(observe(rest, name).await?.is_some())
 }
 
-/// The inner error is the reason for which the cluster refuses it for good.
-pub async fn delete(rest: &Rest, name: &str) -> Result<Result<(), String>, RestError> {
+/// The cluster's final response to the deletion of a topic.
+pub enum Deletion {
+    /// The topic is deleted, or did not exist.
+    Done,
+    /// The cluster refuses, and a retry would not help. `message` is the broker's.
+    Refused { message: String },
+}
+
+pub async fn delete(rest: &Rest, name: &str) -> Result<Deletion, RestError> {
     match rest.send(Method::DELETE, &path(name), None).await {
-        Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(Ok(())),
-        Err(RestError::Refused { status: 400, message }) => Ok(Err(message)),
+        Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(Deletion::Done),
+        Err(RestError::Refused { status: 400, message }) => Ok(Deletion::Refused { message }),
         Err(error) => Err(error),
     }
 }

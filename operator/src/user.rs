@@ -10,8 +10,8 @@ use serde::Deserialize;
 use self::spec::UserStatus;
 pub use self::spec::{KlammUser, definition};
 use crate::access::{Access, AccessResource, Credential, Principal, Rights, Step, execute, plan};
-use crate::admin::{Claim, Ledger, Problem, Reporter};
-use crate::connection::ADMIN_USER;
+use crate::cluster::connection::ADMIN_USER;
+use crate::managed::{Claim, Ledger, Problem, Reporter};
 use crate::rest::{Login, Rest, RestError};
 
 /// A password that the REST API sets serves SCRAM-SHA-256 and SCRAM-SHA-512.

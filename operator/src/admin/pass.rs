@@ -11,16 +11,15 @@ use kube::runtime::events::EventType;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
-use super::claims::managers;
 use super::triggers::{ClusterKey, Trigger};
-use super::{Claim, Ledger, Problem, Reporter};
 use crate::access::{Access, AccessResource};
 use crate::cluster::KlammCluster;
-use crate::connection::connect;
+use crate::cluster::connection::connect;
 use crate::context::Context;
+use crate::managed::{Claim, Ledger, Problem, Reporter, is_namespace_deleted, managers};
 use crate::rest::Rest;
 use crate::role::KlammRole;
-use crate::topic::{self, DeletionPolicy, Farewell, KlammTopic};
+use crate::topic::{self, Deletion, DeletionPolicy, Farewell, KlammTopic};
 use crate::user::KlammUser;
 
 /// A list may lack a resource before the watch reports its deletion. After this time, the report is taken to be lost.
@@ -87,10 +86,7 @@ struct Pass<'a> {
 pub async fn run(context: &Context, key: ClusterKey, mut work: Work) -> Outcome {
     let has_resynced = work.is_resync;
     let (needs_retry, is_idle) = reconcile(context, &key, &mut work).await.unwrap_or_else(|error| {
-        // In a namespace that is being deleted, objects vanish and new ones are refused.
-        let is_expected = matches!(&error, kube::Error::Api(status)
-            if status.code == 404 || status.message.contains("being terminated"));
-        if !is_expected {
+        if !is_namespace_deleted(&error) {
             tracing::warn!("topics, users and roles of {}/{}: {error}", key.namespace, key.name);
         }
         (true, false)
@@ -276,12 +272,12 @@ impl Pass<'_> {
         let rest = self.rest.as_ref().map_err(Clone::clone)?;
         let why = match farewell {
             Farewell::Delete => match topic::delete(rest, name).await? {
-                Ok(()) => {
+                Deletion::Done => {
                     let note = format!("deleted the topic {name}, as its KlammTopic asked");
                     self.cluster_event(EventType::Normal, "TopicDeleted", &note).await;
                     return Ok(true);
                 }
-                Err(refusal) => refusal,
+                Deletion::Refused { message } => message,
             },
             Farewell::Unseen if since.elapsed() < WATCH_LAG_MAX => return Ok(false),
             Farewell::Unseen => "its KlammTopic was deleted while the operator was not watching".to_owned(),

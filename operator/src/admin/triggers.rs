@@ -9,9 +9,9 @@ use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::{self, Event};
 use kube::{Resource, ResourceExt};
 
-use super::Claim;
 use crate::cluster::KlammCluster;
 use crate::context::{Context, Namespaced};
+use crate::managed::Claim;
 use crate::role::KlammRole;
 use crate::topic::KlammTopic;
 use crate::user::KlammUser;

@@ -26,6 +26,38 @@ const OWN_VARIABLES: &[&str] = &["ADMIN_PASSWORD", "NODE_IP"];
 /// Keys whose whole value is a secret, also after `listener.name.NAME.`.
 const SECRET: &[&str] = &["password", "keystore.key", "sasl.initial.users", "sasl.plain.users"];
 
+/// Why the configuration in a spec is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error("the Secret of spec.envSecret must not have the key {key}: {advice}")]
+    ReservedSecretKey { key: String, advice: &'static str },
+    #[error("spec.config has {key}: {problem}")]
+    Setting { key: String, problem: SettingError },
+    #[error("spec.config has {key} twice, with and without klamm. before it")]
+    DuplicateKey { key: String },
+    #[error("spec.store: {0}")]
+    Store(SettingError),
+}
+
+/// Why one key or its value is refused.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingError {
+    #[error("keys consist of small letters, digits and dots")]
+    MalformedKey,
+    #[error("{advice}")]
+    Reserved { advice: &'static str },
+    #[error("put the secret into the Secret of spec.envSecret, and write $(NAME) in its place")]
+    InlineSecret,
+    #[error(
+        "the operator logs in by SCRAM-SHA-256; add it, or use listener.name.NAME.sasl.enabled.mechanisms"
+    )]
+    ScramDisabled,
+    #[error("ACLs would lock the operator out of a cluster without spec.authentication")]
+    AclsWithoutAuthentication,
+    #[error("$({name}) is not a key of the Secret of spec.envSecret")]
+    UnknownReference { name: String },
+}
+
 /// The variable of a configuration key (docs/configuration.md).
 fn variable(key: &str) -> String {
     format!("KLAMM_{}", key.strip_prefix("klamm.").unwrap_or(key).to_uppercase().replace('.', "_"))
@@ -62,54 +94,50 @@ fn has_password(value: &str) -> bool {
 }
 
 /// The variables for `spec.config` and `spec.store`. `secret_keys` are those of `spec.envSecret`.
-pub fn variables(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, String> {
+pub fn variables(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, ConfigError> {
     if let Some((key, advice)) = secret_keys.iter().find_map(|key| Some((key, reserved(key)?))) {
-        return Err(format!("the Secret of spec.envSecret must not have the key {key}: {advice}"));
+        return Err(ConfigError::ReservedSecretKey { key: (*key).to_owned(), advice });
     }
     let mut variables = BTreeMap::new();
     for (key, value) in &spec.config {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         check_key(spec, key, &value)
             .and_then(|()| check_value(&value, secret_keys))
-            .map_err(|problem| format!("spec.config has {key}: {problem}"))?;
+            .map_err(|problem| ConfigError::Setting { key: key.clone(), problem })?;
         if variables.insert(variable(key), value).is_some() {
-            return Err(format!("spec.config has {key} twice, with and without klamm. before it"));
+            return Err(ConfigError::DuplicateKey { key: key.clone() });
         }
     }
     if let Some(store) = &spec.store {
-        check_value(store, secret_keys).map_err(|problem| format!("spec.store: {problem}"))?;
+        check_value(store, secret_keys).map_err(ConfigError::Store)?;
         variables.insert(variable("store"), store.clone());
     }
     Ok(variables)
 }
 
-const USE_SECRET: &str = "put the secret into the Secret of spec.envSecret, and write $(NAME) in its place";
-
-fn check_key(spec: &ClusterSpec, key: &str, value: &str) -> Result<(), String> {
+fn check_key(spec: &ClusterSpec, key: &str, value: &str) -> Result<(), SettingError> {
     let name = variable(key);
-    let problem =
-        if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.')) {
-            "keys consist of small letters, digits and dots"
-        } else if let Some(advice) = reserved(&name) {
-            advice
-        } else if SECRET.iter().any(|end| key.ends_with(end)) && !is_reference(value) {
-            USE_SECRET
-        } else if name == variable("sasl.enabled.mechanisms") && !value.contains("SCRAM-SHA-256") {
-            "the operator logs in by SCRAM-SHA-256; add it, or use listener.name.NAME.sasl.enabled.mechanisms"
-        } else if name == variable("authorization") && value == "acls" && !spec.authentication {
-            "ACLs would lock the operator out of a cluster without spec.authentication"
-        } else {
-            return Ok(());
-        };
-    Err(problem.to_owned())
+    if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.')) {
+        Err(SettingError::MalformedKey)
+    } else if let Some(advice) = reserved(&name) {
+        Err(SettingError::Reserved { advice })
+    } else if SECRET.iter().any(|end| key.ends_with(end)) && !is_reference(value) {
+        Err(SettingError::InlineSecret)
+    } else if name == variable("sasl.enabled.mechanisms") && !value.contains("SCRAM-SHA-256") {
+        Err(SettingError::ScramDisabled)
+    } else if name == variable("authorization") && value == "acls" && !spec.authentication {
+        Err(SettingError::AclsWithoutAuthentication)
+    } else {
+        Ok(())
+    }
 }
 
-fn check_value(value: &str, secret_keys: &[&str]) -> Result<(), String> {
+fn check_value(value: &str, secret_keys: &[&str]) -> Result<(), SettingError> {
     if has_password(value) {
-        return Err(USE_SECRET.to_owned());
+        return Err(SettingError::InlineSecret);
     }
     match references(value).find(|name| !secret_keys.contains(name)) {
-        Some(name) => Err(format!("$({name}) is not a key of the Secret of spec.envSecret")),
+        Some(name) => Err(SettingError::UnknownReference { name: name.to_owned() }),
         None => Ok(()),
     }
 }
@@ -120,7 +148,7 @@ mod tests {
 
     use super::*;
 
-    fn convert(config: Value, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, String> {
+    fn convert(config: Value, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, ConfigError> {
         variables(
             &serde_json::from_value(json!({ "image": "klamm", "config": config })).unwrap(),
             secret_keys,
@@ -165,7 +193,7 @@ mod tests {
             ("store.meta", "postgres://db/klamm?password=hunter2", "envSecret"),
             ("store.meta", "$(TYPO)", "$(TYPO) is not a key"),
         ] {
-            let message = convert(json!({ key: value }), &[]).unwrap_err();
+            let message = convert(json!({ key: value }), &[]).unwrap_err().to_string();
             assert!(message.contains(key) && message.contains(expected), "{message}");
             assert!(!message.contains("hunter2"), "{message}");
         }

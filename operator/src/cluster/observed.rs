@@ -10,6 +10,7 @@ use kube::ResourceExt;
 use serde::Deserialize;
 
 use super::claims::{self, Membership};
+use super::error::Unavailable;
 use super::names::REVISION;
 use super::spec::{BrokerId, ClusterSpec};
 
@@ -24,9 +25,9 @@ pub struct Observed {
     /// Those of the spec, and all others of which something is left.
     pub brokers: BTreeMap<BrokerId, Broker>,
     /// What the brokers say, or why they say nothing.
-    pub overview: Result<Overview, String>,
+    pub overview: Result<Overview, Unavailable>,
     /// Asked for only while all pods are ready and current.
-    pub levels: Result<Levels, String>,
+    pub levels: Result<Levels, Unavailable>,
     /// Whether the status has a cluster id.
     pub has_begun: bool,
 }

@@ -8,6 +8,8 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 
 use super::claims::{self, Membership};
+use super::connection::connect;
+use super::error::Unavailable;
 use super::names::{CLUSTER_LABEL, Names};
 use super::objects::Objects;
 use super::observed::{Broker, BrokerObjects, Observed, Overview};
@@ -17,7 +19,6 @@ use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
 use super::steps::Executor;
 use super::workload::Workload;
 use super::{Failure, config, secrets, services};
-use crate::connection::connect;
 use crate::context::Context;
 
 type Found = BTreeMap<BrokerId, BrokerObjects>;
@@ -48,7 +49,8 @@ pub async fn run(
     let secrets =
         &secrets::load(&objects.api(), names, spec, is_running, found.values().any(has_data)).await?;
     let env_keys: Vec<_> = secrets.env_keys.iter().map(String::as_str).collect();
-    let variables = config::variables(spec, &env_keys).map_err(|why| Failure::Stalled("InvalidSpec", why))?;
+    let variables = config::variables(spec, &env_keys)
+        .map_err(|error| Failure::Stalled("InvalidSpec", error.to_string()))?;
     let workload = Workload { names, spec, variables, env_secret_hash: secrets.env_hash.clone() };
 
     let ids = found
@@ -64,7 +66,7 @@ pub async fn run(
         spec.listeners.iter().filter_map(|one| Some((one.name.clone(), address(one, None).ok()?))).collect();
 
     let overview = match status.ready_replicas {
-        0 => Err("none is ready".to_owned()),
+        0 => Err(Unavailable::NoBrokerReady),
         _ => overview(context, names).await,
     };
     if let Ok(overview) = &overview {
@@ -95,8 +97,8 @@ pub async fn run(
     let is_settled =
         overview.is_ok() && [status.ready_replicas, status.updated_replicas] == [spec.replicas; 2];
     let levels = match is_settled {
-        true => program.levels().await.map_err(|error| error.to_string()),
-        false => Err("the brokers are changing".to_owned()),
+        true => program.levels().await.map_err(Unavailable::Program),
+        false => Err(Unavailable::BrokersChanging),
     };
     status.format_level = levels.as_ref().map(|levels| levels.level).ok().or(status.format_level);
 
@@ -112,9 +114,9 @@ pub async fn run(
     Ok(decision)
 }
 
-async fn overview(context: &Context, names: &Names) -> Result<Overview, String> {
-    let rest = connect(context, &names.namespace, &names.cluster).await.map_err(|error| error.to_string())?;
-    rest.get("/api/v1/overview").await.map_err(|error| error.to_string())
+async fn overview(context: &Context, names: &Names) -> Result<Overview, Unavailable> {
+    let rest = connect(context, &names.namespace, &names.cluster).await?;
+    Ok(rest.get("/api/v1/overview").await?)
 }
 
 fn refuse_foreign_claims(names: &Names, found: &Found) -> Result<(), Failure> {

@@ -1,6 +1,9 @@
 //! Runs the `klamm` program for what the REST API lacks: the members of a cluster, and its format level.
 //!
 //! Secrets go into its environment and never into arguments. Every command may be interrupted and repeated.
+//!
+//! Only the exit status and JSON output decide; the text of an error is passed on to the user. The program comes from the operator's own
+//! image, so its flags do not depend on the brokers' release.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -8,22 +11,15 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
+use super::connection::ADMIN_USER;
+use super::error::ProgramError;
 use super::names::Names;
 use super::observed::Levels;
 use super::secrets::Secrets;
 use super::spec::BrokerId;
-use crate::connection::ADMIN_USER;
 
 /// A pass waits this long for a command. The cluster goes on with what the command began.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
-
-#[derive(Debug, thiserror::Error)]
-pub enum ProgramError {
-    #[error("`klamm cluster {0}` has not finished")]
-    Unfinished(&'static str),
-    #[error("`klamm cluster {0}` failed: {1}")]
-    Failed(&'static str, String),
-}
 
 pub struct Program<'a> {
     pub names: &'a Names,
@@ -35,17 +31,17 @@ pub struct Program<'a> {
 impl Program<'_> {
     /// Begins a cluster once so many brokers answer, unless one of them belongs to a cluster.
     pub async fn init(&self, brokers: i32) -> Result<(), ProgramError> {
-        tolerate(HAS_BEGUN, self.on_peers("init", &["--expect", &brokers.to_string()]).await)
+        self.on_peers("init", &["--expect", &brokers.to_string(), "--if-not-exists"]).await
     }
 
     /// Returns when other brokers have all replicas of this one.
     pub async fn remove(&self, id: BrokerId) -> Result<(), ProgramError> {
-        tolerate(NO_BROKER, self.on_peers("remove", &[&id.to_string()]).await)
+        self.on_peers("remove", &[&id.to_string(), "--if-exists"]).await
     }
 
     /// Declares a broker's disk lost, if the cluster knows one. The cluster refuses while that disk answers.
     pub async fn retire_disk(&self, id: BrokerId) -> Result<(), ProgramError> {
-        tolerate(NO_BROKER, self.on_peers("replace-disk", &[&id.to_string(), "--no-wait"]).await)
+        self.on_peers("replace-disk", &[&id.to_string(), "--no-wait", "--if-exists"]).await
     }
 
     pub async fn levels(&self) -> Result<Levels, ProgramError> {
@@ -112,10 +108,6 @@ impl Program<'_> {
     }
 }
 
-/// Parts of the program's refusals.
-const HAS_BEGUN: &str = "has begun already";
-const NO_BROKER: &str = "the cluster has no broker";
-
 fn command(name: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("KLAMM_BIN").unwrap_or_else(|| "klamm".into()));
     command.args(["cluster", name]).args(arguments);
@@ -133,21 +125,4 @@ fn failure(name: &'static str, output: &std::process::Output) -> ProgramError {
     let text = String::from_utf8_lossy(&output.stderr);
     let line = text.trim().lines().next_back().map(|line| line.trim_start_matches("klamm: ").to_owned());
     ProgramError::Failed(name, line.unwrap_or_else(|| output.status.to_string()))
-}
-
-/// Counts a refusal as success if it says that the work is done.
-fn tolerate(done: &str, result: Result<(), ProgramError>) -> Result<(), ProgramError> {
-    match result {
-        Err(ProgramError::Failed(_, message)) if message.contains(done) => Ok(()),
-        result => result,
-    }
-}
-
-/// The program is in another workspace, so no constant can be shared with it.
-#[cfg(test)]
-#[test]
-fn the_program_has_the_tolerated_refusals() {
-    assert!(include_str!("../../../crates/storage/store-raft/src/operator.rs").contains(HAS_BEGUN));
-    let changes = include_str!("../../../crates/klamm/src/cli/cluster/change.rs");
-    assert_eq!(changes.matches(NO_BROKER).count(), 2, "one for remove, and one for replace-disk");
 }

@@ -8,10 +8,10 @@ use kube::api::{ObjectMeta, PostParams};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::Failure;
+use super::connection::ADMIN_USER;
 use super::names::Names;
 use super::spec::ClusterSpec;
 use super::workload::hash;
-use crate::connection::ADMIN_USER;
 
 /// It has no `Debug`, so that it can't be logged.
 pub struct Secrets {

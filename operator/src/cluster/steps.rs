@@ -9,11 +9,12 @@ use serde_json::json;
 
 use super::Failure;
 use super::claims::{self, Membership};
+use super::error::ProgramError;
 use super::names::MEMBERSHIP;
 use super::objects::Objects;
 use super::observed::BrokerObjects;
 use super::plan::Step;
-use super::program::{Program, ProgramError};
+use super::program::Program;
 use super::spec::{BrokerId, ClusterSpec};
 use super::workload::Desired;
 

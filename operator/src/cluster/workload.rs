@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::connection::ADMIN_USER;
 use super::names::{HTTP_PORT, KAFKA_PORT, Names, PEER_PORT, REVISION};
 use super::spec::{BrokerId, ClusterSpec};
-use crate::connection::ADMIN_USER;
 
 const TLS_FOLDER: &str = "/etc/klamm/tls";
 /// The user of deploy/Dockerfile.

@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Acl, Quotas};
-use crate::admin::Claim;
-use crate::crds::with_rules;
+use crate::managed::Claim;
+use crate::validation::with_rules;
 
 /// The name is not empty, and not a lone `*`.
 const MEMBER: &str = r"^(User|Group):([^*\x00-\x1f\x7f]|[^\x00-\x1f\x7f]{2,})$";

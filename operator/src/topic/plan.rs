@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use super::spec::{DeletionPolicy, KlammTopic, TopicSpec};
-use crate::admin::{Claim, Problem};
+use crate::managed::{Claim, Problem};
 
 pub const STORAGE_CLASS: &str = "klamm.storage.class";
 const REPLICATION_FACTOR: &str = "klamm.replication.factor";

@@ -10,8 +10,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::admin::Claim;
-use crate::crds::with_rules;
+use crate::managed::Claim;
+use crate::validation::with_rules;
 
 /// A topic of a KlammCluster.
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]

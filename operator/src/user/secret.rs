@@ -11,8 +11,8 @@ use kube::{Resource, ResourceExt};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::spec::KlammUser;
-use crate::admin::{Claim, Problem};
 use crate::context::{Context, MANAGER};
+use crate::managed::{Claim, Problem};
 
 /// Annotations of a generated Secret: its KlammUser, and the value of `rotation` for which the password was generated.
 const GENERATED_FOR: &str = "klamm.io/generated-for";

@@ -7,9 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Acl, Quotas};
-use crate::admin::Claim;
-use crate::connection::ADMIN_USER;
-use crate::crds::with_rules;
+use crate::cluster::connection::ADMIN_USER;
+use crate::managed::Claim;
+use crate::validation::with_rules;
 
 const SECRET_NAME: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
 

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::cluster::error::Unavailable;
 use crate::cluster::observed::{Claim, Levels, Overview, Pod, Registered};
 
 /// Plans for a cluster that is written as `FACTS: BROKER, BROKER, …`, each a list of words.
@@ -32,7 +33,7 @@ fn decide(cluster: &str) -> Decision {
     };
     let observed = Observed {
         brokers,
-        overview: if fact("silent") { Err("refused".to_owned()) } else { Ok(overview) },
+        overview: if fact("silent") { Err(Unavailable::NoBrokerReady) } else { Ok(overview) },
         levels: Ok(Levels {
             level: number("level=").unwrap_or(2),
             target_level: number("target=").unwrap_or(2),

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
-use klamm_store_raft::{Operator, Seated, Settlement, Verification};
+use klamm_env::Backoff;
+use klamm_store_raft::{Operator, OperatorError, Seated, Settlement, Verification};
 use tokio::time::sleep;
 
 use crate::cli::{
@@ -14,17 +15,18 @@ use crate::cli::{
     say::{plural, say},
 };
 
-/// Between two looks at what has happened.
-const LOOK: Duration = Duration::from_millis(500);
+/// The time between two polls of the cluster's state.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A wait reports its progress after so many looks, and then at intervals of so many.
-const LOOKS_BEFORE_REPORT: usize = 2;
-const LOOKS_PER_REPORT: usize = 20;
+/// A wait reports its progress after this many polls, and then at intervals of `POLLS_PER_REPORT`.
+const POLLS_BEFORE_REPORT: usize = 2;
+const POLLS_PER_REPORT: usize = 20;
 /// A report names at most so many shards.
 const NAMED_SHARDS_MAX: usize = 5;
 
-/// So often in a row nobody may answer whoever begins a cluster.
-const TRIES: usize = 6;
+/// `init` retries this often, because the brokers may have been started a moment ago.
+const INIT_RETRIES_MAX: u32 = 6;
+const INIT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
 
 /// Where the brokers listen for each other.
 #[derive(Debug, Args)]
@@ -51,6 +53,9 @@ Examples:
         /// Wait until this many brokers are running
         #[arg(long, value_name = "COUNT", default_value_t = 1)]
         expect: usize,
+        /// Succeed if the brokers have formed a cluster already
+        #[arg(long)]
+        if_not_exists: bool,
         #[command(flatten)]
         at: Where,
     },
@@ -78,6 +83,9 @@ Examples:
         /// Do not verify first that the other brokers have intact copies
         #[arg(long)]
         no_verify: bool,
+        /// Succeed if the cluster has no such broker
+        #[arg(long)]
+        if_exists: bool,
         #[command(flatten)]
         at: Where,
     },
@@ -96,6 +104,9 @@ Examples:
         /// Do not verify first that the other brokers have intact copies
         #[arg(long)]
         no_verify: bool,
+        /// Succeed if the cluster has no such broker
+        #[arg(long)]
+        if_exists: bool,
         #[command(flatten)]
         at: Where,
     },
@@ -113,29 +124,7 @@ Examples:
 /// Carries it out.
 pub(super) async fn run(change: Change) -> Result<(), Stop> {
     match change {
-        Change::Init { expect, at } => {
-            let operator = operator(at).await?;
-            let mut tries = TRIES;
-            let expected = loop {
-                match operator.init(expect).await {
-                    Ok(Some(expected)) => break expected,
-                    Ok(None) => {}
-                    // They may have been started a moment ago.
-                    Err(why) if tries == 0 => return Err(Stop::failed(why)),
-                    Err(_) => tries -= 1,
-                }
-                sleep(LOOK).await;
-            };
-            let brokers = loop {
-                match operator.disks().await {
-                    Ok(brokers) => break brokers,
-                    Err(_) => sleep(LOOK).await,
-                }
-            };
-            let all: Vec<_> =
-                brokers.iter().map(|one| format!("{} at {}", one.broker, one.address)).collect();
-            print(&format!("the cluster begins with {expected} brokers: {}\n", all.join(", ")))
-        }
+        Change::Init { expect, if_not_exists, at } => init(&operator(at).await?, expect, if_not_exists).await,
         Change::Join { broker, at } => {
             let operator = operator(at).await?;
             operator.join(&broker).await.map_err(Stop::failed)?;
@@ -144,12 +133,14 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
                 if let Some(new) = disks.iter().find(|one| one.address == broker) {
                     return print(&format!("broker {} at {broker} is in the cluster\n", new.broker));
                 }
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
-        Change::Remove { broker, no_verify, at } => {
+        Change::Remove { broker, no_verify, if_exists, at } => {
             let operator = operator(at).await?;
-            let last = disk_of(&operator, broker).await?;
+            let Some(last) = disks_of(&operator, broker).await?.into_iter().next() else {
+                return no_such_broker(broker, if_exists);
+            };
             if !no_verify {
                 verify(&operator, &last, false).await?;
             }
@@ -163,13 +154,17 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
                 if let Ok(settlement) = operator.settlement().await {
                     progress.report(|| waiting_for(&settlement));
                 }
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
             print(&format!("broker {broker} has left the cluster\n"))
         }
-        Change::ReplaceDisk { broker, no_wait, no_verify, at } => {
+        Change::ReplaceDisk { broker, no_wait, no_verify, if_exists, at } => {
             let operator = operator(at).await?;
-            let lost = retire_lost(&operator, broker, no_verify).await?;
+            let disks = disks_of(&operator, broker).await?;
+            if disks.is_empty() {
+                return no_such_broker(broker, if_exists);
+            }
+            let lost = retire_lost(&operator, disks, no_verify).await?;
             say(format!(
                 "broker {broker} can rejoin with an empty data directory; its replicas will be restored"
             ));
@@ -181,13 +176,13 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
             while !operator.disks().await.map_err(Stop::failed)?.iter().any(is_new) {
                 progress
                     .report(|| format!("waiting for broker {broker} to join with an empty data directory"));
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
             while let settlement = operator.settlement().await.map_err(Stop::failed)?
                 && !settlement.is_complete()
             {
                 progress.report(|| waiting_for(&settlement));
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
             print(&format!("broker {broker} has all copies\n"))
         }
@@ -195,14 +190,42 @@ pub(super) async fn run(change: Change) -> Result<(), Stop> {
     }
 }
 
-/// Counts the looks of a wait.
+/// Bootstraps the cluster once `expect` brokers run, and waits until they have formed it.
+async fn init(operator: &Operator, expect: usize, if_not_exists: bool) -> Result<(), Stop> {
+    let mut failures = 0;
+    let expected = loop {
+        let delay = match operator.init(expect).await {
+            Ok(Some(expected)) => break expected,
+            Ok(None) => POLL_INTERVAL,
+            Err(error @ OperatorError::AlreadyInitialized(_)) if if_not_exists => {
+                return print(&format!("{error}\n"));
+            }
+            Err(error) if failures == INIT_RETRIES_MAX => return Err(Stop::failed(error)),
+            Err(_) => {
+                failures += 1;
+                INIT_BACKOFF.delay(failures)
+            }
+        };
+        sleep(delay).await;
+    };
+    let brokers = loop {
+        match operator.disks().await {
+            Ok(brokers) => break brokers,
+            Err(_) => sleep(POLL_INTERVAL).await,
+        }
+    };
+    let all: Vec<_> = brokers.iter().map(|one| format!("{} at {}", one.broker, one.address)).collect();
+    print(&format!("the cluster begins with {expected} brokers: {}\n", all.join(", ")))
+}
+
+/// Counts the polls of a wait.
 #[derive(Default)]
 struct Progress(usize);
 
 impl Progress {
     fn report(&mut self, line: impl FnOnce() -> String) {
         self.0 += 1;
-        if self.0 % LOOKS_PER_REPORT == LOOKS_BEFORE_REPORT {
+        if self.0 % POLLS_PER_REPORT == POLLS_BEFORE_REPORT {
             say(line());
         }
     }
@@ -243,26 +266,33 @@ async fn verify(operator: &Operator, leaving: &Seated, is_lost: bool) -> Result<
 }
 
 /// Retires the disks of a broker that do not answer. It has two if its new disk has joined before the old one has left.
-async fn retire_lost(operator: &Operator, broker: i32, no_verify: bool) -> Result<Vec<u64>, Stop> {
-    let (mut lost, mut refusal) = (Vec::new(), format!("the cluster has no broker {broker}"));
-    let mut disks = operator.disks().await.map_err(Stop::failed)?;
-    disks.retain(|one| one.broker == broker);
+async fn retire_lost(operator: &Operator, disks: Vec<Seated>, no_verify: bool) -> Result<Vec<u64>, Stop> {
+    let (mut lost, mut last_error) = (Vec::new(), None);
     for one in disks {
         if !no_verify {
             verify(operator, &one, true).await?;
         }
         match operator.retire(one.disk, true).await {
             Ok(()) => lost.push(one.disk),
-            Err(why) => refusal = why,
+            Err(error) => last_error = Some(error),
         }
     }
-    if lost.is_empty() { Err(Stop::failed(refusal)) } else { Ok(lost) }
+    match last_error {
+        Some(error) if lost.is_empty() => Err(Stop::failed(error)),
+        _ => Ok(lost),
+    }
 }
 
-async fn disk_of(operator: &Operator, broker: i32) -> Result<Seated, Stop> {
-    let disks = operator.disks().await.map_err(Stop::failed)?;
-    let known = disks.into_iter().find(|one| one.broker == broker);
-    known.ok_or_else(|| Stop::failed(format!("the cluster has no broker {broker}")))
+async fn disks_of(operator: &Operator, broker: i32) -> Result<Vec<Seated>, Stop> {
+    let mut disks = operator.disks().await.map_err(Stop::failed)?;
+    disks.retain(|one| one.broker == broker);
+    Ok(disks)
+}
+
+/// Reports that the cluster has no disk of a broker, which is a failure without `--if-exists`.
+fn no_such_broker(broker: i32, if_exists: bool) -> Result<(), Stop> {
+    let message = format!("the cluster has no broker {broker}");
+    if if_exists { print(&format!("{message}\n")) } else { Err(Stop::failed(message)) }
 }
 
 async fn operator(Where { seeds, config }: Where) -> Result<Operator, Stop> {

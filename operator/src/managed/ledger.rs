@@ -11,6 +11,9 @@ use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 
 use crate::context::{Context, MANAGER};
 
+/// The cause with which the API server refuses a new object in a namespace that is being deleted.
+const NAMESPACE_TERMINATING: &str = "NamespaceTerminating";
+
 pub struct Ledger {
     api: Api<ConfigMap>,
     name: String,
@@ -62,12 +65,26 @@ impl Ledger {
         match self.api.create(&dry_run, &ConfigMap { metadata, ..ConfigMap::default() }).await {
             Ok(_) => Ok(false),
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
-            Err(kube::Error::Api(status))
-                if status.code == 404 || status.message.contains("being terminated") =>
-            {
-                Ok(true)
-            }
+            Err(error) if is_namespace_deleted(&error) => Ok(true),
             Err(error) => Err(error),
         }
     }
+}
+
+/// Whether the deletion of the namespace explains an error: its objects vanish, and new ones are refused.
+pub fn is_namespace_deleted(error: &kube::Error) -> bool {
+    let kube::Error::Api(status) = error else { return false };
+    let mut causes = status.details.iter().flat_map(|details| &details.causes);
+    status.code == 404 || causes.any(|cause| cause.reason == NAMESPACE_TERMINATING)
+}
+
+#[cfg(test)]
+#[test]
+fn a_terminating_namespace_is_recognized_by_the_cause() {
+    use serde_json::json;
+
+    let check = |status| is_namespace_deleted(&kube::Error::Api(serde_json::from_value(status).unwrap()));
+    assert!(check(json!({ "code": 403, "details": { "causes": [{ "reason": "NamespaceTerminating" }] } })));
+    assert!(check(json!({ "code": 404 })));
+    assert!(!check(json!({ "code": 403, "message": "a webhook says that it is being terminated" })));
 }

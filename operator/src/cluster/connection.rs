@@ -2,7 +2,7 @@
 
 use k8s_openapi::api::core::v1::Secret;
 
-use crate::cluster::KlammCluster;
+use super::spec::KlammCluster;
 use crate::context::Context;
 use crate::rest::{Login, Rest};
 
