@@ -14,10 +14,10 @@ use tokio::task::JoinSet;
 
 use crate::{
     error::{Error, found, offered},
-    rights::Rights,
-    subject::{context_named, escaped},
+    rights::Permissions,
+    subject::{context_prefix, escaped},
     transport::Transport,
-    wire::{Definition, Listed, Registered, SubjectVersion, Verdict},
+    wire::{Definition, ListedSchema, Registered, SubjectVersion, Verdict},
 };
 
 const IN_FLIGHT_MAX: usize = 8;
@@ -47,7 +47,7 @@ impl Setting {
 
 /// The routes of one registry. Each call fails if the registry does not respond, or refuses.
 #[derive(Debug, Clone)]
-pub struct Api(pub(crate) Arc<Transport>, pub(crate) Option<Rights>);
+pub struct Api(pub(crate) Arc<Transport>, pub(crate) Option<Permissions>);
 
 /// A version that has a schema.
 #[derive(Deserialize)]
@@ -122,7 +122,7 @@ impl Api {
     /// The prefixes of the contexts besides the default one.
     pub(crate) async fn contexts(&self) -> Result<Vec<String>, Error> {
         let names: Vec<String> = offered(self.get("/contexts").await)?.unwrap_or_default();
-        Ok(names.iter().map(|name| context_named(name)).filter(|prefix| !prefix.is_empty()).collect())
+        Ok(names.iter().map(|name| context_prefix(name)).filter(|prefix| !prefix.is_empty()).collect())
     }
 
     /// The parameter that extends a list to all contexts. A registry without contexts would take it for a part of a name.
@@ -139,7 +139,7 @@ impl Api {
     /// The ids and GUIDs of all schemas, in whichever context.
     pub(crate) async fn ids(&self) -> Result<Vec<SchemaId>, Error> {
         let wildcard = self.in_all_contexts().await?;
-        let all: BTreeSet<Listed> =
+        let all: BTreeSet<ListedSchema> =
             self.pages(&format!("/schemas?deleted=true&limit={PAGE_SCHEMAS}{wildcard}")).await?;
         let guids = all.iter().filter_map(|one| one.guid.as_ref()?.parse().ok()).map(SchemaId::Guid);
         Ok(all.iter().map(|one| SchemaId::Id(one.id)).chain(guids).collect())
@@ -174,7 +174,7 @@ impl Api {
         let mut subjects = Vec::new();
         for IdInContext { context, id } in ids {
             let (context, mut target) =
-                (context_named(&context), format!("/schemas/ids/{id}/versions?deleted=true"));
+                (context_prefix(&context), format!("/schemas/ids/{id}/versions?deleted=true"));
             if !context.is_empty() {
                 target = format!("{target}&subject={}", escaped(&context));
             }
@@ -186,7 +186,7 @@ impl Api {
 
     /// The schema with an id of a context, such as `.east`; `.` is the default one.
     pub async fn schema(&self, context: &str, id: SchemaId) -> Result<Option<Definition>, Error> {
-        self.definition(&context_named(context), id).await
+        self.definition(&context_prefix(context), id).await
     }
 
     /// A version, or the latest one; if `deleted`, also one that is soft-deleted.

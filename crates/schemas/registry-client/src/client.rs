@@ -13,7 +13,7 @@ use crate::{
     error::Error,
     http::Endpoint,
     references,
-    rights::{MayReadAny, Rights},
+    rights::{MayReadAny, Permissions},
     subject::context_of,
     transport::Transport,
     wire::{Definition, SubjectVersion},
@@ -70,7 +70,7 @@ impl RegistryClient {
     pub fn restricted_to(&self, rights: Option<MayReadAny>) -> Self {
         let Some(rights) = rights else { return self.clone() };
         Self {
-            api: Api(Arc::clone(&self.api.0), Some(Rights(rights))),
+            api: Api(Arc::clone(&self.api.0), Some(Permissions(rights))),
             clock: Arc::clone(&self.clock),
             cache: Arc::new(Mutex::new(Cache::new())),
         }

@@ -8,7 +8,7 @@ use klamm_client::{Record, TopicPartition, json};
 use klamm_schema::Side;
 use serde_json::Value;
 
-use crate::{client::RegistryClient, error::Error, subject::context_named};
+use crate::{client::RegistryClient, error::Error, subject::context_prefix};
 
 /// Decodes the records of a topic.
 #[derive(Debug, Clone)]
@@ -39,7 +39,7 @@ pub(crate) fn payload(record: &mut Record, side: Side) -> &mut Option<Bytes> {
 impl Decoder {
     /// Decodes these sides. Their ids are those of `context`, such as `.east`, or else of the default context.
     pub fn new(registry: RegistryClient, topic: &str, context: Option<&str>, sides: &[Side]) -> Self {
-        let context = context_named(context.unwrap_or_default());
+        let context = context_prefix(context.unwrap_or_default());
         let sides = sides.iter().map(|side| (*side, format!("{context}{}", side.subject(topic)))).collect();
         Self { registry, sides }
     }

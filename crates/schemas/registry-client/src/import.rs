@@ -30,7 +30,7 @@ impl Import {
     pub async fn prepare(source: &RegistryClient, target: &RegistryClient) -> Result<Self, Error> {
         let theirs = Contents::read(source.api()).await?;
         let ours = Contents::read(target.api()).await?;
-        let modes = contents::modes(target.api(), &theirs).await?;
+        let modes = contents::read_target_modes(target.api(), &theirs).await?;
         let mut plan = Plan::new(&theirs, &ours, modes);
         for (their, our) in plan::shared_ids(&theirs, &ours) {
             if !contents::is_same_schema((source, their), (target, our)).await? {

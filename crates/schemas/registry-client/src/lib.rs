@@ -1,9 +1,10 @@
-//! A client of schema registries with Confluent's API: that of a Klamm cluster, by the Kafka listener, or any other, by its URL.
+//! A client for schema registries that implement Confluent's API. It reaches a Klamm cluster's registry through the Kafka listener, and any
+//! other registry by its URL.
 //!
-//! Code map: [`Api`] has the routes, and [`RegistryClient`] adds parsed schemas and their cache. [`Decoder`] and [`Encoders`] turn records
-//! into JSON and back. [`Import`] copies one registry into another.
+//! Code map: [`Api`] calls the REST routes, and [`RegistryClient`] adds schema parsing and a cache. [`Decoder`] and [`Encoders`] convert
+//! records to JSON and back. [`Import`] copies one registry into another.
 //!
-//! Contract: no error and no `Debug` shows a URL's user or password. Each request has a time limit, and each response a size limit.
+//! Contract: errors and `Debug` output never show a URL's user or password. Each request has a time limit, and each response a size limit.
 
 mod api;
 mod cache;

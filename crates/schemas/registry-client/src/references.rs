@@ -1,5 +1,5 @@
-//! Parses a schema with all that it refers to. The registry is not trusted: cycles are refused, and the limits of `klamm_schema` apply
-//! before the next reference is fetched.
+//! Fetches a schema's references recursively and parses the schema with them. The registry is not trusted: cycles are rejected, and the
+//! limits of `klamm_schema` are checked before each reference is fetched.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -15,33 +15,33 @@ use crate::{
     wire::Definition,
 };
 
-/// A subject with its context, and a version.
+/// A context-qualified subject name and a version number.
 type VersionKey = (String, i32);
 
-/// A schema that waits for its references.
-struct Pending {
+/// A schema that can't be parsed until its remaining references are fetched and parsed.
+struct PendingSchema {
     key: VersionKey,
     definition: Definition,
     imports: Vec<Import>,
 }
 
-/// Parses a schema of `context`. Also returns the bytes of all texts.
+/// Parses a schema that belongs to `context`. Also returns the total size of its text and the texts of its references, in bytes.
 pub(crate) async fn parse(
     api: &Api,
     context: &str,
     definition: Definition,
 ) -> Result<(Arc<Schema>, usize), Error> {
     let mut bytes = definition.schema.len();
-    let mut current = Pending { key: (context.to_owned(), 0), definition, imports: Vec::new() };
-    let (mut referrers, mut parsed) = (Vec::<Pending>::new(), HashMap::<VersionKey, Arc<Schema>>::new());
+    let mut current = PendingSchema { key: (context.to_owned(), 0), definition, imports: Vec::new() };
+    let (mut referrers, mut parsed) = (Vec::<PendingSchema>::new(), HashMap::<VersionKey, Arc<Schema>>::new());
     loop {
         let Some(reference) = current.definition.references.get(current.imports.len()) else {
-            let Pending { key, definition, imports } = current;
+            let PendingSchema { key, definition, imports } = current;
             let schema = definition.kind().and_then(|kind| Schema::parse(kind, &definition.schema, imports));
             let Some(referrer) = referrers.pop() else {
                 return Ok((Arc::new(schema.map_err(|error| Error::Invalid(error.0))?), bytes));
             };
-            let schema = schema.map_err(|error| invalid(&key, &format!("is invalid: {error}")))?;
+            let schema = schema.map_err(|error| invalid_reference(&key, &format!("is invalid: {error}")))?;
             parsed.insert(key, Arc::new(schema));
             current = referrer;
             continue;
@@ -52,7 +52,7 @@ pub(crate) async fn parse(
             continue;
         }
         if referrers.iter().chain([&current]).any(|pending| pending.key == key) {
-            return Err(invalid(&key, "refers to itself in a cycle"));
+            return Err(invalid_reference(&key, "refers to itself in a cycle"));
         }
         if referrers.len() >= IMPORT_DEPTH_MAX {
             return Err(Error::Invalid(format!("a chain of references is longer than {IMPORT_DEPTH_MAX}")));
@@ -65,12 +65,12 @@ pub(crate) async fn parse(
         // -1 stands for the latest version.
         let number = Some(key.1).filter(|number| *number != -1);
         let version = api.version(&key.0, number, number.is_some()).await?;
-        let definition = version.ok_or_else(|| invalid(&key, "does not exist"))?.definition;
+        let definition = version.ok_or_else(|| invalid_reference(&key, "does not exist"))?.definition;
         bytes += definition.schema.len();
-        referrers.push(std::mem::replace(&mut current, Pending { key, definition, imports: Vec::new() }));
+        referrers.push(std::mem::replace(&mut current, PendingSchema { key, definition, imports: Vec::new() }));
     }
 }
 
-fn invalid((subject, version): &VersionKey, why: &str) -> Error {
-    Error::Invalid(format!("it refers to version {version} of subject {subject}, which {why}"))
+fn invalid_reference((subject, version): &VersionKey, reason: &str) -> Error {
+    Error::Invalid(format!("it refers to version {version} of subject {subject}, which {reason}"))
 }

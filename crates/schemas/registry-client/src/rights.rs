@@ -1,5 +1,6 @@
-//! A caller's rights at a registry that sees only the broker's login. The rules are those of Klamm's own registry: a version needs the
-//! right to read its subject, and a schema by its id needs that right on one of the subjects that have it.
+//! Enforces a caller's permissions on the client side, for a registry that only sees the broker's credentials. The rules match Klamm's own
+//! registry: reading a version requires read permission on its subject, and reading a schema by id requires it on at least one subject that
+//! has the schema.
 
 use std::{fmt, sync::Arc};
 
@@ -7,22 +8,23 @@ use klamm_schema::SchemaId;
 
 use crate::error::Error;
 
-/// Confluent's error code for a denial.
-const DENIED: u32 = 40301;
+/// Confluent's error code for a request that is not authorized.
+const DENIED_ERROR_CODE: u32 = 40301;
 
-/// Decides whether a caller may read at least one of these subjects. The list is empty if the registry names no subject of a schema.
+/// A callback that returns whether the caller may read at least one of the given subjects. The list is empty if the registry reports no
+/// subject for a schema.
 pub type MayReadAny = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
 
 #[derive(Clone)]
-pub(crate) struct Rights(pub(crate) MayReadAny);
+pub(crate) struct Permissions(pub(crate) MayReadAny);
 
-impl Rights {
+impl Permissions {
     pub(crate) fn require_subject(&self, subject: &str) -> Result<(), Error> {
         if (self.0)(&[subject.to_owned()]) {
             return Ok(());
         }
         let message = format!("subject {subject} needs the right to describe its topic");
-        Err(Error::Refused { code: DENIED, message })
+        Err(Error::Refused { code: DENIED_ERROR_CODE, message })
     }
 
     pub(crate) fn require_schema(&self, id: SchemaId, subjects: &[String]) -> Result<(), Error> {
@@ -30,12 +32,12 @@ impl Rights {
             return Ok(());
         }
         let message = format!("schema {id} needs the right to read a subject that has it");
-        Err(Error::Refused { code: DENIED, message })
+        Err(Error::Refused { code: DENIED_ERROR_CODE, message })
     }
 }
 
-impl fmt::Debug for Rights {
+impl fmt::Debug for Permissions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Rights")
+        f.write_str("Permissions")
     }
 }

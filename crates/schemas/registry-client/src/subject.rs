@@ -1,15 +1,15 @@
-//! The names of subjects. `:.east:orders-value` is `orders-value` in the context `.east`. Pure.
+//! Helpers for subject names and their context prefixes. `:.east:orders-value` is the subject `orders-value` in the context `.east`.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-/// A subject as a segment of a path, or as a value in a query. Those of Protobuf's imports have slashes.
+/// Percent-encodes a subject for a URL path segment or query value. The subjects of Protobuf imports contain slashes.
 pub(crate) fn escaped(subject: &str) -> PercentEncode<'_> {
     utf8_percent_encode(subject, RESERVED)
 }
 
-/// The prefix that names a subject's context, such as `:.east:`; empty for the default context.
+/// Returns a subject's context prefix, such as `:.east:`, or an empty string for the default context.
 pub(crate) fn context_of(subject: &str) -> &str {
     match subject.strip_prefix(":.").and_then(|rest| rest.find(':')) {
         None | Some(0) => "",
@@ -17,8 +17,8 @@ pub(crate) fn context_of(subject: &str) -> &str {
     }
 }
 
-/// The prefix of a context that is given as `east`, `.east` or `:.east:`.
-pub(crate) fn context_named(name: &str) -> String {
+/// Returns the subject prefix for a context name, which may be written as `east`, `.east` or `:.east:`.
+pub(crate) fn context_prefix(name: &str) -> String {
     let name = name.trim_matches(':');
     match name.strip_prefix('.').unwrap_or(name) {
         "" => String::new(),
@@ -26,7 +26,7 @@ pub(crate) fn context_named(name: &str) -> String {
     }
 }
 
-/// The full name of a subject that a schema in `context` refers to.
+/// Returns the context-qualified name of a subject that a schema in `context` refers to.
 pub(crate) fn qualified(context: &str, subject: &str) -> String {
     match subject.strip_prefix(":.:") {
         Some(in_default) => in_default.to_owned(),
@@ -40,10 +40,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contexts_are_prefixes() {
+    fn parses_and_applies_context_prefixes() {
         assert_eq!(["a", ":.:a", ":.east:a:b", ":.east"].map(context_of), ["", "", ":.east:", ""]);
         assert_eq!(
-            [".", "east", ".east", ":.east:"].map(context_named),
+            [".", "east", ".east", ":.east:"].map(context_prefix),
             ["", ":.east:", ":.east:", ":.east:"]
         );
         let referred = ["a", ":.:a", ":.west:a"].map(|subject| qualified(":.east:", subject));

@@ -1,4 +1,4 @@
-//! Carries requests to a registry, repeats those that may work later, and turns responses into values or errors.
+//! Sends requests to a registry, retries transient failures, and converts responses to values or errors.
 
 use std::{fmt, time::Duration};
 
@@ -19,19 +19,20 @@ const RETRY_BACKOFFS: [Backoff; 3] = [
 ];
 
 pub(crate) enum Transport {
-    /// The private API of Klamm's Kafka listener.
+    /// Reaches the cluster's own registry through a private API on Klamm's Kafka listener.
     Cluster(Client),
     Http(Box<Endpoint>),
 }
 
 #[derive(Deserialize)]
-struct Refusal {
+struct ErrorBody {
     error_code: u32,
     message: String,
 }
 
 impl Transport {
-    /// Sends a request. A deletion is sent once: repeated, it would fail although it has worked.
+    /// Sends a request and parses the JSON response. A DELETE is never retried, because the retry would fail if the first attempt
+    /// succeeded.
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -39,10 +40,10 @@ impl Transport {
         body: Bytes,
     ) -> Result<T, Error> {
         let (status, body) = self.send_with_retries(&method, target, body).await?;
-        self.read(status, &body)
+        self.parse_response(status, &body)
     }
 
-    /// Returns the status and the body of the last response.
+    /// Sends a request, retries transient failures, and returns the status and body of the last response.
     #[klamm_env::boxed]
     async fn send_with_retries(
         &self,
@@ -78,13 +79,13 @@ impl Transport {
         }
     }
 
-    fn read<T: DeserializeOwned>(&self, status: u16, body: &[u8]) -> Result<T, Error> {
+    fn parse_response<T: DeserializeOwned>(&self, status: u16, body: &[u8]) -> Result<T, Error> {
         if (200..300).contains(&status) {
             return serde_json::from_slice(if body.is_empty() { b"null" } else { body }).map_err(|error| {
                 Error::Unavailable(format!("{self} does not respond as a schema registry does: {error}"))
             });
         }
-        let refusal = serde_json::from_slice::<Refusal>(body).ok();
+        let refusal = serde_json::from_slice::<ErrorBody>(body).ok();
         let code = refusal.as_ref().map_or(status.into(), |refusal| refusal.error_code);
         let responded = |more: &str| format!("{self} responded with status {status}: {more}");
         let message = match (status, refusal) {

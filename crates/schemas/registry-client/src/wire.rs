@@ -1,17 +1,17 @@
-//! The JSON of Confluent's API. Fields that a registry leaves out or sets to null have their defaults.
+//! The JSON bodies of Confluent's API. Optional fields that a registry omits or sets to null take their default values.
 
 use klamm_schema::{InvalidSchema, SchemaType};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-/// A version that a schema refers to.
+/// A reference from a schema to a subject version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reference {
-    /// What the schema calls it.
+    /// The name under which the referring schema uses the reference, such as a Protobuf import path.
     pub name: String,
-    /// Its subject; without a context, one in the schema's own.
+    /// The referenced subject. Without a context prefix, it is in the referring schema's context.
     pub subject: String,
-    /// Its version.
+    /// The referenced version number.
     pub version: i32,
 }
 
@@ -19,24 +19,24 @@ pub struct Reference {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Definition {
-    /// The text.
+    /// The schema's text.
     pub schema: String,
-    /// The format's name; none is Avro.
+    /// The name of the schema format. `None` means Avro.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schema_type: Option<String>,
-    /// What it refers to.
+    /// The other schemas that this schema refers to.
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "Vec::is_empty")]
     pub references: Vec<Reference>,
-    /// Its tags and properties.
+    /// The schema's tags and properties.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metadata: Option<Value>,
-    /// The rules that clients apply to its records.
+    /// The rules that clients apply to records of this schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Value>,
 }
 
 impl Definition {
-    /// The name of its format.
+    /// Returns the name of the schema format, such as `AVRO`.
     pub fn type_name(&self) -> &str {
         self.schema_type.as_deref().unwrap_or(SchemaType::Avro.name())
     }
@@ -49,34 +49,34 @@ impl Definition {
 /// A version of a subject, as a registry stores it.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct SubjectVersion {
-    /// The subject, with its context.
+    /// The subject name, including its context prefix.
     pub subject: String,
     /// The version's number.
     pub version: i32,
     /// The schema's id.
     pub id: i32,
-    /// The schema's GUID, if the registry has such.
+    /// The schema's GUID, if the registry supports GUIDs.
     #[serde(default)]
     pub guid: Option<String>,
-    /// Whether it is soft-deleted.
+    /// Whether this version is soft-deleted.
     #[serde(default, deserialize_with = "or_default")]
     pub deleted: bool,
-    /// The schema.
+    /// The schema's text, format and references.
     #[serde(flatten)]
     pub definition: Definition,
 }
 
-/// Where a schema was registered.
+/// The registry's response to a schema registration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub struct Registered {
-    /// Its id.
+    /// The schema's id.
     pub id: i32,
-    /// Its version, unless the registry does not tell.
+    /// The schema's version in the subject, if the registry reports it.
     #[serde(default)]
     pub version: Option<i32>,
 }
 
-/// The result of a compatibility check.
+/// The registry's response to a compatibility check.
 #[derive(Deserialize)]
 pub(crate) struct Verdict {
     pub(crate) is_compatible: bool,
@@ -84,9 +84,9 @@ pub(crate) struct Verdict {
     pub(crate) messages: Vec<String>,
 }
 
-/// An entry of `/schemas`, without its text.
+/// One entry of the `/schemas` listing, without the schema's text.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-pub(crate) struct Listed {
+pub(crate) struct ListedSchema {
     subject: String,
     version: i32,
     pub(crate) id: i32,

@@ -1,7 +1,8 @@
-//! Judges pairs of schemas, for comparisons with other checkers. A line of the input is `{"type": "AVRO", "reader": "…", "writer": "…"}`,
-//! and may have `reader_imports` and `writer_imports`, as pairs of a name and a text in the order of their use, and
-//! `"lenient": true`. A line of the output is
-//! `{"reasons": […]}` or `{"invalid": "…"}`.
+//! Checks pairs of schemas for compatibility, so that the results can be compared with those of other checkers.
+//!
+//! Each input line is `{"type": "AVRO", "reader": "…", "writer": "…"}`. It may also have `"lenient": true`, and `reader_imports` and
+//! `writer_imports`, which list pairs of a name and a text in dependency order. Each output line is `{"reasons": […]}` or `{"invalid":
+//! "…"}`.
 
 use std::{error::Error, io, sync::Arc};
 
@@ -10,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 #[derive(Deserialize)]
-struct Pair {
+struct SchemaPair {
     r#type: String,
     reader: String,
     writer: String,
@@ -22,16 +23,16 @@ struct Pair {
     lenient: bool,
 }
 
-fn parse(kind: SchemaType, text: &str, named: Vec<(String, String)>) -> Result<Schema, InvalidSchema> {
+fn parse(kind: SchemaType, text: &str, import_texts: Vec<(String, String)>) -> Result<Schema, InvalidSchema> {
     let mut imports = Vec::new();
-    for (name, text) in named {
+    for (name, text) in import_texts {
         let schema = Arc::new(Schema::parse(kind, &text, imports.clone())?);
         imports.push(Import { name, schema });
     }
     Schema::parse(kind, text, imports)
 }
 
-fn judge(pair: Pair) -> Result<Vec<String>, InvalidSchema> {
+fn check_pair(pair: SchemaPair) -> Result<Vec<String>, InvalidSchema> {
     let kind = pair.r#type.parse()?;
     let reader = parse(kind, &pair.reader, pair.reader_imports)?;
     let writer = parse(kind, &pair.writer, pair.writer_imports)?;
@@ -44,7 +45,7 @@ fn judge(pair: Pair) -> Result<Vec<String>, InvalidSchema> {
 
 fn main() -> Result<(), Box<dyn Error>> {
     for line in io::stdin().lines() {
-        match judge(serde_json::from_str(&line?)?) {
+        match check_pair(serde_json::from_str(&line?)?) {
             Ok(reasons) => println!("{}", json!({ "reasons": reasons })),
             Err(invalid) => println!("{}", json!({ "invalid": invalid.0 })),
         }

@@ -1,7 +1,7 @@
-//! Apache Avro, with Apache's Java library as the reference for what is a schema, how it is printed, and what is compatible.
+//! Apache Avro. Apache's Java library is the reference for which schemas are valid, how they are printed, and which are compatible.
 //!
-//! A text becomes a JSON `tree`, gets its names resolved in `tidy`, and is parsed by `apache-avro` in `compile`, which makes a table of `types`.
-//! `check`, `decode`, `encode`, `compatibility` and `shape` work on that table.
+//! A schema's text is parsed as JSON (`tree`), its names are resolved (`tidy`), and `apache-avro` parses the result (`compile`) into a
+//! table of types (`types`). `check`, `decode`, `encode`, `compatibility` and `shape` work on that table.
 
 mod check;
 mod compatibility;
@@ -23,28 +23,28 @@ mod wire;
 use self::{print::Style, tidy::Tidier, types::Table};
 use crate::{InvalidSchema, Mismatch, Shape};
 
-pub(crate) struct Parsed {
+pub(crate) struct AvroSchema {
     text: Box<str>,
     normalized: Box<str>,
     table: Table,
-    /// The bytes of the text with its imports.
+    /// The total size of the schema's text and the texts of its imports.
     closure_bytes: usize,
 }
 
-impl Parsed {
-    /// `imports` has the name and text of all schemas that this one refers to, directly or not, each behind those that it needs.
+impl AvroSchema {
+    /// Parses a schema. `imports` holds the name and text of each schema that it refers to, directly or indirectly, in dependency order.
     pub(crate) fn new(text: &str, imports: &[(&str, &str)]) -> Result<Self, InvalidSchema> {
         let mut tidier = Tidier::default();
         let mut imported = Vec::new();
         for (name, text) in imports {
-            let in_import = |why| InvalidSchema(format!("the reference {name:.200}: {why}"));
+            let in_import = |error| InvalidSchema(format!("the reference {name:.200}: {error}"));
             imported.push(tidier.tidy(text).map_err(in_import)?);
         }
         let imported_names = tidier.defined().clone();
-        let own = tidier.tidy(text).map_err(|why| InvalidSchema(why.to_string()))?;
-        let table = compile::compile(&imported, &own)?;
+        let schema = tidier.tidy(text).map_err(|error| InvalidSchema(error.to_string()))?;
+        let table = compile::compile(&imported, &schema)?;
         let closure_bytes = text.len() + imports.iter().map(|(_, text)| text.len()).sum::<usize>();
-        let print = |style| print::print(&own, &imported_names, style).into();
+        let print = |style| print::print(&schema, &imported_names, style).into();
         Ok(Self { text: print(Style::Java), normalized: print(Style::Normalized), table, closure_bytes })
     }
 
@@ -56,7 +56,8 @@ impl Parsed {
         &self.text
     }
 
-    /// Java's equality of schemas sees neither the order of properties and aliases nor the spelling of names.
+    /// Returns the normalized text as the canonical form, because Java's schema equality ignores the order of properties and aliases, and
+    /// whether names are qualified.
     pub(crate) fn canonical(&self) -> String {
         self.normalized()
     }

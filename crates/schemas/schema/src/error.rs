@@ -13,13 +13,13 @@ pub struct Mismatch {
     /// The field, such as `items[2].price`; empty for the record as a whole.
     pub field: String,
     /// What is wrong with it.
-    pub why: String,
+    pub reason: String,
 }
 
 impl Mismatch {
     /// A mismatch of the value at hand.
     pub fn new(why: impl Into<String>) -> Self {
-        Self { field: String::new(), why: why.into() }
+        Self { field: String::new(), reason: why.into() }
     }
 
     /// The same, seen from the record or map that has the value under `name`.
@@ -39,8 +39,8 @@ impl Mismatch {
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.field.as_str() {
-            "" => f.write_str(&self.why),
-            field => write!(f, "field {}: {}", field.escape_debug(), self.why),
+            "" => f.write_str(&self.reason),
+            field => write!(f, "field {}: {}", field.escape_debug(), self.reason),
         }
     }
 }

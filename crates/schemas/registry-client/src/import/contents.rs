@@ -1,4 +1,4 @@
-//! Reads all that an import needs to know of a registry.
+//! Reads the versions, configurations and modes that an import needs from a registry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,12 @@ use crate::{
     wire::{Definition, SubjectVersion},
 };
 
-/// What a registry has.
+/// The subject versions and configurations of one registry.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
-    /// With the soft-deleted ones, sorted by subject and version.
+    /// All versions, including soft-deleted ones, sorted by subject and version.
     pub(super) versions: Vec<SubjectVersion>,
-    /// By subject or context; under none, the registry's own.
+    /// The configurations, keyed by subject or context. The key `None` holds the registry's global configuration.
     pub(super) configs: BTreeMap<Option<String>, Map<String, Value>>,
 }
 
@@ -28,14 +28,14 @@ impl Contents {
             api.for_each(&names, |api, subject| async move { api.versions(&subject, true).await }).await?;
         names.extend(api.contexts().await?);
         let mut configs: BTreeMap<_, _> =
-            settings(api, Setting::Config, names).await?.map(|(name, config)| (Some(name), config)).collect();
+            read_settings(api, Setting::Config, names).await?.map(|(name, config)| (Some(name), config)).collect();
         configs.extend(api.setting(Setting::Config, None, false).await?.map(|config| (None, config)));
         Ok(Self { versions: versions.into_iter().flatten().collect(), configs })
     }
 }
 
-/// The settings of those that have their own.
-async fn settings(
+/// Reads `setting` for each subject or context in `names`, and omits the names that only inherit it.
+async fn read_settings(
     api: &Api,
     setting: Setting,
     names: Vec<String>,
@@ -46,50 +46,52 @@ async fn settings(
     Ok(names.into_iter().zip(all).filter_map(|(name, own)| Some((name, own??))))
 }
 
-/// The modes of their own that the source's subjects have in the target. A subject may have one before its first version.
-pub(super) async fn modes(target: &Api, source: &Contents) -> Result<BTreeMap<String, String>, Error> {
+/// Returns the subject-level modes that the target registry has for the source's subjects. A subject can have a mode before it has a
+/// version.
+pub(super) async fn read_target_modes(target: &Api, source: &Contents) -> Result<BTreeMap<String, String>, Error> {
     let subjects: BTreeSet<_> = source.versions.iter().map(|version| version.subject.clone()).collect();
-    let all = settings(target, Setting::Mode, subjects.into_iter().collect()).await?;
+    let all = read_settings(target, Setting::Mode, subjects.into_iter().collect()).await?;
     Ok(all.filter_map(|(subject, own)| Some((subject, own.get("mode")?.as_str()?.to_owned()))).collect())
 }
 
-/// Whether two registries have the same schema in these versions. Each lays out its texts in its own way.
+/// Returns whether a source version and a target version have the same schema. Texts that differ are compared in normalized form, because
+/// each registry formats them in its own way.
 pub(super) async fn is_same_schema(
-    (source, their): (&RegistryClient, &SubjectVersion),
-    (target, our): (&RegistryClient, &SubjectVersion),
+    (source, source_version): (&RegistryClient, &SubjectVersion),
+    (target, target_version): (&RegistryClient, &SubjectVersion),
 ) -> Result<bool, Error> {
     let outline = |version: &SubjectVersion| {
         let references = version.definition.references.iter();
         let context = context_of(&version.subject);
         let references: BTreeSet<_> =
-            references.map(|to| (to.name.clone(), qualified(context, &to.subject), to.version)).collect();
+            references.map(|reference| (reference.name.clone(), qualified(context, &reference.subject), reference.version)).collect();
         let Definition { metadata, rule_set, .. } = &version.definition;
-        let attached = [metadata, rule_set].map(|value| value.as_ref().and_then(without_blanks));
+        let attached = [metadata, rule_set].map(|value| value.as_ref().and_then(without_empty_members));
         (version.definition.type_name().to_owned(), references, attached)
     };
-    if outline(their) != outline(our) {
+    if outline(source_version) != outline(target_version) {
         return Ok(false);
     }
-    if their.definition.schema == our.definition.schema {
+    if source_version.definition.schema == target_version.definition.schema {
         return Ok(true);
     }
-    let theirs = source.parse(&their.subject, their.definition.clone()).await;
-    match (theirs, target.parse(&our.subject, our.definition.clone()).await) {
-        (Ok(theirs), Ok(ours)) => Ok(theirs.normalized() == ours.normalized()),
+    let source_schema = source.parse(&source_version.subject, source_version.definition.clone()).await;
+    match (source_schema, target.parse(&target_version.subject, target_version.definition.clone()).await) {
+        (Ok(source_schema), Ok(target_schema)) => Ok(source_schema.normalized() == target_schema.normalized()),
         (Err(Error::Invalid(_)), _) | (_, Err(Error::Invalid(_))) => Ok(false),
         (Err(error), _) | (_, Err(error)) => Err(error),
     }
 }
 
-/// A value without the members that are null or empty, which some registries write and others leave out.
-fn without_blanks(value: &Value) -> Option<Value> {
+/// Removes null and empty members recursively, because some registries write them and others omit them. Returns `None` if nothing remains.
+fn without_empty_members(value: &Value) -> Option<Value> {
     match value {
         Value::Null => None,
         Value::Array(items) if items.is_empty() => None,
         Value::Object(members) => {
-            let kept =
-                members.iter().filter_map(|(name, value)| Some((name.clone(), without_blanks(value)?)));
-            Some(kept.collect::<Map<_, _>>()).filter(|kept| !kept.is_empty()).map(Value::Object)
+            let non_empty =
+                members.iter().filter_map(|(name, value)| Some((name.clone(), without_empty_members(value)?)));
+            Some(non_empty.collect::<Map<_, _>>()).filter(|non_empty| !non_empty.is_empty()).map(Value::Object)
         }
         other => Some(other.clone()),
     }

@@ -1,4 +1,4 @@
-//! Decides the steps of an import, and their order. Pure.
+//! Plans the steps of an import and their order. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -10,7 +10,7 @@ use crate::{
     wire::SubjectVersion,
 };
 
-/// A change of the target.
+/// One change that the import makes in the target registry.
 #[derive(Debug)]
 pub(super) enum Step {
     Copy(Box<SubjectVersion>),
@@ -18,7 +18,7 @@ pub(super) enum Step {
         subject: String,
         version: i32,
     },
-    /// Of a subject or a context, or of the registry.
+    /// Sets the configuration of a subject or context, or the global configuration if `name` is `None`.
     Configure {
         name: Option<String>,
         config: Map<String, Value>,
@@ -26,7 +26,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// The subject whose mode must allow it.
+    /// Returns the subject whose mode must permit this step, or `None` if the step configures a context or the whole registry.
     pub(super) fn subject(&self) -> Option<&str> {
         match self {
             Self::Copy(version) => Some(&version.subject),
@@ -39,42 +39,42 @@ impl Step {
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
-    /// The modes of their own that subjects get back.
+    /// The original subject-level modes in the target, which are restored after each subject is imported.
     pub(super) modes: BTreeMap<String, String>,
-    /// The subjects that an import which was killed has left in the mode IMPORT.
+    /// The subjects that an earlier, interrupted import left in IMPORT mode.
     pub(super) left_in_import: Vec<String>,
-    /// How many of the source's versions the target has.
+    /// The number of source versions that the target already has.
     pub(super) present: usize,
     pub(super) conflicts: Vec<String>,
     pub(super) notes: Vec<String>,
 }
 
 impl Plan {
-    /// `modes` are those that the source's subjects have in the target.
+    /// Plans the import of `source` into `target`. `modes` holds the target's subject-level modes for the source's subjects.
     pub(super) fn new(source: &Contents, target: &Contents, mut modes: BTreeMap<String, String>) -> Self {
         let left_in_import =
             modes.extract_if(.., |_, mode| mode == "IMPORT").map(|(subject, _)| subject).collect();
         let mut plan = Self { modes, left_in_import, ..Self::default() };
-        let (existing, references) = (index(&target.versions), references(&source.versions));
+        let (existing, references) = (index_by_version(&target.versions), referenced_indexes(&source.versions));
         let referred: BTreeSet<_> = references.iter().flatten().collect();
-        let mut last_deletions = Vec::new();
-        for at in order(&source.versions, &references) {
-            let their @ SubjectVersion { subject, version, id, .. } = &source.versions[at];
-            let our = existing.get(&(subject.as_str(), *version)).map(|at| &target.versions[*at]);
-            match our {
-                None => plan.steps.push(Step::Copy(Box::new(their.clone()))),
-                Some(our) if our.id == *id => plan.present += 1,
-                Some(our) => {
+        let mut deferred_deletions = Vec::new();
+        for position in import_order(&source.versions, &references) {
+            let source_version @ SubjectVersion { subject, version, id, .. } = &source.versions[position];
+            let target_version = existing.get(&(subject.as_str(), *version)).map(|position| &target.versions[*position]);
+            match target_version {
+                None => plan.steps.push(Step::Copy(Box::new(source_version.clone()))),
+                Some(target_version) if target_version.id == *id => plan.present += 1,
+                Some(target_version) => {
                     plan.conflicts.push(format!(
                         "version {version} of subject {subject} has id {id} in the source, and id {} here",
-                        our.id
+                        target_version.id
                     ));
                 }
             }
-            match (their.deleted, our.is_some_and(|our| our.deleted)) {
-                // At once if possible, because a later version may have the same schema.
+            match (source_version.deleted, target_version.is_some_and(|target_version| target_version.deleted)) {
+                // Delete the version right away unless another refers to it, because a later version may have the same schema.
                 (true, false) => {
-                    let steps = if referred.contains(&at) { &mut last_deletions } else { &mut plan.steps };
+                    let steps = if referred.contains(&position) { &mut deferred_deletions } else { &mut plan.steps };
                     steps.push(Step::SoftDelete { subject: subject.clone(), version: *version });
                 }
                 (false, true) => plan.notes.push(format!(
@@ -83,17 +83,17 @@ impl Plan {
                 _ => {}
             }
         }
-        plan.steps.extend(last_deletions.into_iter().rev());
-        // They come last: a configuration may change the schemas that are registered under it.
+        plan.steps.extend(deferred_deletions.into_iter().rev());
+        // Configurations are copied last, because a configuration may alter the schemas that are registered under it.
         for (name, config) in &source.configs {
-            let has = |(key, value): (&String, &Value)| {
+            let target_has = |(key, value): (&String, &Value)| {
                 target
                     .configs
                     .get(name)
-                    .and_then(|ours| ours.get(key))
-                    .map_or(*value == false, |ours| ours == value)
+                    .and_then(|target_value| target_value.get(key))
+                    .map_or(*value == false, |target_value| target_value == value)
             };
-            if !config.iter().all(has) {
+            if !config.iter().all(target_has) {
                 plan.steps.push(Step::Configure { name: name.clone(), config: config.clone() });
             }
         }
@@ -101,55 +101,56 @@ impl Plan {
     }
 }
 
-/// For each id that both registries have in one context, a version of the source's and one of the target's.
+/// Returns a source version and a target version for each schema id that both registries use in the same context.
 pub(super) fn shared_ids<'a>(
     source: &'a Contents,
     target: &'a Contents,
 ) -> Vec<(&'a SubjectVersion, &'a SubjectVersion)> {
     let key = |version: &'a SubjectVersion| (context_of(&version.subject), version.id);
-    let mut ours: HashMap<_, _> = target.versions.iter().map(|our| (key(our), our)).collect();
-    source.versions.iter().filter_map(|their| Some((their, ours.remove(&key(their))?))).collect()
+    let mut target_by_id: HashMap<_, _> = target.versions.iter().map(|target_version| (key(target_version), target_version)).collect();
+    source.versions.iter().filter_map(|source_version| Some((source_version, target_by_id.remove(&key(source_version))?))).collect()
 }
 
-fn index(versions: &[SubjectVersion]) -> HashMap<(&str, i32), usize> {
-    versions.iter().enumerate().map(|(at, one)| ((one.subject.as_str(), one.version), at)).collect()
+fn index_by_version(versions: &[SubjectVersion]) -> HashMap<(&str, i32), usize> {
+    versions.iter().enumerate().map(|(position, entry)| ((entry.subject.as_str(), entry.version), position)).collect()
 }
 
-/// For each version, the indexes of those that it refers to.
-fn references(versions: &[SubjectVersion]) -> Vec<Vec<usize>> {
-    let index = index(versions);
-    let of = |one: &SubjectVersion| {
-        let names = one
+/// Returns, for each version, the indexes of the versions that it refers to.
+fn referenced_indexes(versions: &[SubjectVersion]) -> Vec<Vec<usize>> {
+    let index = index_by_version(versions);
+    let indexes_of = |referrer: &SubjectVersion| {
+        let names = referrer
             .definition
             .references
             .iter()
-            .map(|to| (qualified(context_of(&one.subject), &to.subject), to.version));
+            .map(|reference| (qualified(context_of(&referrer.subject), &reference.subject), reference.version));
         names.filter_map(|(subject, version)| index.get(&(subject.as_str(), version)).copied()).collect()
     };
-    versions.iter().map(of).collect()
+    versions.iter().map(indexes_of).collect()
 }
 
-/// The indexes of the versions, each behind its references and its subject's earlier versions. Those in a cycle come last.
-fn order(versions: &[SubjectVersion], references: &[Vec<usize>]) -> Vec<usize> {
-    let (mut waits_for, mut dependents) = (vec![0_usize; versions.len()], vec![Vec::new(); versions.len()]);
-    for (at, referred) in references.iter().enumerate() {
+/// Sorts the versions topologically and returns their indexes. Each version follows its references and its subject's earlier versions.
+/// Versions in a reference cycle come last.
+fn import_order(versions: &[SubjectVersion], references: &[Vec<usize>]) -> Vec<usize> {
+    let (mut pending_dependencies, mut dependents) = (vec![0_usize; versions.len()], vec![Vec::new(); versions.len()]);
+    for (position, referred) in references.iter().enumerate() {
         let previous =
-            at.checked_sub(1).filter(|previous| versions[*previous].subject == versions[at].subject);
+            position.checked_sub(1).filter(|previous| versions[*previous].subject == versions[position].subject);
         for needed in referred.iter().copied().chain(previous) {
-            waits_for[at] += 1;
-            dependents[needed].push(at);
+            pending_dependencies[position] += 1;
+            dependents[needed].push(position);
         }
     }
-    // The lowest index first keeps the versions of a subject together, which saves changes of its mode.
-    let mut ready: BTreeSet<_> = (0..versions.len()).filter(|at| waits_for[*at] == 0).collect();
+    // Taking the lowest index first keeps the versions of a subject together, so the subject's mode is switched less often.
+    let mut ready: BTreeSet<_> = (0..versions.len()).filter(|position| pending_dependencies[*position] == 0).collect();
     let mut ordered = Vec::new();
-    while let Some(at) = ready.pop_first() {
-        ordered.push(at);
-        for dependent in &dependents[at] {
-            waits_for[*dependent] -= 1;
-            ready.extend((waits_for[*dependent] == 0).then_some(*dependent));
+    while let Some(position) = ready.pop_first() {
+        ordered.push(position);
+        for dependent in &dependents[position] {
+            pending_dependencies[*dependent] -= 1;
+            ready.extend((pending_dependencies[*dependent] == 0).then_some(*dependent));
         }
     }
-    ordered.extend((0..versions.len()).filter(|at| waits_for[*at] > 0));
+    ordered.extend((0..versions.len()).filter(|position| pending_dependencies[*position] > 0));
     ordered
 }

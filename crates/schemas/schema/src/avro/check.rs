@@ -1,4 +1,5 @@
-//! Walks over an encoded value without allocating. Values that take no bytes are counted, not visited, so the cost follows the input's length.
+//! Validates or skips an Avro-encoded value without allocating. Values that encode to zero bytes are counted instead of visited, so the
+//! cost is proportional to the input's length.
 
 use super::{
     logical, time,
@@ -7,36 +8,36 @@ use super::{
 };
 use crate::{Mismatch, limits::DEPTH_MAX};
 
-/// The values without bytes that a record may have, beyond one for each of its bytes.
-const HOLLOW_VALUES_MAX: u64 = 1 << 20;
+/// The maximum number of zero-size values in a record, in addition to one for each byte of the record.
+const ZERO_SIZE_VALUES_MAX: u64 = 1 << 20;
 
-/// Checks the encoding and the logical types.
+/// Checks that `body` is correctly encoded, and that the values of logical types are valid.
 pub(super) fn validate(table: &Table, body: &[u8]) -> Result<(), Mismatch> {
-    whole(table, body, true)
+    check_body(table, body, true)
 }
 
-/// Checks only the encoding.
-pub(super) fn well_formed(table: &Table, body: &[u8]) -> Result<(), Mismatch> {
-    whole(table, body, false)
+/// Checks that `body` is correctly encoded, and ignores logical types.
+pub(super) fn check_encoding(table: &Table, body: &[u8]) -> Result<(), Mismatch> {
+    check_body(table, body, false)
 }
 
-/// Moves over a value of a well-formed record.
+/// Advances `input` past one value of type `id`. The record must already be known to be well-formed.
 pub(super) fn skip(table: &Table, id: TypeId, input: &mut Cursor<'_>) -> Result<(), Mismatch> {
-    Checker { table, checks_logical: false, hollow_left: u64::MAX }.value(id, input, 0)
+    Checker { table, checks_logical: false, zero_size_values_left: u64::MAX }.value(id, input, 0)
 }
 
-fn whole(table: &Table, body: &[u8], checks_logical: bool) -> Result<(), Mismatch> {
-    let mut checker = Checker { table, checks_logical, hollow_left: HOLLOW_VALUES_MAX + body.len() as u64 };
+fn check_body(table: &Table, body: &[u8], checks_logical: bool) -> Result<(), Mismatch> {
+    let mut checker = Checker { table, checks_logical, zero_size_values_left: ZERO_SIZE_VALUES_MAX + body.len() as u64 };
     if table.is_raw() {
-        return checker.bytes(&table[table.root], body);
+        return checker.check_bytes(&table[table.root], body);
     }
     let mut input = Cursor(body);
     checker.value(table.root, &mut input, 0)?;
     input.finish()
 }
 
-/// The depth inside a record, an array, a map or a tagged union.
-pub(super) fn deeper(depth: usize) -> Result<usize, Mismatch> {
+/// Returns the nesting depth inside a record, array, map or tagged union, or an error if it would exceed `DEPTH_MAX`.
+pub(super) fn nested_depth(depth: usize) -> Result<usize, Mismatch> {
     if depth < DEPTH_MAX { Ok(depth + 1) } else { Err(too_deep()) }
 }
 
@@ -47,89 +48,89 @@ fn too_deep() -> Mismatch {
 struct Checker<'a> {
     table: &'a Table,
     checks_logical: bool,
-    hollow_left: u64,
+    zero_size_values_left: u64,
 }
 
 impl Checker<'_> {
     fn value(&mut self, id: TypeId, input: &mut Cursor<'_>, depth: usize) -> Result<(), Mismatch> {
         let table = self.table;
-        let of = &table[id];
-        match &of.kind {
+        let value_type = &table[id];
+        match &value_type.kind {
             Kind::Null => Ok(()),
             Kind::Boolean => input.boolean().map(drop),
-            Kind::Int => self.number(of, input.int()?.into()),
-            Kind::Long => self.number(of, input.long()?),
+            Kind::Int => self.check_number(value_type, input.int()?.into()),
+            Kind::Long => self.check_number(value_type, input.long()?),
             Kind::Float => input.take(4).map(drop),
             Kind::Double => input.take(8).map(drop),
-            Kind::Bytes => self.bytes(of, input.bytes()?),
-            Kind::String => self.bytes(of, input.string()?.as_bytes()),
-            Kind::Fixed(_, size) => self.bytes(of, input.take(*size)?),
-            Kind::Enum(of) => input.choice(&of.symbols.list, "symbol").map(drop),
+            Kind::Bytes => self.check_bytes(value_type, input.bytes()?),
+            Kind::String => self.check_bytes(value_type, input.string()?.as_bytes()),
+            Kind::Fixed(_, size) => self.check_bytes(value_type, input.take(*size)?),
+            Kind::Enum(enumeration) => input.choice(&enumeration.symbols.list, "symbol").map(drop),
             Kind::Union(branches) => {
                 let branch = *input.choice(branches, "branch")?;
                 let is_tagged = !table[branch].is_null() && table.is_tagged(branches);
-                self.value(branch, input, if is_tagged { deeper(depth)? } else { depth })
+                self.value(branch, input, if is_tagged { nested_depth(depth)? } else { depth })
             }
-            Kind::Array(items) => self.blocks(*items, false, input, deeper(depth)?),
-            Kind::Map(values) => self.blocks(*values, true, input, deeper(depth)?),
-            Kind::Record(record) => self.record(record, input, depth),
+            Kind::Array(items) => self.check_blocks(*items, false, input, nested_depth(depth)?),
+            Kind::Map(values) => self.check_blocks(*values, true, input, nested_depth(depth)?),
+            Kind::Record(record) => self.check_record(record, input, depth),
         }
     }
 
-    fn number(&self, of: &Type, number: i64) -> Result<(), Mismatch> {
-        match of.logical {
+    fn check_number(&self, value_type: &Type, number: i64) -> Result<(), Mismatch> {
+        match value_type.logical {
             Some(Logical::Time(unit)) if self.checks_logical => time::check_time(number, unit),
             _ => Ok(()),
         }
     }
 
-    fn bytes(&self, of: &Type, bytes: &[u8]) -> Result<(), Mismatch> {
-        match of.logical {
-            Some(logical) if self.checks_logical => logical::check_bytes(bytes, &of.kind, logical),
+    fn check_bytes(&self, value_type: &Type, bytes: &[u8]) -> Result<(), Mismatch> {
+        match value_type.logical {
+            Some(logical) if self.checks_logical => logical::check_bytes(bytes, &value_type.kind, logical),
             _ => Ok(()),
         }
     }
 
-    fn hollow(&mut self, hollow: Hollow, count: u64, depth: usize) -> Result<(), Mismatch> {
-        self.hollow_left =
-            self.hollow_left.checked_sub(hollow.values.saturating_mul(count)).ok_or_else(|| {
+    fn count_zero_size(&mut self, zero_size: Hollow, count: u64, depth: usize) -> Result<(), Mismatch> {
+        self.zero_size_values_left =
+            self.zero_size_values_left.checked_sub(zero_size.values.saturating_mul(count)).ok_or_else(|| {
                 Mismatch::new(format!(
-                    "the record has more than {HOLLOW_VALUES_MAX} values that take no bytes"
+                    "the record has more than {ZERO_SIZE_VALUES_MAX} values that take no bytes"
                 ))
             })?;
-        if depth + hollow.depth > DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
+        if depth + zero_size.depth > DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
     }
 
-    fn record(&mut self, record: &Record, input: &mut Cursor<'_>, depth: usize) -> Result<(), Mismatch> {
-        if let Some(hollow) = record.hollow {
-            self.hollow(hollow, 1, depth)?;
+    fn check_record(&mut self, record: &Record, input: &mut Cursor<'_>, depth: usize) -> Result<(), Mismatch> {
+        if let Some(zero_size) = record.hollow {
+            self.count_zero_size(zero_size, 1, depth)?;
         }
-        let depth = deeper(depth)?;
+        let depth = nested_depth(depth)?;
         for &position in &record.sized {
             self.value(record.fields[position].of, input, depth)
-                .map_err(|why| why.in_field(&record.field_names.list[position]))?;
+                .map_err(|error| error.in_field(&record.field_names.list[position]))?;
         }
         Ok(())
     }
 
-    fn blocks(
+    fn check_blocks(
         &mut self,
-        of: TypeId,
+        item_type: TypeId,
         has_keys: bool,
         input: &mut Cursor<'_>,
         depth: usize,
     ) -> Result<(), Mismatch> {
         let mut index = 0;
         while let Some(block) = input.block()? {
-            if let Some(hollow) = self.table[of].hollow().filter(|_| !has_keys) {
-                self.hollow(hollow, block.count, depth)?;
+            if let Some(zero_size) = self.table[item_type].hollow().filter(|_| !has_keys) {
+                self.count_zero_size(zero_size, block.count, depth)?;
             } else {
                 for _ in 0..block.count {
                     if has_keys {
                         let key = input.string()?;
-                        self.value(of, input, depth).map_err(|why| why.in_field(key))?;
+                        self.value(item_type, input, depth).map_err(|error| error.in_field(key))?;
                     } else {
-                        self.value(of, input, depth).map_err(|why| why.in_item(index))?;
+                        self.value(item_type, input, depth).map_err(|error| error.in_item(index))?;
                     }
                     index += 1;
                 }

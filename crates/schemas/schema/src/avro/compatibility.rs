@@ -1,7 +1,8 @@
-//! Whether a reader can read all that a writer can write, by the rules of Java's `SchemaCompatibility`: logical types do not count.
+//! Checks whether a reader schema can read all data of a writer schema, by the rules of Java's `SchemaCompatibility`, which ignore logical
+//! types.
 //!
-//! Each pair of a reader's and a writer's type is looked at once, without recursion. A pair fails by a fault of its own, or through the pairs
-//! that it consists of; what no failure reaches is compatible, which settles recursive types.
+//! The check builds a graph of (reader type, writer type) pairs, and examines each pair once, without recursion. A pair fails if it has a
+//! mismatch of its own, or if its child pairs fail. A pair that no failure propagates to is compatible, which also decides recursive types.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -11,17 +12,17 @@ use super::{
 };
 use crate::{Mismatch, limits::REASONS_MAX};
 
-/// The fields, symbols and branches that one check may compare.
+/// The maximum number of fields, symbols and union branches that one compatibility check compares.
 const STEPS_MAX: usize = 1 << 26;
-/// The pairs and faults that one check may keep.
+/// The maximum number of graph edges, mismatches and index entries that one compatibility check stores.
 const LINKS_MAX: usize = 1 << 20;
-/// The steps of a path that a reason shows, from its end.
+/// The maximum number of path steps in a reported incompatibility. A longer path is truncated at its start.
 const PATH_STEPS_MAX: usize = 50;
 
 pub(super) fn reasons(reader: &Table, writer: &Table) -> Vec<String> {
-    let (pairs, known, unions) = Default::default();
-    let mut graph = Graph { reader, writer, pairs, known, unions, steps: 0, links: 0 };
-    graph.pair(reader.root, writer.root);
+    let (pairs, pair_indexes, union_branches) = Default::default();
+    let mut graph = PairGraph { reader, writer, pairs, pair_indexes, union_branches, steps: 0, links: 0 };
+    graph.intern_pair(reader.root, writer.root);
     let mut next = 0;
     while next < graph.pairs.len() {
         graph.expand(next);
@@ -30,78 +31,79 @@ pub(super) fn reasons(reader: &Table, writer: &Table) -> Vec<String> {
         }
         next += 1;
     }
-    graph.spread_failures();
+    graph.propagate_failures();
     graph.report()
 }
 
-/// The way from a type to one inside it. The branch of a union adds nothing to a path.
+/// One step of the path from a type to a type nested in it. `Branch` (of a union) is not shown in the path.
 #[derive(Clone, Copy)]
-enum Step<'a> {
+enum PathStep<'a> {
     Field(&'a str),
     Items,
     Branch,
 }
 
-struct Pair<'a> {
+struct TypePair<'a> {
     reader: TypeId,
     writer: TypeId,
     faults: Vec<Mismatch>,
-    parts: Vec<(Step<'a>, usize)>,
-    /// The pairs that have this one as a part.
-    wholes: Vec<usize>,
-    /// The failures among its parts that it survives: a reader's union needs only one branch that fits.
-    spare_parts: usize,
+    children: Vec<(PathStep<'a>, usize)>,
+    /// The indexes of the pairs that have this pair as a child.
+    parents: Vec<usize>,
+    /// The number of children that may still fail before this pair fails. A reader's union needs only one compatible branch.
+    tolerated_failures: usize,
     has_failed: bool,
 }
 
-struct Graph<'a> {
+struct PairGraph<'a> {
     reader: &'a Table,
     writer: &'a Table,
-    pairs: Vec<Pair<'a>>,
-    known: HashMap<(TypeId, TypeId), usize>,
-    /// The branches of the reader's unions by their simple names and aliases. Those without a name are under the empty one.
-    unions: HashMap<TypeId, HashMap<&'a str, Vec<TypeId>>>,
+    pairs: Vec<TypePair<'a>>,
+    pair_indexes: HashMap<(TypeId, TypeId), usize>,
+    /// For each union of the reader, its branches indexed by simple name and alias. Unnamed branches are under the empty string.
+    union_branches: HashMap<TypeId, HashMap<&'a str, Vec<TypeId>>>,
     steps: usize,
     links: usize,
 }
 
-impl<'a> Graph<'a> {
-    fn pair(&mut self, reader: TypeId, writer: TypeId) -> usize {
-        *self.known.entry((reader, writer)).or_insert_with(|| {
-            let (faults, parts, wholes) = Default::default();
-            self.pairs.push(Pair {
+impl<'a> PairGraph<'a> {
+    fn intern_pair(&mut self, reader: TypeId, writer: TypeId) -> usize {
+        *self.pair_indexes.entry((reader, writer)).or_insert_with(|| {
+            let (faults, children, parents) = Default::default();
+            self.pairs.push(TypePair {
                 reader,
                 writer,
                 faults,
-                parts,
-                wholes,
-                spare_parts: 0,
+                children,
+                parents,
+                tolerated_failures: 0,
                 has_failed: false,
             });
             self.pairs.len() - 1
         })
     }
 
-    fn link(&mut self, whole: usize, step: Step<'a>, reader: TypeId, writer: TypeId) {
-        let part = self.pair(reader, writer);
-        self.pairs[whole].parts.push((step, part));
-        self.pairs[part].wholes.push(whole);
+    fn add_child(&mut self, parent: usize, step: PathStep<'a>, reader: TypeId, writer: TypeId) {
+        let child = self.intern_pair(reader, writer);
+        self.pairs[parent].children.push((step, child));
+        self.pairs[child].parents.push(parent);
         self.links += 1;
     }
 
-    fn fault(&mut self, at: usize, why: Mismatch) {
-        self.pairs[at].faults.push(why);
+    fn add_mismatch(&mut self, pair_index: usize, mismatch: Mismatch) {
+        self.pairs[pair_index].faults.push(mismatch);
         self.links += 1;
     }
 
-    /// The branches of a reader's union whose names may fit the writer's, so that two wide unions are not compared branch by branch.
-    fn candidates(&mut self, union: TypeId, branches: &[TypeId], writer: &Type) -> Vec<TypeId> {
-        let readers = self.reader;
-        let by_name = self.unions.entry(union).or_insert_with(|| {
+    /// Returns the branches of a reader's union whose name or alias may match the writer's type. The index avoids a quadratic comparison of
+    /// two wide unions.
+    fn candidate_branches(&mut self, union: TypeId, branches: &[TypeId], writer: &Type) -> Vec<TypeId> {
+        let reader_table = self.reader;
+        let by_name = self.union_branches.entry(union).or_insert_with(|| {
             let mut by_name: HashMap<_, Vec<_>> = HashMap::new();
             for &branch in branches {
-                let aliases = readers[branch].name().into_iter().flat_map(|name| &name.aliases);
-                for name in aliases.map(|alias| split(alias).1).chain([simple_name(&readers[branch])]) {
+                let aliases = reader_table[branch].name().into_iter().flat_map(|name| &name.aliases);
+                for name in aliases.map(|alias| split(alias).1).chain([simple_name(&reader_table[branch])]) {
                     let listed = by_name.entry(name).or_default();
                     if listed.last() != Some(&branch) {
                         listed.push(branch);
@@ -114,54 +116,54 @@ impl<'a> Graph<'a> {
         by_name.get(simple_name(writer)).cloned().unwrap_or_default()
     }
 
-    fn expand(&mut self, at: usize) {
-        let (readers, reader_id, writer_id) = (self.reader, self.pairs[at].reader, self.pairs[at].writer);
-        let (reader, writer) = (&readers[reader_id], &self.writer[writer_id]);
-        let mut why = None;
+    fn expand(&mut self, pair_index: usize) {
+        let (reader_table, reader_id, writer_id) = (self.reader, self.pairs[pair_index].reader, self.pairs[pair_index].writer);
+        let (reader, writer) = (&reader_table[reader_id], &self.writer[writer_id]);
+        let mut reason = None;
         match (&reader.kind, &writer.kind) {
             (_, Kind::Union(branches)) => {
-                branches.iter().for_each(|branch| self.link(at, Step::Branch, reader_id, *branch))
+                branches.iter().for_each(|branch| self.add_child(pair_index, PathStep::Branch, reader_id, *branch))
             }
             (Kind::Union(branches), _) => {
-                let branches = self.candidates(reader_id, branches, writer);
+                let branches = self.candidate_branches(reader_id, branches, writer);
                 self.steps += branches.len();
                 for &branch in branches
                     .iter()
-                    .filter(|id| matches(&readers[**id], writer) || readers[**id].promotes(writer))
+                    .filter(|id| matches_in_java(&reader_table[**id], writer) || reader_table[**id].promotes(writer))
                 {
-                    self.link(at, Step::Branch, branch, writer_id);
+                    self.add_child(pair_index, PathStep::Branch, branch, writer_id);
                 }
-                match self.pairs[at].parts.len() {
-                    0 => why = Some(format!("the reader's union has no branch for the writer's {writer}")),
-                    count => self.pairs[at].spare_parts = count - 1,
+                match self.pairs[pair_index].children.len() {
+                    0 => reason = Some(format!("the reader's union has no branch for the writer's {writer}")),
+                    count => self.pairs[pair_index].tolerated_failures = count - 1,
                 }
             }
             (Kind::Array(reader), Kind::Array(writer)) | (Kind::Map(reader), Kind::Map(writer)) => {
-                self.link(at, Step::Items, *reader, *writer);
+                self.add_child(pair_index, PathStep::Items, *reader, *writer);
             }
             (Kind::Record(_), Kind::Record(_))
             | (Kind::Enum(_), Kind::Enum(_))
             | (Kind::Fixed(..), Kind::Fixed(..))
-                if !matches(reader, writer) =>
+                if !matches_in_java(reader, writer) =>
             {
-                why = Some(format!(
+                reason = Some(format!(
                     "the reader's {reader} has neither the name of the writer's {writer} nor an alias for it"
                 ));
             }
-            (Kind::Record(reader), Kind::Record(writer)) => self.fields(at, reader, writer),
-            (Kind::Enum(reader), Kind::Enum(writer)) => why = self.symbols(reader, writer),
+            (Kind::Record(reader), Kind::Record(writer)) => self.compare_fields(pair_index, reader, writer),
+            (Kind::Enum(reader), Kind::Enum(writer)) => reason = self.compare_symbols(reader, writer),
             (Kind::Fixed(_, size), Kind::Fixed(_, written)) if size != written => {
-                why = Some(format!("the reader's {reader} has {size} bytes, and the writer's has {written}"));
+                reason = Some(format!("the reader's {reader} has {size} bytes, and the writer's has {written}"));
             }
             _ if reader.matches(writer) || reader.promotes(writer) => {}
-            _ => why = Some(format!("the reader's {reader} can't read the writer's {writer}")),
+            _ => reason = Some(format!("the reader's {reader} can't read the writer's {writer}")),
         }
-        if let Some(why) = why {
-            self.fault(at, Mismatch::new(why));
+        if let Some(reason) = reason {
+            self.add_mismatch(pair_index, Mismatch::new(reason));
         }
     }
 
-    fn fields(&mut self, at: usize, reader: &'a Record, writer: &Record) {
+    fn compare_fields(&mut self, pair_index: usize, reader: &'a Record, writer: &Record) {
         for (name, field) in reader.named_fields() {
             self.steps += 1 + field.aliases.len();
             match writer.source(name, field) {
@@ -169,25 +171,25 @@ impl<'a> Graph<'a> {
                     if field.aliases.iter().any(|alias| **alias == *name)
                         && writer.field_names.position(name).is_some() =>
                 {
-                    let why =
+                    let reason =
                         "the reader has the field's own name as an alias, which Java takes for two matches";
-                    self.fault(at, Mismatch::new(why).in_field(name));
+                    self.add_mismatch(pair_index, Mismatch::new(reason).in_field(name));
                 }
-                Ok(Some(source)) => self.link(at, Step::Field(name), field.of, writer.fields[source].of),
+                Ok(Some(source)) => self.add_child(pair_index, PathStep::Field(name), field.of, writer.fields[source].of),
                 Ok(None) if field.default.is_some() => {}
                 Ok(None) => {
-                    self.fault(
-                        at,
+                    self.add_mismatch(
+                        pair_index,
                         Mismatch::new("the writer lacks the field, and the reader has no default for it")
                             .in_field(name),
                     );
                 }
-                Err(error) => self.fault(at, Mismatch::new(error.to_string()).in_field(name)),
+                Err(error) => self.add_mismatch(pair_index, Mismatch::new(error.to_string()).in_field(name)),
             }
         }
     }
 
-    fn symbols(&mut self, reader: &Enum, writer: &Enum) -> Option<String> {
+    fn compare_symbols(&mut self, reader: &Enum, writer: &Enum) -> Option<String> {
         if reader.default.is_some() {
             return None;
         }
@@ -206,70 +208,72 @@ impl<'a> Graph<'a> {
         })
     }
 
-    fn spread_failures(&mut self) {
+    fn propagate_failures(&mut self) {
         let mut failed: Vec<_> =
-            (0..self.pairs.len()).filter(|at| !self.pairs[*at].faults.is_empty()).collect();
-        while let Some(at) = failed.pop() {
-            self.pairs[at].has_failed = true;
-            for whole in std::mem::take(&mut self.pairs[at].wholes) {
-                match &mut self.pairs[whole].spare_parts {
-                    0 => failed.push(whole),
+            (0..self.pairs.len()).filter(|pair_index| !self.pairs[*pair_index].faults.is_empty()).collect();
+        while let Some(pair_index) = failed.pop() {
+            self.pairs[pair_index].has_failed = true;
+            for parent in std::mem::take(&mut self.pairs[pair_index].parents) {
+                match &mut self.pairs[parent].tolerated_failures {
+                    0 => failed.push(parent),
                     spare => *spare -= 1,
                 }
             }
         }
     }
 
-    /// The faults behind the failure of the first pair. A record is reported once, at its shortest path; other types at each field.
+    /// Returns the mismatches that made the root pair fail, each with its path. A record type is reported once, at its shortest path. Other
+    /// types are reported at each field that uses them.
     fn report(&self) -> Vec<String> {
         let mut reasons = Vec::new();
-        // A visit has a pair, and the step to it from an earlier visit.
-        let mut visits = vec![(0, Step::Branch, 0)];
-        let mut open: VecDeque<usize> = self.pairs[0].has_failed.then_some(0).into_iter().collect();
+        // Each visit is (pair index, step from the parent visit, index of the parent visit).
+        let mut visits = vec![(0, PathStep::Branch, 0)];
+        let mut queue: VecDeque<usize> = self.pairs[0].has_failed.then_some(0).into_iter().collect();
         let mut seen = HashSet::new();
-        while let Some(visit) = open.pop_front().filter(|_| reasons.len() < REASONS_MAX) {
-            let at = visits[visit].0;
-            let pair = &self.pairs[at];
+        while let Some(visit) = queue.pop_front().filter(|_| reasons.len() < REASONS_MAX) {
+            let pair_index = visits[visit].0;
+            let pair = &self.pairs[pair_index];
             let is_record = matches!(self.writer[pair.writer].kind, Kind::Record(_));
             if (is_record && !matches!(self.reader[pair.reader].kind, Kind::Union(_))
                 || visits.len() > LINKS_MAX)
-                && !seen.insert(at)
+                && !seen.insert(pair_index)
             {
                 continue;
             }
             reasons.extend(
-                pair.faults.iter().take(REASONS_MAX).map(|fault| located(fault.clone(), &visits, visit)),
+                pair.faults.iter().take(REASONS_MAX).map(|fault| format_with_path(fault.clone(), &visits, visit)),
             );
-            for &(step, part) in pair.parts.iter().filter(|(_, part)| self.pairs[*part].has_failed) {
-                open.push_back(visits.len());
-                visits.push((part, step, visit));
+            for &(step, child) in pair.children.iter().filter(|(_, child)| self.pairs[*child].has_failed) {
+                queue.push_back(visits.len());
+                visits.push((child, step, visit));
             }
         }
         reasons
     }
 }
 
-fn simple_name(of: &Type) -> &str {
-    of.name().map_or("", |name| split(&name.full).1)
+fn simple_name(value_type: &Type) -> &str {
+    value_type.name().map_or("", |name| split(&name.full).1)
 }
 
-/// Java's checker does not follow an alias from a namespace to a name without one, as in `.Old`.
-fn matches(reader: &Type, writer: &Type) -> bool {
+/// Like `Type::matches`, except that an alias from a namespaced type to a name without a namespace, such as `.Old`, does not match, because
+/// Java's checker ignores such aliases.
+fn matches_in_java(reader: &Type, writer: &Type) -> bool {
     reader.matches(writer) && {
         let ((space, simple), (writer_space, writer_simple)) = (split(reader.label()), split(writer.label()));
         simple == writer_simple || space.is_empty() || !writer_space.is_empty()
     }
 }
 
-fn located(mut fault: Mismatch, visits: &[(usize, Step<'_>, usize)], mut visit: usize) -> String {
+fn format_with_path(mut fault: Mismatch, visits: &[(usize, PathStep<'_>, usize)], mut visit: usize) -> String {
     for _ in 0..PATH_STEPS_MAX {
-        let (_, step, before) = visits[visit];
+        let (_, step, parent) = visits[visit];
         fault = match step {
-            Step::Field(name) => fault.in_field(name),
-            Step::Items => fault.in_field("[]"),
-            Step::Branch => fault,
+            PathStep::Field(name) => fault.in_field(name),
+            PathStep::Items => fault.in_field("[]"),
+            PathStep::Branch => fault,
         };
-        visit = before;
+        visit = parent;
     }
     match (visit, fault.field.is_empty()) {
         (0, true) => format!("at the top level: {fault}"),

@@ -1,7 +1,7 @@
-//! Has `apache-avro` parse tidy schemas, and makes a table of the result.
+//! Parses tidied schemas (see `tidy`) with `apache-avro`, and converts the result to a table of types.
 //!
-//! The library gets only the structure. Defaults, aliases and logical types are read from the tidy JSON, since its rules for them are not
-//! Java's, and it copies a whole type for each alias.
+//! The library receives only the structure of the types. Defaults, aliases and logical types are read from the tidied JSON instead, because
+//! the library's rules for them differ from Java's, and because it copies a whole type for each alias.
 
 use std::collections::HashMap;
 
@@ -15,30 +15,31 @@ use super::{
 };
 use crate::InvalidSchema;
 
-pub(super) fn compile(imports: &[Json], own: &Json) -> Result<Table, InvalidSchema> {
+pub(super) fn compile(imports: &[Json], root_schema: &Json) -> Result<Table, InvalidSchema> {
     names::accept_java_names();
-    // The library imports only named types. As fields of one record, schemas of any type see each other's names.
-    let all = || imports.iter().chain([own]);
+    // The library can import only named types. Wrapping all schemas as fields of one record lets schemas of any type use each other's
+    // names.
+    let all = || imports.iter().chain([root_schema]);
     let fields = all().enumerate().map(|(index, schema)| field_structure(&format!("s{index}"), schema));
     let mut outer = json!({"type": "record", "name": "schemas"});
     outer["fields"] = fields.collect();
-    let parsed = Schema::parse(outer).map_err(|why| InvalidSchema(format!("{:.1000}", why.to_string())))?;
-    let Schema::Record(parsed) = parsed else { return Err(unexpected(own)) };
+    let parsed = Schema::parse(outer).map_err(|error| InvalidSchema(format!("{:.1000}", error.to_string())))?;
+    let Schema::Record(parsed) = parsed else { return Err(unsupported_type(root_schema)) };
     let mut compiler = Compiler::default();
     let mut root = 0;
     for (field, json) in parsed.fields.iter().zip(all()) {
-        root = compiler.schema(&field.schema, json)?;
+        root = compiler.compile_type(&field.schema, json)?;
     }
     compiler.types.shrink_to_fit();
     Ok(Table { types: compiler.types, root })
 }
 
-fn structure(json: &Json) -> Value {
+fn strip_to_structure(json: &Json) -> Value {
     match json {
         Json::Null | Json::Bool(_) => Value::Null,
         Json::Number(digits) => digits.parse::<u64>().map_or(Value::Null, Value::from),
         Json::String(text) => text.as_str().into(),
-        Json::Array(items) => items.iter().map(structure).collect(),
+        Json::Array(items) => items.iter().map(strip_to_structure).collect(),
         Json::Object(members) => {
             let is_enum = json.text("type") == Some("enum");
             members
@@ -53,15 +54,15 @@ fn member_structure(key: &str, value: &Json, is_enum: bool) -> Option<Value> {
     let field = |field: &Json| Some(field_structure(field.text("name")?, field.get("type")?));
     match key {
         "type" if value.as_str() == Some("error") => Some("record".into()),
-        "type" | "name" | "items" | "values" | "size" | "symbols" => Some(structure(value)),
-        "default" if is_enum => Some(structure(value)),
+        "type" | "name" | "items" | "values" | "size" | "symbols" => Some(strip_to_structure(value)),
+        "default" if is_enum => Some(strip_to_structure(value)),
         "fields" => value.items().iter().map(field).collect(),
         _ => None,
     }
 }
 
 fn field_structure(name: &str, schema: &Json) -> Value {
-    [("name", name.into()), ("type", structure(schema))].into_iter().collect()
+    [("name", name.into()), ("type", strip_to_structure(schema))].into_iter().collect()
 }
 
 #[derive(Default)]
@@ -72,13 +73,13 @@ struct Compiler {
 }
 
 impl Compiler {
-    fn schema(&mut self, schema: &Schema, json: &Json) -> Result<TypeId, InvalidSchema> {
-        let inner = |key| json.get(key).ok_or_else(|| unexpected(json));
+    fn compile_type(&mut self, schema: &Schema, json: &Json) -> Result<TypeId, InvalidSchema> {
+        let inner = |key| json.get(key).ok_or_else(|| unsupported_type(json));
         let kind = match schema {
             Schema::Ref { name } => {
-                return self.named.get(name.as_ref()).copied().ok_or_else(|| unexpected(json));
+                return self.named.get(name.as_ref()).copied().ok_or_else(|| unsupported_type(json));
             }
-            Schema::Record(record) => return self.record(record, json),
+            Schema::Record(record) => return self.compile_record(record, json),
             Schema::Null => Kind::Null,
             Schema::Boolean => Kind::Boolean,
             Schema::Int => Kind::Int,
@@ -87,12 +88,12 @@ impl Compiler {
             Schema::Double => Kind::Double,
             Schema::Bytes => Kind::Bytes,
             Schema::String => Kind::String,
-            Schema::Array(array) => Kind::Array(self.schema(&array.items, inner("items")?)?),
-            Schema::Map(map) => Kind::Map(self.schema(&map.types, inner("values")?)?),
+            Schema::Array(array) => Kind::Array(self.compile_type(&array.items, inner("items")?)?),
+            Schema::Map(map) => Kind::Map(self.compile_type(&map.types, inner("values")?)?),
             Schema::Union(union) => {
                 let branches = union.variants().iter().zip(json.items());
                 Kind::Union(
-                    branches.map(|(branch, json)| self.schema(branch, json)).collect::<Result<_, _>>()?,
+                    branches.map(|(branch, json)| self.compile_type(branch, json)).collect::<Result<_, _>>()?,
                 )
             }
             Schema::Fixed(fixed) => Kind::Fixed(Box::new(name(fixed.name.as_ref(), json)), fixed.size),
@@ -101,13 +102,14 @@ impl Compiler {
                 symbols: Names::new(parsed.symbols.iter()),
                 default: parsed.default.as_deref().map(Box::from),
             })),
-            _ => return Err(unexpected(json)),
+            _ => return Err(unsupported_type(json)),
         };
-        self.add(Type { logical: logical::of(&kind, json), kind })
+        self.intern(Type { logical: logical::from_schema(&kind, json), kind })
     }
 
-    /// A name may be defined again in the same way, as when two imports each have their own copy of a type.
-    fn add(&mut self, new: Type) -> Result<TypeId, InvalidSchema> {
+    /// Adds a type to the table unless it is already there, and returns its id. A name may be redefined identically, as when two imports
+    /// each contain a copy of the same type.
+    fn intern(&mut self, new: Type) -> Result<TypeId, InvalidSchema> {
         let next = self.types.len();
         let id = match new.name() {
             Some(name) => *self.named.entry(name.full.clone()).or_insert(next),
@@ -121,7 +123,7 @@ impl Compiler {
         Ok(id)
     }
 
-    fn record(&mut self, parsed: &RecordSchema, json: &Json) -> Result<TypeId, InvalidSchema> {
+    fn compile_record(&mut self, parsed: &RecordSchema, json: &Json) -> Result<TypeId, InvalidSchema> {
         let mut record = Box::new(Record {
             name: name(parsed.name.as_ref(), json),
             field_names: Names::default(),
@@ -130,30 +132,30 @@ impl Compiler {
             hollow: None,
         });
         let as_type = |record| Type { kind: Kind::Record(record), logical: None };
-        // Its fields may refer to it.
+        // Reserve the record's id before its fields are compiled, because they may refer to the record.
         let reserved = if self.named.contains_key(&record.name.full) {
             None
         } else {
-            Some(self.add(as_type(record.clone()))?)
+            Some(self.intern(as_type(record.clone()))?)
         };
-        let (mut fields, mut sized, mut hollow) = (Vec::new(), Vec::new(), Hollow { values: 0, depth: 1 });
+        let (mut fields, mut sized, mut zero_size) = (Vec::new(), Vec::new(), Hollow { values: 0, depth: 1 });
         for (field, json) in parsed.fields.iter().zip(json.list("fields")) {
-            let of = self.schema(&field.schema, json.get("type").ok_or_else(|| unexpected(json))?)?;
-            match self.types[of].hollow() {
+            let type_id = self.compile_type(&field.schema, json.get("type").ok_or_else(|| unsupported_type(json))?)?;
+            match self.types[type_id].hollow() {
                 Some(Hollow { values, depth }) => {
-                    hollow = Hollow {
-                        values: hollow.values.saturating_add(values),
-                        depth: hollow.depth.max(depth + 1),
+                    zero_size = Hollow {
+                        values: zero_size.values.saturating_add(values),
+                        depth: zero_size.depth.max(depth + 1),
                     };
                 }
                 None => sized.push(fields.len()),
             }
-            fields.push(Field { of, default: json.get("default").cloned(), aliases: aliases(json) });
+            fields.push(Field { of: type_id, default: json.get("default").cloned(), aliases: aliases(json) });
         }
-        hollow.values = hollow.values.saturating_add(sized.is_empty().into());
+        zero_size.values = zero_size.values.saturating_add(sized.is_empty().into());
         record.field_names = Names::new(parsed.fields.iter().map(|field| &field.name));
-        (record.fields, record.sized, record.hollow) = (fields.into(), sized.into(), Some(hollow));
-        let Some(id) = reserved else { return self.add(as_type(record)) };
+        (record.fields, record.sized, record.hollow) = (fields.into(), sized.into(), Some(zero_size));
+        let Some(id) = reserved else { return self.intern(as_type(record)) };
         self.types[id] = as_type(record);
         Ok(id)
     }
@@ -170,6 +172,6 @@ fn aliases(json: &Json) -> Box<[Box<str>]> {
     aliases
 }
 
-fn unexpected(json: &Json) -> InvalidSchema {
+fn unsupported_type(json: &Json) -> InvalidSchema {
     InvalidSchema(format!("the type {:.200} is not supported", json.to_string()))
 }

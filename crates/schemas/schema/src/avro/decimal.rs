@@ -1,4 +1,4 @@
-//! Exact decimal numbers, between JSON's digits and Avro's two's complement.
+//! Exact decimal numbers, converted between JSON's digits and Avro's two's complement bytes.
 
 use std::fmt;
 
@@ -6,28 +6,28 @@ use num_bigint::BigInt;
 
 use crate::Mismatch;
 
-/// The digits of one value. Converting takes time in their square.
+/// The maximum number of digits in one decimal. Conversion time is quadratic in the number of digits.
 const DIGITS_MAX: usize = 1000;
-/// The bytes of a number with that many digits.
+/// The size in bytes of a number with `DIGITS_MAX` digits.
 const BYTES_MAX: usize = 416;
 
-/// `digits` divided by ten to the power of `scale`.
+/// A decimal number whose value is `digits` divided by ten to the power of `scale`.
 pub(super) struct Decimal {
     is_negative: bool,
-    /// Without leading zeros, so none for zero.
+    /// The unscaled digits without leading zeros. The string is empty for zero.
     digits: String,
     pub(super) scale: i64,
 }
 
 impl Decimal {
-    /// From a number of JSON.
+    /// Parses a JSON number.
     pub(super) fn parse(number: &str) -> Result<Self, Mismatch> {
         let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
         let exponent: i32 = exponent.parse().map_err(|_| Mismatch::new("the exponent is out of range"))?;
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let digits = [whole, fraction].concat().trim_start_matches(['-', '0']).to_owned();
         if digits.len() > DIGITS_MAX {
-            return Err(too_long());
+            return Err(too_many_digits());
         }
         Ok(Self {
             is_negative: number.starts_with('-'),
@@ -37,15 +37,15 @@ impl Decimal {
     }
 
     pub(super) fn from_bytes(bytes: &[u8], scale: i64) -> Result<Self, Mismatch> {
-        let number = match significant(bytes) {
-            bytes if bytes.len() > BYTES_MAX => return Err(too_long()),
+        let number = match trim_sign_extension(bytes) {
+            bytes if bytes.len() > BYTES_MAX => return Err(too_many_digits()),
             bytes => small(bytes)
                 .map_or_else(|| BigInt::from_signed_bytes_be(bytes).to_string(), |small| small.to_string()),
         };
         Ok(Self { scale, ..Self::parse(&number)? })
     }
 
-    /// The same value with another scale.
+    /// Returns the same value with the given scale. Fails if that would drop nonzero digits, or need more than `DIGITS_MAX` digits.
     pub(super) fn rescaled(mut self, scale: u32) -> Result<Self, Mismatch> {
         let length = self.digits.len() as i64 + i64::from(scale) - self.scale;
         if !self.digits.is_empty() {
@@ -53,20 +53,20 @@ impl Decimal {
                 return Err(Mismatch::new(format!("{self} has more than {scale} digits behind the point")));
             }
             let length =
-                usize::try_from(length).ok().filter(|length| *length <= DIGITS_MAX).ok_or_else(too_long)?;
+                usize::try_from(length).ok().filter(|length| *length <= DIGITS_MAX).ok_or_else(too_many_digits)?;
             self.digits = format!("{:0<length$.length$}", self.digits);
         }
         Ok(Self { scale: scale.into(), ..self })
     }
 
-    pub(super) fn within(self, precision: u32) -> Result<Self, Mismatch> {
+    pub(super) fn check_precision(self, precision: u32) -> Result<Self, Mismatch> {
         if self.digits.len() > precision as usize {
             return Err(Mismatch::new(format!("{self} has more digits than the precision of {precision}")));
         }
         Ok(self)
     }
 
-    /// The digits as an integer, in as few bytes as possible.
+    /// Returns the unscaled value as a big-endian two's complement integer, in as few bytes as possible.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let magnitude: BigInt = self.digits.parse().unwrap_or_default();
         (if self.is_negative { -magnitude } else { magnitude }).to_signed_bytes_be()
@@ -90,34 +90,35 @@ impl fmt::Display for Decimal {
     }
 }
 
-/// Checks that a number has no more digits than `precision`. It allocates only for a number of over 128 bits that is near that bound.
+/// Checks that a two's complement number has at most `precision` digits. A valid number causes an allocation only if it exceeds 128 bits
+/// and is close to the limit.
 pub(super) fn check(bytes: &[u8], precision: u32) -> Result<(), Mismatch> {
-    let (bytes, digits_max) = (significant(bytes), (precision as usize).min(DIGITS_MAX));
-    let surely_fits = match small(bytes) {
+    let (bytes, digits_max) = (trim_sign_extension(bytes), (precision as usize).min(DIGITS_MAX));
+    let surely_fits = match to_i128(bytes) {
         Some(number) => number.unsigned_abs().checked_ilog10().is_none_or(|log| log < precision),
-        None => digits_of(bytes.len()) < digits_max as f64,
+        None => digit_capacity(bytes.len()) < digits_max as f64,
     };
-    if surely_fits { Ok(()) } else { Decimal::from_bytes(bytes, 0)?.within(precision).map(drop) }
+    if surely_fits { Ok(()) } else { Decimal::from_bytes(bytes, 0)?.check_precision(precision).map(drop) }
 }
 
-/// The decimal logarithm of the greatest number in so many bytes.
-pub(super) fn digits_of(bytes: usize) -> f64 {
+/// Returns the base-10 logarithm of the largest two's complement number that fits in `bytes` bytes.
+pub(super) fn digit_capacity(bytes: usize) -> f64 {
     (bytes as f64 * 8.0 - 1.0) * std::f64::consts::LOG10_2
 }
 
-/// Without the bytes that only repeat the sign.
-fn significant(mut bytes: &[u8]) -> &[u8] {
+/// Removes the leading bytes of a two's complement number that only extend its sign.
+fn trim_sign_extension(mut bytes: &[u8]) -> &[u8] {
     while let [0, 0..0x80, ..] | [0xff, 0x80..=0xff, ..] = bytes {
         bytes = &bytes[1..];
     }
     bytes
 }
 
-fn small(bytes: &[u8]) -> Option<i128> {
+fn to_i128(bytes: &[u8]) -> Option<i128> {
     let sign = if matches!(bytes, [0x80..=0xff, ..]) { -1 } else { 0 };
     (bytes.len() <= 16).then(|| bytes.iter().fold(sign, |number, byte| (number << 8) | i128::from(*byte)))
 }
 
-fn too_long() -> Mismatch {
+fn too_many_digits() -> Mismatch {
     Mismatch::new(format!("the number has more than {DIGITS_MAX} digits"))
 }

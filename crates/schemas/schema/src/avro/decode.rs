@@ -1,22 +1,22 @@
-//! A record as JSON, resolved from the writer's schema to the reader's by the specification. A value that the reader's type could hold only
-//! rounded is an error.
+//! Decodes an Avro record to JSON, with the specification's schema resolution from the writer's schema to the reader's. A value that the
+//! reader's type can't represent exactly is an error.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::Serialize;
 
 use super::{
-    check::{self, deeper},
+    check::{self, nested_depth},
     encode, logical,
     types::{Enum, Field, Kind, Record, Table, Type, TypeId},
     wire::{self, Cursor},
 };
 use crate::{Mismatch, limits::JSON_BYTES_MAX};
 
-/// The aliases and branches that may be compared for one record.
+/// The maximum number of aliases and union branches that are compared while one record is resolved.
 const COMPARISONS_MAX: usize = 1 << 26;
 
 pub(super) fn decode(writer: &Table, reader: &Table, body: &[u8]) -> Result<String, Mismatch> {
-    check::well_formed(writer, body)?;
+    check::check_encoding(writer, body)?;
     let mut framed = Vec::new();
     if writer.is_raw() {
         wire::put_bytes(&mut framed, body);
@@ -25,7 +25,7 @@ pub(super) fn decode(writer: &Table, reader: &Table, body: &[u8]) -> Result<Stri
     let mut decoder =
         Decoder { writer, reader, out: Vec::with_capacity(body.len() * 2 + 64), comparisons: 0 };
     decoder.value(writer.root, reader.root, &mut input, 0)?;
-    String::from_utf8(decoder.out).map_err(|why| Mismatch::new(why.to_string()))
+    String::from_utf8(decoder.out).map_err(|error| Mismatch::new(error.to_string()))
 }
 
 struct Decoder<'a> {
@@ -48,17 +48,17 @@ impl Decoder<'_> {
             from = *input.choice(branches, "branch")?;
         }
         match (&writer[from].kind, &reader[to].kind) {
-            (_, Kind::Union(branches)) => self.union(from, branches, input, depth),
+            (_, Kind::Union(branches)) => self.decode_union(from, branches, input, depth),
             _ if !self.is_same(from, to)
                 && !reader[to].matches(&writer[from])
                 && !reader[to].promotes(&writer[from]) =>
             {
-                Err(unreadable(&writer[from], &reader[to]))
+                Err(type_mismatch(&writer[from], &reader[to]))
             }
-            (Kind::Record(from), Kind::Record(to)) => self.record(from, to, input, deeper(depth)?),
-            (Kind::Array(from), Kind::Array(to)) => self.blocks(*from, *to, false, input, deeper(depth)?),
-            (Kind::Map(from), Kind::Map(to)) => self.blocks(*from, *to, true, input, deeper(depth)?),
-            (Kind::Enum(from), Kind::Enum(to)) => self.symbol(from, to, input),
+            (Kind::Record(from), Kind::Record(to)) => self.decode_record(from, to, input, nested_depth(depth)?),
+            (Kind::Array(from), Kind::Array(to)) => self.decode_blocks(*from, *to, false, input, nested_depth(depth)?),
+            (Kind::Map(from), Kind::Map(to)) => self.decode_blocks(*from, *to, true, input, nested_depth(depth)?),
+            (Kind::Enum(from), Kind::Enum(to)) => self.decode_symbol(from, to, input),
             _ => self.scalar(&writer[from], &reader[to], input),
         }?;
         if self.out.len() > JSON_BYTES_MAX {
@@ -77,7 +77,7 @@ impl Decoder<'_> {
     }
 
     fn put(&mut self, value: &(impl Serialize + ?Sized)) -> Result<(), Mismatch> {
-        serde_json::to_writer(&mut self.out, value).map_err(|why| Mismatch::new(why.to_string()))
+        serde_json::to_writer(&mut self.out, value).map_err(|error| Mismatch::new(error.to_string()))
     }
 
     fn put_json(&mut self, json: &str) -> Result<(), Mismatch> {
@@ -90,7 +90,7 @@ impl Decoder<'_> {
         self.put_json(":")
     }
 
-    fn union(
+    fn decode_union(
         &mut self,
         from: TypeId,
         branches: &[TypeId],
@@ -116,11 +116,11 @@ impl Decoder<'_> {
         }
         self.out.push(b'{');
         self.put_key(reader[to].label())?;
-        self.value(from, to, input, deeper(depth)?)?;
+        self.value(from, to, input, nested_depth(depth)?)?;
         self.put_json("}")
     }
 
-    fn record(
+    fn decode_record(
         &mut self,
         from: &Record,
         to: &Record,
@@ -128,21 +128,21 @@ impl Decoder<'_> {
         depth: usize,
     ) -> Result<(), Mismatch> {
         self.out.push(b'{');
-        // Where each of the writer's fields begins, for those that `input` has passed.
+        // The start positions of the writer's fields that `input` has already passed. The reader may need them in another order.
         let mut starts = Vec::new();
         let is_same = std::ptr::eq(from, to);
         for (position, (name, field)) in to.named_fields().enumerate() {
             self.out.extend((position > 0).then_some(b','));
             self.put_key(name)?;
-            let done = if is_same {
+            let result = if is_same {
                 self.value(field.of, field.of, input, depth)
             } else {
                 self.field(from, (name, field), &mut starts, input, depth)
             };
-            done.map_err(|why| why.in_field(name))?;
+            result.map_err(|error| error.in_field(name))?;
         }
         if !is_same {
-            self.skip_to(from, from.fields.len(), &mut starts, input)?;
+            self.skip_to_field(from, from.fields.len(), &mut starts, input)?;
         }
         self.put_json("}")
     }
@@ -157,17 +157,17 @@ impl Decoder<'_> {
     ) -> Result<(), Mismatch> {
         self.comparisons += to.aliases.len();
         let Some(source) = from.source(name, to).map_err(|error| Mismatch::new(error.to_string()))? else {
-            return self.default(to, depth);
+            return self.decode_default(to, depth);
         };
-        if let Some(mut passed) = starts.get(source).copied() {
-            return self.value(from.fields[source].of, to.of, &mut passed, depth);
+        if let Some(mut earlier_input) = starts.get(source).copied() {
+            return self.value(from.fields[source].of, to.of, &mut earlier_input, depth);
         }
-        self.skip_to(from, source, starts, input)?;
+        self.skip_to_field(from, source, starts, input)?;
         starts.push(*input);
         self.value(from.fields[source].of, to.of, input, depth)
     }
 
-    fn skip_to<'b>(
+    fn skip_to_field<'b>(
         &self,
         from: &Record,
         position: usize,
@@ -181,19 +181,19 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn default(&mut self, field: &Field, depth: usize) -> Result<(), Mismatch> {
+    fn decode_default(&mut self, field: &Field, depth: usize) -> Result<(), Mismatch> {
         let Some(default) = &field.default else {
             return Err(Mismatch::new("the writer lacks the field, and the reader has no default for it"));
         };
-        let (encoded, steps) = encode::default(self.reader, field.of, default)?;
+        let (encoded, steps) = encode::encode_default(self.reader, field.of, default)?;
         self.comparisons += steps;
         let writer = std::mem::replace(&mut self.writer, self.reader);
-        let done = self.value(field.of, field.of, &mut Cursor(&encoded), depth);
+        let result = self.value(field.of, field.of, &mut Cursor(&encoded), depth);
         self.writer = writer;
-        done
+        result
     }
 
-    fn blocks(
+    fn decode_blocks(
         &mut self,
         from: TypeId,
         to: TypeId,
@@ -209,9 +209,9 @@ impl Decoder<'_> {
                 if has_keys {
                     let key = input.string()?;
                     self.put_key(key)?;
-                    self.value(from, to, input, depth).map_err(|why| why.in_field(key))?;
+                    self.value(from, to, input, depth).map_err(|error| error.in_field(key))?;
                 } else {
-                    self.value(from, to, input, depth).map_err(|why| why.in_item(index))?;
+                    self.value(from, to, input, depth).map_err(|error| error.in_item(index))?;
                 }
                 index += 1;
             }
@@ -219,7 +219,7 @@ impl Decoder<'_> {
         self.put_json(if has_keys { "}" } else { "]" })
     }
 
-    fn symbol(&mut self, from: &Enum, to: &Enum, input: &mut Cursor<'_>) -> Result<(), Mismatch> {
+    fn decode_symbol(&mut self, from: &Enum, to: &Enum, input: &mut Cursor<'_>) -> Result<(), Mismatch> {
         let symbol = input.choice(&from.symbols.list, "symbol")?;
         match to.symbols.position(symbol).map(|_| symbol).or(to.default.as_ref()) {
             Some(symbol) => self.put(symbol),
@@ -233,28 +233,28 @@ impl Decoder<'_> {
         match (&from.kind, &to.kind) {
             (Kind::Null, _) => self.put_json("null"),
             (Kind::Boolean, _) => self.put(&input.boolean()?),
-            (Kind::Int | Kind::Long, _) => self.integer(input.long()?, from, to),
-            (Kind::Float, Kind::Float) => self.float(f32::from_le_bytes(input.array()?)),
-            (Kind::Float, _) => self.float(f64::from(f32::from_le_bytes(input.array()?))),
-            (Kind::Double, _) => self.float(f64::from_le_bytes(input.array()?)),
+            (Kind::Int | Kind::Long, _) => self.put_integer(input.long()?, from, to),
+            (Kind::Float, Kind::Float) => self.put_float(f32::from_le_bytes(input.array()?)),
+            (Kind::Float, _) => self.put_float(f64::from(f32::from_le_bytes(input.array()?))),
+            (Kind::Double, _) => self.put_float(f64::from_le_bytes(input.array()?)),
             (Kind::Bytes | Kind::String, Kind::String) => self.put(input.string()?),
-            (Kind::Bytes | Kind::String, _) => self.bytes(input.bytes()?, from, to),
-            (Kind::Fixed(_, size), Kind::Fixed(_, wanted)) if size == wanted => {
-                self.bytes(input.take(*size)?, from, to)
+            (Kind::Bytes | Kind::String, _) => self.decode_bytes(input.bytes()?, from, to),
+            (Kind::Fixed(_, size), Kind::Fixed(_, reader_size)) if size == reader_size => {
+                self.decode_bytes(input.take(*size)?, from, to)
             }
             _ => Err(Mismatch::new(format!("the reader's {to} has another size than the writer's"))),
         }
     }
 
-    fn integer(&mut self, number: i64, from: &Type, to: &Type) -> Result<(), Mismatch> {
+    fn put_integer(&mut self, number: i64, from: &Type, to: &Type) -> Result<(), Mismatch> {
         match (&to.kind, to.logical) {
             (_, Some(reader)) => self.put_json(&logical::number_to_json(
                 number,
-                logical::meaning(from.logical, reader)?,
+                logical::effective_type(from.logical, reader)?,
                 reader,
             )?),
-            (Kind::Float, _) if number as f32 as i128 == i128::from(number) => self.float(number as f32),
-            (Kind::Double, _) if number as f64 as i128 == i128::from(number) => self.float(number as f64),
+            (Kind::Float, _) if number as f32 as i128 == i128::from(number) => self.put_float(number as f32),
+            (Kind::Double, _) if number as f64 as i128 == i128::from(number) => self.put_float(number as f64),
             (Kind::Float | Kind::Double, _) => {
                 Err(Mismatch::new(format!("the reader's {to} can't hold {number} exactly")))
             }
@@ -262,7 +262,7 @@ impl Decoder<'_> {
         }
     }
 
-    fn float(&mut self, number: impl Serialize + Into<f64> + Copy) -> Result<(), Mismatch> {
+    fn put_float(&mut self, number: impl Serialize + Into<f64> + Copy) -> Result<(), Mismatch> {
         match number.into() {
             f64::INFINITY => self.put("Infinity"),
             f64::NEG_INFINITY => self.put("-Infinity"),
@@ -271,11 +271,11 @@ impl Decoder<'_> {
         }
     }
 
-    fn bytes(&mut self, bytes: &[u8], from: &Type, to: &Type) -> Result<(), Mismatch> {
+    fn decode_bytes(&mut self, bytes: &[u8], from: &Type, to: &Type) -> Result<(), Mismatch> {
         match to.logical {
             Some(reader) => self.put_json(&logical::bytes_to_json(
                 bytes,
-                logical::meaning(from.logical, reader)?,
+                logical::effective_type(from.logical, reader)?,
                 reader,
             )?),
             None => self.put(&STANDARD.encode(bytes)),
@@ -283,6 +283,6 @@ impl Decoder<'_> {
     }
 }
 
-fn unreadable(from: &Type, to: &Type) -> Mismatch {
+fn type_mismatch(from: &Type, to: &Type) -> Mismatch {
     Mismatch::new(format!("the reader's {to} can't read the writer's {from}"))
 }

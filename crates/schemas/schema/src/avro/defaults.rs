@@ -1,5 +1,5 @@
-//! Checks the defaults of fields by Java's rules: a default may fit any branch of a union, and any string passes for an enum, a fixed or
-//! bytes. Registries hold such defaults; one that has no encoding fails where it is used.
+//! Validates the default values of fields by Java's rules: a default may match any branch of a union, and any string is accepted for an
+//! enum, a fixed or bytes. Existing registries contain such defaults. A default that can't be encoded fails only when it is used.
 
 use super::{
     tree::Json,
@@ -7,24 +7,24 @@ use super::{
 };
 use crate::InvalidSchema;
 
-/// The values that may be tried for each byte of the schema. Unions of records make the same value be tried many times.
+/// The budget of validation steps for each byte of the schema. With unions of records, the same value is tried many times.
 const STEPS_PER_BYTE: usize = 64;
 
 pub(super) fn check(table: &Table, schema_bytes: usize) -> Result<(), InvalidSchema> {
-    let mut checker = Checker { table, steps_left: schema_bytes * STEPS_PER_BYTE };
-    for each in &table.types {
-        let Kind::Record(record) = &each.kind else { continue };
+    let mut checker = DefaultChecker { table, steps_left: schema_bytes * STEPS_PER_BYTE };
+    for record_type in &table.types {
+        let Kind::Record(record) = &record_type.kind else { continue };
         for (name, field) in record.named_fields() {
             let Some(default) = field.default.as_ref().filter(|default| !checker.fits(field.of, default))
             else {
                 continue;
             };
-            let why = match checker.steps_left {
+            let reason = match checker.steps_left {
                 0 => "takes too many steps to check".to_owned(),
                 _ => format!("does not fit the type {}", table[field.of]),
             };
             return Err(InvalidSchema(format!(
-                "field {name:.200} of {each}: the default, {}, {why}",
+                "field {name:.200} of {record_type}: the default, {}, {reason}",
                 default.brief()
             )));
         }
@@ -32,12 +32,12 @@ pub(super) fn check(table: &Table, schema_bytes: usize) -> Result<(), InvalidSch
     Ok(())
 }
 
-struct Checker<'a> {
+struct DefaultChecker<'a> {
     table: &'a Table,
     steps_left: usize,
 }
 
-impl Checker<'_> {
+impl DefaultChecker<'_> {
     fn spend(&mut self, steps: usize) -> bool {
         self.steps_left = self.steps_left.saturating_sub(steps);
         self.steps_left > 0
@@ -58,8 +58,8 @@ impl Checker<'_> {
             (Kind::Float | Kind::Double, Json::String(text)) => {
                 self.spend(text.len()) && text.parse::<f64>().is_ok()
             }
-            (Kind::Array(of), Json::Array(items)) => items.iter().all(|item| self.fits(*of, item)),
-            (Kind::Map(of), Json::Object(members)) => members.iter().all(|(_, value)| self.fits(*of, value)),
+            (Kind::Array(item_type), Json::Array(items)) => items.iter().all(|item| self.fits(*item_type, item)),
+            (Kind::Map(value_type), Json::Object(members)) => members.iter().all(|(_, value)| self.fits(*value_type, value)),
             (Kind::Union(branches), _) => {
                 self.spend(branches.len()) && branches.iter().any(|branch| self.fits(*branch, value))
             }

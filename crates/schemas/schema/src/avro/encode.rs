@@ -1,9 +1,10 @@
-//! A record from JSON. What `decode` writes always has its own meaning; other forms of a union's value count only if they have just one.
+//! Encodes JSON as an Avro record. JSON in the form that `decode` produces always encodes to the same value. Other forms of a union value
+//! are accepted only if they are unambiguous.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::{
-    check::deeper,
+    check::nested_depth,
     decimal::Decimal,
     logical::{self, expected},
     time,
@@ -13,8 +14,8 @@ use super::{
 };
 use crate::{Mismatch, limits::JSON_BYTES_MAX};
 
-/// The steps that a record may take, beyond those for each of its bytes. Trying the branches of nested unions, and defaults that are made
-/// of other defaults, take more steps than the input has bytes.
+/// The base budget of steps for encoding one record, to which `STEPS_PER_BYTE` is added for each input byte. Trying the branches of nested
+/// unions, and expanding defaults that contain other defaults, can take more steps than the input has bytes.
 const STEPS_MAX: usize = 1 << 20;
 const STEPS_PER_BYTE: usize = 64;
 
@@ -24,21 +25,22 @@ pub(super) fn encode(table: &Table, json: &str) -> Result<Vec<u8>, Mismatch> {
     }
     let value = Json::parse(json, Dialect::Strict).map_err(|error| Mismatch::new(error.to_string()))?;
     let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEPS_MAX + json.len() * STEPS_PER_BYTE };
-    encoder.value(table.root, &value, Form::Input, 0)?;
+    encoder.value(table.root, &value, JsonForm::Input, 0)?;
     if table.is_raw() { Ok(Cursor(&encoder.out).bytes()?.to_vec()) } else { Ok(encoder.out) }
 }
 
-/// A field's default, and the steps that it took.
-pub(super) fn default(table: &Table, id: TypeId, default: &Json) -> Result<(Vec<u8>, usize), Mismatch> {
+/// Encodes a field's default value. Returns the encoded bytes and the number of steps used.
+pub(super) fn encode_default(table: &Table, id: TypeId, default: &Json) -> Result<(Vec<u8>, usize), Mismatch> {
     let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEPS_MAX };
-    encoder.value(id, default, Form::Default, 0).map_err(in_default)?;
+    encoder.value(id, default, JsonForm::Default, 0).map_err(unusable_default)?;
     Ok((encoder.out, STEPS_MAX - encoder.steps_left))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum JsonForm {
     Input,
-    /// As in a schema: without logical types, with a character for each byte, and a union's value is of the first branch that fits.
+    /// The JSON form of a default value in a schema: logical types are ignored, bytes are a string with one character for each byte, and a
+    /// union value belongs to the first branch that accepts it.
     Default,
 }
 
@@ -62,47 +64,47 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn value(&mut self, id: TypeId, json: &Json, form: Form, depth: usize) -> Result<(), Mismatch> {
+    fn value(&mut self, id: TypeId, json: &Json, form: JsonForm, depth: usize) -> Result<(), Mismatch> {
         self.spend(if let Json::String(text) | Json::Number(text) = json { 1 + text.len() / 16 } else { 1 })?;
-        let of = &self.table[id];
-        match (&of.kind, json) {
-            (Kind::Union(branches), _) => return self.union(branches, json, form, depth),
+        let value_type = &self.table[id];
+        match (&value_type.kind, json) {
+            (Kind::Union(branches), _) => return self.encode_union(branches, json, form, depth),
             (Kind::Record(record), Json::Object(members)) => {
-                return self.record(record, members, form, deeper(depth)?);
+                return self.encode_record(record, members, form, nested_depth(depth)?);
             }
-            (Kind::Array(of), Json::Array(items)) => {
-                let depth = deeper(depth)?;
+            (Kind::Array(item_type), Json::Array(items)) => {
+                let depth = nested_depth(depth)?;
                 put_count(&mut self.out, items.len());
                 for (index, item) in items.iter().enumerate() {
-                    self.value(*of, item, form, depth).map_err(|why| why.in_item(index))?;
+                    self.value(*item_type, item, form, depth).map_err(|error| error.in_item(index))?;
                 }
                 self.out.extend((!items.is_empty()).then_some(0));
             }
-            (Kind::Map(of), Json::Object(members)) => {
-                let depth = deeper(depth)?;
+            (Kind::Map(entry_type), Json::Object(members)) => {
+                let depth = nested_depth(depth)?;
                 put_count(&mut self.out, members.len());
                 for (key, value) in members {
                     self.spend(key.len() / 16)?;
                     put_bytes(&mut self.out, key.as_bytes());
-                    self.value(*of, value, form, depth).map_err(|why| why.in_field(key))?;
+                    self.value(*entry_type, value, form, depth).map_err(|error| error.in_field(key))?;
                 }
                 self.out.extend((!members.is_empty()).then_some(0));
             }
-            _ => scalar(&mut self.out, of, json, form)?,
+            _ => encode_scalar(&mut self.out, value_type, json, form)?,
         }
         Ok(())
     }
 
-    fn record(
+    fn encode_record(
         &mut self,
         record: &Record,
         members: &[(String, Json)],
-        form: Form,
+        form: JsonForm,
         depth: usize,
     ) -> Result<(), Mismatch> {
         self.spend(members.len() + record.fields.len() / 16)?;
         let values = record.arrange(members);
-        if form == Form::Input
+        if form == JsonForm::Input
             && values.iter().flatten().count() < members.len()
             && let Some((name, _)) =
                 members.iter().find(|(name, _)| record.field_names.position(name).is_none())
@@ -112,26 +114,26 @@ impl Encoder<'_> {
             );
         }
         for ((name, field), value) in record.named_fields().zip(values) {
-            let done = match (value, &field.default) {
+            let result = match (value, &field.default) {
                 (Some(value), _) => self.value(field.of, value, form, depth),
-                // Only the outermost default is named in an error.
-                (None, Some(default)) if form == Form::Default => self.value(field.of, default, form, depth),
+                // An error mentions the default only once, at the outermost level.
+                (None, Some(default)) if form == JsonForm::Default => self.value(field.of, default, form, depth),
                 (None, Some(default)) => {
-                    self.value(field.of, default, Form::Default, depth).map_err(in_default)
+                    self.value(field.of, default, JsonForm::Default, depth).map_err(unusable_default)
                 }
                 (None, None) => Err(Mismatch::new("it is missing, and has no default")),
             };
-            done.map_err(|why| why.in_field(name))?;
+            result.map_err(|error| error.in_field(name))?;
         }
         Ok(())
     }
 
-    /// Writes a value as one branch, or leaves the output as it was.
-    fn branch(
+    /// Encodes a value as the given union branch. On failure, the output is left unchanged.
+    fn encode_branch(
         &mut self,
         (index, id): (usize, TypeId),
         json: &Json,
-        form: Form,
+        form: JsonForm,
         depth: usize,
     ) -> Result<(), Mismatch> {
         let start = self.out.len();
@@ -139,40 +141,41 @@ impl Encoder<'_> {
         self.value(id, json, form, depth).inspect_err(|_| self.out.truncate(start))
     }
 
-    fn union(&mut self, branches: &[TypeId], json: &Json, form: Form, depth: usize) -> Result<(), Mismatch> {
+    fn encode_union(&mut self, branches: &[TypeId], json: &Json, form: JsonForm, depth: usize) -> Result<(), Mismatch> {
         self.spend(branches.len() / 16)?;
         let table = self.table;
         let is_null = matches!(json, Json::Null);
         let mut candidates =
             branches.iter().copied().enumerate().filter(|(_, id)| table[*id].is_null() == is_null);
         let tagged = match json.members() {
-            [(label, inner)] if form == Form::Input => {
+            [(label, inner)] if form == JsonForm::Input => {
                 candidates.clone().find(|(_, id)| table[*id].label() == label).map(|branch| (branch, inner))
             }
             _ => None,
         };
         if is_null || !table.is_tagged(branches) {
-            let branch = candidates.next().ok_or_else(|| no_branch(table, branches, json))?;
-            return match (self.branch(branch, json, form, depth), tagged) {
-                (Err(_), Some((branch, inner))) => self.branch(branch, inner, form, depth),
-                (done, _) => done,
+            let branch = candidates.next().ok_or_else(|| no_matching_branch(table, branches, json))?;
+            return match (self.encode_branch(branch, json, form, depth), tagged) {
+                (Err(_), Some((branch, inner))) => self.encode_branch(branch, inner, form, depth),
+                (result, _) => result,
             };
         }
-        let depth = deeper(depth)?;
-        match tagged.map(|(branch, inner)| self.branch(branch, inner, form, depth)) {
+        let depth = nested_depth(depth)?;
+        match tagged.map(|(branch, inner)| self.encode_branch(branch, inner, form, depth)) {
             Some(Ok(())) => Ok(()),
-            Some(Err(why)) => self.plain(branches, json, form, depth).map_err(|_| why),
-            None => self.plain(branches, json, form, depth),
+            Some(Err(error)) => self.encode_untagged(branches, json, form, depth).map_err(|_| error),
+            None => self.encode_untagged(branches, json, form, depth),
         }
     }
 
-    /// Writes a value that does not name its branch.
-    fn plain(&mut self, branches: &[TypeId], json: &Json, form: Form, depth: usize) -> Result<(), Mismatch> {
+    /// Encodes a union value that is not wrapped in its branch's name. Input must match exactly one branch, and a default uses the first
+    /// match.
+    fn encode_untagged(&mut self, branches: &[TypeId], json: &Json, form: JsonForm, depth: usize) -> Result<(), Mismatch> {
         let (table, mut chosen) = (self.table, None);
         for (index, &id) in branches.iter().enumerate() {
-            if self.branch((index, id), json, form, depth).is_err() {
+            if self.encode_branch((index, id), json, form, depth).is_err() {
                 self.spend(1)?;
-            } else if form == Form::Default {
+            } else if form == JsonForm::Default {
                 return Ok(());
             } else if let Some(first) = chosen.replace(table[id].label()) {
                 let second = table[id].label();
@@ -181,36 +184,36 @@ impl Encoder<'_> {
                 )));
             }
         }
-        chosen.map(drop).ok_or_else(|| no_branch(table, branches, json))
+        chosen.map(drop).ok_or_else(|| no_matching_branch(table, branches, json))
     }
 }
 
-fn scalar(out: &mut Vec<u8>, of: &Type, json: &Json, form: Form) -> Result<(), Mismatch> {
-    let logical = of.logical.filter(|_| form == Form::Input);
-    match (&of.kind, json) {
+fn encode_scalar(out: &mut Vec<u8>, value_type: &Type, json: &Json, form: JsonForm) -> Result<(), Mismatch> {
+    let logical = value_type.logical.filter(|_| form == JsonForm::Input);
+    match (&value_type.kind, json) {
         (Kind::Null, Json::Null) => {}
         (Kind::Boolean, Json::Bool(value)) => out.push((*value).into()),
-        (Kind::Int | Kind::Long, _) => put_long(out, integer(of, logical, json)?),
-        (Kind::Float, _) => out.extend(float::<f32>(of, json, form)?.to_le_bytes()),
-        (Kind::Double, _) => out.extend(float::<f64>(of, json, form)?.to_le_bytes()),
-        (Kind::Bytes | Kind::String, _) => put_bytes(out, &bytes(of, logical, json, form)?),
+        (Kind::Int | Kind::Long, _) => put_long(out, parse_integer(value_type, logical, json)?),
+        (Kind::Float, _) => out.extend(parse_float::<f32>(value_type, json, form)?.to_le_bytes()),
+        (Kind::Double, _) => out.extend(parse_float::<f64>(value_type, json, form)?.to_le_bytes()),
+        (Kind::Bytes | Kind::String, _) => put_bytes(out, &parse_bytes(value_type, logical, json, form)?),
         (Kind::Fixed(_, size), _) if *size > JSON_BYTES_MAX => return Err(too_large()),
-        (Kind::Fixed(_, size), _) => match bytes(of, logical, json, form)? {
+        (Kind::Fixed(_, size), _) => match parse_bytes(value_type, logical, json, form)? {
             bytes if bytes.len() == *size => out.extend(bytes),
-            bytes => return Err(Mismatch::new(format!("{of} has {size} bytes, not {}", bytes.len()))),
+            bytes => return Err(Mismatch::new(format!("{value_type} has {size} bytes, not {}", bytes.len()))),
         },
-        (Kind::Enum(known), Json::String(symbol)) => {
+        (Kind::Enum(enumeration), Json::String(symbol)) => {
             put_count(
                 out,
-                known.symbols.position(symbol).ok_or_else(|| expected(format!("a symbol of {of}"), json))?,
+                enumeration.symbols.position(symbol).ok_or_else(|| expected(format!("a symbol of {value_type}"), json))?,
             );
         }
-        _ => return Err(expected(of, json)),
+        _ => return Err(expected(value_type, json)),
     }
     Ok(())
 }
 
-fn integer(of: &Type, logical: Option<Logical>, json: &Json) -> Result<i64, Mismatch> {
+fn parse_integer(value_type: &Type, logical: Option<Logical>, json: &Json) -> Result<i64, Mismatch> {
     let number = match (json, logical) {
         (Json::Number(digits), _) => digits
             .parse()
@@ -220,63 +223,64 @@ fn integer(of: &Type, logical: Option<Logical>, json: &Json) -> Result<i64, Mism
         _ => None,
     };
     let number = number
-        .filter(|number| of.kind == Kind::Long || i32::try_from(*number).is_ok())
-        .ok_or_else(|| expected(of, json))?;
+        .filter(|number| value_type.kind == Kind::Long || i32::try_from(*number).is_ok())
+        .ok_or_else(|| expected(value_type, json))?;
     if let Some(Logical::Time(unit)) = logical {
         time::check_time(number, unit)?;
     }
     Ok(number)
 }
 
-/// A fraction becomes the nearest value. An integer must stay the same, and nothing may become zero or infinite.
-fn float<F>(of: &Type, json: &Json, form: Form) -> Result<F, Mismatch>
+/// Parses a float or double. A fraction is rounded to the nearest value. Fails if an integer would be rounded, or if a number would
+/// underflow to zero or overflow to infinity.
+fn parse_float<F>(value_type: &Type, json: &Json, form: JsonForm) -> Result<F, Mismatch>
 where
     F: std::str::FromStr + std::fmt::Display + Into<f64> + Copy,
 {
     let text = match json {
         Json::Number(digits) => digits,
         Json::String(text)
-            if form == Form::Default || matches!(&**text, "NaN" | "Infinity" | "-Infinity") =>
+            if form == JsonForm::Default || matches!(&**text, "NaN" | "Infinity" | "-Infinity") =>
         {
             text
         }
-        _ => return Err(expected(of, json)),
+        _ => return Err(expected(value_type, json)),
     };
-    let number: F = text.parse().map_err(|_| expected(of, json))?;
+    let number: F = text.parse().map_err(|_| expected(value_type, json))?;
     let wide: f64 = number.into();
-    let is_kept = match text.split(['e', 'E']).next() {
-        _ if form == Form::Default || json.as_str().is_some() => true,
+    let is_representable = match text.split(['e', 'E']).next() {
+        _ if form == JsonForm::Default || json.as_str().is_some() => true,
         Some(mantissa) if wide == 0.0 => mantissa.trim_matches(['-', '0', '.']).is_empty(),
         _ if text.contains(['.', 'e', 'E']) => wide.is_finite(),
         _ => number.to_string() == *text || format!("{wide:.0}") == *text,
     };
-    if is_kept { Ok(number) } else { Err(Mismatch::new(format!("a {of} can't hold {text:.50}"))) }
+    if is_representable { Ok(number) } else { Err(Mismatch::new(format!("a {value_type} can't hold {text:.50}"))) }
 }
 
-fn bytes(of: &Type, logical: Option<Logical>, json: &Json, form: Form) -> Result<Vec<u8>, Mismatch> {
+fn parse_bytes(value_type: &Type, logical: Option<Logical>, json: &Json, form: JsonForm) -> Result<Vec<u8>, Mismatch> {
     match (logical, json, form) {
-        (Some(logical), ..) => logical::bytes_from_json(json, &of.kind, logical),
-        (_, Json::String(text), _) if of.kind == Kind::String => Ok(text.as_bytes().to_vec()),
-        (_, Json::String(text), Form::Input) => {
+        (Some(logical), ..) => logical::bytes_from_json(json, &value_type.kind, logical),
+        (_, Json::String(text), _) if value_type.kind == Kind::String => Ok(text.as_bytes().to_vec()),
+        (_, Json::String(text), JsonForm::Input) => {
             STANDARD.decode(text).map_err(|_| expected("bytes in Base64", json))
         }
-        (_, Json::String(text), Form::Default) => text
+        (_, Json::String(text), JsonForm::Default) => text
             .chars()
             .map(u8::try_from)
             .collect::<Result<_, _>>()
             .map_err(|_| expected("characters up to U+00FF", json)),
-        _ => Err(expected(of, json)),
+        _ => Err(expected(value_type, json)),
     }
 }
 
-fn no_branch(table: &Table, branches: &[TypeId], json: &Json) -> Mismatch {
+fn no_matching_branch(table: &Table, branches: &[TypeId], json: &Json) -> Mismatch {
     let labels: Vec<_> = branches.iter().take(10).map(|id| table[*id].label()).collect();
     let more = if branches.len() > labels.len() { ", …" } else { "" };
     Mismatch::new(format!("{} fits no branch of the union [{}{more}]", json.brief(), labels.join(", ")))
 }
 
-fn in_default(mismatch: Mismatch) -> Mismatch {
-    Mismatch { why: format!("the schema's default is unusable: {}", mismatch.why), ..mismatch }
+fn unusable_default(mismatch: Mismatch) -> Mismatch {
+    Mismatch { reason: format!("the schema's default is unusable: {}", mismatch.reason), ..mismatch }
 }
 
 fn too_large() -> Mismatch {

@@ -1,4 +1,5 @@
-//! Logical types: which are valid, and their values as JSON. An unknown or invalid one is its base type, as the specification asks.
+//! Avro's logical types: recognizes the valid ones, and converts their values to and from JSON. An unknown or invalid logical type is
+//! treated as its base type, as the specification requires.
 
 use std::mem::discriminant;
 
@@ -11,14 +12,14 @@ use super::{
 };
 use crate::{Guid, Mismatch, TimeUnit};
 
-/// The members of a duration.
+/// The JSON member names of a `duration`, in the order of their encoding.
 pub(super) const DURATION_PARTS: [&str; 3] = ["months", "days", "milliseconds"];
 
-/// The logical type that a schema puts on its base type.
-pub(super) fn of(base: &Kind, schema: &Json) -> Option<Logical> {
+/// Returns the logical type that `schema` declares, if it is valid for the base type.
+pub(super) fn from_schema(base: &Kind, schema: &Json) -> Option<Logical> {
     Some(match (schema.text("logicalType")?, base) {
-        ("decimal", Kind::Bytes) => decimal_of(schema, f64::INFINITY)?,
-        ("decimal", Kind::Fixed(_, size)) => decimal_of(schema, decimal::digits_of(*size))?,
+        ("decimal", Kind::Bytes) => decimal_from_schema(schema, f64::INFINITY)?,
+        ("decimal", Kind::Fixed(_, size)) => decimal_from_schema(schema, decimal::digit_capacity(*size))?,
         ("big-decimal", Kind::Bytes) => Logical::BigDecimal,
         ("uuid", Kind::String | Kind::Fixed(_, 16)) => Logical::Uuid,
         ("date", Kind::Int) => Logical::Date,
@@ -35,20 +36,20 @@ pub(super) fn of(base: &Kind, schema: &Json) -> Option<Logical> {
     })
 }
 
-fn decimal_of(schema: &Json, precision_max: f64) -> Option<Logical> {
-    let precision = unsigned(schema.get("precision")?)?;
-    let scale = schema.get("scale").map_or(Some(0), unsigned)?;
+fn decimal_from_schema(schema: &Json, precision_max: f64) -> Option<Logical> {
+    let precision = as_u32(schema.get("precision")?)?;
+    let scale = schema.get("scale").map_or(Some(0), as_u32)?;
     (precision > 0 && f64::from(precision) <= precision_max && scale <= precision)
         .then_some(Logical::Decimal { precision, scale })
 }
 
-fn unsigned(json: &Json) -> Option<u32> {
+fn as_u32(json: &Json) -> Option<u32> {
     if let Json::Number(digits) = json { digits.parse().ok() } else { None }
 }
 
-/// The logical type by which to understand a writer's value. Java's check of compatibility ignores logical types, so a reader may have another
-/// unit or scale, and must not apply that to the writer's number.
-pub(super) fn meaning(writer: Option<Logical>, reader: Logical) -> Result<Logical, Mismatch> {
+/// Returns the logical type with which to interpret a written value. Java's compatibility check ignores logical types, so the reader may
+/// have a different unit or scale, which must not be applied to the writer's number.
+pub(super) fn effective_type(writer: Option<Logical>, reader: Logical) -> Result<Logical, Mismatch> {
     use Logical::{BigDecimal, Decimal, LocalTimestamp, Timestamp};
     match (writer.unwrap_or(reader), reader) {
         (writer @ (Decimal { .. } | BigDecimal), Decimal { .. } | BigDecimal)
@@ -58,7 +59,7 @@ pub(super) fn meaning(writer: Option<Logical>, reader: Logical) -> Result<Logica
     }
 }
 
-/// The JSON of an `int` or a `long`. `writer` is what [`meaning`] gave.
+/// Converts an `int` or `long` with a logical type to JSON. `writer` is the result of [`effective_type`].
 pub(super) fn number_to_json(number: i64, writer: Logical, reader: Logical) -> Result<String, Mismatch> {
     let (
         Logical::Time(from) | Logical::Timestamp(from) | Logical::LocalTimestamp(from),
@@ -78,13 +79,13 @@ pub(super) fn number_to_json(number: i64, writer: Logical, reader: Logical) -> R
     })
 }
 
-/// The JSON of `bytes` or a `fixed`. `writer` is what [`meaning`] gave.
+/// Converts a `bytes` or `fixed` value with a logical type to JSON. `writer` is the result of [`effective_type`].
 pub(super) fn bytes_to_json(bytes: &[u8], writer: Logical, reader: Logical) -> Result<String, Mismatch> {
     let mut cursor = Cursor(bytes);
     let number = match writer {
         Logical::Decimal { scale, .. } => Decimal::from_bytes(bytes, scale.into())?,
         Logical::BigDecimal => {
-            let (digits, scale) = big_decimal(bytes)?;
+            let (digits, scale) = split_big_decimal(bytes)?;
             Decimal::from_bytes(digits, scale.into())?
         }
         Logical::Uuid => return Ok(format!("\"{}\"", Guid(cursor.array()?))),
@@ -99,24 +100,24 @@ pub(super) fn bytes_to_json(bytes: &[u8], writer: Logical, reader: Logical) -> R
     };
     Ok(match reader {
         Logical::Decimal { precision, scale } if reader != writer => {
-            number.rescaled(scale)?.within(precision)?.to_string()
+            number.rescaled(scale)?.check_precision(precision)?.to_string()
         }
         _ => number.to_string(),
     })
 }
 
-/// The digits and the scale.
-fn big_decimal(bytes: &[u8]) -> Result<(&[u8], i32), Mismatch> {
+/// Splits a `big-decimal` value into its unscaled two's complement bytes and its scale.
+fn split_big_decimal(bytes: &[u8]) -> Result<(&[u8], i32), Mismatch> {
     let mut cursor = Cursor(bytes);
     let parts = (cursor.bytes()?, cursor.int()?);
     cursor.finish().map(|()| parts)
 }
 
-/// Checks the content of `bytes`, a `fixed` or a `string`.
+/// Checks that a `bytes`, `fixed` or `string` value is valid for its logical type.
 pub(super) fn check_bytes(bytes: &[u8], base: &Kind, logical: Logical) -> Result<(), Mismatch> {
     match (logical, base) {
         (Logical::Decimal { precision, .. }, _) => decimal::check(bytes, precision),
-        (Logical::BigDecimal, _) => decimal::check(big_decimal(bytes)?.0, u32::MAX),
+        (Logical::BigDecimal, _) => decimal::check(split_big_decimal(bytes)?.0, u32::MAX),
         (Logical::Uuid, Kind::String) if !is_uuid(bytes) => Err(Mismatch::new("the string is no UUID")),
         _ => Ok(()),
     }
@@ -130,7 +131,7 @@ fn is_uuid(text: &[u8]) -> bool {
     text.len() == 36 && text.iter().enumerate().all(fits)
 }
 
-/// The `int` or `long` for a date, a time or a timestamp.
+/// Parses a date, time or timestamp into the `int` or `long` that encodes it.
 pub(super) fn number_from_text(text: &str, logical: Logical) -> Result<i64, Mismatch> {
     let (nanos, unit, form) = match logical {
         Logical::Time(unit) => (time::parse_time(text), unit, "a time such as 23:59:59.5"),
@@ -147,11 +148,11 @@ pub(super) fn number_from_text(text: &str, logical: Logical) -> Result<i64, Mism
     time::from_nanos(nanos.ok_or_else(|| expected(form, &text.into()))?, unit)
 }
 
-/// The content of `bytes`, a `fixed` or a `string`.
+/// Converts the JSON value of a logical type to the content of its `bytes`, `fixed` or `string` base type.
 pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: Logical) -> Result<Vec<u8>, Mismatch> {
     match (logical, json) {
         (Logical::Decimal { precision, scale }, Json::Number(digits)) => {
-            let mut bytes = Decimal::parse(digits)?.rescaled(scale)?.within(precision)?.to_bytes();
+            let mut bytes = Decimal::parse(digits)?.rescaled(scale)?.check_precision(precision)?.to_bytes();
             if let Kind::Fixed(_, size) = base {
                 let sign = if matches!(bytes[..], [0x80..=0xff, ..]) { 0xff } else { 0 };
                 bytes.splice(..0, std::iter::repeat_n(sign, size.saturating_sub(bytes.len())));
@@ -172,7 +173,7 @@ pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: Logical) -> Res
         },
         (Logical::Uuid, _) => Err(expected("a UUID", json)),
         (Logical::Duration, _) => {
-            let parts: Vec<_> = DURATION_PARTS.iter().filter_map(|part| unsigned(json.get(part)?)).collect();
+            let parts: Vec<_> = DURATION_PARTS.iter().filter_map(|part| as_u32(json.get(part)?)).collect();
             if parts.len() != DURATION_PARTS.len() || json.members().len() != parts.len() {
                 return Err(Mismatch::new(
                     "a duration is an object of months, days and milliseconds, each from 0 to 4294967295",
@@ -184,6 +185,6 @@ pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: Logical) -> Res
     }
 }
 
-pub(super) fn expected(what: impl std::fmt::Display, found: &Json) -> Mismatch {
-    Mismatch::new(format!("expected {what}, found {}", found.brief()))
+pub(super) fn expected(expectation: impl std::fmt::Display, found: &Json) -> Mismatch {
+    Mismatch::new(format!("expected {expectation}, found {}", found.brief()))
 }

@@ -108,7 +108,7 @@ fn mismatch(error: &ValidationError, record: &Value) -> Mismatch {
         _ => Mismatch::new(format!("{:.400}", error.masked_with("the value").to_string())),
     };
     if is_guess {
-        mismatch.why.push_str(" (in the closest of several alternatives)");
+        mismatch.reason.push_str(" (in the closest of several alternatives)");
     }
     // A pointer does not tell an index from a key of digits; the record does.
     let mut value = record;

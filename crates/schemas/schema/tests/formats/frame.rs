@@ -41,8 +41,8 @@ fn a_header_has_no_part_of_the_record() {
 #[test]
 fn short_and_foreign_prefixes_are_refused() {
     for bytes in [&b""[..], &[0; 4], &[1; 16], &[2; 20], b"{\"a\":1}"] {
-        assert!(Framed::parse(bytes, None).unwrap_err().why.contains("does not begin"));
-        assert!(Framed::parse(&frame(1, b""), Some(bytes)).unwrap_err().why.contains("header"));
+        assert!(Framed::parse(bytes, None).unwrap_err().reason.contains("does not begin"));
+        assert!(Framed::parse(&frame(1, b""), Some(bytes)).unwrap_err().reason.contains("header"));
     }
 }
 

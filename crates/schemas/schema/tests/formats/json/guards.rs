@@ -84,7 +84,7 @@ fn a_record_past_its_steps_is_refused_and_not_passed() {
     let parsed = schema(json!({"items": {"allOf": branches}}));
     assert!(fits(&parsed, json!([-1, -1])));
     let mismatch = parsed.validate(json!(vec![-1; 2000]).to_string().as_bytes()).unwrap_err();
-    assert!(mismatch.why.contains("steps"), "{mismatch}");
+    assert!(mismatch.reason.contains("steps"), "{mismatch}");
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn patterns_are_bounded() {
     let record = json!(format!("{}!", "a".repeat(60))).to_string();
     assert!(!fits(&schema(json!({"pattern": "^(a+)+$"})), &record));
     let mismatch = schema(json!({"pattern": "^(a|aa)+\\1$"})).validate(record.as_bytes()).unwrap_err();
-    assert!(mismatch.why.contains("backtracks"), "{mismatch}");
+    assert!(mismatch.reason.contains("backtracks"), "{mismatch}");
     assert_refused(json!({"pattern": "((a{1000}b){1000}c){1000}"}), "too much memory");
     let many: Vec<_> = (0..=JSON_PATTERNS_MAX).map(|index| json!({"pattern": format!("a{index}")})).collect();
     assert_refused(json!({ "items": many }), "different patterns");

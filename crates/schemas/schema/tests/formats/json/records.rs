@@ -24,8 +24,8 @@ fn decoding_needs_only_well_formed_json() {
         (br#"{"a":1,"a":2}"#, "twice"),
         (&[b'['; 10_000], "deeper than 100"),
     ] {
-        assert!(parsed.decode(body, None).unwrap_err().why.contains(cause), "{cause}");
-        assert!(parsed.validate(body).unwrap_err().why.contains(cause), "{cause}");
+        assert!(parsed.decode(body, None).unwrap_err().reason.contains(cause), "{cause}");
+        assert!(parsed.validate(body).unwrap_err().reason.contains(cause), "{cause}");
     }
 }
 
@@ -50,7 +50,7 @@ fn mismatches_name_the_field_and_quote_no_value() {
         let record = json!({ "lines": lines }).to_string();
         let mismatch = parsed.validate(record.as_bytes()).unwrap_err();
         assert_eq!(mismatch.field, field);
-        assert!(mismatch.why.contains(why) && !mismatch.why.contains("secret"), "{mismatch}");
+        assert!(mismatch.reason.contains(why) && !mismatch.reason.contains("secret"), "{mismatch}");
         assert_eq!(parsed.encode(&record, None), Err(mismatch));
     }
 }
