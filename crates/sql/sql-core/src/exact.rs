@@ -53,8 +53,8 @@ pub fn configure(
     let position = rules.iter().position(|rule| rule.name() == "type_coercion").unwrap_or(0);
     rules.insert(position, Arc::new(coercion::Coercion(reporter.clone())));
     rules.push(Arc::new(checks::OverflowChecks(reporter)));
-    builder.expr_planners().get_or_insert_default().push(Arc::new(numbers::Products));
-    builder.with_type_planner(Arc::new(literals::Floats))
+    builder.expr_planners().get_or_insert_default().push(Arc::new(numbers::DecimalProductPlanner));
+    builder.with_type_planner(Arc::new(literals::FloatTypePlanner))
 }
 
 /// Applies a session's analyzer rules to a plan. An `INSERT` or an `UPDATE` needs this before its input is extracted from the plan.

@@ -1,6 +1,7 @@
 //! The functions that Klamm adds to DataFusion's. `docs/sql/functions.md` lists them for users.
 //!
-//! Contract: a scalar function gives NULL for a row with a NULL argument. The one that stands for `= ANY` has the rules in `quantified`.
+//! Contract: a scalar function returns NULL for a row with a NULL argument. The function that implements `= ANY` instead follows the rules
+//! in `quantified`.
 
 mod bounded;
 mod geography;
@@ -32,7 +33,7 @@ use datafusion::{
 pub use crate::time::event_times;
 use crate::{Warnings, bytes, excerpt, quantified};
 
-/// Adds the functions to a session. Windows count the rows that they leave out in `warnings`.
+/// Registers Klamm's functions in a session. Time windows count the rows that they skip in `warnings`.
 pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
     let time = function("event_time(time)", &[DataType::Null], time_type(), |call| {
         Ok(Arc::new(event_times(&call.column(0)?)?))
@@ -43,9 +44,9 @@ pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
             texts.as_string::<i32>().iter().map(|text| text.map(bytes::from_text)).collect::<BinaryArray>(),
         ))
     });
-    let own = [time, has_event_time(Arc::clone(warnings)), raw, quantified::equals_any()];
+    let custom = [time, has_event_time(Arc::clone(warnings)), raw, quantified::equals_any()];
     for function in
-        own.into_iter().chain(geography::all()).chain(learning::predictors()).chain(bounded::all(context))
+        custom.into_iter().chain(geography::all()).chain(learning::predictors()).chain(bounded::all(context))
     {
         context.register_udf(function);
     }
@@ -53,7 +54,7 @@ pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
     learning::trainers().into_iter().for_each(|trainer| context.register_udaf(trainer));
 }
 
-/// The condition for a row to be in a window.
+/// Creates `has_event_time`, the filter that drops the rows that can't be in any window and counts them in a warning.
 fn has_event_time(warnings: Arc<Warnings>) -> ScalarUDF {
     function("has_event_time(time)", &[DataType::Null], DataType::Boolean, move |call| {
         let given = call.column(0)?;
@@ -72,23 +73,24 @@ fn has_event_time(warnings: Arc<Warnings>) -> ScalarUDF {
     })
 }
 
-/// The type of `_timestamp` and of windows.
+/// Returns the type of the `_timestamp` column and of window bounds.
 pub fn time_type() -> DataType {
     DataType::Timestamp(TimeUnit::Nanosecond, Some("+00:00".into()))
 }
 
-/// A scalar function. An argument of type `Null` takes any type. The last argument may be repeated if `usage` has `…`.
+/// Creates a scalar function whose name is the start of `usage`. A parameter of type `Null` accepts any type. The last parameter may be
+/// repeated if `usage` contains `…`.
 fn function(
     usage: &'static str,
-    takes: &[DataType],
-    returns: DataType,
+    parameter_types: &[DataType],
+    result_type: DataType,
     body: impl Fn(&Call) -> Result<ArrayRef> + Send + Sync + 'static,
 ) -> ScalarUDF {
     let signature = Signature::user_defined(Volatility::Immutable);
-    Function { usage, takes: takes.to_vec(), returns, signature, body: Box::new(body) }.into()
+    Function { usage, parameter_types: parameter_types.to_vec(), result_type, signature, body: Box::new(body) }.into()
 }
 
-/// The arguments of a function, for some rows.
+/// The arguments of one call of a scalar function, for a batch of rows.
 struct Call(ScalarFunctionArgs);
 
 impl Call {
@@ -96,12 +98,13 @@ impl Call {
         self.0.args[index].to_array(self.0.number_rows)
     }
 
-    /// An argument that may be large. A constant has one row only, so index it by `row % len`.
-    fn large(&self, index: usize) -> Result<ArrayRef> {
+    /// Returns an argument without repeating a constant for each row, since it may be large. A constant has only one row, so index the
+    /// array by `row % len`.
+    fn unexpanded(&self, index: usize) -> Result<ArrayRef> {
         self.0.args[index].to_array(1)
     }
 
-    /// Calls `each` with the number of each row, and its arguments from `first` on.
+    /// Calls `each` with the index of each row and that row's numeric arguments, starting at the argument `first`.
     fn map_numbers<T>(
         &self,
         first: usize,
@@ -114,7 +117,7 @@ impl Call {
     }
 }
 
-/// A row with a NULL or with a number that is not finite gives None.
+/// Calls `each` with the index and the numbers of each row. A row with a NULL or a non-finite number yields `None` without a call.
 fn map_numbers<T>(
     columns: &[ArrayRef],
     mut each: impl FnMut(usize, &[f64]) -> Result<Option<T>>,
@@ -135,8 +138,8 @@ type Body = dyn Fn(&Call) -> Result<ArrayRef> + Send + Sync;
 
 struct Function {
     usage: &'static str,
-    takes: Vec<DataType>,
-    returns: DataType,
+    parameter_types: Vec<DataType>,
+    result_type: DataType,
     signature: Signature,
     body: Box<Body>,
 }
@@ -151,20 +154,20 @@ impl ScalarUDFImpl for Function {
     }
 
     fn coerce_types(&self, given: &[DataType]) -> Result<Vec<DataType>> {
-        if given.len() < self.takes.len() || given.len() > self.takes.len() && !self.usage.contains('…') {
+        if given.len() < self.parameter_types.len() || given.len() > self.parameter_types.len() && !self.usage.contains('…') {
             return plan_err!("expected {}", self.usage);
         }
-        let wanted = self.takes.iter().chain(self.takes.last().into_iter().cycle());
+        let expected = self.parameter_types.iter().chain(self.parameter_types.last().into_iter().cycle());
         Ok(given
             .iter()
-            .zip(wanted)
-            .map(|(given, wanted)| if wanted.is_null() { given } else { wanted })
+            .zip(expected)
+            .map(|(given, expected)| if expected.is_null() { given } else { expected })
             .cloned()
             .collect())
     }
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {
-        Ok(self.returns.clone())
+        Ok(self.result_type.clone())
     }
 
     fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {

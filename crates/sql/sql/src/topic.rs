@@ -41,7 +41,7 @@ use self::{
     insert::TopicSink,
     learnt::Learner,
     scan::{PartitionRange, Scan},
-    unseen::Unseen,
+    unseen::UnseenColumns,
 };
 pub(crate) use self::{
     decode::{DecodedRecords, Decoder, place},
@@ -289,7 +289,7 @@ impl TableProvider for TopicTable {
         let mut scan =
             Scan { filter: bounds.filter(), limit, ..self.scan_of(projection, shared(ranges, readers))? };
         if self.layout.format == Format::Json && self.layout.inference.is_none() && filters.is_empty() {
-            let unseen = Unseen::new(&self.name, self.fields(), scan.decoder.schema(), scan.reader_ranges.len());
+            let unseen = UnseenColumns::new(&self.name, self.fields(), scan.decoder.schema(), scan.reader_ranges.len());
             scan.unseen = Some(Arc::new(unseen));
         }
         if self.progress.guesses.writes() {

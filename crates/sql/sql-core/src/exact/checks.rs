@@ -18,10 +18,10 @@ use datafusion::{
 };
 
 use super::{
-    convert::{self, Ties},
+    convert::{self, TieRounding},
     literal,
-    operation::{Kind, Operation},
-    overflow::{Reporter, of_columns},
+    operation::{OperationKind, CheckedOperation},
+    overflow::{Reporter, describe_columns},
     rewrite_node,
     sum::CheckedSum,
 };
@@ -79,20 +79,20 @@ impl OverflowChecks {
         };
         let args = match expr {
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
-                return Transformed::yes(Operation::chain(*left, op, *right, &to, &self.0));
+                return Transformed::yes(CheckedOperation::chain(*left, op, *right, &to, &self.0));
             }
             Expr::Negative(expr) | Expr::Cast(Cast { expr, .. }) | Expr::TryCast(TryCast { expr, .. }) => {
                 vec![*expr]
             }
             other => return Transformed::no(other),
         };
-        Transformed::yes(Operation::call(kind, args, &to, &self.0))
+        Transformed::yes(CheckedOperation::call(kind, args, &to, &self.0))
     }
 
     /// Adds a range check to the count of a bit shift, which DataFusion would take modulo the bit width of the type.
     fn check_shift(&self, count: &mut Expr, schema: &DFSchema) -> bool {
         let Some(to) = count.get_type(schema).ok().filter(DataType::is_integer) else { return false };
-        *count = Operation::call(Kind::Shift, vec![count.clone()], &to, &self.0);
+        *count = CheckedOperation::call(OperationKind::CheckShiftCount, vec![count.clone()], &to, &self.0);
         true
     }
 
@@ -101,13 +101,13 @@ impl OverflowChecks {
         let Ok(to @ DataType::Timestamp(TimeUnit::Microsecond, _)) = time.get_type(schema) else {
             return false;
         };
-        *time = Operation::call(Kind::Near, vec![time.clone()], &to, &self.0);
+        *time = CheckedOperation::call(OperationKind::CheckNanosecondRange, vec![time.clone()], &to, &self.0);
         true
     }
 }
 
 /// Returns the checked operation that replaces an expression, and its result type. Returns `None` if the expression needs no check.
-fn checked_operation(expr: &Expr, schema: &DFSchema) -> Option<(Kind, DataType)> {
+fn checked_operation(expr: &Expr, schema: &DFSchema) -> Option<(OperationKind, DataType)> {
     use Operator::{Divide, Minus, Modulo, Multiply, Plus};
     match expr {
         Expr::BinaryExpr(BinaryExpr {
@@ -126,15 +126,15 @@ fn checked_operation(expr: &Expr, schema: &DFSchema) -> Option<(Kind, DataType)>
                         && left.get_type(schema).ok()? == to
                 }
             };
-            may_overflow.then_some((Kind::Arithmetic(vec![*op]), to))
+            may_overflow.then_some((OperationKind::Arithmetic(vec![*op]), to))
         }
         Expr::Negative(_) => {
-            Some((Kind::Negate, expr.get_type(schema).ok().filter(DataType::is_signed_integer)?))
+            Some((OperationKind::Negate, expr.get_type(schema).ok().filter(DataType::is_signed_integer)?))
         }
         Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
             // Round a literal as a decimal, because PostgreSQL and DuckDB parse 2.5 as one.
-            let ties = if literal(value).is_some() { Ties::AwayFromZero } else { Ties::ToEven };
-            let kind = Kind::Cast { ties, is_try: matches!(expr, Expr::TryCast(_)) };
+            let ties = if literal(value).is_some() { TieRounding::AwayFromZero } else { TieRounding::ToEven };
+            let kind = OperationKind::Cast { ties, is_try: matches!(expr, Expr::TryCast(_)) };
             convert::differs_from_arrow(&value.get_type(schema).ok()?, field.data_type())
                 .then(|| (kind, field.data_type().clone()))
         }
@@ -149,7 +149,7 @@ fn check_sum(function: &mut Arc<AggregateUDF>, args: &[Expr], schema: &DFSchema)
         && args.iter().all(is_exact);
     if wraps {
         *function =
-            Arc::new(CheckedSum { unchecked: Arc::clone(function), columns: of_columns(args) }.into());
+            Arc::new(CheckedSum { unchecked: Arc::clone(function), columns: describe_columns(args) }.into());
     }
     wraps
 }

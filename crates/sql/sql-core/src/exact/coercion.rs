@@ -1,4 +1,5 @@
-//! The rule before DataFusion's type coercion: it finds the places where values meet, and casts them as `numbers` and `times` say.
+//! The analyzer rule that runs before DataFusion's type coercion. It finds the operands that need a common type, and casts them by the
+//! rules in `numbers` and `times`.
 
 use std::sync::Arc;
 
@@ -24,8 +25,8 @@ use super::{
     rewrite_node, times,
 };
 
-/// The functions whose result is one of their arguments, or a list of them.
-const MERGING: [&str; 6] = ["coalesce", "nvl", "nullif", "greatest", "least", "make_array"];
+/// The functions that return one of their arguments or a list of them, so that all arguments need a common type.
+const MERGING_FUNCTIONS: [&str; 6] = ["coalesce", "nvl", "nullif", "greatest", "least", "make_array"];
 
 #[derive(Debug)]
 pub(super) struct Coercion(pub(super) Reporter);
@@ -38,12 +39,12 @@ impl AnalyzerRule for Coercion {
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
         let is_wide = self.0.widening.is_wide();
         let writes = plan.exists(|node| Ok(matches!(node, LogicalPlan::Dml(_))))?;
-        let changes =
+        let is_update_or_delete =
             matches!(&plan, LogicalPlan::Dml(write) if matches!(write.op, WriteOp::Update | WriteOp::Delete));
         let mut has_changed = false;
         let changed = plan.transform_up_with_subqueries(|node| {
-            let is_logged = changes && matches!(node, LogicalPlan::Filter(_));
-            let context = Context { reporter: &self.0, is_wide, keeps_types: !is_wide && !writes, is_logged };
+            let is_dml_condition = is_update_or_delete && matches!(node, LogicalPlan::Filter(_));
+            let context = Context { reporter: &self.0, is_wide, keeps_default_types: !is_wide && !writes, is_dml_condition };
             let node = rewrite_node(node, |expr, schema| context.expr(expr, schema))?
                 .transform_data(|node| context.node(node))?;
             has_changed |= node.transformed;
@@ -53,8 +54,8 @@ impl AnalyzerRule for Coercion {
     }
 }
 
-/// Replaces the expressions by what `rule` gives. False if that is nothing new.
-fn adjust<'e>(
+/// Replaces the expressions with those that `rule` returns for them. Returns false if the rule does not apply.
+fn coerce_operands<'e>(
     exprs: impl IntoIterator<Item = &'e mut Expr>,
     schema: &DFSchema,
     rule: impl FnOnce(&[Operand]) -> Option<Vec<Expr>>,
@@ -83,30 +84,30 @@ impl Context<'_> {
             Divide, Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, Minus, Modulo, Multiply,
             NotEq, Plus,
         };
-        let accumulate = |args: &mut Vec<Expr>, name: &str| {
-            adjust(args, schema, |all| all.iter().map(|one| numbers::accumulate(one, name)).collect())
+        let widen_arguments = |args: &mut Vec<Expr>, name: &str| {
+            coerce_operands(args, schema, |operands| operands.iter().map(|operand| numbers::widen_aggregate_argument(operand, name)).collect())
         };
         let is_average = |name: &str, args: &[Expr]| {
             name == "avg"
                 && self.reporter.widening.is_query()
-                && matches!(args, [arg] if arg.get_type(schema).is_ok_and(|of| of == DataType::Int64))
+                && matches!(args, [arg] if arg.get_type(schema).is_ok_and(|data_type| data_type == DataType::Int64))
         };
         let has_changed = match &mut expr {
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match *op {
                 Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom => {
-                    adjust([&mut **left, &mut **right], schema, |all| self.compare(all))
+                    coerce_operands([&mut **left, &mut **right], schema, |operands| self.compare(operands))
                 }
                 Plus | Minus | Multiply | Divide | Modulo => {
-                    adjust([&mut **left, &mut **right], schema, |all| {
-                        numbers::calculate(all, *op, self)
-                            .or_else(|| times::merge(all, self).filter(|_| *op == Minus))
+                    coerce_operands([&mut **left, &mut **right], schema, |operands| {
+                        numbers::arithmetic(operands, *op, self)
+                            .or_else(|| times::merge(operands, self).filter(|_| *op == Minus))
                     })
                 }
                 _ => false,
             },
             Expr::InList(list) => {
-                adjust(std::iter::once(&mut *list.expr).chain(&mut list.list), schema, |all| {
-                    self.compare(all)
+                coerce_operands(std::iter::once(&mut *list.expr).chain(&mut list.list), schema, |operands| {
+                    self.compare(operands)
                 })
             }
             Expr::Between(between) => {
@@ -115,15 +116,15 @@ impl Context<'_> {
             Expr::Case(case) => {
                 if let Some(subject) = &mut case.expr {
                     let whens = case.when_then_expr.iter_mut().map(|(when, _)| &mut **when);
-                    adjust(std::iter::once(&mut **subject).chain(whens), schema, |all| self.compare(all));
+                    coerce_operands(std::iter::once(&mut **subject).chain(whens), schema, |operands| self.compare(operands));
                 }
                 let thens = case.when_then_expr.iter_mut().map(|(_, then)| &mut **then);
-                adjust(thens.chain(case.else_expr.as_deref_mut()), schema, |all| self.merge(all));
-                // Until then it has the type of its first branch.
+                coerce_operands(thens.chain(case.else_expr.as_deref_mut()), schema, |operands| self.merge(operands));
+                // Coerce the `CASE` now, because until it is coerced it reports the type of its first branch.
                 return TypeCoercionRewriter::new(schema).f_up(expr);
             }
-            Expr::ScalarFunction(call) if MERGING.contains(&call.func.name()) => {
-                adjust(&mut call.args, schema, |all| self.merge(all))
+            Expr::ScalarFunction(call) if MERGING_FUNCTIONS.contains(&call.func.name()) => {
+                coerce_operands(&mut call.args, schema, |operands| self.merge(operands))
             }
             Expr::InSubquery(test) => {
                 let rows = test.subquery.subquery.schema();
@@ -153,12 +154,12 @@ impl Context<'_> {
                 true
             }
             Expr::AggregateFunction(call) if self.is_wide => {
-                accumulate(&mut call.params.args, call.func.name())
+                widen_arguments(&mut call.params.args, call.func.name())
             }
-            Expr::WindowFunction(call) if self.is_wide => accumulate(&mut call.params.args, call.fun.name()),
+            Expr::WindowFunction(call) if self.is_wide => widen_arguments(&mut call.params.args, call.fun.name()),
             Expr::Cast(old) if matches!(old.field.data_type(), DataType::Timestamp(..)) => {
                 let new = Operand::new(&old.expr, schema)
-                    .and_then(|one| times::convert(&one, old.field.data_type(), self));
+                    .and_then(|operand| times::convert(&operand, old.field.data_type(), self));
                 return Ok(new.map_or(Transformed::no(expr), Transformed::yes));
             }
             _ => false,
@@ -166,11 +167,11 @@ impl Context<'_> {
         Ok(Transformed::new_transformed(expr, has_changed))
     }
 
-    /// Two comparisons, since each may need its own type.
+    /// Splits `BETWEEN` into two comparisons, since each may need its own type. Returns `None` if neither needs a cast.
     fn between(&self, between: &Between, schema: &DFSchema) -> Option<Expr> {
         let [mut low, mut high] =
             [&between.low, &between.high].map(|bound| [(*between.expr).clone(), (**bound).clone()]);
-        let changes = [&mut low, &mut high].map(|pair| adjust(pair, schema, |all| self.compare(all)));
+        let changes = [&mut low, &mut high].map(|pair| coerce_operands(pair, schema, |operands| self.compare(operands)));
         let ([above, low], [below, high]) = (low, high);
         let within = above.gt_eq(low).and(below.lt_eq(high));
         changes.contains(&true).then(|| if between.negated { !within } else { within })
@@ -194,7 +195,7 @@ impl Context<'_> {
             LogicalPlan::Values(values) => {
                 for row in &mut values.values {
                     for (value, field) in row.iter_mut().zip(values.schema.fields()) {
-                        has_changed |= conform(value, field.data_type(), &DFSchema::empty());
+                        has_changed |= cast_to_column_type(value, field.data_type(), &DFSchema::empty());
                     }
                 }
             }
@@ -203,7 +204,7 @@ impl Context<'_> {
                     let (target, mut values) = (write.target.schema(), rows.expr.clone());
                     for (value, field) in values.iter_mut().zip(rows.schema.fields()) {
                         if let Ok(column) = target.field_with_name(field.name())
-                            && conform(value, column.data_type(), rows.input.schema())
+                            && cast_to_column_type(value, column.data_type(), rows.input.schema())
                         {
                             (*value, has_changed) = (value.clone().alias(field.name()), true);
                         }
@@ -226,22 +227,22 @@ impl Context<'_> {
             |input: &Arc<LogicalPlan>| input.schema().columns().into_iter().map(Expr::Column).collect();
         let mut rows: Vec<Vec<Expr>> = union.inputs.iter().map(columns).collect();
         let mut has_changed = false;
-        for at in 0..union.schema.fields().len() {
+        for index in 0..union.schema.fields().len() {
             let operand = |(input, row): (&Arc<LogicalPlan>, &Vec<Expr>)| {
                 let value = match &**input {
                     LogicalPlan::Projection(projection) => {
-                        projection.expr.get(at).filter(|expr| literal(expr).is_some())
+                        projection.expr.get(index).filter(|expr| literal(expr).is_some())
                     }
                     _ => None,
                 };
-                Operand::new(&value.or(row.get(at))?.clone().unalias(), input.schema())
+                Operand::new(&value.or(row.get(index))?.clone().unalias(), input.schema())
             };
             let operands: Option<Vec<_>> = union.inputs.iter().zip(&rows).map(operand).collect();
             for (row, new) in
-                rows.iter_mut().zip(operands.and_then(|all| self.merge(&all)).unwrap_or_default())
+                rows.iter_mut().zip(operands.and_then(|column_operands| self.merge(&column_operands)).unwrap_or_default())
             {
-                let (table, name) = row[at].qualified_name();
-                (row[at], has_changed) = (new.alias_qualified(table, name), true);
+                let (table, name) = row[index].qualified_name();
+                (row[index], has_changed) = (new.alias_qualified(table, name), true);
             }
         }
         if has_changed {
@@ -249,13 +250,14 @@ impl Context<'_> {
                 *input = Arc::new(LogicalPlan::Projection(Projection::try_new(row, Arc::clone(input))?));
             }
         }
-        // Until then it has the types of its first input.
+        // Coerce the union now, because until it is coerced it reports the types of its first input.
         TypeCoercionRewriter::coerce_union(union)
     }
 }
 
-/// Casts a number or a time to the type of its column. DataFusion leaves that out if the types were the same before this rule.
-fn conform(value: &mut Expr, to: &DataType, schema: &DFSchema) -> bool {
+/// Casts a numeric or temporal value to its column's type, and returns whether it did. DataFusion omits that cast if the types were equal
+/// before this rule ran.
+fn cast_to_column_type(value: &mut Expr, to: &DataType, schema: &DFSchema) -> bool {
     let differs =
         (to.is_numeric() || to.is_temporal()) && value.get_type(schema).is_ok_and(|from| from != *to);
     if differs {

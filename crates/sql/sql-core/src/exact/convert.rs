@@ -1,6 +1,7 @@
-//! Casts between numbers, and from texts to numbers, where Arrow's would cut off, round twice or give infinity. Pure.
+//! Pure casts between numeric types and from text to numbers, for the cases where Arrow's casts would truncate, round twice or return
+//! infinity.
 //!
-//! Contract: the result is the nearest value of its type, or NULL if the type has none that is near.
+//! Contract: the result is the nearest value of the target type, or NULL if the value is out of that type's range.
 
 use std::sync::Arc;
 
@@ -16,35 +17,35 @@ use datafusion::{
 
 use super::{
     digits::{DOUBLE_DIGITS, Digits},
-    overflow::decimal,
+    overflow::precision_and_scale,
 };
 use crate::number::Number;
 
-/// The largest power of ten that is a double.
+/// The exponent of the largest power of ten that a double represents exactly.
 const EXACT_POWER_MAX: i8 = 22;
 
-/// Where a floating-point number goes that lies halfway between two integers.
+/// The rounding mode for a floating-point number that lies halfway between two integers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Ties {
+pub(super) enum TieRounding {
     AwayFromZero,
     ToEven,
 }
 
 pub(super) struct Converted {
     pub(super) values: ArrayRef,
-    /// Whether a value has lost digits. It is known for casts to decimals, and from exact numbers to doubles.
+    /// Whether any value lost digits. This is detected only for casts to decimals, and from exact numbers to doubles.
     pub(super) is_rounded: bool,
 }
 
-/// Whether a cast needs [`convert`].
+/// Returns whether a cast must use [`convert`] instead of Arrow's kernel.
 pub(super) fn differs_from_arrow(from: &DataType, to: &DataType) -> bool {
     if let (DataType::List(from), DataType::List(to)) = (from, to) {
         return differs_from_arrow(from.data_type(), to.data_type());
     }
     match (Digits::of_type(from).filter(|_| from.is_decimal()), Digits::of_type(to)) {
-        // The optimizer also drops a narrowing cast from a comparison, as if it did not round.
-        (Some(given), Some(held)) => to.is_integer() || !held.hold(given),
-        (Some(given), None) => to.is_floating() && given.precision() > DOUBLE_DIGITS,
+        // Narrowing casts are also replaced because the optimizer drops them from comparisons, as if they did not round.
+        (Some(source), Some(target)) => to.is_integer() || !target.can_hold(source),
+        (Some(source), None) => to.is_floating() && source.precision() > DOUBLE_DIGITS,
         (None, Some(_)) => from.is_floating() || from.is_string() && to.is_decimal(),
         (None, None) => {
             from.is_string() && to.is_floating() || (from, to) == (&DataType::Float64, &DataType::Float32)
@@ -52,69 +53,70 @@ pub(super) fn differs_from_arrow(from: &DataType, to: &DataType) -> bool {
     }
 }
 
-pub(super) fn convert(given: &ArrayRef, to: &DataType, ties: Ties) -> Result<Converted> {
-    let from = given.data_type();
-    let (values, is_rounded) = match decimal(to) {
+pub(super) fn convert(input: &ArrayRef, to: &DataType, ties: TieRounding) -> Result<Converted> {
+    let from = input.data_type();
+    let (values, is_rounded) = match precision_and_scale(to) {
         Some((_, scale)) if from.is_floating() || from.is_string() => {
-            let (values, is_rounded) = parse_decimals(given, scale)?;
+            let (values, is_rounded) = parse_decimals(input, scale)?;
             (cast(&values, to)?, is_rounded)
         }
         Some((_, scale)) => {
-            let values = cast(given, to)?;
-            let may_round = decimal(from).is_some_and(|(_, given)| given > scale);
-            let is_rounded = may_round && distinct(&cast(&values, from)?, given)?.true_count() > 0;
+            let values = cast(input, to)?;
+            let may_round = precision_and_scale(from).is_some_and(|(_, source_scale)| source_scale > scale);
+            let is_rounded = may_round && distinct(&cast(&values, from)?, input)?.true_count() > 0;
             (values, is_rounded)
         }
         None if to.is_integer() && from.is_floating() => {
-            let round = if ties == Ties::ToEven { f64::round_ties_even } else { f64::round };
-            (cast(&doubles(given)?.unary::<_, Float64Type>(round), to)?, false)
+            let round = if ties == TieRounding::ToEven { f64::round_ties_even } else { f64::round };
+            (cast(&cast_to_doubles(input)?.unary::<_, Float64Type>(round), to)?, false)
         }
-        None if to.is_integer() => (cast(&cast(given, &DataType::Decimal128(38, 0))?, to)?, false),
+        None if to.is_integer() => (cast(&cast(input, &DataType::Decimal128(38, 0))?, to)?, false),
         None if from.is_decimal() || from.is_integer() => {
-            let (values, is_rounded) = nearest_doubles(given)?;
-            (floats(&(Arc::new(values) as ArrayRef), to)?, is_rounded)
+            let (values, is_rounded) = nearest_doubles(input)?;
+            (cast_to_floats(&(Arc::new(values) as ArrayRef), to)?, is_rounded)
         }
-        None => (floats(given, to)?, false),
+        None => (cast_to_floats(input, to)?, false),
     };
     Ok(Converted { values, is_rounded })
 }
 
-fn doubles(given: &ArrayRef) -> Result<Float64Array> {
-    Ok(cast(given, &DataType::Float64)?.as_primitive().clone())
+fn cast_to_doubles(input: &ArrayRef) -> Result<Float64Array> {
+    Ok(cast(input, &DataType::Float64)?.as_primitive().clone())
 }
 
-/// Texts, or the shortest texts of floating-point numbers, as decimals.
-fn parse_decimals(given: &ArrayRef, scale: i8) -> Result<(Decimal256Array, bool)> {
+/// Parses strings, or the shortest text of floating-point numbers, as decimals. Also returns whether any value was rounded.
+fn parse_decimals(input: &ArrayRef, scale: i8) -> Result<(Decimal256Array, bool)> {
     let (mut is_rounded, mut buffer) = (false, zmij::Buffer::new());
     let mut parse = |text: &str| {
         let (value, is_exact) = Number::parse(text.trim())?.scaled(scale)?;
         is_rounded |= !is_exact;
         Some(value)
     };
-    let values: Decimal256Array = match given.data_type() {
+    let values: Decimal256Array = match input.data_type() {
         DataType::Float32 => {
-            given.as_primitive::<Float32Type>().iter().map(|value| parse(buffer.format(value?))).collect()
+            input.as_primitive::<Float32Type>().iter().map(|value| parse(buffer.format(value?))).collect()
         }
         float if float.is_floating() => {
-            doubles(given)?.iter().map(|value| parse(buffer.format(value?))).collect()
+            cast_to_doubles(input)?.iter().map(|value| parse(buffer.format(value?))).collect()
         }
-        _ => cast(given, &DataType::Utf8View)?.as_string_view().iter().map(|text| parse(text?)).collect(),
+        _ => cast(input, &DataType::Utf8View)?.as_string_view().iter().map(|text| parse(text?)).collect(),
     };
     Ok((values.with_precision_and_scale(76, scale)?, is_rounded))
 }
 
-/// Arrow divides two doubles, which is right as long as both are exact. Longer numbers go by their text.
-fn nearest_doubles(given: &ArrayRef) -> Result<(Float64Array, bool)> {
-    let scale = decimal(given.data_type()).map_or(0, |(_, scale)| scale);
-    let short =
+/// Converts exact numbers to the nearest doubles, and returns whether any may have lost digits. Arrow's cast divides two doubles, which is
+/// correct only if both are exact, so longer numbers are converted through their text.
+fn nearest_doubles(input: &ArrayRef) -> Result<(Float64Array, bool)> {
+    let scale = precision_and_scale(input.data_type()).map_or(0, |(_, scale)| scale);
+    let exact_below =
         if scale > EXACT_POWER_MAX { 0.0 } else { 10_f64.powi(DOUBLE_DIGITS as i32 - i32::from(scale)) };
-    let rough = doubles(given)?;
-    if rough.values().iter().all(|value| value.abs() < short) {
-        return Ok((rough, false));
+    let approximate = cast_to_doubles(input)?;
+    if approximate.values().iter().all(|value| value.abs() < exact_below) {
+        return Ok((approximate, false));
     }
-    let (texts, mut is_rounded) = (ArrayFormatter::try_new(given, &FormatOptions::new())?, false);
+    let (texts, mut is_rounded) = (ArrayFormatter::try_new(input, &FormatOptions::new())?, false);
     let nearest = |(row, value): (usize, Option<f64>)| {
-        if value?.abs() < short {
+        if value?.abs() < exact_below {
             return value;
         }
         let text = texts.value(row).to_string();
@@ -123,17 +125,17 @@ fn nearest_doubles(given: &ArrayRef) -> Result<(Float64Array, bool)> {
             significant > DOUBLE_DIGITS as usize || value?.abs() >= 10_f64.powi(DOUBLE_DIGITS as i32);
         text.parse().ok()
     };
-    let values = rough.iter().enumerate().map(nearest).collect();
+    let values = approximate.iter().enumerate().map(nearest).collect();
     Ok((values, is_rounded))
 }
 
-/// Texts or doubles as floating-point numbers. None becomes infinite or zero.
-fn floats(given: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
-    let values = cast(given, to)?;
-    if given.data_type() == to {
+/// Casts strings or doubles to a floating-point type. A value that would overflow to infinity or underflow to zero becomes NULL.
+fn cast_to_floats(input: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
+    let values = cast(input, to)?;
+    if input.data_type() == to {
         return Ok(values);
     }
-    let texts = ArrayFormatter::try_new(given, &FormatOptions::new())?;
+    let texts = ArrayFormatter::try_new(input, &FormatOptions::new())?;
     let is_lost = |(row, value): (usize, Option<f64>)| {
         let has_digits = || {
             Digits::of_text(&texts.value(row).to_string())
@@ -141,6 +143,6 @@ fn floats(given: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
         };
         Some(value.is_some_and(|value| (value.is_infinite() || value == 0.0) && has_digits()))
     };
-    let lost: BooleanArray = doubles(&values)?.iter().enumerate().map(is_lost).collect();
+    let lost: BooleanArray = cast_to_doubles(&values)?.iter().enumerate().map(is_lost).collect();
     Ok(if lost.true_count() == 0 { values } else { nullif(&values, &lost)? })
 }

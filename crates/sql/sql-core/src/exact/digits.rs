@@ -1,16 +1,16 @@
-//! The digits of numbers and of their types, and the decimal type that holds them. Pure.
+//! Pure helpers that count the digits of numbers and numeric types, and choose a decimal type that can hold them.
 
 use datafusion::arrow::datatypes::DataType;
 
-use super::overflow::decimal;
+use super::overflow::precision_and_scale;
 use crate::number::Number;
 
-/// A double keeps any number with so many digits.
+/// The number of significant digits that a double always preserves.
 pub(super) const DOUBLE_DIGITS: u32 = 15;
-/// What `NUMERIC` without a precision holds.
+/// The digits of a `NUMERIC` that is declared without a precision.
 pub(super) const NUMERIC: Digits = Digits { whole: 28, scale: 10 };
 
-/// How many digits numbers need before and after the point.
+/// The number of digits that a number or a numeric type needs before (`whole`) and after (`scale`) the decimal point.
 #[derive(Clone, Copy)]
 pub(super) struct Digits {
     pub(super) whole: u32,
@@ -32,7 +32,7 @@ impl Digits {
             DataType::Int16 | DataType::UInt16 => (5, 0),
             DataType::Int32 | DataType::UInt32 => (10, 0),
             DataType::Int64 | DataType::UInt64 => (20, 0),
-            other => decimal(other)?,
+            other => precision_and_scale(other)?,
         };
         Some(Self {
             whole: u32::from(precision).saturating_add_signed(-i32::from(scale)),
@@ -40,11 +40,11 @@ impl Digits {
         })
     }
 
-    pub(super) fn with(self, other: Self) -> Self {
+    pub(super) fn widened(self, other: Self) -> Self {
         Self { whole: self.whole.max(other.whole), scale: self.scale.max(other.scale) }
     }
 
-    pub(super) fn hold(self, other: Self) -> bool {
+    pub(super) fn can_hold(self, other: Self) -> bool {
         self.whole >= other.whole && self.scale >= other.scale
     }
 
@@ -52,12 +52,13 @@ impl Digits {
         self.whole.saturating_add(self.scale).max(1)
     }
 
-    /// Whether a decimal has so many.
-    pub(super) fn fit(self) -> bool {
+    /// Returns whether some decimal type has this many digits.
+    pub(super) fn fits_decimal(self) -> bool {
         self.precision() <= 76
     }
 
-    /// If none has so many, the widest with this scale: the cast of a value that is too large for it fails.
+    /// Returns the decimal type with these digits. Beyond 76 digits it returns the widest type with this scale, and casting a value that is
+    /// too large for it fails.
     pub(super) fn data_type(self) -> DataType {
         match self.precision() {
             precision @ ..=38 => DataType::Decimal128(precision as u8, self.scale as i8),

@@ -1,7 +1,7 @@
-//! Literals and the names of types, before DataFusion plans them.
+//! Rewrites literals and type names before DataFusion plans them.
 //!
-//! Contract: a number that neither a 64-bit integer nor a double keeps becomes a decimal, or an error. A time that nanoseconds don't reach
-//! gets microseconds. All other literals stay as they are.
+//! Contract: a number that neither a 64-bit integer nor a double preserves becomes a decimal, or an error. A timestamp outside the range of
+//! nanoseconds gets microsecond precision. All other literals are unchanged.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -26,11 +26,11 @@ use super::{
 };
 use crate::{excerpt, number::Number, quantified, visit};
 
-/// `FLOAT(p)` counts bits, as in the standard. `FLOAT` is a double, as in PostgreSQL.
+/// Plans the `FLOAT` types. The `p` of `FLOAT(p)` counts bits, as in the SQL standard, and plain `FLOAT` is a double, as in PostgreSQL.
 #[derive(Debug)]
-pub(super) struct Floats;
+pub(super) struct FloatTypePlanner;
 
-impl TypePlanner for Floats {
+impl TypePlanner for FloatTypePlanner {
     fn plan_type_field(&self, sql_type: &SqlType) -> Result<Option<FieldRef>> {
         let data_type = match sql_type {
             SqlType::Float(ExactNumberInfo::Precision(1..=24)) => DataType::Float32,
@@ -46,23 +46,25 @@ impl TypePlanner for Floats {
     }
 }
 
-/// Gives the literals of a statement types that keep their values, and makes `ANY` heed NULLs.
+/// Gives the literals of a statement types that preserve their values, and rewrites `ANY` to follow SQL's rules for NULL.
 ///
 /// # Errors
-/// If no type keeps one.
+/// If no type can preserve a numeric literal.
 pub fn rewrite(statement: &mut Statement) -> Result<()> {
     let _ = visit(statement, &mut quantified::Rewriter);
-    let mut literals = Literals::default();
-    let mut pass = |literals: &mut Literals| visit(statement, literals).break_value().map_or(Ok(()), Err);
+    let mut literals = LiteralRewriter::default();
+    let mut pass = |literals: &mut LiteralRewriter| visit(statement, literals).break_value().map_or(Ok(()), Err);
     pass(&mut literals)?;
-    // The times before the first far one may meet it, as in `VALUES`.
+    // Run a second pass, because timestamps before the first one outside the nanosecond range may need a common type with it, as in
+    // `VALUES`.
     if literals.has_far_time { pass(&mut literals) } else { Ok(()) }
 }
 
-/// Writes `REAL` in the place of `FLOAT` in casts, which is what that means in views from before it was a double. False if there is none.
+/// Replaces `FLOAT` with `REAL` in casts, and returns whether there was any. `FLOAT` has that meaning in the views that were stored before
+/// it became a double.
 pub fn floats_as_reals(statement: &mut Statement) -> bool {
-    struct Reals(bool);
-    impl VisitorMut for Reals {
+    struct FloatToReal(bool);
+    impl VisitorMut for FloatToReal {
         type Break = ();
 
         fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
@@ -74,34 +76,34 @@ pub fn floats_as_reals(statement: &mut Statement) -> bool {
             ControlFlow::Continue(())
         }
     }
-    let mut reals = Reals(false);
+    let mut reals = FloatToReal(false);
     let _ = visit(statement, &mut reals);
     reals.0
 }
 
-/// Plans an expression without columns, such as a column's default, with the same literals.
+/// Plans an expression without columns, such as a column's default, with the same rules for literals as in a statement.
 ///
 /// # Errors
-/// If it is wrong.
+/// If the expression is invalid.
 pub fn plan_constant(state: &SessionState, sql: &str) -> Result<logical_expr::Expr> {
     let mut parsed = state.sql_to_expr_with_alias(sql, &state.config_options().sql_parser.dialect)?;
     let _ = parsed.expr.visit(&mut quantified::Rewriter);
-    parsed.expr.visit(&mut Literals::default()).break_value().map_or(Ok(()), Err)?;
+    parsed.expr.visit(&mut LiteralRewriter::default()).break_value().map_or(Ok(()), Err)?;
     state.create_logical_expr_from_sql_expr(parsed, &DFSchema::empty())
 }
 
 #[derive(Default)]
-struct Literals {
+struct LiteralRewriter {
     has_far_time: bool,
 }
 
-impl VisitorMut for Literals {
+impl VisitorMut for LiteralRewriter {
     type Break = DataFusionError;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<DataFusionError> {
         let SetExpr::Values(values) = &mut *query.body else { return ControlFlow::Continue(()) };
         for column in 0..values.rows.first().map_or(0, |row| row.content.len()) {
-            unify(values.rows.iter_mut().filter_map(|row| row.content.get_mut(column)).collect());
+            unify_values_column(values.rows.iter_mut().filter_map(|row| row.content.get_mut(column)).collect());
         }
         ControlFlow::Continue(())
     }
@@ -109,23 +111,23 @@ impl VisitorMut for Literals {
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<DataFusionError> {
         match expr {
             Expr::Cast { expr, data_type, .. } => {
-                self.fit(number_text(expr).or_else(|| text(expr)), data_type)
+                self.set_precision(number_text(expr).or_else(|| text(expr)), data_type)
             }
             Expr::TypedString(TypedString { data_type, value, .. }) => {
-                self.fit(value.clone().into_string(), data_type)
+                self.set_precision(value.clone().into_string(), data_type)
             }
             _ => {}
         }
-        // The cast of a text has all digits, whatever the type.
+        // Cast from a string instead of a numeric literal, so that no digits are lost before the cast.
         if let Expr::Cast { expr, data_type, .. } = expr
             && is_fractional(data_type)
-            && let Some(text) = number_text(expr).filter(|text| !is_kept(text))
+            && let Some(text) = number_text(expr).filter(|text| !is_preserved(text))
         {
             **expr = Expr::value(Value::SingleQuotedString(text));
         }
         let Some(text) = number_text(expr) else { return ControlFlow::Continue(()) };
-        if !is_kept(&text) {
-            let Some(digits) = Digits::of_text(&text).filter(|digits| digits.fit()) else {
+        if !is_preserved(&text) {
+            let Some(digits) = Digits::of_text(&text).filter(|digits| digits.fits_decimal()) else {
                 return ControlFlow::Break(DataFusionError::Plan(format!(
                     "no type keeps the number {}: a DECIMAL has up to 76 digits, and a DOUBLE about 16, up to 1.8e308; CAST it to DOUBLE to round it",
                     excerpt(text.as_bytes())
@@ -137,22 +139,22 @@ impl VisitorMut for Literals {
     }
 }
 
-impl Literals {
-    /// Gives the type of a literal's cast a precision, if it has none and the default one is too small.
-    fn fit(&mut self, text: Option<String>, data_type: &mut SqlType) {
+impl LiteralRewriter {
+    /// Sets the precision of the type that a literal is cast to, if the type has none and its default can't hold the literal.
+    fn set_precision(&mut self, text: Option<String>, data_type: &mut SqlType) {
         let Some(text) = text else { return };
         match data_type {
             SqlType::Numeric(size @ ExactNumberInfo::None)
             | SqlType::Decimal(size @ ExactNumberInfo::None) => {
                 if let Some(digits) =
-                    Digits::of_text(&text).filter(|digits| digits.fit() && !NUMERIC.hold(*digits))
+                    Digits::of_text(&text).filter(|digits| digits.fits_decimal() && !NUMERIC.can_hold(*digits))
                 {
                     *size = size_of_decimal(digits);
                 }
             }
             SqlType::Timestamp(precision @ None, _) => {
                 let time = ScalarValue::from(text);
-                self.has_far_time |= times::is_far(&time);
+                self.has_far_time |= times::exceeds_nanosecond_range(&time);
                 if self.has_far_time && !times::has_nanoseconds(&time) {
                     *precision = Some(6);
                 }
@@ -162,25 +164,25 @@ impl Literals {
     }
 }
 
-/// Gives the numbers of a column of `VALUES` one decimal type, if they would meet in a type that changes some.
-fn unify(column: Vec<&mut Expr>) {
+/// Casts the numbers in a column of `VALUES` to one decimal type, if DataFusion's common type would change some of them.
+fn unify_values_column(column: Vec<&mut Expr>) {
     let is_null = |expr: &Expr| matches!(expr, Expr::Value(value) if value.value == Value::Null);
     let numbers =
         column.into_iter().filter(|expr| !is_null(expr)).map(|expr| Some((number_text(expr)?, expr)));
     let Some(numbers) = numbers.collect::<Option<Vec<_>>>() else { return };
     let texts = || numbers.iter().map(|(text, _)| text.as_str());
     let is_double = |text: &str| Number::parse(text).is_none_or(|number| number.to_exact_f64().is_some());
-    if texts().all(is_integer) || texts().all(|text| is_kept(text) && is_double(text)) {
+    if texts().all(is_integer) || texts().all(|text| is_preserved(text) && is_double(text)) {
         return;
     }
     if let Some(digits) =
-        texts().filter_map(Digits::of_text).reduce(Digits::with).filter(|digits| digits.fit())
+        texts().filter_map(Digits::of_text).reduce(Digits::widened).filter(|digits| digits.fits_decimal())
     {
         numbers.into_iter().for_each(|(text, expr)| *expr = as_decimal(text, digits));
     }
 }
 
-/// A number, with its sign.
+/// Returns the text of a numeric literal, including a leading minus sign.
 fn number_text(expr: &Expr) -> Option<String> {
     let unsigned = |expr: &Expr| match expr {
         Expr::Value(value) if let Value::Number(text, _) = &value.value => Some(text.replace('_', "")),
@@ -200,8 +202,8 @@ fn is_integer(text: &str) -> bool {
     text.parse::<i64>().is_ok() || text.parse::<u64>().is_ok()
 }
 
-/// Whether DataFusion's own type for the number keeps it.
-fn is_kept(text: &str) -> bool {
+/// Returns whether the type that DataFusion gives this numeric literal preserves its value.
+fn is_preserved(text: &str) -> bool {
     let is_double = |number: Number<'_>| {
         number.to_exact_f64().is_some() && !(number.is_integer_literal() && Digits::of(&number).fit())
     };

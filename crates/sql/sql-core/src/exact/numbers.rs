@@ -1,6 +1,8 @@
-//! The types in which numbers of different types meet. Each function gives the operands with their casts, or None to leave them to DataFusion.
+//! Chooses the common type of numeric operands of different types. Each rule returns the operands with their casts, or `None` to leave the
+//! coercion to DataFusion.
 //!
-//! Contract: a floating-point literal stands for its shortest decimal text. Comparisons are exact, unless a floating-point column takes part.
+//! Contract: a floating-point literal is treated as its shortest decimal text. Comparisons are exact, unless an operand is a floating-point
+//! column.
 
 use datafusion::{
     arrow::datatypes::DataType,
@@ -18,20 +20,20 @@ use super::{
     digits::{DOUBLE_DIGITS, Digits},
     literal,
     operand::{Context, Operand},
-    operation::{Kind, Operation},
-    overflow::decimal,
+    operation::{OperationKind, CheckedOperation},
+    overflow::precision_and_scale,
 };
 
-/// A `REAL` keeps any number with so many digits.
+/// The number of significant digits that a `REAL` always preserves.
 const REAL_DIGITS: u32 = 6;
 
 impl Operand {
-    /// None for floating-point columns, and for what no decimal holds.
+    /// Returns the digits that the operand needs, or `None` for a floating-point column or a value that no decimal can hold.
     fn digits(&self) -> Option<Digits> {
         match literal(&self.expr) {
             Some(value) if value.is_null() => Some(Digits { whole: 0, scale: 0 }),
             Some(value) if !self.data_type.is_decimal() => {
-                Digits::of_text(&value.to_string()).filter(|digits| digits.fit())
+                Digits::of_text(&value.to_string()).filter(|digits| digits.fits_decimal())
             }
             _ => Digits::of_type(&self.data_type),
         }
@@ -41,8 +43,9 @@ impl Operand {
         self.data_type.is_floating() && self.digits().is_some()
     }
 
-    /// Whether it is exact, and may have more digits than a double. A quotient and an average are rounded already.
-    fn is_long(&self) -> bool {
+    /// Returns whether the operand is exact and may have more digits than a double preserves. Quotients and averages are excluded, since
+    /// they are already rounded.
+    fn exceeds_double(&self) -> bool {
         let is_rounded = match &self.expr {
             Expr::BinaryExpr(binary) => binary.op == Operator::Divide,
             Expr::Column(column) => column.name.starts_with("avg("),
@@ -53,14 +56,14 @@ impl Operand {
             && self.digits().is_some_and(|digits| digits.precision() > DOUBLE_DIGITS)
     }
 
-    /// Whether it is a number that is a decimal only because a double would not keep it.
-    fn is_long_literal(&self) -> bool {
+    /// Returns whether the operand is a numeric literal that became a decimal only because a double would not preserve it.
+    fn is_literal_exceeding_double(&self) -> bool {
         let Expr::Cast(cast) = &self.expr else { return false };
         let written = literal(&cast.expr).and_then(|text| Digits::of_text(text.try_as_str()??));
-        self.is_long() && written.is_some_and(|digits| digits.data_type() == self.data_type)
+        self.exceeds_double() && written.is_some_and(|digits| digits.data_type() == self.data_type)
     }
 
-    /// The same as a decimal with its own digits.
+    /// Returns the operand as a decimal with exactly the digits that it needs.
     fn as_decimal(&self) -> Option<Expr> {
         Some(if self.data_type.is_decimal() {
             self.expr.clone()
@@ -69,69 +72,69 @@ impl Operand {
         })
     }
 
-    /// The same with room for 76 digits.
+    /// Casts a decimal operand to `Decimal256`, which allows results of up to 76 digits. Other operands are unchanged.
     fn as_decimal256(&self) -> Expr {
-        decimal(&self.data_type).map_or(self.expr.clone(), |(precision, scale)| {
+        precision_and_scale(&self.data_type).map_or(self.expr.clone(), |(precision, scale)| {
             self.cast(&DataType::Decimal256(precision, scale))
         })
     }
 
-    /// The same in a type that may be too narrow, which it then reports.
-    fn watched(&self, to: &DataType, context: &Context<'_>) -> Expr {
-        Operation::call(Kind::Coerce, vec![self.expr.clone()], to, context.reporter)
+    /// Casts the operand to a type that may be too narrow, with a check that reports lost digits at run time.
+    fn checked_cast(&self, to: &DataType, context: &Context<'_>) -> Expr {
+        CheckedOperation::call(OperationKind::Coerce, vec![self.expr.clone()], to, context.reporter)
     }
 }
 
-fn all_to(operands: &[Operand], data_type: &DataType) -> Vec<Expr> {
+fn cast_all(operands: &[Operand], data_type: &DataType) -> Vec<Expr> {
     operands.iter().map(|operand| operand.cast(data_type)).collect()
 }
 
 fn common_digits(operands: &[Operand]) -> Option<Digits> {
     operands
         .iter()
-        .try_fold(Digits { whole: 0, scale: 0 }, |digits, operand| Some(digits.with(operand.digits()?)))
+        .try_fold(Digits { whole: 0, scale: 0 }, |digits, operand| Some(digits.widened(operand.digits()?)))
 }
 
-/// Whether all are numbers, and of several types.
+/// Returns whether all operands are numbers, and their types are not all the same.
 fn are_mixed(operands: &[Operand]) -> bool {
     let is_number = |operand: &Operand| operand.data_type.is_numeric() || operand.digits().is_some();
     operands.iter().all(is_number)
         && operands.iter().any(|operand| operand.data_type != operands[0].data_type)
 }
 
-/// The operands of `=`, `<` or `IN`.
+/// Coerces the operands of a comparison such as `=`, `<` or `IN`.
 pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec<Expr>> {
     if !are_mixed(operands) {
         return None;
     }
     let any = |test: &dyn Fn(&Operand) -> bool| operands.iter().any(test);
     let (has_decimal, has_integer) =
-        (any(&|one| one.data_type.is_decimal()), any(&|one| one.data_type.is_integer()));
-    let exceeds = |one: &Operand, most| one.digits().is_some_and(|digits| digits.whole > most);
+        (any(&|operand| operand.data_type.is_decimal()), any(&|operand| operand.data_type.is_integer()));
+    let exceeds = |operand: &Operand, digits_max| operand.digits().is_some_and(|digits| digits.whole > digits_max);
     match common_digits(operands) {
         Some(digits) => {
-            let has_large_float = any(&|one| one.data_type.is_floating())
-                && any(&|one| literal(&one.expr).is_some() && exceeds(one, DOUBLE_DIGITS));
-            let whole = if context.is_logged {
+            let has_large_float = any(&|operand| operand.data_type.is_floating())
+                && any(&|operand| literal(&operand.expr).is_some() && exceeds(operand, DOUBLE_DIGITS));
+            let whole = if context.is_dml_condition {
                 digits.whole.min(38_u32.saturating_sub(digits.scale))
             } else {
                 digits.whole
             };
             let digits = Digits { whole, ..digits };
-            (has_decimal || has_integer && has_large_float).then(|| all_to(operands, &digits.data_type()))
+            (has_decimal || has_integer && has_large_float).then(|| cast_all(operands, &digits.data_type()))
         }
-        None if has_decimal && !any(&|one| one.data_type == DataType::Float64) => {
-            Some(all_to(operands, &DataType::Float32))
+        None if has_decimal && !any(&|operand| operand.data_type == DataType::Float64) => {
+            Some(cast_all(operands, &DataType::Float32))
         }
         None => {
-            let has_real = any(&|one| one.data_type == DataType::Float32);
-            let outgrows_real = any(&|one| one.data_type.is_integer() && exceeds(one, REAL_DIGITS));
-            (has_decimal || has_real && outgrows_real).then(|| all_to(operands, &DataType::Float64))
+            let has_real = any(&|operand| operand.data_type == DataType::Float32);
+            let outgrows_real = any(&|operand| operand.data_type.is_integer() && exceeds(operand, REAL_DIGITS));
+            (has_decimal || has_real && outgrows_real).then(|| cast_all(operands, &DataType::Float64))
         }
     }
 }
 
-/// The values that come to one column, as in `CASE`, `coalesce` or `UNION`.
+/// Coerces values that end up in one column, as in `CASE`, `coalesce` or `UNION`.
 pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<Expr>> {
     let mut types =
         operands.iter().map(|operand| &operand.data_type).filter(|data_type| !data_type.is_null());
@@ -139,95 +142,95 @@ pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<E
         return None;
     }
     let first = types.next()?.clone();
-    let usual = types.try_fold(first, |common, next| binary_numeric_coercion(&common, next));
-    let watch = |to: &DataType, may_lose: fn(&Operand) -> bool| {
+    let default_type = types.try_fold(first, |common, next| binary_numeric_coercion(&common, next));
+    let cast_with_checks = |to: &DataType, may_lose: fn(&Operand) -> bool| {
         Some(
             operands
                 .iter()
-                .map(|one| if may_lose(one) { one.watched(to, context) } else { one.cast(to) })
+                .map(|one| if may_lose(one) { one.checked_cast(to, context) } else { one.cast(to) })
                 .collect(),
         )
     };
     let is_float_column = |one: &Operand| one.digits().is_none();
-    let has_long_literal = operands.iter().any(|one| one.is_long() && literal(&one.expr).is_some());
-    let usual = usual.filter(|usual| !(usual.is_floating() && has_long_literal));
-    if usual.as_ref().is_some_and(|usual| !usual.is_decimal()) {
+    let has_long_literal = operands.iter().any(|one| one.exceeds_double() && literal(&one.expr).is_some());
+    let default_type = default_type.filter(|default_type| !(default_type.is_floating() && has_long_literal));
+    if default_type.as_ref().is_some_and(|default_type| !default_type.is_decimal()) {
         let digits = common_digits(operands)
-            .filter(|_| usual == Some(DataType::Float64) && operands.iter().any(Operand::is_long))?;
+            .filter(|_| default_type == Some(DataType::Float64) && operands.iter().any(Operand::exceeds_double))?;
         return match context.is_wide {
-            true => Some(all_to(operands, &digits.data_type())),
-            false => watch(&DataType::Float64, Operand::is_long),
+            true => Some(cast_all(operands, &digits.data_type())),
+            false => cast_with_checks(&DataType::Float64, Operand::exceeds_double),
         };
     }
-    let holds_constants = |usual: &DataType| {
+    let holds_constants = |default_type: &DataType| {
         let mut constants = operands.iter().filter(|one| one.is_constant());
         constants.all(|one| {
-            one.digits().zip(Digits::of_type(usual)).is_some_and(|(needed, held)| held.hold(needed))
+            one.digits().zip(Digits::of_type(default_type)).is_some_and(|(needed, available)| available.can_hold(needed))
         })
     };
-    if let Some(usual) = usual.filter(|usual| context.keeps_types && holds_constants(usual)) {
-        return watch(&usual, is_float_column);
+    if let Some(default_type) = default_type.filter(|default_type| context.keeps_default_types && holds_constants(default_type)) {
+        return cast_with_checks(&default_type, is_float_column);
     }
     if let Some(digits) = common_digits(operands) {
-        return Some(all_to(operands, &digits.data_type()));
+        return Some(cast_all(operands, &digits.data_type()));
     }
-    if !operands.iter().any(Operand::is_long) {
-        return Some(all_to(operands, &DataType::Float64));
+    if !operands.iter().any(Operand::exceeds_double) {
+        return Some(cast_all(operands, &DataType::Float64));
     }
     let exact =
-        operands.iter().filter_map(Operand::digits).fold(Digits { whole: 38, scale: 0 }, Digits::with);
-    watch(
-        &exact.with(Digits { whole: 0, scale: 76_u32.saturating_sub(exact.whole) }).data_type(),
+        operands.iter().filter_map(Operand::digits).fold(Digits { whole: 38, scale: 0 }, Digits::widened);
+    cast_with_checks(
+        &exact.widened(Digits { whole: 0, scale: 76_u32.saturating_sub(exact.whole) }).data_type(),
         is_float_column,
     )
 }
 
-/// The operands of `+`, `-`, `*`, `/` or `%`.
-pub(super) fn calculate(operands: &[Operand], op: Operator, context: &Context<'_>) -> Option<Vec<Expr>> {
+/// Coerces the operands of `+`, `-`, `*`, `/` or `%`.
+pub(super) fn arithmetic(operands: &[Operand], op: Operator, context: &Context<'_>) -> Option<Vec<Expr>> {
     let [left, right] = operands else { return None };
     let any = |test: fn(&Operand) -> bool| test(left) || test(right);
-    if context.is_wide && op == Operator::Minus && !any(|one| !one.data_type.is_unsigned_integer()) {
-        return Some(all_to(operands, &DataType::Int64));
+    if context.is_wide && op == Operator::Minus && !any(|operand| !operand.data_type.is_unsigned_integer()) {
+        return Some(cast_all(operands, &DataType::Int64));
     }
-    if op == Operator::Divide && right.is_long_literal() && left.data_type.is_numeric() {
-        // The quotient of decimals has only four more places than the dividend.
-        return Some(all_to(operands, &DataType::Float64));
+    if op == Operator::Divide && right.is_literal_exceeding_double() && left.data_type.is_numeric() {
+        // Divide as doubles, because a decimal quotient has only four more decimal places than its dividend.
+        return Some(cast_all(operands, &DataType::Float64));
     }
-    common_digits(operands).filter(|_| !any(|one| !one.data_type.is_numeric()))?;
+    common_digits(operands).filter(|_| !any(|operand| !operand.data_type.is_numeric()))?;
     if any(Operand::is_float_literal) {
-        // Dividing by a fraction, or multiplying an integer with one, is how people ask for a double.
-        let has_decimal = any(|one| one.data_type.is_decimal());
+        // Users divide by a fraction, or multiply an integer by one, in order to get a double. Leave those cases to DataFusion.
+        let has_decimal = any(|operand| operand.data_type.is_decimal());
         if op == Operator::Divide || op == Operator::Multiply && !has_decimal {
             return None;
         }
-        let is_exact = any(|one| one.is_long() && one.is_constant())
-            || if has_decimal { !context.keeps_types } else { context.is_wide && any(Operand::is_long) };
+        let is_exact = any(|operand| operand.exceeds_double() && operand.is_constant())
+            || if has_decimal { !context.keeps_default_types } else { context.is_wide && any(Operand::exceeds_double) };
         if is_exact {
-            let wide = |one: &Operand| {
-                let digits = one.digits()?;
+            let wide = |operand: &Operand| {
+                let digits = operand.digits()?;
                 Some(cast(
-                    one.as_decimal()?,
+                    operand.as_decimal()?,
                     DataType::Decimal256(digits.precision().min(76) as u8, digits.scale as i8),
                 ))
             };
-            let is_small = context.is_logged || left.digits()?.precision() + right.digits()?.precision() < 38;
-            return operands.iter().map(|one| if is_small { one.as_decimal() } else { wide(one) }).collect();
+            let is_small = context.is_dml_condition || left.digits()?.precision() + right.digits()?.precision() < 38;
+            return operands.iter().map(|operand| if is_small { operand.as_decimal() } else { wide(operand) }).collect();
         }
-        let watch = |one: &Operand| {
-            if one.is_long() { one.watched(&DataType::Float64, context) } else { one.expr.clone() }
+        let checked_cast_if_needed = |operand: &Operand| {
+            if operand.exceeds_double() { operand.checked_cast(&DataType::Float64, context) } else { operand.expr.clone() }
         };
-        return any(Operand::is_long).then(|| operands.iter().map(watch).collect());
+        return any(Operand::exceeds_double).then(|| operands.iter().map(checked_cast_if_needed).collect());
     }
     let has_no_common_type = binary_numeric_coercion(&left.data_type, &right.data_type).is_none();
-    (any(|one| one.data_type.is_decimal()) && (context.is_wide || has_no_common_type))
+    (any(|operand| operand.data_type.is_decimal()) && (context.is_wide || has_no_common_type))
         .then(|| operands.iter().map(Operand::as_decimal256).collect())
 }
 
-/// Gives a product of decimals 76 digits if it has more than 38 after the point. DataFusion would refuse to plan it.
+/// Plans a product of decimals as `Decimal256` if its scale exceeds 38. DataFusion would refuse to plan it.
 #[derive(Debug)]
-pub(super) struct Products;
+pub(super) struct DecimalProductPlanner;
 
-impl ExprPlanner for Products {
+impl ExprPlanner for DecimalProductPlanner {
     fn plan_binary_op(
         &self,
         mut raw: RawBinaryExpr,
@@ -245,8 +248,8 @@ impl ExprPlanner for Products {
     }
 }
 
-/// The argument of `sum` or `avg` in a statement that runs again.
-pub(super) fn accumulate(operand: &Operand, function: &str) -> Option<Expr> {
+/// Widens the argument of `sum` or `avg` in a statement that is retried after an overflow.
+pub(super) fn widen_aggregate_argument(operand: &Operand, function: &str) -> Option<Expr> {
     match (function, &operand.data_type) {
         ("sum", integer) if integer.is_integer() => Some(operand.cast(&DataType::Decimal128(28, 0))),
         (

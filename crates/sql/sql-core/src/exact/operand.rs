@@ -1,4 +1,4 @@
-//! What the rules in `numbers` and `times` are given: the expressions that meet, and how their statement picks its types.
+//! The inputs of the coercion rules in `numbers` and `times`: the operands, and the statement's policy for choosing types.
 
 use datafusion::{
     arrow::datatypes::DataType,
@@ -9,18 +9,20 @@ use datafusion::{
 use super::{digits::Digits, literal, overflow::Reporter};
 use crate::number::Number;
 
-/// How a statement picks its types.
+/// The properties of a statement that determine how its operands are coerced.
 pub(super) struct Context<'a> {
     pub(super) reporter: &'a Reporter,
-    /// It runs again after an overflow.
+    /// Whether the statement is being retried with wider types after an overflow.
     pub(super) is_wide: bool,
-    /// Its results have DataFusion's types. Those of an `INSERT` or an `UPDATE` are cast to their columns, so they may have any.
-    pub(super) keeps_types: bool,
-    /// It is the condition of an `UPDATE` or a `DELETE`. Delta's log has that as text, and no text for decimals beyond 38 digits.
-    pub(super) is_logged: bool,
+    /// Whether the results must have DataFusion's types. The values of an `INSERT` or an `UPDATE` are cast to their columns, so they may
+    /// have any type.
+    pub(super) keeps_default_types: bool,
+    /// Whether the expression is the condition of an `UPDATE` or a `DELETE`. Delta's log stores that condition as text, and can't represent
+    /// decimals beyond 38 digits.
+    pub(super) is_dml_condition: bool,
 }
 
-/// An expression that meets others.
+/// An expression that needs a common type with other expressions, together with its own type.
 pub(super) struct Operand {
     pub(super) expr: Expr,
     pub(super) data_type: DataType,
@@ -55,11 +57,11 @@ impl Operand {
     }
 }
 
-/// A literal as a decimal literal, so that conditions with it are pushed down.
+/// Converts a literal to a decimal literal instead of wrapping it in a cast, so that conditions that use it can be pushed down.
 fn decimal_literal(value: &ScalarValue, to: &DataType) -> Option<Expr> {
     let DataType::Decimal128(precision, scale) = *to else { return None };
     let text = value.to_string();
     let number = Number::parse(text.trim())
-        .filter(|number| Digits::of_type(to).is_some_and(|held| held.hold(Digits::of(number))))?;
+        .filter(|number| Digits::of_type(to).is_some_and(|available| available.can_hold(Digits::of(number))))?;
     Some(lit(ScalarValue::Decimal128(Some(number.scaled(scale)?.0.to_i128()?), precision, scale)))
 }

@@ -1,4 +1,5 @@
-//! Arithmetic and casts that fail where DataFusion's would wrap or cut off. They are functions that only the rules can call.
+//! Checked arithmetic and casts, which fail where DataFusion's would wrap or truncate. They are unregistered scalar functions, so only the
+//! analyzer rules can create calls to them.
 
 use std::sync::Arc;
 
@@ -22,62 +23,62 @@ use datafusion::{
 };
 
 use super::{
-    convert::{Converted, Ties, convert},
+    convert::{Converted, TieRounding, convert},
     digits::NUMERIC,
-    overflow::{Reporter, is_within_precision, of_columns, overflow, sql_name, wider_name},
+    overflow::{Reporter, is_within_precision, describe_columns, overflow, sql_name, wider_name},
 };
 use crate::excerpt;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) enum Kind {
-    /// The operators between the arguments, from left to right. Nested calls would take cubic time to plan.
+pub(super) enum OperationKind {
+    /// A chain of operators between the arguments, applied from left to right. Nested calls would take cubic time to plan.
     Arithmetic(Vec<Operator>),
     Negate,
-    /// With `is_try`, a value that does not fit becomes NULL.
+    /// A cast. With `is_try`, a value that does not fit becomes NULL instead of an error.
     Cast {
-        ties: Ties,
+        ties: TieRounding,
         is_try: bool,
     },
-    /// A cast that the statement does not have, and which reports lost digits.
+    /// An implicit cast, which the statement does not contain. It reports lost digits.
     Coerce,
-    /// From microseconds to nanoseconds. Times beyond those become the first or the last one.
-    Clamp,
-    /// The same times in microseconds. It fails for one that nanoseconds don't reach.
-    Near,
-    /// The same counts of a shift. It fails for one that is negative, or not less than the bits of its type.
-    Shift,
+    /// Converts microsecond timestamps to nanoseconds, and clamps them to the range of that unit.
+    ClampToNanoseconds,
+    /// Returns microsecond timestamps unchanged, but fails for one outside the range of nanosecond timestamps.
+    CheckNanosecondRange,
+    /// Returns the counts of a bit shift unchanged, but fails for one that is negative or not less than the bit width of its type.
+    CheckShiftCount,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct Operation {
-    kind: Kind,
+pub(super) struct CheckedOperation {
+    kind: OperationKind,
     to: DataType,
-    /// For messages.
+    /// The names of the operands' columns, formatted for error messages and warnings.
     columns: String,
     reporter: Reporter,
     signature: Signature,
 }
 
-impl Operation {
-    pub(super) fn call(kind: Kind, args: Vec<Expr>, to: &DataType, reporter: &Reporter) -> Expr {
+impl CheckedOperation {
+    pub(super) fn call(kind: OperationKind, args: Vec<Expr>, to: &DataType, reporter: &Reporter) -> Expr {
         let signature = Signature::any(args.len(), Volatility::Immutable);
         let operation =
-            Self { kind, to: to.clone(), columns: of_columns(&args), reporter: reporter.clone(), signature };
+            Self { kind, to: to.clone(), columns: describe_columns(&args), reporter: reporter.clone(), signature };
         ScalarUDF::from(operation).call(args)
     }
 
-    /// `left op right`, in one call with the arithmetic of `left`.
+    /// Builds `left op right`. If `left` is already checked arithmetic, its call is extended instead of nested.
     pub(super) fn chain(left: Expr, op: Operator, right: Expr, to: &DataType, reporter: &Reporter) -> Expr {
         let (mut ops, mut args) = match left {
             Expr::ScalarFunction(call) => match call.func.inner().downcast_ref::<Self>() {
-                Some(Self { kind: Kind::Arithmetic(ops), .. }) => (ops.clone(), call.args),
+                Some(Self { kind: OperationKind::Arithmetic(ops), .. }) => (ops.clone(), call.args),
                 _ => (Vec::new(), vec![Expr::ScalarFunction(call)]),
             },
             other => (Vec::new(), vec![other]),
         };
         ops.push(op);
         args.push(right);
-        Self::call(Kind::Arithmetic(ops), args, to, reporter)
+        Self::call(OperationKind::Arithmetic(ops), args, to, reporter)
     }
 
     fn calculate(&self, op: Operator, left: &dyn Datum, right: &dyn Datum) -> Result<ArrayRef> {
@@ -96,7 +97,8 @@ impl Operation {
         }
     }
 
-    /// `cause` is Arrow's message, which ends with the operands. It has decimals without their point.
+    /// Creates the error for an overflow. `cause` is Arrow's message, which ends with the operands. They are quoted only for integers,
+    /// since Arrow prints decimals without their point.
     fn out_of_range(&self, result: &str, cause: &str) -> DataFusionError {
         let operands = cause.split_once(": ").filter(|_| self.to.is_integer());
         let message = format!(
@@ -106,11 +108,11 @@ impl Operation {
             sql_name(&self.to),
             wider_name(&self.to)
         );
-        // Signed integers keep their types, as in PostgreSQL.
+        // An overflow of a signed integer is not retried with a wider type, which matches PostgreSQL.
         if self.to.is_signed_integer() { DataFusionError::Execution(message) } else { overflow(message) }
     }
 
-    fn shift_counts(&self, counts: ArrayRef) -> Result<ArrayRef> {
+    fn check_shift_counts(&self, counts: ArrayRef) -> Result<ArrayRef> {
         let bits = self.to.primitive_width().map_or(0, |bytes| bytes as i128 * 8);
         let wide = compute::cast(&counts, &DataType::Decimal128(38, 0))?;
         match wide.as_primitive::<Decimal128Type>().iter().flatten().find(|count| !(0..bits).contains(count))
@@ -125,8 +127,8 @@ impl Operation {
         }
     }
 
-    fn cast(&self, given: &ArrayRef, target: &DataType, ties: Ties, is_try: bool) -> Result<ArrayRef> {
-        if let (Some(lists), DataType::List(item)) = (given.as_list_opt::<i32>(), target) {
+    fn cast(&self, input: &ArrayRef, target: &DataType, ties: TieRounding, is_try: bool) -> Result<ArrayRef> {
+        if let (Some(lists), DataType::List(item)) = (input.as_list_opt::<i32>(), target) {
             let (first, last) = (lists.offsets()[0] as usize, lists.offsets()[lists.len()] as usize);
             let items =
                 self.cast(&lists.values().slice(first, last - first), item.data_type(), ties, is_try)?;
@@ -138,21 +140,22 @@ impl Operation {
                 lists.nulls().cloned(),
             )?));
         }
-        let Converted { values, is_rounded } = convert(given, target, ties)?;
+        let Converted { values, is_rounded } = convert(input, target, ties)?;
         let (columns, to) = (&self.columns, || sql_name(target));
-        if !is_try && values.null_count() > given.null_count() {
-            let row = (0..given.len()).find(|row| values.is_null(*row) && given.is_valid(*row)).unwrap_or(0);
-            let value = excerpt(array_value_to_string(given, row)?.as_bytes());
+        if !is_try && values.null_count() > input.null_count() {
+            let row = (0..input.len()).find(|row| values.is_null(*row) && input.is_valid(*row)).unwrap_or(0);
+            let value = excerpt(array_value_to_string(input, row)?.as_bytes());
             let message = format!(
                 "the value {value}{columns} does not fit {}; use a wider type, or TRY_CAST for NULL",
                 to()
             );
-            // Only a cast between decimals may be one that DataFusion has chosen too narrow.
+            // Wider types can help only with a coercion or a cast between decimals, whose target type DataFusion may have chosen too
+            // narrow.
             let may_widen =
-                self.to.is_decimal() && (self.kind == Kind::Coerce || given.data_type().is_decimal());
+                self.to.is_decimal() && (self.kind == OperationKind::Coerce || input.data_type().is_decimal());
             return Err(if may_widen { overflow(message) } else { DataFusionError::Execution(message) });
         }
-        if is_rounded && self.kind == Kind::Coerce {
+        if is_rounded && self.kind == OperationKind::Coerce {
             self.reporter.lost_digits(format!(
                 "values{columns} lose digits as {}, in which decimals and floating-point numbers meet; CAST all to one type",
                 to()
@@ -167,24 +170,24 @@ impl Operation {
     }
 }
 
-impl ScalarUDFImpl for Operation {
+impl ScalarUDFImpl for CheckedOperation {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Arithmetic(_) => "checked_arithmetic",
-            Kind::Negate => "checked_negation",
-            Kind::Cast { .. } | Kind::Coerce => "checked_cast",
-            Kind::Clamp => "clamped_nanoseconds",
-            Kind::Near => "checked_time",
-            Kind::Shift => "checked_shift",
+            OperationKind::Arithmetic(_) => "checked_arithmetic",
+            OperationKind::Negate => "checked_negation",
+            OperationKind::Cast { .. } | OperationKind::Coerce => "checked_cast",
+            OperationKind::ClampToNanoseconds => "clamped_nanoseconds",
+            OperationKind::CheckNanosecondRange => "checked_time",
+            OperationKind::CheckShiftCount => "checked_shift",
         }
     }
 
-    /// Different calls have different names, since the optimizer makes columns of them.
+    /// Includes the arguments in the name. The optimizer turns calls into columns, so different calls need different names.
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
         let mut names = args.iter().map(Expr::schema_name);
         let first = names.next().map(|name| name.to_string()).unwrap_or_default();
         Ok(match &self.kind {
-            Kind::Arithmetic(ops) => {
+            OperationKind::Arithmetic(ops) => {
                 ops.iter().zip(names).fold(first, |all, (op, name)| all + &format!(" {op} {name}"))
             }
             _ => format!("{}({first} AS {})", self.name(), self.to),
@@ -200,7 +203,7 @@ impl ScalarUDFImpl for Operation {
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs<'_>) -> Result<FieldRef> {
-        let is_nullable = matches!(self.kind, Kind::Cast { is_try: true, .. })
+        let is_nullable = matches!(self.kind, OperationKind::Cast { is_try: true, .. })
             || args.arg_fields.iter().any(|field| field.is_nullable());
         let field = Field::new(self.name(), self.to.clone(), is_nullable);
         Ok(Arc::new(match args.arg_fields {
@@ -215,7 +218,7 @@ impl ScalarUDFImpl for Operation {
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let is_scalar = |arg: &ColumnarValue| matches!(arg, ColumnarValue::Scalar(_));
-        let array = |at: usize| match &call.args[at] {
+        let array = |index: usize| match &call.args[index] {
             ColumnarValue::Array(values) => Ok(Arc::clone(values)),
             ColumnarValue::Scalar(value) => value.to_array(),
         };
@@ -223,16 +226,16 @@ impl ScalarUDFImpl for Operation {
             if is_scalar { Box::new(Scalar::new(values)) } else { Box::new(values) }
         };
         let values = match self.kind {
-            Kind::Arithmetic(ref ops) => {
+            OperationKind::Arithmetic(ref ops) => {
                 let (mut left, mut are_scalars) = (array(0)?, is_scalar(&call.args[0]));
-                for (at, op) in (1..).zip(ops) {
-                    let is_scalar = is_scalar(&call.args[at]);
-                    left = self.calculate(*op, &*datum(left, are_scalars), &*datum(array(at)?, is_scalar))?;
+                for (index, op) in (1..).zip(ops) {
+                    let is_scalar = is_scalar(&call.args[index]);
+                    left = self.calculate(*op, &*datum(left, are_scalars), &*datum(array(index)?, is_scalar))?;
                     are_scalars &= is_scalar;
                 }
                 left
             }
-            Kind::Near => {
+            OperationKind::CheckNanosecondRange => {
                 let times = array(0)?;
                 let is_far = |time: Option<i64>| time.is_some_and(|time| time.checked_mul(1000).is_none());
                 if let Some(row) = times.as_primitive::<TimestampMicrosecondType>().iter().position(is_far) {
@@ -243,11 +246,11 @@ impl ScalarUDFImpl for Operation {
                 }
                 times
             }
-            Kind::Shift => self.shift_counts(array(0)?)?,
-            Kind::Negate => numeric::neg(&array(0)?).map_err(|_| self.out_of_range("the negative", ""))?,
-            Kind::Cast { ties, is_try } => self.cast(&array(0)?, &self.to, ties, is_try)?,
-            Kind::Coerce => self.cast(&array(0)?, &self.to, Ties::ToEven, false)?,
-            Kind::Clamp => {
+            OperationKind::CheckShiftCount => self.check_shift_counts(array(0)?)?,
+            OperationKind::Negate => numeric::neg(&array(0)?).map_err(|_| self.out_of_range("the negative", ""))?,
+            OperationKind::Cast { ties, is_try } => self.cast(&array(0)?, &self.to, ties, is_try)?,
+            OperationKind::Coerce => self.cast(&array(0)?, &self.to, TieRounding::ToEven, false)?,
+            OperationKind::ClampToNanoseconds => {
                 let times = array(0)?;
                 let times = times.as_primitive::<TimestampMicrosecondType>();
                 Arc::new(

@@ -1,4 +1,4 @@
-//! What happens to a value that its type can't hold: an error, a warning, or another run of the query with wider types.
+//! Handles values that their type can't hold: with an error, a warning, or a retry of the query with wider types.
 
 use std::{
     collections::BTreeSet,
@@ -22,68 +22,71 @@ use datafusion::{
 
 use crate::Warnings;
 
-const FIXED: u8 = 0;
-const OPEN: u8 = 1;
-const WIDE: u8 = 2;
+const NO_RETRY: u8 = 0;
+const MAY_RETRY: u8 = 1;
+const RETRYING: u8 = 2;
 
-/// How DataFusion and Arrow word the overflows that wider types cure: of an average, and of a time in nanoseconds.
-const FOREIGN_OVERFLOWS: [&str; 4] = [
+/// The parts of DataFusion's and Arrow's messages that identify overflows that wider types can fix: of an average, and of a nanosecond
+/// timestamp.
+const LIBRARY_OVERFLOW_MESSAGES: [&str; 4] = [
     "Overflow in AvgAccumulator",
     "exceeds the representable i64 range",
     "Overflow converting",
     "Overflow happened on",
 ];
 
-/// Whether a session's current statement may run again with wider types, or does so by now. At first it may not. Clones share the state.
+/// Tracks whether a session's current statement may be retried with wider types, or is already being retried. Initially it may not. Clones
+/// share the state.
 #[derive(Debug, Clone, Default)]
 pub struct Widening(Arc<AtomicU8>);
 
 impl Widening {
-    /// A statement begins that can run again.
+    /// Allows one retry with wider types for the statement that is starting.
     pub fn open(&self) {
-        self.0.store(OPEN, Relaxed);
+        self.0.store(MAY_RETRY, Relaxed);
     }
 
-    /// The statement does not run again, since it writes, or its rows are leaving.
+    /// Forbids a retry of the current statement, because it writes or has started to return rows.
     pub fn close(&self) {
-        self.0.store(FIXED, Relaxed);
+        self.0.store(NO_RETRY, Relaxed);
     }
 
-    /// Whether the statement is to be planned and run again after this error. It is true once at most.
+    /// Returns whether the statement must be planned and run again with wider types after this error. It returns true at most once for each
+    /// statement.
     pub fn widens_after(&self, error: &DataFusionError) -> bool {
-        is_overflow(error) && self.0.compare_exchange(OPEN, WIDE, Relaxed, Relaxed).is_ok()
+        is_overflow(error) && self.0.compare_exchange(MAY_RETRY, RETRYING, Relaxed, Relaxed).is_ok()
     }
 
-    /// Whether the statement is a query. Nothing stores the states of its aggregates.
+    /// Returns whether the statement is a query, whose aggregate states are never stored.
     pub(super) fn is_query(&self) -> bool {
-        self.0.load(Relaxed) != FIXED
+        self.0.load(Relaxed) != NO_RETRY
     }
 
     pub(super) fn is_wide(&self) -> bool {
-        self.0.load(Relaxed) == WIDE
+        self.0.load(Relaxed) == RETRYING
     }
 }
 
-/// An error that wider types may cure.
+/// An overflow error that a retry with wider types may fix.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Overflow(String);
 
-/// Whether wider types may cure an error.
+/// Returns whether a retry with wider types may fix an error.
 ///
 /// This crate's overflows are recognized by their type. DataFusion and Arrow report theirs with general variants such as `Execution` and
 /// `CastError`, so only the message identifies them.
 fn is_overflow(error: &DataFusionError) -> bool {
     let mut causes = std::iter::successors(Some(error as &dyn Error), |&cause| cause.source());
     let message = error.to_string();
-    causes.any(|cause| cause.is::<Overflow>()) || FOREIGN_OVERFLOWS.iter().any(|text| message.contains(text))
+    causes.any(|cause| cause.is::<Overflow>()) || LIBRARY_OVERFLOW_MESSAGES.iter().any(|text| message.contains(text))
 }
 
 pub(super) fn overflow(message: String) -> DataFusionError {
     DataFusionError::External(Box::new(Overflow(message)))
 }
 
-/// Where a session's expressions report. It takes no part in comparing them.
+/// The session's state through which expressions report lost digits. Comparisons and hashes of expressions ignore it.
 #[derive(Clone)]
 pub(super) struct Reporter {
     pub(super) warnings: Arc<Warnings>,
@@ -91,9 +94,10 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    /// A conversion that the statement did not ask for has lost digits. That is an error only if another run follows.
+    /// Reports that an implicit conversion lost digits. This is an error if the statement can still be retried with wider types, and
+    /// otherwise a warning.
     pub(super) fn lost_digits(&self, message: String) -> Result<()> {
-        if self.widening.0.load(Relaxed) == OPEN {
+        if self.widening.0.load(Relaxed) == MAY_RETRY {
             return Err(overflow(message));
         }
         self.warnings.note(&message);
@@ -119,14 +123,14 @@ impl Hash for Reporter {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// The columns of some expressions, as a message has them: ` of a, b`, or nothing.
-pub(super) fn of_columns(exprs: &[Expr]) -> String {
+/// Formats the columns that the expressions refer to for a message: ` of a, b`, or an empty string.
+pub(super) fn describe_columns(exprs: &[Expr]) -> String {
     let names: BTreeSet<_> = exprs.iter().flat_map(Expr::column_refs).map(|column| column.name()).collect();
     if names.is_empty() { String::new() } else { format!(" of {}", Vec::from_iter(names).join(", ")) }
 }
 
-/// The precision and the scale of a decimal.
-pub(super) fn decimal(data_type: &DataType) -> Option<(u8, i8)> {
+/// Returns the precision and the scale of a decimal type, or `None` for any other type.
+pub(super) fn precision_and_scale(data_type: &DataType) -> Option<(u8, i8)> {
     use DataType::{Decimal32, Decimal64, Decimal128, Decimal256};
     match *data_type {
         Decimal32(precision, scale)
@@ -137,9 +141,9 @@ pub(super) fn decimal(data_type: &DataType) -> Option<(u8, i8)> {
     }
 }
 
-/// A type as SQL spells it.
+/// Returns the SQL name of a type.
 pub(super) fn sql_name(data_type: &DataType) -> String {
-    match (data_type, decimal(data_type)) {
+    match (data_type, precision_and_scale(data_type)) {
         (_, Some((precision, scale))) => format!("DECIMAL({precision}, {scale})"),
         (DataType::Int8, _) => "TINYINT".into(),
         (DataType::Int16, _) => "SMALLINT".into(),
@@ -152,9 +156,9 @@ pub(super) fn sql_name(data_type: &DataType) -> String {
     }
 }
 
-/// The name of a type that has more room.
+/// Returns the SQL name of a wider type, to suggest in an overflow error.
 pub(super) fn wider_name(data_type: &DataType) -> String {
-    match decimal(data_type) {
+    match precision_and_scale(data_type) {
         None => "DECIMAL(38, 0)".into(),
         Some((76, _)) => "DOUBLE, which rounds".into(),
         Some((38.., scale)) => format!("DECIMAL(76, {scale})"),
@@ -162,7 +166,7 @@ pub(super) fn wider_name(data_type: &DataType) -> String {
     }
 }
 
-/// Whether no decimal has more digits than its type. Arrow's arithmetic allows that, and its printing then drops digits.
+/// Returns whether all decimals fit the precision of their type. Arrow's arithmetic can exceed it, and its formatting then drops digits.
 pub(super) fn is_within_precision(values: &dyn Array) -> bool {
     match *values.data_type() {
         DataType::Decimal32(digits, _) => {

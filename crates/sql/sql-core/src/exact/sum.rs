@@ -1,6 +1,6 @@
-//! `sum` of integers and decimals, which fails instead of wrapping.
+//! A `sum` of integers and decimals that fails on overflow instead of wrapping.
 //!
-//! Invariant: its types and its states are those of DataFusion's `sum`, since materialized views have stored them.
+//! Invariant: its types and accumulator states are those of DataFusion's `sum`, since materialized views have stored them.
 
 use std::{collections::HashMap, hash::Hash, sync::Arc};
 
@@ -32,14 +32,14 @@ use super::overflow::{is_within_precision, overflow, sql_name, wider_name};
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct CheckedSum {
     pub(super) unchecked: Arc<AggregateUDF>,
-    /// For messages.
+    /// The names of the argument's columns, formatted for error messages.
     pub(super) columns: String,
 }
 
-/// Makes an accumulator for the type of the result.
+/// Creates an accumulator for the sum's result type.
 macro_rules! for_type {
     ($accumulator:ident, $sum:expr, $args:expr) => {{
-        let output = Output {
+        let output = SumOutput {
             data_type: $args.return_type().clone(),
             columns: $sum.columns.clone(),
             is_distinct: $args.is_distinct,
@@ -74,7 +74,7 @@ impl AggregateUDFImpl for CheckedSum {
     }
 
     fn accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        for_type!(Total, self, args)
+        for_type!(SumAccumulator, self, args)
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs<'_>) -> bool {
@@ -82,7 +82,7 @@ impl AggregateUDFImpl for CheckedSum {
     }
 
     fn create_groups_accumulator(&self, args: AccumulatorArgs<'_>) -> Result<Box<dyn GroupsAccumulator>> {
-        for_type!(Totals, self, args)
+        for_type!(GroupedSumAccumulator, self, args)
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
@@ -99,13 +99,13 @@ impl AggregateUDFImpl for CheckedSum {
 }
 
 #[derive(Debug)]
-struct Output {
+struct SumOutput {
     data_type: DataType,
     columns: String,
     is_distinct: bool,
 }
 
-impl Output {
+impl SumOutput {
     fn overflow(&self) -> DataFusionError {
         let (name, wider) = (sql_name(&self.data_type), wider_name(&self.data_type));
         overflow(format!("the sum{} is out of range for {name}; CAST its argument to {wider}", self.columns))
@@ -117,28 +117,28 @@ impl Output {
     }
 }
 
-/// The sum of one group, or of a window's frame.
-struct Total<T: ArrowNumericType> {
-    output: Output,
+/// The accumulator for the sum of one group, or of one window frame.
+struct SumAccumulator<T: ArrowNumericType> {
+    output: SumOutput,
     sum: T::Native,
     count: usize,
-    /// With `DISTINCT`: how often each value is there.
-    seen: HashMap<T::Native, usize>,
+    /// For `DISTINCT`: the number of occurrences of each value.
+    occurrences: HashMap<T::Native, usize>,
 }
 
-impl<T: ArrowNumericType> std::fmt::Debug for Total<T> {
+impl<T: ArrowNumericType> std::fmt::Debug for SumAccumulator<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.output.fmt(f)
     }
 }
 
-impl<T: ArrowNumericType> Total<T> {
-    fn new(output: Output) -> Self {
-        Self { output, sum: T::Native::ZERO, count: 0, seen: HashMap::new() }
+impl<T: ArrowNumericType> SumAccumulator<T> {
+    fn new(output: SumOutput) -> Self {
+        Self { output, sum: T::Native::ZERO, count: 0, occurrences: HashMap::new() }
     }
 }
 
-impl<T: ArrowNumericType<Native: Hash + Eq>> Accumulator for Total<T> {
+impl<T: ArrowNumericType<Native: Hash + Eq>> Accumulator for SumAccumulator<T> {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         let values = values[0].as_primitive::<T>();
         self.count += values.len() - values.null_count();
@@ -146,7 +146,7 @@ impl<T: ArrowNumericType<Native: Hash + Eq>> Accumulator for Total<T> {
             let mut new = values
                 .iter()
                 .flatten()
-                .filter(|value| *self.seen.entry(*value).and_modify(|count| *count += 1).or_insert(1) == 1);
+                .filter(|value| *self.occurrences.entry(*value).and_modify(|count| *count += 1).or_insert(1) == 1);
             new.try_fold(self.sum, T::Native::add_checked)
         } else {
             sum_checked(values).and_then(|sum| self.sum.add_checked(sum.unwrap_or_default()))
@@ -158,10 +158,10 @@ impl<T: ArrowNumericType<Native: Hash + Eq>> Accumulator for Total<T> {
     fn retract_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         for value in values[0].as_primitive::<T>().iter().flatten() {
             self.count -= 1;
-            match self.seen.get_mut(&value) {
+            match self.occurrences.get_mut(&value) {
                 Some(count @ 2..) => *count -= 1,
                 _ => {
-                    self.seen.remove(&value);
+                    self.occurrences.remove(&value);
                     self.sum = self.sum.sub_checked(value).map_err(|_| self.output.overflow())?;
                 }
             }
@@ -188,7 +188,7 @@ impl<T: ArrowNumericType<Native: Hash + Eq>> Accumulator for Total<T> {
         if !self.output.is_distinct {
             return Ok(vec![self.evaluate()?]);
         }
-        let values = self.output.checked(PrimitiveArray::<T>::from_iter_values(self.seen.keys().copied()))?;
+        let values = self.output.checked(PrimitiveArray::<T>::from_iter_values(self.occurrences.keys().copied()))?;
         Ok(vec![SingleRowListArrayBuilder::new(values).build_list_scalar()])
     }
 
@@ -202,24 +202,24 @@ impl<T: ArrowNumericType<Native: Hash + Eq>> Accumulator for Total<T> {
     }
 
     fn size(&self) -> usize {
-        size_of_val(self) + self.seen.capacity() * size_of::<(T::Native, usize)>()
+        size_of_val(self) + self.occurrences.capacity() * size_of::<(T::Native, usize)>()
     }
 }
 
-/// The sums of many groups.
-struct Totals<T: ArrowNumericType> {
-    output: Output,
+/// The accumulator for the sums of many groups, by group index.
+struct GroupedSumAccumulator<T: ArrowNumericType> {
+    output: SumOutput,
     sums: Vec<T::Native>,
     nulls: NullState,
 }
 
-impl<T: ArrowNumericType> Totals<T> {
-    fn new(output: Output) -> Self {
+impl<T: ArrowNumericType> GroupedSumAccumulator<T> {
+    fn new(output: SumOutput) -> Self {
         Self { output, sums: Vec::new(), nulls: NullState::new() }
     }
 }
 
-impl<T: ArrowNumericType + Send> GroupsAccumulator for Totals<T> {
+impl<T: ArrowNumericType + Send> GroupsAccumulator for GroupedSumAccumulator<T> {
     fn update_batch(
         &mut self,
         values: &[ArrayRef],

@@ -1,6 +1,7 @@
-//! The units in which times meet. DataFusion picks nanoseconds, which reach only from 1677 to 2262; 9999-12-31 needs microseconds.
+//! Chooses the common unit of timestamp operands. DataFusion chooses nanoseconds, which cover only 1677 to 2262, while 9999-12-31 needs
+//! microseconds. A timestamp outside the range of nanoseconds is called far.
 //!
-//! Each function gives the operands with their casts, or None to leave them to DataFusion.
+//! Each rule returns the operands with their casts, or `None` to leave the coercion to DataFusion.
 
 use datafusion::{
     arrow::datatypes::{DataType, TimeUnit},
@@ -11,19 +12,19 @@ use datafusion::{
 use super::{
     literal,
     operand::{Context, Operand},
-    operation::{Kind, Operation},
+    operation::{OperationKind, CheckedOperation},
 };
 
 const NANOSECONDS: DataType = DataType::Timestamp(TimeUnit::Nanosecond, None);
 const MICROSECONDS: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
-/// Whether it is a time that only microseconds reach.
-pub(super) fn is_far(value: &ScalarValue) -> bool {
+/// Returns whether the value is a timestamp that is outside the range of nanoseconds, but within that of microseconds.
+pub(super) fn exceeds_nanosecond_range(value: &ScalarValue) -> bool {
     let is_time = value.data_type().is_temporal() || value.data_type().is_string();
     is_time && value.cast_to(&NANOSECONDS).is_err() && value.cast_to(&MICROSECONDS).is_ok()
 }
 
-/// Whether it is a time that microseconds would round.
+/// Returns whether the value is a timestamp that a cast to microseconds would round.
 pub(super) fn has_nanoseconds(value: &ScalarValue) -> bool {
     (value.data_type().is_temporal() || value.data_type().is_string())
         && matches!(value.cast_to(&NANOSECONDS), Ok(ScalarValue::TimestampNanosecond(Some(ns), _)) if ns % 1000 != 0)
@@ -38,20 +39,20 @@ impl Operand {
         self.expr.exists(|expr| Ok(expr.as_literal().is_some_and(test))).unwrap_or(false)
     }
 
-    /// Whether microseconds may change it. The clock does not count.
+    /// Returns whether a cast to microseconds may change the operand. For a constant only its literals count, so `now()` is ignored.
     fn needs_nanoseconds(&self) -> bool {
         if self.is_constant() { self.has_literal(has_nanoseconds) } else { self.is_in_nanoseconds() }
     }
 
-    /// Whether nanoseconds may not reach it.
-    fn may_be_far(&self) -> bool {
+    /// Returns whether the operand may be outside the range of nanosecond timestamps.
+    fn may_exceed_nanosecond_range(&self) -> bool {
         match self.is_constant() {
-            true => !self.is_in_nanoseconds() && self.has_literal(is_far),
+            true => !self.is_in_nanoseconds() && self.has_literal(exceeds_nanosecond_range),
             false => !self.is_in_nanoseconds() && self.data_type.is_temporal(),
         }
     }
 
-    /// Its type with another unit. A text or a date takes the zone of `first`.
+    /// Returns the operand's timestamp type with the given unit. A string or a date gets the time zone of `first`.
     fn type_in(&self, unit: TimeUnit, first: &DataType) -> DataType {
         match (&self.data_type, first) {
             (DataType::Timestamp(_, zone), _) | (_, DataType::Timestamp(_, zone)) => {
@@ -62,35 +63,37 @@ impl Operand {
     }
 }
 
-/// The type of the first timestamp, if the operands are times that DataFusion would bring to nanoseconds, and some may be too far for that.
+/// Returns the type of the first timestamp operand, if DataFusion would coerce the operands to nanoseconds and some may be outside that
+/// range.
 fn first_timestamp(operands: &[Operand]) -> Option<&DataType> {
     let types = || operands.iter().map(|operand| &operand.data_type).filter(|data_type| !data_type.is_null());
     let is_timestamp = |data_type: &&DataType| matches!(data_type, DataType::Timestamp(..));
     let first = types().find(is_timestamp)?;
-    let are_times = types().all(|one| {
-        is_timestamp(&one) || one.is_string() || matches!(one, DataType::Date32 | DataType::Date64)
+    let are_times = types().all(|operand_type| {
+        is_timestamp(&operand_type) || operand_type.is_string() || matches!(operand_type, DataType::Date32 | DataType::Date64)
     });
-    let meet_in_nanoseconds =
-        operands.iter().any(Operand::is_in_nanoseconds) || !types().all(|one| is_timestamp(&one));
-    (are_times && meet_in_nanoseconds && operands.iter().any(Operand::may_be_far)).then_some(first)
+    let would_use_nanoseconds =
+        operands.iter().any(Operand::is_in_nanoseconds) || !types().all(|operand_type| is_timestamp(&operand_type));
+    (are_times && would_use_nanoseconds && operands.iter().any(Operand::may_exceed_nanosecond_range)).then_some(first)
 }
 
-fn in_microseconds(operands: &[Operand], first: &DataType) -> Vec<Expr> {
+fn cast_to_microseconds(operands: &[Operand], first: &DataType) -> Vec<Expr> {
     operands.iter().map(|operand| operand.cast(&operand.type_in(TimeUnit::Microsecond, first))).collect()
 }
 
-/// The operands of `=`, `<` or `IN`. The first is compared with each other one.
+/// Coerces the operands of a comparison such as `=`, `<` or `IN`. The first operand is compared with each of the others.
 pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec<Expr>> {
     let first = first_timestamp(operands)?;
     if !operands.iter().any(Operand::needs_nanoseconds) {
-        return Some(in_microseconds(operands, first));
+        return Some(cast_to_microseconds(operands, first));
     }
-    // A far time is before or after all that nanoseconds reach. Two far ones would seem equal.
-    let clamp = |operand: &Operand| match operand.may_be_far() {
+    // Clamping keeps a far timestamp before or after all nanosecond timestamps. Two clamped ones could compare equal, so only one side may
+    // be far.
+    let clamp = |operand: &Operand| match operand.may_exceed_nanosecond_range() {
         true => {
             let time = operand.cast(&operand.type_in(TimeUnit::Microsecond, first));
-            Operation::call(
-                Kind::Clamp,
+            CheckedOperation::call(
+                OperationKind::ClampToNanoseconds,
                 vec![time],
                 &operand.type_in(TimeUnit::Nanosecond, first),
                 context.reporter,
@@ -98,22 +101,22 @@ pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec
         }
         false => operand.expr.clone(),
     };
-    (!operands[0].may_be_far() || !operands[1..].iter().any(Operand::may_be_far))
+    (!operands[0].may_exceed_nanosecond_range() || !operands[1..].iter().any(Operand::may_exceed_nanosecond_range))
         .then(|| operands.iter().map(clamp).collect())
 }
 
-/// The values that come to one column, or the operands of `-`.
+/// Coerces values that end up in one column, or the operands of `-`.
 pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<Expr>> {
     let first = first_timestamp(operands)?;
-    let has_far_constant = operands.iter().any(|operand| operand.is_constant() && operand.may_be_far());
-    let is_free = !context.keeps_types && !operands.iter().any(Operand::needs_nanoseconds);
-    (context.is_wide || has_far_constant || is_free).then(|| in_microseconds(operands, first))
+    let has_far_constant = operands.iter().any(|operand| operand.is_constant() && operand.may_exceed_nanosecond_range());
+    let may_change_unit = !context.keeps_default_types && !operands.iter().any(Operand::needs_nanoseconds);
+    (context.is_wide || has_far_constant || may_change_unit).then(|| cast_to_microseconds(operands, first))
 }
 
-/// The cast to a `TIMESTAMP` of what is, or may be, too far for its nanoseconds.
+/// Replaces a cast to nanosecond `TIMESTAMP` with one to microseconds, if the operand is or may be outside the range of nanoseconds.
 pub(super) fn convert(operand: &Operand, to: &DataType, context: &Context<'_>) -> Option<Expr> {
     let DataType::Timestamp(TimeUnit::Nanosecond, zone) = to else { return None };
-    let may_be_far = operand.may_be_far() || operand.data_type.is_string() && !operand.is_constant();
-    (literal(&operand.expr).is_some_and(is_far) || context.is_wide && may_be_far)
+    let may_be_far = operand.may_exceed_nanosecond_range() || operand.data_type.is_string() && !operand.is_constant();
+    (literal(&operand.expr).is_some_and(exceeds_nanosecond_range) || context.is_wide && may_be_far)
         .then(|| cast(operand.expr.clone(), DataType::Timestamp(TimeUnit::Microsecond, zone.clone())))
 }

@@ -1,4 +1,5 @@
-//! Places on the earth. Longitude comes before latitude, as in WKT and GeoJSON; both are degrees. A place that is not on the earth gives NULL.
+//! Geographic functions. Coordinates are in degrees, with longitude before latitude as in WKT and GeoJSON. Coordinates that are out of
+//! range give NULL.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -29,40 +30,40 @@ pub(super) fn all() -> [ScalarUDF; 5] {
         ),
         function("geo_contains(polygon, lon, lat)", &[Utf8, Float64, Float64], Boolean, contains),
         function("geohash(lon, lat, length)", &[Float64, Float64, Float64], Utf8, hash),
-        function("geohash_lon(geohash)", &[Utf8], Float64, |call| centre(call, |centre| centre.x)),
-        function("geohash_lat(geohash)", &[Utf8], Float64, |call| centre(call, |centre| centre.y)),
+        function("geohash_lon(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.x)),
+        function("geohash_lat(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.y)),
     ]
 }
 
-fn place(numbers: &[f64]) -> Option<Point> {
+fn valid_point(numbers: &[f64]) -> Option<Point> {
     (numbers[0].abs() <= 180.0 && numbers[1].abs() <= 90.0).then(|| Point::new(numbers[0], numbers[1]))
 }
 
-/// Metres on a great circle.
+/// Returns the great-circle distance in meters.
 fn distance(call: &Call) -> Result<ArrayRef> {
-    let metres = call.map_numbers(0, |_, row| {
-        Ok(place(row).zip(place(&row[2..])).map(|(from, to)| Haversine.distance(from, to)))
+    let meters = call.map_numbers(0, |_, row| {
+        Ok(valid_point(row).zip(valid_point(&row[2..])).map(|(from, to)| Haversine.distance(from, to)))
     })?;
-    Ok(Arc::new(Float64Array::from(metres)))
+    Ok(Arc::new(Float64Array::from(meters)))
 }
 
 fn contains(call: &Call) -> Result<ArrayRef> {
-    let texts = call.large(0)?;
+    let texts = call.unexpanded(0)?;
     let (texts, mut parsed) = (texts.as_string::<i32>(), HashMap::new());
     let inside = call.map_numbers(1, |row, numbers| {
         let row = row % texts.len();
-        let Some(place) = place(numbers).filter(|_| texts.is_valid(row)) else { return Ok(None) };
+        let Some(point) = valid_point(numbers).filter(|_| texts.is_valid(row)) else { return Ok(None) };
         let area = match parsed.entry(texts.value(row)) {
             Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(new) => new.insert(area(texts.value(row))?),
+            Entry::Vacant(new) => new.insert(parse_area(texts.value(row))?),
         };
-        Ok(Some(area.contains(&place)))
+        Ok(Some(area.contains(&point)))
     })?;
     Ok(Arc::new(BooleanArray::from(inside)))
 }
 
-fn area(text: &str) -> Result<MultiPolygon> {
-    // Collections nest without end, and their parser is recursive.
+fn parse_area(text: &str) -> Result<MultiPolygon> {
+    // Reject a `GEOMETRYCOLLECTION` before parsing it: collections can nest without limit, and their parser is recursive.
     let parsed = Some(text)
         .filter(|text| !text.contains(['C', 'c']))
         .and_then(|text| Geometry::try_from_wkt_str(text).ok());
@@ -75,14 +76,14 @@ fn area(text: &str) -> Result<MultiPolygon> {
 
 fn hash(call: &Call) -> Result<ArrayRef> {
     let hashes = call.map_numbers(0, |_, row| {
-        let hash = place(row).map(|place| geohash::encode(place.0, row[2] as usize)).transpose();
+        let hash = valid_point(row).map(|point| geohash::encode(point.0, row[2] as usize)).transpose();
         hash.map_err(|error| exec_datafusion_err!("geohash: {error}"))
     })?;
     Ok(Arc::new(StringArray::from(hashes)))
 }
 
-fn centre(call: &Call, part: fn(Coord) -> f64) -> Result<ArrayRef> {
-    let centre =
+fn geohash_center(call: &Call, part: fn(Coord) -> f64) -> Result<ArrayRef> {
+    let center =
         |hash: Option<&str>| Some(part(geohash::decode(hash.filter(|hash| !hash.is_empty())?).ok()?.0));
-    Ok(Arc::new(call.column(0)?.as_string::<i32>().iter().map(centre).collect::<Float64Array>()))
+    Ok(Arc::new(call.column(0)?.as_string::<i32>().iter().map(center).collect::<Float64Array>()))
 }

@@ -1,7 +1,8 @@
-//! PostgreSQL's operators `->`, `->>`, `#>` and `#>>`, and its casts to `json`, as functions. [`crate::operators`] writes the calls.
+//! Implements PostgreSQL's operators `->`, `->>`, `#>` and `#>>`, and its casts to `json`, as functions. [`crate::operators`] rewrites the
+//! operators to calls.
 //!
-//! Contract: JSON is text, and a part of it keeps its spelling. Structs, maps and lists count as their JSON. What is missing is NULL, and
-//! a text that is no JSON is an error. Of two equal keys the last one counts.
+//! Contract: JSON values are text, and an extracted part keeps its original spelling. Structs, maps and lists are converted to JSON first.
+//! A missing key or index gives NULL, and invalid JSON is an error. Of duplicate keys, the last one wins.
 
 use std::sync::Arc;
 
@@ -44,33 +45,33 @@ pub(super) fn all() -> Vec<ScalarUDF> {
     ]
 }
 
-/// One step into a document. A part of a path may be both.
-struct Step<'a> {
+/// One step of a path into a JSON document. A path element such as `0` can be both an object key and an array index.
+struct PathStep<'a> {
     key: Option<&'a str>,
-    /// From 0, or from -1 at the end.
+    /// The array index, counted from 0, or from -1 for the last item.
     index: Option<i64>,
 }
 
 fn get(call: &Call, is_path: bool, as_text: bool) -> Result<ArrayRef> {
-    let (documents, given) = (documents(&call.column(0)?)?, call.large(1)?);
-    let is_index = given.data_type().is_integer();
-    if !is_path && !is_index && !given.data_type().is_string() && !given.data_type().is_null() {
-        return exec_err!("-> and ->> take a text or a whole number, and not {}", given.data_type());
+    let (documents, selector) = (documents(&call.column(0)?)?, call.unexpanded(1)?);
+    let is_index = selector.data_type().is_integer();
+    if !is_path && !is_index && !selector.data_type().is_string() && !selector.data_type().is_null() {
+        return exec_err!("-> and ->> take a text or a whole number, and not {}", selector.data_type());
     }
-    let steps: Vec<Option<Vec<String>>> = match given.as_list_opt::<i32>() {
+    let steps: Vec<Option<Vec<String>>> = match selector.as_list_opt::<i32>() {
         Some(lists) => {
             let parts =
                 |list: ArrayRef| Ok(texts(&list)?.iter().map(|part| part.map(str::to_owned)).collect());
             lists.iter().map(|list| list.map_or(Ok(None), parts)).collect::<Result<_>>()?
         }
         None => {
-            let parts = |text: &str| if is_path { path(text) } else { Ok(vec![text.to_owned()]) };
-            texts(&given)?.iter().map(|text| text.map(parts).transpose()).collect::<Result<_>>()?
+            let parts = |text: &str| if is_path { parse_path(text) } else { Ok(vec![text.to_owned()]) };
+            texts(&selector)?.iter().map(|text| text.map(parts).transpose()).collect::<Result<_>>()?
         }
     };
     let found = documents.iter().zip(steps.iter().cycle()).map(|pair| {
         let (Some(document), Some(steps)) = pair else { return Ok(None) };
-        let steps = steps.iter().map(|step| Step {
+        let steps = steps.iter().map(|step| PathStep {
             key: (!is_index).then_some(step.as_str()),
             index: step.parse().ok().filter(|_| is_path || is_index),
         });
@@ -79,7 +80,7 @@ fn get(call: &Call, is_path: bool, as_text: bool) -> Result<ArrayRef> {
     Ok(Arc::new(found.collect::<Result<StringArray>>()?))
 }
 
-fn path(text: &str) -> Result<Vec<String>> {
+fn parse_path(text: &str) -> Result<Vec<String>> {
     let inner = text.trim().strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
     let inner = inner.filter(|inner| !inner.contains(['"', '\\', '{', '}'])).ok_or_else(|| {
         exec_datafusion_err!("expected a path such as '{{a,0}}' or ARRAY['a', '0'], and found {text}")
@@ -93,7 +94,7 @@ fn invalid<T>(document: &str, error: &JiterError) -> Result<T> {
 
 fn find<'a>(
     mut json: &str,
-    steps: impl Iterator<Item = Step<'a>>,
+    steps: impl Iterator<Item = PathStep<'a>>,
     as_text: bool,
 ) -> Result<Option<String>, JiterError> {
     for step in steps {
@@ -108,17 +109,17 @@ fn find<'a>(
     })
 }
 
-fn child<'a>(json: &'a str, step: &Step<'_>) -> Result<Option<&'a str>, JiterError> {
+fn child<'a>(json: &'a str, step: &PathStep<'_>) -> Result<Option<&'a str>, JiterError> {
     let value = |parser: &mut Jiter<'_>| {
-        let (peek, begin) = (parser.peek()?, parser.current_index());
-        parser.known_skip(peek).map(|()| &json[begin..parser.current_index()])
+        let (peek, start) = (parser.peek()?, parser.current_index());
+        parser.known_skip(peek).map(|()| &json[start..parser.current_index()])
     };
     let (mut parser, mut found) = (Jiter::new(json.as_bytes()), None);
     match parser.peek()? {
         Peek::Object => {
             let mut next = parser.known_object()?.map(|key| Some(key) == step.key);
-            while let Some(is_meant) = next {
-                found = Some(value(&mut parser)?).filter(|_| is_meant).or(found);
+            while let Some(is_match) = next {
+                found = Some(value(&mut parser)?).filter(|_| is_match).or(found);
                 next = parser.next_key()?.map(|key| Some(key) == step.key);
             }
         }
@@ -141,57 +142,57 @@ fn texts(column: &dyn Array) -> Result<StringArray> {
     Ok(cast_with_options(column, &DataType::Utf8, &strict)?.as_string::<i32>().clone())
 }
 
-/// A text is taken to be JSON already.
+/// Converts a column to JSON documents. Strings are assumed to be JSON already.
 fn documents(column: &ArrayRef) -> Result<StringArray> {
     if column.data_type().is_nested() { encode(column) } else { texts(column) }
 }
 
-/// The JSON of each value. NaN and the infinities become strings.
+/// Encodes each value as JSON. NaN and the infinities become strings.
 fn encode(column: &dyn Array) -> Result<StringArray> {
     let string = |text: &str| serde_json::Value::from(text).to_string();
     let item =
-        |all: &StringArray, at| if all.is_valid(at) { all.value(at).to_owned() } else { "null".to_owned() };
+        |all: &StringArray, index| if all.is_valid(index) { all.value(index).to_owned() } else { "null".to_owned() };
     let (nulls, rows) = (column.logical_nulls(), 0..column.len());
-    let each = |json: &dyn Fn(usize) -> String| -> Result<StringArray> {
+    let map_rows = |json: &dyn Fn(usize) -> String| -> Result<StringArray> {
         let is_valid = |row| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
         Ok(rows.clone().map(|row| is_valid(row).then(|| json(row))).collect())
     };
-    let within = |offsets: &[i32], row: usize, part: &dyn Fn(usize) -> String| {
+    let join_items = |offsets: &[i32], row: usize, part: &dyn Fn(usize) -> String| {
         (offsets[row] as usize..offsets[row + 1] as usize).map(part).collect::<Vec<_>>().join(",")
     };
     match column.data_type() {
         DataType::Struct(fields) => {
             let columns = column.as_struct().columns().iter().map(|field| encode(field));
             let columns = columns.collect::<Result<Vec<_>>>()?;
-            each(&|row| {
-                let given = fields.iter().zip(&columns).filter(|(_, values)| values.is_valid(row));
+            map_rows(&|row| {
+                let non_null = fields.iter().zip(&columns).filter(|(_, values)| values.is_valid(row));
                 let pairs =
-                    given.map(|(field, values)| format!("{}:{}", string(field.name()), values.value(row)));
+                    non_null.map(|(field, values)| format!("{}:{}", string(field.name()), values.value(row)));
                 format!("{{{}}}", pairs.collect::<Vec<_>>().join(","))
             })
         }
         DataType::Map(..) => {
             let maps = column.as_map();
             let (keys, values) = (texts(maps.keys())?, encode(maps.values())?);
-            let pair = |at| format!("{}:{}", string(keys.value(at)), item(&values, at));
-            each(&|row| format!("{{{}}}", within(maps.value_offsets(), row, &pair)))
+            let pair = |index| format!("{}:{}", string(keys.value(index)), item(&values, index));
+            map_rows(&|row| format!("{{{}}}", join_items(maps.value_offsets(), row, &pair)))
         }
         DataType::List(_) => {
             let lists = column.as_list::<i32>();
             let items = encode(lists.values())?;
-            each(&|row| format!("[{}]", within(lists.value_offsets(), row, &|at| item(&items, at))))
+            map_rows(&|row| format!("[{}]", join_items(lists.value_offsets(), row, &|index| item(&items, index))))
         }
         DataType::LargeList(field) | DataType::FixedSizeList(field, _) => {
             encode(&cast_with_options(column, &DataType::List(Arc::clone(field)), &CastOptions::default())?)
         }
         DataType::Binary | DataType::BinaryView | DataType::LargeBinary => {
             let all = cast_with_options(column, &DataType::Binary, &CastOptions::default())?;
-            each(&|row| string(&crate::bytes::to_text(all.as_binary::<i32>().value(row))))
+            map_rows(&|row| string(&crate::bytes::to_text(all.as_binary::<i32>().value(row))))
         }
         other => {
             let options = FormatOptions::default();
             let formatter = ArrayFormatter::try_new(column, &options)?;
-            each(&|row| {
+            map_rows(&|row| {
                 let text = formatter.value(row).to_string();
                 let is_number = other.is_numeric() && text.ends_with(|last: char| last.is_ascii_digit());
                 if is_number || *other == DataType::Boolean { text } else { string(&text) }

@@ -55,7 +55,7 @@ fn model_type() -> DataType {
 }
 
 fn predict<T>(call: &Call, apply: fn(&[f64], &[f64]) -> Option<T>) -> Result<Vec<Option<T>>> {
-    let models = call.large(0)?;
+    let models = call.unexpanded(0)?;
     let models = models.as_list::<i32>();
     let (ends, numbers) = (models.value_offsets(), models.values().as_primitive::<Float64Type>().values());
     call.map_numbers(1, |row, features| {

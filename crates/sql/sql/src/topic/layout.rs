@@ -15,7 +15,7 @@ use super::{
     format::{avro, csv},
     hidden,
     registry::discover,
-    sample::{SAMPLE_PARTITIONS_MAX, begins, sample, values},
+    sample::{SAMPLE_PARTITIONS_MAX, sample, start_offsets, values},
 };
 use crate::{
     Access, Error, ErrorKind, Statement,
@@ -218,7 +218,7 @@ impl Layout {
         if matches!(self.format, Format::AvroConfluent(_)) && self.schema_id.is_none() {
             let client = scope.client()?;
             let mut oldest = None;
-            for (of, begin) in begins(client, topic).await?.into_iter().take(SAMPLE_PARTITIONS_MAX) {
+            for (of, begin) in start_offsets(client, topic).await?.into_iter().take(SAMPLE_PARTITIONS_MAX) {
                 let records =
                     client.read(&of, begin, Isolation::ReadCommitted).await.map_err(broker_error)?.records;
                 let first = records.iter().find_map(|record| {

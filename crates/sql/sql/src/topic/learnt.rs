@@ -11,7 +11,7 @@ use datafusion::error::Result;
 use klamm_client::TopicPartition;
 use parking_lot::Mutex;
 
-use super::sample::begins;
+use super::sample::start_offsets;
 use crate::{entry::Layout, scope::Scope};
 
 const TABLES_MAX: usize = 256;
@@ -46,7 +46,7 @@ pub(crate) struct Learner {
 impl Learner {
     pub(super) async fn new(scope: &Scope, table: &str, topic: &str) -> Result<Self> {
         let client = scope.client()?;
-        let begins = begins(client, topic).await?;
+        let begins = start_offsets(client, topic).await?;
         let topic_id = client.known().topics.get(topic).map(|known| known.id.0);
         Ok(Self {
             all: scope.shared.caches.get(),

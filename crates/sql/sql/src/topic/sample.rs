@@ -13,7 +13,7 @@ pub(super) const SAMPLE_PARTITIONS_MAX: usize = 50;
 const SAMPLE_BYTES_MAX: usize = 4 << 20;
 
 /// Returns the earliest offset of each partition of a topic.
-pub(super) async fn begins(client: &Client, topic: &str) -> Result<BTreeMap<TopicPartition, i64>> {
+pub(super) async fn start_offsets(client: &Client, topic: &str) -> Result<BTreeMap<TopicPartition, i64>> {
     let partitions = client.partitions(topic, None).await.map_err(broker_error)?;
     client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)
 }
@@ -21,7 +21,7 @@ pub(super) async fn begins(client: &Client, topic: &str) -> Result<BTreeMap<Topi
 /// Returns about `target_count` of the newest records, and as many of the oldest. Tombstones are skipped. Keys are dropped, as are all
 /// headers except the one that names the value's schema.
 pub(super) async fn sample(client: &Client, topic: &str, target_count: usize) -> Result<Vec<Record>> {
-    let starts = begins(client, topic).await?;
+    let starts = start_offsets(client, topic).await?;
     let partitions: Vec<_> = starts.keys().cloned().collect();
     let per_partition = (target_count / partitions.len().clamp(1, SAMPLE_PARTITIONS_MAX)).max(1);
     let tails = client.tail(&partitions, per_partition as i64).await.map_err(broker_error)?;

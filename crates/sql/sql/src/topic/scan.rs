@@ -20,7 +20,7 @@ use datafusion::{
 use futures_util::stream::try_unfold;
 use klamm_client::{At, Client, Error, Fetched, Fetcher, Filter, Isolation, TopicPartition};
 
-use super::{Decoder, learnt::Learner, unseen::Unseen};
+use super::{Decoder, learnt::Learner, unseen::UnseenColumns};
 use crate::{error::broker_error, progress::Progress};
 
 /// The size limit of a fetch response. A larger response would delay the broker's other clients for longer.
@@ -48,7 +48,7 @@ pub(crate) struct Scan {
     /// The maximum number of rows that the query needs.
     pub(crate) limit: Option<usize>,
     /// Detects misspelled column names. It is set only if the columns are declared and the entire topic is read.
-    pub(crate) unseen: Option<Arc<Unseen>>,
+    pub(crate) unseen: Option<Arc<UnseenColumns>>,
 }
 
 impl fmt::Debug for Scan {
@@ -66,7 +66,7 @@ pub(super) struct Reader {
     unread: BTreeMap<TopicPartition, std::ops::PartitionRange<i64>>,
     fetched: VecDeque<Fetched>,
     /// The number of rows that may still be returned under the scan's limit.
-    left: usize,
+    rows_left: usize,
 }
 
 impl DataSource for Scan {
@@ -118,7 +118,7 @@ impl DataSource for Scan {
         let state = (Reader::new(self, reader), self.clone());
         let batches = try_unfold(state, async |(mut reader, scan)| {
             let Some(fetched) = reader.read().await? else {
-                if let Some(unseen) = scan.unseen.as_ref().filter(|_| reader.left > 0) {
+                if let Some(unseen) = scan.unseen.as_ref().filter(|_| reader.rows_left > 0) {
                     unseen.finish().iter().for_each(|warning| scan.progress.warnings.note(warning));
                 }
                 return Ok(None);
@@ -147,19 +147,19 @@ impl Reader {
             progress: Arc::clone(&scan.progress),
             unread: ranges.iter().map(|(partition, from, to)| (partition.clone(), *from..*to)).collect(),
             fetched: VecDeque::new(),
-            left: scan.limit.unwrap_or(usize::MAX),
+            rows_left: scan.limit.unwrap_or(usize::MAX),
         }
     }
 
     /// Returns the next records, or `None` at the end of the ranges or at the limit.
     pub(super) async fn read(&mut self) -> Result<Option<Fetched>> {
-        while self.left > 0 {
+        while self.rows_left > 0 {
             if let Some(mut fetched) = self.fetched.pop_front() {
                 let end = self.unread.get(&fetched.of).map_or(0, |unread| unread.end);
                 fetched
                     .records
-                    .truncate(fetched.records.partition_point(|record| record.offset < end).min(self.left));
-                self.left -= fetched.records.len();
+                    .truncate(fetched.records.partition_point(|record| record.offset < end).min(self.rows_left));
+                self.rows_left -= fetched.records.len();
                 self.advance(&fetched.of, fetched.next);
                 if !fetched.records.is_empty() {
                     if self.fetched.iter().all(|other| other.records.is_empty()) {

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::value::RawValue;
 
 /// Tracks the declared columns that no reader of a scan has found in any record so far.
-pub(crate) struct Unseen {
+pub(crate) struct UnseenColumns {
     topic: String,
     declared: Fields,
     state: Mutex<State>,
@@ -29,7 +29,7 @@ struct State {
     readers: usize,
 }
 
-impl Unseen {
+impl UnseenColumns {
     /// Creates a tracker for the `declared` columns that are also in the `projection`.
     pub(super) fn new(topic: &str, declared: Fields, projection: &Schema, readers: usize) -> Self {
         let names = declared.iter().map(|field| field.name());

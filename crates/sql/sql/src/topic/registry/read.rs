@@ -46,8 +46,8 @@ pub(in crate::topic) struct Resolver {
     format: Format,
     /// The registry id of the schema that an `avro-confluent` table declares.
     declared_schema_id: Option<u32>,
-    all: Fields,
-    wanted: Fields,
+    all_columns: Fields,
+    projected_columns: Fields,
     reports_unmapped_fields: bool,
     /// The reader schemas, each with the name of its record type. They are loaded on first use.
     readers: OnceCell<Vec<(Arc<Schema>, Option<String>)>>,
@@ -64,7 +64,7 @@ pub(in crate::topic) struct ResolvedBatch {
 
 /// The cached plan for decoding the records of one writer type.
 struct ReadPlan {
-    written: Shape,
+    writer_shape: Shape,
     reader: Option<(Arc<Schema>, Shape)>,
     /// Whether the reader schema equals the writer schema.
     is_identical: bool,
@@ -94,7 +94,7 @@ impl Resolver {
         registry: RegistryClient,
         topic: &str,
         layout: &Layout,
-        (all, wanted): (Fields, Fields),
+        (all_columns, projected_columns): (Fields, Fields),
         takes_all_fields: bool,
     ) -> Self {
         Self {
@@ -102,8 +102,8 @@ impl Resolver {
             subject: Side::Value.subject(topic),
             format: layout.format.clone(),
             declared_schema_id: layout.schema_id,
-            all,
-            wanted,
+            all_columns,
+            projected_columns,
             reports_unmapped_fields: takes_all_fields && layout.has_reader_schemas(),
             readers: OnceCell::new(),
             read_plans: Mutex::default(),
@@ -117,7 +117,7 @@ impl Resolver {
         }
         let readers = self.readers.get_or_try_init(|| self.find_readers()).await?;
         let writers = self.writers(records).await?;
-        let needs_conversion = self.wanted.iter().any(|field| convert::is_needed(field.data_type()));
+        let needs_conversion = self.projected_columns.iter().any(|field| convert::is_needed(field.data_type()));
         let (mut resolved, mut bytes) = (ResolvedBatch::default(), 0);
         for (row, record) in records.iter().enumerate() {
             let outcome = match (framed(record), &self.format) {
@@ -206,14 +206,14 @@ impl Resolver {
         let name = writer.record_name(body);
         let writer_type = RecordType { schema: writer, name: name.as_deref() };
         let (writer_shape, aliases) = (shape(writer_type)?, BTreeSet::new());
-        let mut plan = ReadPlan { written: writer_shape, reader: None, is_identical: false, fallback_error: None, aliases };
+        let mut plan = ReadPlan { writer_shape, reader: None, is_identical: false, fallback_error: None, aliases };
         let mut types =
             readers.iter().map(|(schema, name)| (schema, RecordType { schema, name: name.as_deref() }));
         if let Some((schema, reader)) = types.find(|(_, reader)| reader.reads(writer_type)) {
             let shape = shape(reader)?;
             plan.is_identical =
                 std::ptr::eq(&**schema, writer) || schema.canonical() == writer.canonical();
-            plan.fallback_error = columns::doubt(&shape, &plan.written, &self.wanted)
+            plan.fallback_error = columns::doubt(&shape, &plan.writer_shape, &self.projected_columns)
                 .map(|difference| format!("{difference} in the schema {id}"));
             plan.aliases = convert::aliases(schema.text());
             plan.reader = Some((Arc::clone(schema), shape));
@@ -233,7 +233,7 @@ impl Resolver {
         readers: &[(Arc<Schema>, Option<String>)],
         needs_conversion: bool,
     ) -> Result<ResolvedValue, Mismatch> {
-        let writer = writers[&framed.id].as_ref().map_err(|why| Mismatch::new(why.to_string()))?;
+        let writer = writers[&framed.id].as_ref().map_err(|cause| Mismatch::new(cause.to_string()))?;
         let body = framed.body();
         let plan = self.read_plan((framed.id, &body), writer, readers)?;
         let resolved = plan.reader.as_ref().and_then(|(reader, shape)| {
@@ -243,7 +243,7 @@ impl Resolver {
         let error = plan.fallback_error.as_ref().filter(|_| resolved.is_none()).cloned();
         let (mut json, shape) = match resolved {
             Some(resolved) => resolved,
-            None => (writer.decode(&body, None)?, &plan.written),
+            None => (writer.decode(&body, None)?, &plan.writer_shape),
         };
         let is_declared = !matches!(&self.format, Format::Registry(readers) if !readers.is_empty());
         let is_single = columns::fields_of(shape).is_none() && !(is_declared && json.starts_with('{'));
@@ -252,7 +252,7 @@ impl Resolver {
         // If the writer schema is the reader schema, only JSON Schema allows a record to have fields without a column.
         let may_have_unmapped =
             self.reports_unmapped_fields && (!plan.is_identical || writer.kind() == SchemaType::Json);
-        let find_unmapped = |json: &str| convert::lacking(json, &self.all, &plan.aliases);
+        let find_unmapped = |json: &str| convert::lacking(json, &self.all_columns, &plan.aliases);
         let unmapped_field = match (may_have_unmapped, is_as_written) {
             (false, _) => None,
             (true, true) => find_unmapped(&json),
@@ -262,7 +262,7 @@ impl Resolver {
             let single = is_single.then(|| {
                 Shape::Record(vec![klamm_schema::Field { name: VALUE.to_owned(), shape: shape.clone() }])
             });
-            json = convert::object(&json, single.as_ref().unwrap_or(shape), &self.wanted).unwrap_or(json);
+            json = convert::object(&json, single.as_ref().unwrap_or(shape), &self.projected_columns).unwrap_or(json);
         }
         Ok(ResolvedValue { value: Some(json.into()), error, unmapped_field })
     }

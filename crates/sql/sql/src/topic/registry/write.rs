@@ -87,7 +87,7 @@ impl Encoder {
         let (lines, fields) = (json::lines(rows)?, rows.schema_ref().fields());
         let lines = String::from_utf8_lossy(&lines);
         let records = lines.lines().map(|row| {
-            let body = self.body(row, fields).map_err(|error| {
+            let body = self.encode_row(row, fields).map_err(|error| {
                 let (version, subject) = (self.version.version, &self.subject);
                 exec_datafusion_err!("a row does not fit version {version} of the subject {subject}: {error}")
             })?;
@@ -98,7 +98,7 @@ impl Encoder {
 
     /// Encodes one row, without the framing. A `Shape` does not show which fields accept `null`, or which records are unions. So if the
     /// schema rejects the row, this omits the NULLs nearest to the rejected field and retries.
-    fn body(&mut self, row: &str, fields: &Fields) -> Result<Vec<u8>, Mismatch> {
+    fn encode_row(&mut self, row: &str, fields: &Fields) -> Result<Vec<u8>, Mismatch> {
         loop {
             let mut rewriter = JsonRewriter { omitted_fields: &self.omitted_fields, nulls: Vec::new() };
             let json = match self.is_single_column {
