@@ -18,7 +18,7 @@ fn is_about_text(error: &DataFusionError) -> bool {
 }
 
 impl Scope {
-    /// Calls `attempt` until its assumptions hold. It calls [`Guesses::close`](crate::guess::Guesses::close) before it writes rows that it can't take back.
+    /// Calls `attempt` until its assumptions hold. It calls [`Guesses::stop_retrying`](crate::guess::Guesses::stop_retrying) before it writes rows that it can't take back.
     pub(crate) async fn attempts<'a, T>(
         &'a self,
         attempt: impl Fn() -> BoxFuture<'a, Result<T>>,
@@ -28,15 +28,15 @@ impl Scope {
         guesses.widening().open();
         for number in 1.. {
             self.begin();
-            guesses.begin(number < ATTEMPTS_MAX);
+            guesses.start_attempt(number < ATTEMPTS_MAX);
             let (had_times, outcome) = (!guesses.keeps_times_as_text(), attempt().await);
-            if outcome.is_ok() && guesses.close() {
+            if outcome.is_ok() && guesses.stop_retrying() {
                 if !had_times {
                     self.progress.warnings.note("the statement uses times as text, so all inferred times are read and compared as text");
                 }
                 return outcome;
             }
-            let Some(passes) = guesses.next(outcome.as_ref().err()) else {
+            let Some(passes) = guesses.prepare_retry(outcome.as_ref().err()) else {
                 // If text does not fit either, the statement has meant the times.
                 return outcome.map_err(|error| match error_with_times {
                     _ if !is_about_text(&error) => error,

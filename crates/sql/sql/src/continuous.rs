@@ -40,7 +40,7 @@ use crate::{
     Access,
     entry::{Emit, Source, VIEW_PREFIX, View},
     error::broker_error,
-    gc::{Data, Staged},
+    gc::{EntryData, StagedData},
     options::Options,
     scope::Scope,
     shared::Shared,
@@ -70,7 +70,7 @@ impl View {
         name: &str,
         query: String,
         options: &Options,
-    ) -> Result<(Self, Staged)> {
+    ) -> Result<(Self, StagedData)> {
         if !scope.shared.runs_views {
             return plan_err!("a materialized view runs in a broker: use `klamm sql --server`");
         }
@@ -128,7 +128,7 @@ impl View {
                 })
                 .await?;
         }
-        let staged = Staged::begin(&scope.shared, Data { id: view.id.clone(), is_view: true }).await?;
+        let staged = StagedData::start(&scope.shared, EntryData { id: view.id.clone(), is_view: true }).await?;
         results::create(&scope.shared.store()?.table(&view.id), &pipeline.schema, emit).await?;
         let configs = vec![
             compact(),

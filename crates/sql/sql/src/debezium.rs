@@ -238,7 +238,7 @@ impl Source {
         let why = format!(
             "the events of {name} need the column {column} as {data_type}; run the statement again, or declare the columns"
         );
-        Err(self.progress.guesses.refuted(why, None))
+        Err(self.progress.guesses.retry_error(why, None))
     }
 
     fn refuse_framed(&self, value: Option<&[u8]>, place: impl FnOnce() -> String) -> Result<()> {

@@ -12,9 +12,9 @@ use crate::{
     Access, Caller, ErrorKind, debezium,
     entry::{Entry, Format, Layout, View},
     error::broker_error,
-    gc::{self, Data, Staged},
+    gc::{self, EntryData, StagedData},
     lock::with_lock,
-    plan::{IfExists, New},
+    plan::{IfExists, NewObject},
     scope::Scope,
     shared::Shared,
     store::is_name,
@@ -25,7 +25,7 @@ use crate::{
 const NAME_LENGTH_MAX: usize = 200;
 
 impl Scope {
-    pub(crate) async fn create(&self, name: &str, if_exists: IfExists, what: New) -> Result<()> {
+    pub(crate) async fn create(&self, name: &str, if_exists: IfExists, what: NewObject) -> Result<()> {
         let store = self.shared.store()?;
         if !is_name(name) || name.len() > NAME_LENGTH_MAX {
             return plan_err!(
@@ -41,7 +41,7 @@ impl Scope {
         self.check(Access::Describe, name)?;
         if self.has_topic(name).await? {
             match &what {
-                New::Topic { options, .. } | New::Materialized { options, .. }
+                NewObject::Topic { options, .. } | NewObject::Materialized { options, .. }
                     if options.text("topic").is_none_or(|topic| topic == name) =>
                 {
                     self.check(Access::Alter, name)?;
@@ -64,25 +64,25 @@ impl Scope {
         self.discard(replaced).await
     }
 
-    async fn make(&self, name: &str, what: New) -> Result<(Entry, Option<Staged>)> {
+    async fn make(&self, name: &str, what: NewObject) -> Result<(Entry, Option<StagedData>)> {
         Ok(match what {
-            New::Entry(entry) => (entry, None),
-            New::Table { plan, defaults } => {
+            NewObject::Entry(entry) => (entry, None),
+            NewObject::Table { plan, defaults } => {
                 let (table, staged) = Box::pin(table::create(self, name, plan, defaults)).await?;
                 (Entry::Table(table), Some(staged))
             }
-            New::Materialized { query, options } => {
+            NewObject::Materialized { query, options } => {
                 Box::pin(self.check_reads_no_changes(&query)).await?;
                 let (view, staged) = Box::pin(View::create(self, name, query, &options)).await?;
                 (Entry::Materialized(Box::new(view)), Some(staged))
             }
-            New::Topic { columns, options } if options.text("format") == Some("debezium") => {
+            NewObject::Topic { columns, options } if options.text("format") == Some("debezium") => {
                 (Box::pin(debezium::define(self, name, columns.schema().fields(), &options)).await?, None)
             }
-            New::Topic { options, .. } if options.text("decimal_handling_mode").is_some() => {
+            NewObject::Topic { options, .. } if options.text("decimal_handling_mode").is_some() => {
                 return plan_err!("only the format debezium has a decimal_handling_mode");
             }
-            New::Topic { columns, options } => {
+            NewObject::Topic { columns, options } => {
                 let topic = options.text("topic").unwrap_or(name).to_owned();
                 let format = options.text("format").unwrap_or("json");
                 let mut layout =
@@ -138,7 +138,7 @@ impl Scope {
     }
 
     /// Deletes data that the catalog does not have any more. It also sweeps, since a process may end before its periodic sweep.
-    async fn discard(&self, data: Option<Data>) -> Result<()> {
+    async fn discard(&self, data: Option<EntryData>) -> Result<()> {
         if let Some(data) = data {
             data.delete(&self.shared).await?;
             gc::sweep(&self.shared).await;
@@ -181,25 +181,25 @@ async fn publish(
     if_exists: IfExists,
     may_delete: Result<()>,
     entry: Entry,
-    staged: Option<Staged>,
-) -> Result<Option<Data>> {
+    staged: Option<StagedData>,
+) -> Result<Option<EntryData>> {
     let store = shared.store()?;
     let old = store.entry(&name).await?;
     if !may_define(&name, if_exists, old.as_ref(), may_delete)? {
         return Ok(None);
     }
     let replaced = match &old {
-        Some(old) => Data::mark_dropped(&shared, old).await?,
+        Some(old) => EntryData::mark_dropped(&shared, old).await?,
         None => None,
     };
     if let Some(staged) = staged {
-        staged.keep().await?;
+        staged.commit().await?;
     }
     if old.is_some() {
         store.replace(&name, &entry).await?;
     } else if !store.add(&name, &entry).await? {
         // Earlier releases take no lock.
-        Data::mark_dropped(&shared, &entry).await?;
+        EntryData::mark_dropped(&shared, &entry).await?;
         return taken(&name, if_exists, "table").map(|()| None);
     }
     shared.host.audit(&caller, if old.is_some() { "replaced" } else { "created" }, entry.kind(), &name);
@@ -208,14 +208,14 @@ async fn publish(
 }
 
 /// Removes an entry, under its lock. Returns its data.
-async fn unlink(shared: Arc<Shared>, caller: Caller, name: String, if_exists: bool) -> Result<Option<Data>> {
+async fn unlink(shared: Arc<Shared>, caller: Caller, name: String, if_exists: bool) -> Result<Option<EntryData>> {
     let store = shared.store()?;
     let entry = match store.entry(&name).await? {
         Some(entry) => entry,
         None if if_exists => return Ok(None),
         None => return Err(ErrorKind::NotFound.because(format!("another statement has dropped {name}"))),
     };
-    let dropped = Data::mark_dropped(&shared, &entry).await?;
+    let dropped = EntryData::mark_dropped(&shared, &entry).await?;
     store.remove(&name).await?;
     shared.host.audit(&caller, "dropped", entry.kind(), &name);
     Ok(dropped)

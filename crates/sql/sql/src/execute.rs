@@ -24,7 +24,7 @@ impl Scope {
         match action {
             Action::Run(plan) => return Box::pin(self.run(*plan)).await,
             Action::Show(show) => return Box::pin(show.rows(self)).await.map(single_batch_stream),
-            Action::Create { name, if_exists, what } => Box::pin(self.create(&name, if_exists, what)).await?,
+            Action::Create { name, if_exists, object } => Box::pin(self.create(&name, if_exists, object)).await?,
             Action::Drop { names, if_exists } => Box::pin(self.drop_all(&names, if_exists)).await?,
             Action::AddColumns(new) => Box::pin(self.add_columns(new)).await?,
             Action::CreateIndex(new) => Box::pin(self.create_index(&new)).await?,
@@ -42,7 +42,7 @@ impl Scope {
             && source_as_provider(&statement.target)?.is::<Stored>()
         {
             if matches!(statement.op, WriteOp::Insert(_)) {
-                lossless::for_insert(&mut statement.input, &self.progress.warnings)?;
+                lossless::check_table_insert(&mut statement.input, &self.progress.warnings)?;
             }
             plan = klamm_sql_core::exact::analyze(&self.context.state(), plan)?;
         }
@@ -57,7 +57,7 @@ impl Scope {
             if let Some(topic) =
                 target.downcast_ref::<TopicTable>().filter(|topic| topic.layout.inference.is_some())
             {
-                lossless::for_inferred(&mut statement.input, &topic.name, &target.schema())?;
+                lossless::check_topic_insert(&mut statement.input, &topic.name, &target.schema())?;
             }
             // Run on one partition: the order of a topic's records matters, and parallel execution would reorder the rows.
             let mut state = self.context.state();

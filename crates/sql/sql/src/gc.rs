@@ -1,15 +1,16 @@
-//! Deletes the data of tables and materialized views, also after their statement's process was killed.
+//! Deletes the data of tables and materialized views, even if the process that ran their `CREATE` or `DROP` was killed.
 //!
-//! Invariant: data are deleted only if a marker names them, and the catalog neither refers to them nor ever will. That the
-//! catalog lacks a folder is no reason: a `CREATE` may be writing it, or it may be another program's.
+//! Invariant: data is deleted only if a marker names it, and the catalog neither refers to it nor ever will. A directory is never deleted
+//! just because the catalog lacks it: a `CREATE` may be writing it, or it may belong to another program.
 //!
-//! Markers are empty objects, `_gc/STATE/ID.KIND`:
+//! Markers are empty objects, named `_gc/STATE/ID.KIND`:
 //!
-//! - `staged`: a `CREATE` writes the data. It deletes this marker, then looks for `abandoned`, then writes the entry.
-//! - `abandoned`: the sweep gave up on that `CREATE`. It writes this marker, then looks for `staged`, then deletes the data.
-//!   So at least one of the two sees the other, whatever the clocks say. This marker stays.
-//! - `dropped`: the entry is about to be removed or replaced. The marker outlasts the statement, so the sweep also deletes
-//!   what concurrent writers added to the folder.
+//! - `staged`: a `CREATE` is writing the data. When it is done, it deletes this marker, then checks for `abandoned`, then writes the
+//!   catalog entry.
+//! - `abandoned`: the sweep has given up on that `CREATE`. The sweep writes this marker, then checks for `staged`, then deletes the data.
+//!   So at least one of the two sides sees the other, regardless of clocks. This marker is never deleted.
+//! - `dropped`: the entry is about to be removed or replaced. The marker outlives the statement, so the sweep also deletes the files that
+//!   concurrent writers added to the directory.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,17 +30,17 @@ const MARKERS: &str = "_gc";
 const STAGED: &str = "staged";
 const ABANDONED: &str = "abandoned";
 const DROPPED: &str = "dropped";
-/// The age at which the sweep acts on a marker, in milliseconds.
+/// For each marker state, the age in milliseconds at which the sweep acts on the marker.
 const GRACE_MS: [(&str, i64); 2] = [(DROPPED, 600_000), (STAGED, 86_400_000)];
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What an entry owns: a folder, and for a materialized view also a state topic and a group.
-pub(crate) struct Data {
+/// The data that a catalog entry owns: a directory, and for a materialized view also a state topic and a consumer group.
+pub(crate) struct EntryData {
     pub(crate) id: String,
     pub(crate) is_view: bool,
 }
 
-impl Data {
+impl EntryData {
     fn of(entry: &Entry) -> Option<Self> {
         match entry {
             Entry::Table(table) => Some(Self { id: table.id.clone(), is_view: false }),
@@ -62,14 +63,14 @@ impl Data {
         format!("{MARKERS}/{state}/{}.{}", self.id, if self.is_view { "view" } else { "table" }).into()
     }
 
-    /// Marks the data of an entry that the caller is about to remove or replace.
+    /// Writes the `dropped` marker for an entry that the caller is about to remove or replace. Returns `None` if the entry owns no data.
     pub(crate) async fn mark_dropped(shared: &Shared, entry: &Entry) -> Result<Option<Self>> {
         let Some(data) = Self::of(entry) else { return Ok(None) };
         shared.store()?.touch(&data.marker(DROPPED)).await?;
         Ok(Some(data))
     }
 
-    /// Idempotent.
+    /// Deletes the table's files, and a view's state topic and group. It is safe to repeat.
     pub(crate) async fn delete(&self, shared: &Shared) -> Result<()> {
         if self.is_view {
             Box::pin(delete_view_state(shared, &self.id)).await?;
@@ -78,7 +79,7 @@ impl Data {
         shared.store()?.remove_table(&self.id).await
     }
 
-    /// Deletes the data unless they are live, and then their marker.
+    /// Deletes the data unless the catalog refers to it, and then deletes the marker.
     async fn collect(&self, shared: &Shared, state: &str) -> Result<()> {
         let store = shared.store()?;
         if state == STAGED {
@@ -95,7 +96,7 @@ impl Data {
     }
 }
 
-/// A put into a folder that was cut off leaves its rows in `NAME#1`, which the store neither lists nor deletes.
+/// Removes the temporary files (`NAME#1`) that interrupted puts leave in a local directory. The store neither lists nor deletes them.
 async fn remove_interrupted_puts(shared: &Shared, id: &str) -> Result<()> {
     let Some(folder) = shared.store()?.folder() else { return Ok(()) };
     for file in find_files(vec![folder.join(id)], |name| name.contains('#')).await? {
@@ -104,7 +105,7 @@ async fn remove_interrupted_puts(shared: &Shared, id: &str) -> Result<()> {
     Ok(())
 }
 
-/// Fences the view with this id, and deletes its state, if there is any. The topic with the results stays.
+/// Fences the producer of the view with this id, and deletes the view's state topic and group, if they exist. The result topic is kept.
 async fn delete_view_state(shared: &Shared, id: &str) -> Result<()> {
     let (client, name) = (shared.own_client()?, format!("{VIEW_PREFIX}{id}"));
     client.abort_transaction(&name).await.map_err(broker_error)?;
@@ -116,32 +117,33 @@ async fn delete_view_state(shared: &Shared, id: &str) -> Result<()> {
         }
     }
     shared.views_changed.notify_one();
-    // A view that has never committed has no group.
+    // Ignore the error: a view that has never committed has no group.
     let _ = client.delete_group(&name).await;
     Ok(())
 }
 
-/// Data that the catalog does not have yet. They are deleted if their statement fails or is cancelled.
-pub(crate) struct Staged {
+/// A guard for data that the catalog does not refer to yet. Dropping it deletes the data, as when the statement fails or is canceled.
+pub(crate) struct StagedData {
     shared: Arc<Shared>,
-    data: Option<Data>,
+    data: Option<EntryData>,
 }
 
-impl Staged {
-    /// To be called before any of the data are written.
-    pub(crate) async fn begin(shared: &Arc<Shared>, data: Data) -> Result<Self> {
+impl StagedData {
+    /// Writes the `staged` marker. Call this before writing any of the data.
+    pub(crate) async fn start(shared: &Arc<Shared>, data: EntryData) -> Result<Self> {
         shared.store()?.touch(&data.marker(STAGED)).await?;
         Ok(Self { shared: Arc::clone(shared), data: Some(data) })
     }
 
-    /// To be called right before the entry is written. The data then stay even if that write fails, since it may take effect.
-    pub(crate) async fn keep(mut self) -> Result<()> {
+    /// Disarms the guard. Call this right before writing the catalog entry. The data is then kept even if that write fails, since the write
+    /// may still take effect.
+    pub(crate) async fn commit(mut self) -> Result<()> {
         if let Some(data) = &self.data {
             let store = self.shared.store()?;
             store.delete(&data.marker(STAGED)).await?;
             if store.exists(&data.marker(ABANDONED)).await? {
-                let why = "CREATE took more than a day, and its files were deleted; create the table, then INSERT in parts";
-                return Err(ErrorKind::TimedOut.because(why));
+                let message = "CREATE took more than a day, and its files were deleted; create the table, then INSERT in parts";
+                return Err(ErrorKind::TimedOut.because(message));
             }
         }
         self.data = None;
@@ -149,11 +151,11 @@ impl Staged {
     }
 }
 
-impl Drop for Staged {
+impl Drop for StagedData {
     fn drop(&mut self) {
         let Some(data) = self.data.take() else { return };
         let shared = Arc::clone(&self.shared);
-        // After an error, a marker is left for the sweep.
+        // If a step fails, a marker remains, and the sweep finishes the cleanup.
         self.shared.threads.spawn(async move {
             data.delete(&shared).await?;
             shared.store()?.touch(&data.marker(DROPPED)).await?;
@@ -169,7 +171,7 @@ pub(crate) async fn sweep_periodically(shared: Arc<Shared>) {
     }
 }
 
-/// Acts on all markers that are due. What fails is logged, and left for the next sweep.
+/// Acts on all markers whose grace period has passed. A failure is logged, and retried in the next sweep.
 pub(crate) async fn sweep(shared: &Shared) {
     let Some(store) = &shared.store else { return };
     for (state, grace_ms) in GRACE_MS {
@@ -178,7 +180,7 @@ pub(crate) async fn sweep(shared: &Shared) {
             Vec::new()
         });
         for marker in markers {
-            let Some(data) = Data::of_marker(&marker.location) else { continue };
+            let Some(data) = EntryData::of_marker(&marker.location) else { continue };
             let is_due = shared.env.clock.wall_ms() - marker.last_modified.timestamp_millis() > grace_ms;
             if is_due
                 && (shared.runs_views || !data.is_view)

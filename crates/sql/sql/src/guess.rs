@@ -1,7 +1,9 @@
-//! What a statement has assumed about its data, and whether the data have proved that wrong (`docs/adr/0041`).
+//! Tracks the assumptions that a statement makes about its data, such as inferred column types, and whether the data has disproved them
+//! (`docs/adr/0041`).
 //!
-//! Contract: a statement runs again only while no row has reached its caller, and nothing was written. Each further attempt knows more.
-//! A scan that meets a misfit first learns from it, so that the next lookup of its table has wider columns, and then fails with [`Guesses::refuted`].
+//! Contract: a statement is retried only while no row has reached its caller and nothing has been written. Each retry has more information
+//! than the attempt before it. A scan that finds a misfit (a value that its inferred column can't hold) first widens the cached columns, so
+//! that the next lookup of its table returns wider ones, and then fails with `Guesses::retry_error`.
 
 use std::{
     fmt,
@@ -15,26 +17,26 @@ use parking_lot::Mutex;
 
 use crate::ErrorKind;
 
-/// The assumptions of the current statement.
+/// The current statement's assumptions about column types, which decide whether the statement is retried.
 #[derive(Default)]
 pub(crate) struct Guesses(Mutex<State>, Widening);
 
 #[derive(Default)]
 struct State {
-    /// These hold for all attempts.
+    /// Once set, this applies to all later attempts of the statement.
     keeps_times_as_text: bool,
     attempt: Attempt,
 }
 
 #[derive(Default)]
 struct Attempt {
-    is_open: bool,
+    can_retry: bool,
     writes: bool,
     has_inferred: bool,
     has_inferred_times: bool,
     takes_all_fields: bool,
-    is_refuted: bool,
-    /// Each reads all that a scan would, and learns from it.
+    needs_retry: bool,
+    /// Inference passes to run before a retry. Each reads all the data that one scan would, and widens the columns to fit it.
     passes: Vec<BoxFuture<'static, Result<()>>>,
 }
 
@@ -45,112 +47,117 @@ impl fmt::Debug for Guesses {
 }
 
 impl Guesses {
-    /// A table's columns are inferred from a sample. `has_times` if some texts are read as timestamps.
+    /// Records that a table's columns are inferred from a sample. `has_times` is true if some strings were inferred as timestamps.
     pub(crate) fn note_inferred(&self, has_times: bool) {
         let attempt = &mut self.0.lock().attempt;
         attempt.has_inferred = true;
         attempt.has_inferred_times |= has_times;
     }
 
-    /// Whether any table's columns are inferred. Then a query holds its first rows back.
+    /// Returns true if any table's columns are inferred. A query then buffers its first rows, so that it can still be retried.
     pub(crate) fn has_inferred(&self) -> bool {
         self.0.lock().attempt.has_inferred
     }
 
-    /// Whether inferred times are to stay text, since the statement uses them as text.
+    /// Returns true if inferred timestamps must be read as text, because the statement uses them as text.
     pub(crate) fn keeps_times_as_text(&self) -> bool {
         self.0.lock().keeps_times_as_text
     }
 
-    /// Whether some texts of a table are read as timestamps.
+    /// Returns true if this attempt reads some strings of a table as timestamps.
     pub(crate) fn reads_times(&self) -> bool {
         let state = self.0.lock();
         state.attempt.has_inferred_times && !state.keeps_times_as_text
     }
 
-    /// The error that ends this attempt, so that the next one has times as text.
-    pub(crate) fn needs_times_as_text(&self) -> DataFusionError {
+    /// Makes later attempts read inferred timestamps as text, and returns the error that fails the current attempt.
+    pub(crate) fn retry_with_times_as_text(&self) -> DataFusionError {
         self.0.lock().keeps_times_as_text = true;
-        self.refuted("the statement uses inferred times as text; declare the columns".to_owned(), None)
+        self.retry_error("the statement uses inferred times as text; declare the columns".to_owned(), None)
     }
 
-    /// The statement has a `*`, or gives whole objects.
+    /// Records that the statement needs every field, because it has a `*` or returns entire objects.
     pub(crate) fn note_takes_all_fields(&self) {
         self.0.lock().attempt.takes_all_fields = true;
     }
 
-    /// Whether a field that the inference lacks is missing from the result. It is known once the statement is planned.
+    /// Returns true if the statement needs every field, so that a field which inference missed would be missing from the result. Valid once
+    /// the statement is planned.
     pub(crate) fn takes_all_fields(&self) -> bool {
         self.0.lock().attempt.takes_all_fields
     }
 
-    /// The guess that DataFusion's types hold all sums and results.
+    /// Returns the state of the assumption that no sum or other result overflows DataFusion's default types.
     pub(crate) fn widening(&self) -> &Widening {
         &self.1
     }
 
-    /// The statement is about to write.
+    /// Records that the statement is about to write.
     pub(crate) fn note_writes(&self) {
         self.1.close();
         self.0.lock().attempt.writes = true;
     }
 
-    /// Whether the statement can't run again once it has begun. Then `TableProvider::scan` checks all of its data first.
+    /// Returns true if the statement writes, so that it can't be retried once it executes. `TableProvider::scan` then validates all of its
+    /// data first.
     pub(crate) fn writes(&self) -> bool {
         self.0.lock().attempt.writes
     }
 
-    /// Asks for another attempt, since a table has wider columns by now. `pass` runs before it if this is not the first time.
-    pub(crate) fn revise(&self, pass: Option<BoxFuture<'static, Result<()>>>) {
+    /// Requests a retry, if one is still allowed, because a table's columns were widened. `pass` runs before the retry, unless it is the
+    /// first retry.
+    pub(crate) fn request_retry(&self, pass: Option<BoxFuture<'static, Result<()>>>) {
         let attempt = &mut self.0.lock().attempt;
-        if attempt.is_open {
-            attempt.is_refuted = true;
+        if attempt.can_retry {
+            attempt.needs_retry = true;
             attempt.passes.extend(pass);
         }
     }
 
-    /// The same, and the error that ends this attempt. The caller sees it if there is no other: it has the column, the place and the remedy.
-    pub(crate) fn refuted(
+    /// Requests a retry, and returns the error that fails this attempt. The caller sees `message` if no retry follows, so it must name the
+    /// column, the location and the remedy.
+    pub(crate) fn retry_error(
         &self,
         message: String,
         pass: Option<BoxFuture<'static, Result<()>>>,
     ) -> DataFusionError {
-        self.revise(pass);
+        self.request_retry(pass);
         ErrorKind::Invalid.because(message)
     }
 
-    /// From now on the statement does not run again. False if it has to.
-    pub(crate) fn close(&self) -> bool {
+    /// Disallows further retries of the statement. Returns false if a retry was already requested, in which case this attempt is invalid.
+    pub(crate) fn stop_retrying(&self) -> bool {
         let attempt = &mut self.0.lock().attempt;
-        attempt.is_open = false;
-        if !attempt.is_refuted {
+        attempt.can_retry = false;
+        if !attempt.needs_retry {
             self.1.close();
         }
-        !attempt.is_refuted
+        !attempt.needs_retry
     }
 
-    /// Forgets all.
+    /// Clears all assumptions, for a new statement.
     pub(crate) fn reset(&self) {
-        // The passes are dropped outside of the lock.
+        // Bind the old state, so that its passes are dropped after the lock is released.
         let _state = take(&mut *self.0.lock());
     }
 
-    /// Begins an attempt. `is_open` if another may follow.
-    pub(crate) fn begin(&self, is_open: bool) {
-        // The passes are dropped outside of the lock.
-        let _earlier = replace(&mut self.0.lock().attempt, Attempt { is_open, ..Attempt::default() });
+    /// Starts an attempt. `can_retry` is true if another attempt may follow it.
+    pub(crate) fn start_attempt(&self, can_retry: bool) {
+        // Bind the old attempt, so that its passes are dropped after the lock is released.
+        let _earlier = replace(&mut self.0.lock().attempt, Attempt { can_retry, ..Attempt::default() });
     }
 
-    /// Prepares another attempt after a failed one. None if it would fail, too.
-    pub(crate) fn next(
+    /// Prepares a retry after a failed attempt, and returns the inference passes for it. Returns `None` if a retry is not allowed or would
+    /// also fail.
+    pub(crate) fn prepare_retry(
         &self,
         error: Option<&DataFusionError>,
     ) -> Option<Vec<BoxFuture<'static, Result<()>>>> {
         let state = &mut *self.0.lock();
-        if state.attempt.is_refuted {
+        if state.attempt.needs_retry {
             return Some(take(&mut state.attempt.passes));
         }
-        let error = error.filter(|_| state.attempt.is_open)?;
+        let error = error.filter(|_| state.attempt.can_retry)?;
         if self.1.widens_after(error) {
             return Some(Vec::new());
         }
@@ -162,7 +169,8 @@ impl Guesses {
     }
 }
 
-/// Whether a statement failed because it uses a timestamp as text. DataFusion and Arrow name the offending type only in their messages.
+/// Returns true if a statement failed because it uses a timestamp as text. DataFusion and Arrow name the offending type only in their
+/// messages.
 fn uses_time_as_text(error: &DataFusionError) -> bool {
     let message = error.to_string();
     message.contains("Timestamp(") || message.contains("Error parsing timestamp")

@@ -1,4 +1,4 @@
-//! What a database needs of the program that it runs in: a way to the topics, and who may do what.
+//! The interface between a database and the program that embeds it, which provides Kafka clients and authorization.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -6,21 +6,21 @@ use klamm_client::Client;
 use klamm_registry_client::RegistryClient;
 use serde::{Deserialize, Serialize};
 
-/// Who runs statements. A materialized view goes on with the rights of the caller that created it.
+/// The identity under which statements run. A materialized view keeps running with the permissions of the caller that created it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
-    /// Such as `User:alice`. None for the program itself, which may do everything. A broker puts each group of the user before the name,
-    /// as `Group:NAME` and a NUL.
+    /// The principal, such as `User:alice`. `None` for the host program itself, which has all permissions. A broker prefixes the principal
+    /// with each of the user's groups, as `Group:NAME` followed by a NUL.
     pub principal: Option<String>,
-    /// Where the caller connects from.
+    /// The IP address from which the caller connects.
     pub from: IpAddr,
 }
 
 impl Caller {
-    /// The program that the database runs in.
+    /// The host program itself, which has all permissions.
     pub const PROGRAM: Self = Self { principal: None, from: IpAddr::V4(Ipv4Addr::LOCALHOST) };
 
-    /// The principal without its groups. Empty for the program itself.
+    /// Returns the principal without its group prefixes, or an empty string for the host program.
     pub fn name(&self) -> &str {
         let mut text = self.principal.as_deref().unwrap_or_default();
         while let Some((_, rest)) = text.strip_prefix("Group:").and_then(|group| group.split_once('\0')) {
@@ -30,10 +30,10 @@ impl Caller {
     }
 }
 
-/// Kafka's operations on a topic. They hold for the table of that name, too.
+/// Kafka's ACL operations on a topic. They also apply to the table with the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// Know that it exists.
+    /// Seeing that the topic or table exists.
     Describe,
     /// `SELECT`.
     Read,
@@ -47,27 +47,29 @@ pub enum Access {
     Delete,
 }
 
-/// The program that a database runs in.
+/// The program that embeds a database, such as a broker or the SQL shell.
 pub trait Host: Send + Sync + 'static {
-    /// A Kafka client with connections of its own, which acts for the caller. None if there is no broker.
+    /// Returns a Kafka client that acts for the caller and has its own connections, or `None` if there is no broker.
     fn client(&self, caller: &Caller) -> Option<Client>;
 
-    /// The schema registry for the caller, if it is not the cluster's own. Callers with different rights there must not share a client.
+    /// Returns the caller's client for an external schema registry, or `None` to use the cluster's own registry. Callers with different
+    /// permissions in that registry must not share a client.
     fn registry(&self, _caller: &Caller) -> Option<RegistryClient> {
         None
     }
 
-    /// Whether the caller may do this with the table or topic.
+    /// Returns true if the caller has this permission on the table or topic.
     fn allows(&self, caller: &Caller, access: Access, name: &str) -> bool;
 
-    /// Records that the caller changed the catalog, such as `dropped`, `table`, `orders`.
+    /// Records a change of the catalog in the audit log. Example arguments: `dropped`, `table`, `orders`.
     fn audit(&self, _caller: &Caller, _change: &str, _kind: &str, _name: &str) {}
 
-    /// Whether this process runs the views whose state that broker leads.
+    /// Returns true if this process runs the materialized views whose state topic is led by `broker`.
     fn runs_views_of(&self, broker: i32) -> bool;
 }
 
-/// A program that is only a client of the brokers. They check its rights to topics. Its tables are its own.
+/// A `Host` for a program that is only a client of the brokers. The brokers authorize its access to topics, and its access to its own
+/// tables is not restricted.
 pub struct OverClient(pub Option<Client>);
 
 impl Host for OverClient {

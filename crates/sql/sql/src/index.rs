@@ -1,6 +1,7 @@
-//! `CREATE INDEX`, `DROP INDEX`, `SHOW INDEXES`, and the indexes in `EXPLAIN`. `delta::index` says what an index is.
+//! Implements `CREATE INDEX`, `DROP INDEX`, `SHOW INDEXES`, and the index rows in `EXPLAIN`. `delta::index` describes how indexes work.
 //!
-//! Contract: an index belongs to its table, and its name is unique there. It appears in the same commit as the files that are written for it.
+//! Contract: an index belongs to one table, and its name is unique within that table. It is added in the same commit as the files that are
+//! written for it.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ use crate::{
     table::Stored,
 };
 
-/// What `CREATE INDEX` asks for.
+/// A parsed `CREATE INDEX` statement.
 pub(crate) struct NewIndex {
     table: String,
     name: Option<String>,
@@ -72,7 +73,7 @@ impl NewIndex {
         })
     }
 
-    /// The index in a table with these columns and indexes. None if the statement has no effect.
+    /// Resolves the index's name and columns against a table's schema and existing indexes. Returns `None` if `IF NOT EXISTS` applies.
     fn resolve(&self, schema: &Schema, indexes: &[Index]) -> Result<Option<Index>> {
         let is_taken = |name: &str| indexes.iter().any(|index| index.name == name);
         let mut columns = Vec::new();
@@ -98,7 +99,7 @@ impl NewIndex {
         Ok(Some(Index { name, columns }))
     }
 
-    /// As in queries, a name without quotes also finds the one column that differs from it in case alone.
+    /// Resolves a column name. As in queries, an unquoted name also matches a column that differs only in case, if there is exactly one.
     fn column(&self, schema: &Schema, name: &Ident) -> Result<String> {
         let spelling = spelled(name);
         let alike = schema.fields().iter().filter(|field| field.name().to_lowercase() == spelling);
@@ -142,19 +143,19 @@ impl Scope {
         .await
     }
 
-    /// Without `table`, all tables are searched.
+    /// Drops the named indexes from `table`, or searches all tables for them if `table` is `None`.
     pub(crate) async fn drop_indexes(
         &self,
         names: &[String],
         table: Option<&str>,
         if_exists: bool,
     ) -> Result<()> {
-        let (mut all, mut found) = (self.indexed().await?, Vec::new());
+        let (mut all, mut found) = (self.indexed_tables().await?, Vec::new());
         all.retain(|indexed| table.is_none_or(|table| table == indexed.name));
         for name in names {
-            let has_it =
-                |indexed: &&Indexed| indexed.properties.indexes.iter().any(|index| index.name == *name);
-            match all.iter().filter(has_it).collect::<Vec<_>>()[..] {
+            let has_index =
+                |indexed: &&IndexedTable| indexed.properties.indexes.iter().any(|index| index.name == *name);
+            match all.iter().filter(has_index).collect::<Vec<_>>()[..] {
                 [] if if_exists => {}
                 [] => {
                     return Err(ErrorKind::NotFound
@@ -169,7 +170,7 @@ impl Scope {
                 }
             }
         }
-        for Indexed { name, id, .. } in found {
+        for IndexedTable { name, id, .. } in found {
             self.change_indexes(name, id, |_, indexes| {
                 indexes.retain(|index| !names.contains(&index.name));
                 Ok(())
@@ -199,10 +200,10 @@ impl Scope {
                 false => Some(self.context.read_table(delta::provider(&table, state).await?)?),
             };
             Box::pin(delta::redefine(&table, Arc::clone(&schema), &new, rows)).await?;
-            for idle in new.indexes.iter().filter(|index| new.method(index, &schema).is_none()) {
+            for unused in new.indexes.iter().filter(|index| new.method(index, &schema).is_none()) {
                 self.progress.warnings.note(&format!(
                     "the index {} is not used: its type has no Bloom filter, and the newest index decides the sort order; create it last",
-                    idle.name
+                    unused.name
                 ));
             }
             self.shared.host.audit(&self.caller, "altered", "table", name);
@@ -211,8 +212,8 @@ impl Scope {
         self.shared.store()?.table(id).write(state, |table| attempt(table).boxed()).await
     }
 
-    /// The tables with indexes that the caller may describe. One that can't be read hides no other.
-    async fn indexed(&self) -> Result<Vec<Indexed>> {
+    /// Returns the tables with indexes that the caller may describe. An unreadable table is skipped with a warning.
+    async fn indexed_tables(&self) -> Result<Vec<IndexedTable>> {
         let mut all = Vec::new();
         for (name, entry) in self.entries().await? {
             let Entry::Table(definition) = entry else { continue };
@@ -221,7 +222,7 @@ impl Scope {
                 .and_then(|table| Ok((Properties::of(&table)?, table.snapshot()?.snapshot().arrow_schema())))
             {
                 Ok((properties, _)) if properties.indexes.is_empty() => {}
-                Ok((properties, schema)) => all.push(Indexed { name, id: definition.id, schema, properties }),
+                Ok((properties, schema)) => all.push(IndexedTable { name, id: definition.id, schema, properties }),
                 Err(error) => self
                     .progress
                     .warnings
@@ -231,10 +232,10 @@ impl Scope {
         Ok(all)
     }
 
-    /// The rows of `SHOW INDEXES`.
+    /// Returns the rows of `SHOW INDEXES`.
     pub(crate) async fn indexes(&self) -> Result<Vec<Value>> {
         let mut rows = Vec::new();
-        for Indexed { name, schema, properties, .. } in self.indexed().await? {
+        for IndexedTable { name, schema, properties, .. } in self.indexed_tables().await? {
             rows.extend(properties.indexes.iter().map(|index| {
                 let (columns, method) = (index.columns.join(", "), properties.method(index, &schema));
                 json!({"table": name, "name": index.name, "columns": columns, "method": method})
@@ -243,7 +244,7 @@ impl Scope {
         Ok(rows)
     }
 
-    /// Adds a row to those of `EXPLAIN` for each index that its scans use.
+    /// Appends a row to the output of `EXPLAIN` for each index that the plan's scans use.
     pub(crate) fn with_used_indexes(&self, plans: SendableRecordBatchStream) -> SendableRecordBatchStream {
         let found = self.found.lock();
         let tables = found.tables.values().filter_map(|table| table.downcast_ref::<Stored>());
@@ -256,7 +257,7 @@ impl Scope {
 }
 
 /// A table that has indexes.
-struct Indexed {
+struct IndexedTable {
     name: String,
     id: String,
     schema: Arc<Schema>,

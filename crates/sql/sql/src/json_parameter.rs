@@ -1,6 +1,6 @@
-//! JSON values as the parameters of a statement.
+//! Converts JSON values to statement parameters.
 //!
-//! Contract: a number keeps its value. It is a `BIGINT` or a `DOUBLE` if that holds it, and else a decimal.
+//! Contract: a number keeps its exact value. It becomes a `BIGINT` or a `DOUBLE` if that type holds it, and otherwise a decimal.
 
 use datafusion::{arrow::datatypes::DataType, common::ScalarValue};
 use klamm_sql_core::{
@@ -23,7 +23,7 @@ pub enum ParameterError {
     Json(serde_json::Error),
 }
 
-/// A JSON value as a parameter. Lists and objects become their text.
+/// Converts a JSON value to a parameter. Arrays and objects become their JSON text.
 pub fn parameter(value: &Value) -> ScalarValue {
     match value {
         Value::Null => ScalarValue::Null,
@@ -34,10 +34,10 @@ pub fn parameter(value: &Value) -> ScalarValue {
     }
 }
 
-/// The same for JSON that is still text, whose numbers may have more digits than a [`Value`] keeps.
+/// Converts unparsed JSON to a parameter. Unlike `parameter`, this preserves numbers with more digits than a [`Value`] can hold.
 ///
 /// # Errors
-/// If no type holds the number, or the string is not Unicode.
+/// If no SQL type holds the number, or the string is not valid Unicode.
 pub fn raw_parameter(value: &RawValue) -> Result<ScalarValue, ParameterError> {
     let json = value.get();
     match json.as_bytes() {
@@ -54,7 +54,7 @@ fn number(text: &str) -> Option<ScalarValue> {
     let decimal = || {
         let scale = i8::try_from(number.scale()).ok()?;
         let (value, _) = number.scaled(scale)?;
-        // The precision is no larger than it has to be, which leaves room for arithmetic.
+        // Use the smallest precision that fits, so that arithmetic on the parameter has digits to spare.
         let precision = u8::try_from(number.whole_digits() + number.scale()).ok()?;
         Some(match decimal_type(number.whole_digits(), number.scale())? {
             DataType::Decimal128(..) => ScalarValue::Decimal128(value.to_i128(), precision, scale),
@@ -68,13 +68,13 @@ fn number(text: &str) -> Option<ScalarValue> {
     }
 }
 
-/// Without the whitespace between tokens.
+/// Removes the whitespace between JSON tokens.
 fn compact(json: &str) -> String {
     let (mut is_in_string, mut is_escaped) = (false, false);
-    let is_kept = |sign: &char| {
-        is_in_string ^= *sign == '"' && !is_escaped;
-        is_escaped = *sign == '\\' && !is_escaped;
-        is_in_string || !sign.is_ascii_whitespace()
+    let is_kept = |character: &char| {
+        is_in_string ^= *character == '"' && !is_escaped;
+        is_escaped = *character == '\\' && !is_escaped;
+        is_in_string || !character.is_ascii_whitespace()
     };
     json.chars().filter(is_kept).collect()
 }

@@ -1,18 +1,22 @@
-//! SQL over topics, tables and files, and queries that never end. DataFusion is the engine, and tables are Delta Lake.
+//! SQL over topics, tables and files, including continuous queries. DataFusion is the engine, and tables are stored in Delta Lake format.
 //!
-//! Contract: a query sees each topic up to its last stable offsets, and each table in one version. A statement changes a table completely or
-//! not at all. Nobody reads or writes more than the access control lists allow for the topic of that name. Topics are reached through a Kafka
-//! client only, so the broker may be Apache Kafka.
+//! Contract: a query sees each topic up to its last stable offsets, and each table in one version. A statement changes a table atomically.
+//! Reads and writes are authorized by the ACLs of the topic with the same name. Topics are accessed only through a Kafka client, so the
+//! broker may be Apache Kafka.
 //!
-//! Code map: a [`Database`] has the threads, the memory, the `caches`, the `view_metrics` and the `store`, all in `shared`.
-//! The store keeps each `entry` of the catalog,
-//! which changes under a `lock`, and the `delta` tables. A [`Session`] runs a caller's statements within the limits, in its `scope`.
-//! `resolve` finds what a name means, `plan` turns text into an action with `syntax`, `planner` and `parameters`, and `execute` carries it out;
-//! `define`, `alter`, `index` and `show` help it.
-//! `start` makes an attempt at a statement, `guess` keeps what it assumes, and `attempts` makes another if the data don't fit their inferred columns.
-//! `json_parameter` makes parameters of JSON, and `framed` has the functions that decode by a schema registry.
-//! `topic`, `debezium`, `table` and `files` are the kinds of tables; `file_access` says which files are allowed. `continuous` runs materialized views.
-//! `scans` corrects the scans of files and tables, and `unpack` decompresses files.
+//! Code map:
+//!
+//! - A [`Database`] owns the threads, the memory pools, the `caches`, the `view_metrics` and the `store`, all in `shared`.
+//! - The store holds the `delta` tables and each `entry` of the catalog, which changes under a `lock`.
+//! - A [`Session`] runs one caller's statements within the limits, in its `scope`. `resolve` maps names to tables.
+//! - `plan` turns text into an action with `syntax`, `planner` and `parameters`. `execute` runs the action, with `define`, `alter`, `index`
+//!   and `show`.
+//! - `start` runs one attempt of a statement, `guess` tracks its assumptions, and `attempts` retries it if the data does not fit the
+//!   inferred columns.
+//! - `json_parameter` converts JSON to parameters, and `framed` has the SQL functions that decode with a schema registry.
+//! - `topic`, `debezium`, `table` and `files` are the kinds of tables. `file_access` decides which files are allowed.
+//! - `continuous` runs materialized views.
+//! - `scans` corrects the scans of files and tables, and `unpack` decompresses files.
 
 mod alter;
 mod attempts;

@@ -1,8 +1,8 @@
-//! Orders the changes of one catalog entry across processes. A folder has no compare-and-swap, so this is a lease.
+//! Serializes the changes to one catalog entry across processes. The lock is a lease, because a local directory has no compare-and-swap.
 //!
-//! A contender writes a ticket with a unique name, then lists the tickets. It holds the lock if no other is for its entry;
-//! otherwise it withdraws and retries. Tickets expire by the store's clock. If a holder is suspended for longer than its
-//! lease, the later write wins; whether a folder may be deleted never depends on this lock.
+//! A contender writes a ticket with a unique name, then lists the tickets. It holds the lock if there is no other ticket for the same
+//! entry; otherwise it deletes its ticket and retries. Tickets expire by the store's clock. If a holder is suspended for longer than its
+//! lease, the later write wins. The decision to delete a table's directory never depends on this lock.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,21 +16,21 @@ use tokio::time::{sleep, timeout};
 use crate::{ErrorKind, shared::Shared};
 
 const LOCKS: &str = "_locks";
-/// How long the ticket of a killed process blocks its name.
+/// The lifetime of a ticket, which is how long a killed process can block changes to a name.
 const LEASE_SECONDS: i64 = 60;
-/// A holder gives up well before its ticket expires.
+/// The timeout for a change under the lock. It is well below the lease, so that a holder gives up before its ticket expires.
 const HOLD_MAX: Duration = Duration::from_secs(40);
-/// A contender waits for a random time below this delay.
+/// The backoff between attempts to acquire the lock. A contender waits for a random time below the current delay.
 const CONTENTION_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_secs(1));
 
-/// Dropping it releases it in the background.
+/// A claim on the lock of one name, stored as an empty object. Dropping the ticket deletes that object in the background.
 struct Ticket {
     shared: Arc<Shared>,
     path: Option<Path>,
 }
 
 impl Ticket {
-    /// None if another statement holds or wants the lock.
+    /// Tries once to acquire the lock. Returns `None` if another statement holds it or is contending for it.
     async fn try_acquire(shared: &Arc<Shared>, name: &str) -> Result<Option<Self>> {
         let (store, prefix) = (shared.store()?, format!("{LOCKS}/{name}@"));
         let path = Path::from(format!("{prefix}{:016x}", shared.env.entropy.u64()));
@@ -76,8 +76,8 @@ async fn delete_ticket(shared: Arc<Shared>, path: Path) {
     }
 }
 
-/// Runs `change` with the lock of a name. Once begun, it runs to its end even if the statement is cancelled, so that no
-/// write is in flight when the lock is released.
+/// Runs `change` while holding the lock of `name`. Once started, `change` continues even if the statement is canceled, so that no write is
+/// in flight when the lock is released.
 pub(crate) async fn with_lock<T: Send + 'static>(
     shared: &Arc<Shared>,
     name: &str,

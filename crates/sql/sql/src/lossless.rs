@@ -1,6 +1,6 @@
-//! Watches the casts that a statement makes without being asked: to the types that Delta has, and to a topic's inferred columns.
+//! Checks that implicit casts lose no data: those to Delta's types, and those to a topic's inferred columns.
 //!
-//! Contract: a number that such a cast would change stops the statement. Times that lose their nanoseconds are counted in a warning.
+//! Contract: the statement fails if such a cast would change a number. Timestamps that lose their nanoseconds are counted in a warning.
 
 use std::sync::Arc;
 
@@ -20,29 +20,29 @@ use klamm_sql_core::Warnings;
 
 use crate::delta::stored_type;
 
-/// The same rows. They fail or warn where [`crate::delta::storable`] would change a value.
-pub(crate) fn for_table(rows: DataFrame, warnings: &Arc<Warnings>) -> Result<DataFrame> {
+/// Adds checks to `rows` that fail or warn wherever [`crate::delta::storable`] would change a value.
+pub(crate) fn check_new_table(rows: DataFrame, warnings: &Arc<Warnings>) -> Result<DataFrame> {
     let column = |(table, field): (_, &Arc<Field>)| {
         let (name, to, warnings) = (field.name().clone(), stored_type(field)?, Arc::clone(warnings));
         let check = move |values: &ArrayRef, to: &DataType| {
             if to.is_numeric()
-                && let Some((_, example)) = changed(values, to)?
+                && let Some((_, example)) = lossy_values(values, to)?
             {
                 return exec_err!(
                     "the column {name} has the value {example}, which a table's {to} can't hold; cast it to DECIMAL(38, 0), DOUBLE or TEXT"
                 );
             }
-            count_cut_times(values, to, &name, &warnings)
+            count_truncated_times(values, to, &name, &warnings)
         };
-        let value = checked(Expr::from((table, field)), field.data_type(), &to, check);
+        let value = with_check(Expr::from((table, field)), field.data_type(), &to, check);
         Ok(value.alias_qualified(table.cloned(), field.name()))
     };
     let columns = rows.schema().iter().map(column).collect::<Result<Vec<_>>>()?;
     rows.select(columns)
 }
 
-/// The rows of an `INSERT` into a table. They warn where a column of its query loses nanoseconds.
-pub(crate) fn for_insert(rows: &mut Arc<LogicalPlan>, warnings: &Arc<Warnings>) -> Result<()> {
+/// Adds checks to the input of an `INSERT` into a table, which warn if a column of the query loses nanoseconds.
+pub(crate) fn check_table_insert(rows: &mut Arc<LogicalPlan>, warnings: &Arc<Warnings>) -> Result<()> {
     let LogicalPlan::Projection(projection) = Arc::make_mut(rows) else { return Ok(()) };
     for expr in &mut projection.expr {
         if let Expr::Alias(alias) = expr
@@ -53,16 +53,16 @@ pub(crate) fn for_insert(rows: &mut Arc<LogicalPlan>, warnings: &Arc<Warnings>) 
             && !from.is_numeric()
         {
             let (name, warnings) = (alias.name.clone(), Arc::clone(warnings));
-            let check = move |values: &ArrayRef, to: &DataType| count_cut_times(values, to, &name, &warnings);
-            *cast.expr = checked(Expr::clone(&cast.expr), &from, &to, check);
+            let check = move |values: &ArrayRef, to: &DataType| count_truncated_times(values, to, &name, &warnings);
+            *cast.expr = with_check(Expr::clone(&cast.expr), &from, &to, check);
         }
     }
     Ok(())
 }
 
-fn count_cut_times(values: &ArrayRef, to: &DataType, column: &str, warnings: &Warnings) -> Result<()> {
+fn count_truncated_times(values: &ArrayRef, to: &DataType, column: &str, warnings: &Warnings) -> Result<()> {
     if matches!((values.data_type(), to), (DataType::Timestamp(..), DataType::Timestamp(..)))
-        && let Some((count, example)) = changed(values, to)?
+        && let Some((count, example)) = lossy_values(values, to)?
     {
         let what = format!("times in the column {column} that were cut to a table's microseconds");
         warnings.count(&what, count, || example);
@@ -70,35 +70,36 @@ fn count_cut_times(values: &ArrayRef, to: &DataType, column: &str, warnings: &Wa
     Ok(())
 }
 
-/// The rows of an `INSERT` into a topic with these inferred columns. They fail where the planner's casts would change a number.
-pub(crate) fn for_inferred(rows: &mut Arc<LogicalPlan>, topic: &str, columns: &Schema) -> Result<()> {
+/// Adds checks to the input of an `INSERT` into a topic with inferred `columns`. They fail if a cast that the planner added would change a
+/// number.
+pub(crate) fn check_topic_insert(rows: &mut Arc<LogicalPlan>, topic: &str, columns: &Schema) -> Result<()> {
     let LogicalPlan::Projection(projection) = Arc::make_mut(rows) else { return Ok(()) };
     let names =
         |schema: &Schema| schema.fields().iter().map(|field| field.name().clone()).collect::<Vec<_>>();
-    // Any other projection is the user's, and so are its casts.
+    // A projection with other column names was written by the user, so its casts are explicit and need no check.
     if names(projection.schema.as_arrow()) != names(columns) {
         return Ok(());
     }
     for (expr, field) in projection.expr.iter_mut().zip(columns.fields()) {
         let Expr::Alias(alias) = expr else { continue };
-        // The planner casts the cells of VALUES where they are.
+        // For `VALUES`, the planner puts the casts on the individual cells.
         if let Expr::Column(column) = &*alias.expr
             && let LogicalPlan::Values(values) = Arc::make_mut(&mut projection.input)
         {
             let at = values.schema.index_of_column(column)?;
             for row in &mut values.values {
-                watch(&mut row[at], &DFSchema::empty(), topic, field)?;
+                add_cast_check(&mut row[at], &DFSchema::empty(), topic, field)?;
             }
         }
-        watch(&mut alias.expr, projection.input.schema(), topic, field)?;
+        add_cast_check(&mut alias.expr, projection.input.schema(), topic, field)?;
     }
-    for_inferred(&mut projection.input, topic, columns)
+    check_topic_insert(&mut projection.input, topic, columns)
 }
 
-fn watch(value: &mut Expr, input: &DFSchema, topic: &str, column: &Field) -> Result<()> {
+fn add_cast_check(value: &mut Expr, input: &DFSchema, topic: &str, column: &Field) -> Result<()> {
     let given = match &*value {
         Expr::Cast(cast) => &*cast.expr,
-        // A parameter keeps its own type.
+        // A bound parameter is a literal of its own type, with no cast around it.
         literal @ Expr::Literal(..) => literal,
         _ => return Ok(()),
     };
@@ -107,18 +108,19 @@ fn watch(value: &mut Expr, input: &DFSchema, topic: &str, column: &Field) -> Res
         return Ok(());
     }
     let (topic, name) = (topic.to_owned(), column.name().clone());
-    let check = move |values: &ArrayRef, to: &DataType| match changed(values, to)? {
+    let check = move |values: &ArrayRef, to: &DataType| match lossy_values(values, to)? {
         Some((_, example)) if values.data_type().is_numeric() => exec_err!(
             "the column {name} of {topic} was inferred as {to}, which can't hold {example}; declare a wider column with CREATE TABLE, or insert the JSON as _value"
         ),
         _ => Ok(()),
     };
-    *value = cast(checked(given.clone(), &from, to, check), to.clone());
+    *value = cast(with_check(given.clone(), &from, to, check), to.clone());
     Ok(())
 }
 
-/// The same value. `check` sees each of its numbers and fine times that gets another type, also nested ones, with that type.
-fn checked(
+/// Wraps `value` in a function that returns it unchanged, and calls `check` with the target type for its numbers and nanosecond timestamps,
+/// including nested ones, whose type the cast changes.
+fn with_check(
     value: Expr,
     from: &DataType,
     to: &DataType,
@@ -129,7 +131,7 @@ fn checked(
     }
     let to = to.clone();
     let pass = move |values: &[ColumnarValue]| {
-        leaves(&ColumnarValue::values_to_arrays(values)?[0], &to, &check)?;
+        check_leaves(&ColumnarValue::values_to_arrays(values)?[0], &to, &check)?;
         Ok(values[0].clone())
     };
     create_udf("lossless", vec![from.clone()], from.clone(), Volatility::Immutable, Arc::new(pass))
@@ -140,7 +142,7 @@ fn may_change(from: &DataType) -> bool {
     from.is_numeric() || matches!(from, DataType::Timestamp(TimeUnit::Nanosecond, _))
 }
 
-fn leaves(
+fn check_leaves(
     values: &ArrayRef,
     to: &DataType,
     check: &impl Fn(&ArrayRef, &DataType) -> Result<()>,
@@ -151,12 +153,12 @@ fn leaves(
             let list = values.as_list::<i32>();
             let (first, last) =
                 (list.offsets()[0] as usize, list.offsets()[list.offsets().len() - 1] as usize);
-            leaves(&list.values().slice(first, last - first), item.data_type(), check)
+            check_leaves(&list.values().slice(first, last - first), item.data_type(), check)
         }
         (DataType::Map(..), DataType::Map(entries, _)) => {
             let map = values.as_map();
             let (first, last) = (map.offsets()[0] as usize, map.offsets()[map.offsets().len() - 1] as usize);
-            leaves(
+            check_leaves(
                 &(Arc::new(map.entries().slice(first, last - first)) as ArrayRef),
                 entries.data_type(),
                 check,
@@ -164,15 +166,16 @@ fn leaves(
         }
         (DataType::Struct(_), DataType::Struct(fields)) => fields.iter().try_for_each(|field| {
             let inner = values.as_struct().column_by_name(field.name());
-            inner.map_or(Ok(()), |inner| leaves(inner, field.data_type(), check))
+            inner.map_or(Ok(()), |inner| check_leaves(inner, field.data_type(), check))
         }),
         (from, to) if may_change(from) && !to.is_nested() && !to.is_string() => check(values, to),
         _ => Ok(()),
     }
 }
 
-/// How many values a cast and its inverse don't give back, and the first of them.
-fn changed(values: &ArrayRef, to: &DataType) -> Result<Option<(usize, String)>> {
+/// Returns the number of values that change when they are cast to `to` and back, and the first such value. Returns `None` if no value
+/// changes.
+fn lossy_values(values: &ArrayRef, to: &DataType) -> Result<Option<(usize, String)>> {
     let back = cast_array(&cast_array(values, to)?, values.data_type())?;
     let differs = distinct(values, &back)?;
     let Some(first) = differs.values().set_indices().next() else { return Ok(None) };

@@ -12,7 +12,7 @@ use klamm_sql_core::{spelled, windows::interval_ms};
 pub(crate) struct Options(BTreeMap<String, String>);
 
 impl Options {
-    /// Takes the options out of a statement. An option that is not `known` is an error.
+    /// Removes the options from a statement and parses them. An option whose name is not in `known` is an error.
     pub(crate) fn take(options: &mut CreateTableOptions, known: &[&str]) -> Result<Self> {
         let given = match std::mem::take(options) {
             CreateTableOptions::None => Vec::new(),

@@ -31,7 +31,7 @@ use crate::{
 };
 
 impl Action {
-    /// Gives the parameters their values.
+    /// Binds `values` to the parameters `$1`, `$2`, … of the statement.
     pub(crate) fn bind(self, mut values: Vec<ScalarValue>) -> Result<Self> {
         match self {
             action if values.is_empty() => Ok(action),
@@ -46,7 +46,7 @@ impl Action {
                 }
                 check_assignments(&plan, &values)?;
                 let mut plan = with_values(*plan, values)?;
-                // The values have kept their own types.
+                // Bound values keep their own types, so cast the inserted rows to the target's column types.
                 if let LogicalPlan::Dml(DmlStatement { op: WriteOp::Insert(_), target, input, .. }) =
                     &mut plan
                 {
@@ -81,7 +81,7 @@ impl Action {
             parameters.resize(parameters.len().max(number), None);
             parameters[number - 1] = parameters[number - 1].take().or(inferred);
         }
-        // The types of result columns may follow from those of parameters.
+        // Bind a typed NULL to each parameter, because the types of result columns may depend on the parameters' types.
         let nulls =
             parameters.iter().map(|known| ScalarValue::try_from(known.as_ref().unwrap_or(&DataType::Utf8)));
         let plan = with_values(plan, nulls.collect::<Result<Vec<_>>>()?)?;
@@ -90,7 +90,7 @@ impl Action {
     }
 }
 
-/// Each parameter by its name, with the type that its first telling use asks for.
+/// Returns the type of each parameter by name, taken from the first use that implies a type.
 fn parameter_types(plan: &LogicalPlan) -> Result<BTreeMap<String, Option<DataType>>> {
     let mut types = BTreeMap::new();
     let mut note = |expr: &Expr, hint: Option<DataType>| {
@@ -108,7 +108,7 @@ fn parameter_types(plan: &LogicalPlan) -> Result<BTreeMap<String, Option<DataTyp
             }
             root.apply(|expr| {
                 note(expr, None);
-                hints(expr, &schema).into_iter().for_each(|(operand, hint)| note(operand, hint));
+                operand_type_hints(expr, &schema).into_iter().for_each(|(operand, hint)| note(operand, hint));
                 Ok(TreeNodeRecursion::Continue)
             })
         })
@@ -116,15 +116,15 @@ fn parameter_types(plan: &LogicalPlan) -> Result<BTreeMap<String, Option<DataTyp
     Ok(types)
 }
 
-/// The types that an expression asks of its operands, where DataFusion does not infer them.
-fn hints<'a>(expr: &'a Expr, schema: &DFSchema) -> Vec<(&'a Expr, Option<DataType>)> {
+/// Returns the types that an expression implies for its operands, in the cases where DataFusion does not infer them.
+fn operand_type_hints<'a>(expr: &'a Expr, schema: &DFSchema) -> Vec<(&'a Expr, Option<DataType>)> {
     let list_of = |item: &Expr| {
         let item = item.get_type(schema).ok().filter(|item| !item.is_null());
         Some(DataType::new_list(item.unwrap_or(DataType::Utf8), true))
     };
     match expr {
         Expr::Cast(cast) => vec![(&cast.expr, Some(cast.field.data_type().clone()))],
-        // `ANY` and `ALL` are planned as these.
+        // `ANY` and `ALL` are planned as calls of these functions, or as comparisons with `array_min` or `array_max`.
         Expr::ScalarFunction(call)
             if let ("array_has" | EQUALS_ANY, [list, item]) = (call.name(), &call.args[..]) =>
         {
@@ -148,13 +148,14 @@ fn hints<'a>(expr: &'a Expr, schema: &DFSchema) -> Vec<(&'a Expr, Option<DataTyp
     }
 }
 
-/// The value of an expression that is a parameter.
+/// Returns the bound value if `expr` is a parameter.
 fn value_of<'a>(expr: &Expr, values: &'a [ScalarValue]) -> Option<&'a ScalarValue> {
     let Expr::Placeholder(parameter) = expr else { return None };
     values.get(parameter.id.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?)
 }
 
-/// Puts the values in. `ANY` and `ALL` get the casts of a comparison first, which DataFusion does not find for decimals.
+/// Substitutes the values for the parameters. It first casts the operands of `ANY` and `ALL` to a common type, which DataFusion fails to do
+/// for decimals.
 fn with_values(plan: LogicalPlan, values: Vec<ScalarValue>) -> Result<LogicalPlan> {
     let compared = |mut expr: Expr, schema: &DFSchema| {
         let type_of = |expr: &Expr| {
@@ -184,7 +185,7 @@ fn with_values(plan: LogicalPlan, values: Vec<ScalarValue>) -> Result<LogicalPla
     plan.data.with_param_values(values)
 }
 
-/// A list that came by HTTP is its JSON.
+/// Parses a list parameter from a JSON array, which is the form in which HTTP clients send it.
 fn list_of_json(number: usize, text: &str, list: &DataType) -> Result<ScalarValue> {
     let (name, Ok(items @ serde_json::Value::Array(_))) = (format!("${number}"), serde_json::from_str(text))
     else {
@@ -194,7 +195,7 @@ fn list_of_json(number: usize, text: &str, list: &DataType) -> Result<ScalarValu
     ScalarValue::try_from_array(json::rows(&schema, &[serde_json::json!({name: items})])?.column(0), 0)
 }
 
-/// Refuses a fraction for a column of whole numbers, which the cast would cut off.
+/// Rejects a fractional parameter that is assigned to an integer column, because the cast would truncate it.
 fn check_assignments(plan: &LogicalPlan, values: &[ScalarValue]) -> Result<()> {
     let LogicalPlan::Dml(statement) = plan else { return Ok(()) };
     let mut assigned = statement.input.expressions();
@@ -217,17 +218,17 @@ fn check_assignments(plan: &LogicalPlan, values: &[ScalarValue]) -> Result<()> {
     Ok(())
 }
 
-/// A text is not a number, or no SQL type holds it exactly.
+/// The error for a string that is not a number, or that no SQL type holds exactly.
 #[derive(Debug, thiserror::Error)]
 #[error("{excerpt} is no number, or has more than 76 digits; send it as a text")]
 pub struct InexactNumber {
     excerpt: String,
 }
 
-/// Numbers as the narrowest decimals that have all their digits, or else as doubles that do.
+/// Parses numbers into an array of the narrowest decimal type that holds all their digits, or else of doubles if those are exact.
 ///
 /// # Errors
-/// If a text is no number, or no type holds them.
+/// If a string is not a number, or no type holds all the numbers.
 pub fn exact_numbers(texts: &[Option<impl AsRef<str>>]) -> Result<ArrayRef, InexactNumber> {
     let texts = || texts.iter().map(|text| text.as_ref().map(AsRef::as_ref));
     let decimals = || {

@@ -1,4 +1,4 @@
-//! Turns the text of a statement into an action. Nothing changes yet.
+//! Turns the text of a statement into an `Action`. Planning has no side effects on tables, topics or the catalog.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,7 +29,7 @@ use crate::{
     topic::TopicTable,
 };
 
-/// What a statement asks for.
+/// A planned statement that is ready to execute.
 pub(crate) enum Action {
     /// A query, or a statement that writes rows.
     Run(Box<LogicalPlan>),
@@ -37,7 +37,7 @@ pub(crate) enum Action {
     Create {
         name: String,
         if_exists: IfExists,
-        what: New,
+        object: NewObject,
     },
     Drop {
         names: Vec<String>,
@@ -63,8 +63,8 @@ pub(crate) enum IfExists {
     Replace,
 }
 
-/// What a `CREATE` makes.
-pub(crate) enum New {
+/// The object that a `CREATE` statement defines.
+pub(crate) enum NewObject {
     Table {
         plan: CreateMemoryTable,
         defaults: BTreeMap<String, String>,
@@ -77,7 +77,7 @@ pub(crate) enum New {
         query: String,
         options: Options,
     },
-    /// A view or an external table, which is only its text.
+    /// A view or an external table. It has no data, so its catalog entry with the SQL text is all that is created.
     Entry(Entry),
 }
 
@@ -100,7 +100,7 @@ impl Scope {
                 let plan = self.plan_text(&statement.to_string()).await?;
                 self.external_table(&plan).await?;
                 let entry = Entry::External { statement: statement.to_string() };
-                return creation(&table.name, table.or_replace, table.if_not_exists, New::Entry(entry));
+                return create_action(&table.name, table.or_replace, table.if_not_exists, NewObject::Entry(entry));
             }
             Parsed::Statement(ansi) => match &**ansi {
                 Ansi::CreateTable(table) => return Box::pin(self.plan_table(table)).await,
@@ -140,17 +140,17 @@ impl Scope {
             &mut plain.table_options,
             &["format", "topic", "schema", "schema_id", "partitions", "decimal_handling_mode"],
         )?;
-        // Whatever has the name by now may be broken, and is not looked at.
+        // Plan under a placeholder name, so that an existing object with the real name, which may be broken, is not opened.
         plain.name = ast::Ident::new("new table").into();
         let (plan, defaults) = (self.plan_columns(plain).await?, defaults_of(&table.columns));
         let what = if options.is_empty() {
-            New::Table { plan, defaults }
+            NewObject::Table { plan, defaults }
         } else if table.query.is_none() && defaults.is_empty() && plan.constraints.is_empty() {
-            New::Topic { columns: plan.input, options }
+            NewObject::Topic { columns: plan.input, options }
         } else {
             return plan_err!("a table over a topic has no AS SELECT, no defaults and no primary key");
         };
-        creation(&table.name, table.or_replace, table.if_not_exists, what)
+        create_action(&table.name, table.or_replace, table.if_not_exists, what)
     }
 
     /// Plans a `CREATE TABLE` without options.
@@ -171,20 +171,20 @@ impl Scope {
             );
         }
         let what = match view.materialized {
-            true => New::Materialized { query, options },
+            true => NewObject::Materialized { query, options },
             false => {
                 if !is_query(&self.plan_text(&query).await?) {
                     return plan_err!("a view needs a SELECT");
                 }
-                New::Entry(Entry::View { query })
+                NewObject::Entry(Entry::View { query })
             }
         };
-        creation(&view.name, view.or_replace, view.if_not_exists, what)
+        create_action(&view.name, view.or_replace, view.if_not_exists, what)
     }
 
-    /// `INSERT` of JSON objects. A column that no object has gets its default.
+    /// Plans an `INSERT` of JSON objects. A column that appears in none of the objects gets its default.
     pub(crate) async fn plan_insert(&self, name: &str, rows: &[Value]) -> Result<Action> {
-        let Some(table) = self.find_target(name).await? else { return Err(self.not_found(name).await) };
+        let Some(table) = self.resolve_insert_target(name).await? else { return Err(self.not_found(name).await) };
         let schema = table.schema();
         let is_given = |name: &str| {
             table.get_column_default(name).is_none() || rows.iter().any(|row| row.get(name).is_some())
@@ -194,7 +194,7 @@ impl Scope {
         self.plan_batches(name, vec![json::rows(&Arc::new(Schema::new(fields)), rows)?]).await
     }
 
-    /// `INSERT` of rows whose columns have the names of the table's.
+    /// Plans an `INSERT` of record batches, whose columns are matched to the table's by name.
     pub(crate) async fn plan_batches(&self, name: &str, rows: Vec<RecordBatch>) -> Result<Action> {
         let Some(schema) = rows.first().map(RecordBatch::schema) else {
             return plan_err!("there is no batch");
@@ -207,14 +207,14 @@ impl Scope {
     }
 }
 
-fn creation(name: &ObjectName, or_replace: bool, if_not_exists: bool, what: New) -> Result<Action> {
+fn create_action(name: &ObjectName, or_replace: bool, if_not_exists: bool, object: NewObject) -> Result<Action> {
     let if_exists = match (or_replace, if_not_exists) {
         (false, false) => IfExists::Fail,
         (false, true) => IfExists::Keep,
         (true, false) => IfExists::Replace,
         (true, true) => return plan_err!("OR REPLACE and IF NOT EXISTS exclude each other"),
     };
-    Ok(Action::Create { name: name_of(name)?, if_exists, what })
+    Ok(Action::Create { name: name_of(name)?, if_exists, object })
 }
 
 pub(crate) fn is_query(plan: &LogicalPlan) -> bool {
@@ -225,7 +225,8 @@ pub(crate) fn is_query(plan: &LogicalPlan) -> bool {
 }
 
 impl Action {
-    /// `EXPLAIN ANALYZE` is a query, and runs its statement.
+    /// Returns true if the action changes anything. That includes `EXPLAIN ANALYZE` of a write, which is a query but executes its
+    /// statement.
     pub(crate) fn writes(&self) -> bool {
         match self {
             Self::Run(plan) if let LogicalPlan::Analyze(analyze) = &**plan => !is_query(&analyze.input),

@@ -1,4 +1,4 @@
-//! Turns a parsed statement into DataFusion's plan: looks up its tables, and rewrites what DataFusion lacks.
+//! Turns a parsed statement into a DataFusion plan: resolves its tables, and rewrites the syntax that DataFusion does not support.
 
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -38,28 +38,29 @@ impl Scope {
         Ok(Box::pin(self.plan_parsed(Statement::one(text)?.parse()?, Assigner::Query)).await?.0)
     }
 
-    /// Looks up the table of an `INSERT`. Texts in a topic are written as they are given, also where they look like times.
-    pub(crate) async fn find_target(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
+    /// Resolves the target of an `INSERT`. A topic's inferred timestamp columns become text, so that strings are written exactly as given.
+    pub(crate) async fn resolve_insert_target(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
         let table = self.find(name).await?;
         let topic = table.as_ref().and_then(|table| table.downcast_ref::<TopicTable>());
         let Some(as_text) = topic.map(TopicTable::with_times_as_text).transpose()?.flatten() else {
             return Ok(table);
         };
         self.pin(name, Arc::new(as_text));
-        Ok(self.found(name))
+        Ok(self.resolved_table(name))
     }
 
-    /// DataFusion gives every `VALUES` in an `INSERT` the columns of the target, also one in a subquery. So such a source is planned by itself.
-    async fn plan_source_apart(&self, parsed: &mut Parsed) -> Result<()> {
+    /// Plans the source query of an `INSERT` separately if it contains a nested `VALUES`, because DataFusion gives every `VALUES` in an
+    /// `INSERT` the target's columns, even one in a subquery.
+    async fn plan_insert_source(&self, parsed: &mut Parsed) -> Result<()> {
         const NAME: &str = "inserted rows";
         if let Parsed::Statement(statement) = parsed
             && let Ansi::Insert(Insert { source: Some(source), .. }) = &mut **statement
             && !matches!(*source.body, SetExpr::Values(_))
-            && source.visit(&mut Values).is_break()
+            && source.visit(&mut ValuesFinder).is_break()
         {
             let query = Parsed::Statement(Box::new(Ansi::Query(source.clone())));
             let (plan, _) = Box::pin(self.plan_parsed(query, Assigner::Query)).await?;
-            // A table's columns need a name each.
+            // The source becomes a temporary view, whose columns need distinct names.
             let columns = plan
                 .schema()
                 .columns()
@@ -75,30 +76,30 @@ impl Scope {
         Ok(())
     }
 
-    /// Notes what the plan needs of inferred columns. It fails if the statement has to be planned again.
+    /// Records how the plan uses inferred columns. Fails if the statement has to be planned again with timestamps as text.
     fn check_guesses(&self, state: &SessionState, plan: &LogicalPlan) -> Result<()> {
         let guesses = &self.progress.guesses;
         if usage::uses_entire_objects(plan)? {
             guesses.note_takes_all_fields();
         }
-        // Errors of the analysis come again when the statement runs.
+        // An analyzer error is ignored here, because it occurs again when the statement runs.
         if guesses.reads_times()
             && let Ok(analysed) = exact::analyze(state, plan.clone())
             && usage::uses_timestamps_as_text(&analysed)?
         {
-            return Err(guesses.needs_times_as_text());
+            return Err(guesses.retry_with_times_as_text());
         }
         Ok(())
     }
 
-    /// Looks up the statement's names, and plans it.
+    /// Resolves the statement's table names, and plans it.
     pub(crate) async fn plan_parsed(
         &self,
         mut parsed: Parsed,
         assigner: Assigner,
     ) -> Result<(LogicalPlan, Vec<Window>)> {
         check_statement(&mut parsed)?;
-        Box::pin(self.plan_source_apart(&mut parsed)).await?;
+        Box::pin(self.plan_insert_source(&mut parsed)).await?;
         Box::pin(self.resolve_file_calls(&mut parsed)).await?;
         exact::rewrite(&mut parsed)?;
         let state = Box::new(self.context.state());
@@ -108,7 +109,7 @@ impl Scope {
             windows::expand(&mut expanded, assigner)?;
             for name in state.resolve_table_references(&expanded)? {
                 match name.schema() {
-                    Some("information_schema" | "pg_catalog") => self.find_all().await?,
+                    Some("information_schema" | "pg_catalog") => self.resolve_all().await?,
                     _ if self.find(own_name(&name)?).await?.is_none() => {
                         missing.push(name.table().to_owned())
                     }
@@ -121,25 +122,26 @@ impl Scope {
             && let TableObject::TableName(name) = &insert.table
             && let Some(name) = name.0.last().and_then(|name| name.as_ident())
         {
-            self.find_target(&spelled(name)).await?;
+            self.resolve_insert_target(&spelled(name)).await?;
         }
         if has_star(&mut parsed) {
             self.progress.guesses.note_takes_all_fields();
         }
         natural::rewrite(&mut parsed, |name| {
-            let table = self.found(name)?;
+            let table = self.resolved_table(name)?;
             let topic = table.downcast_ref::<TopicTable>();
             let fields = topic.map_or(table.schema().fields().clone(), TopicTable::fields);
             Some((fields.iter().map(|field| field.name().clone()).collect(), topic.is_some()))
         });
-        hidden::hide(&mut parsed, |name| Some(self.found(name)?.downcast_ref::<TopicTable>()?.fields()));
+        hidden::hide(&mut parsed, |name| Some(self.resolved_table(name)?.downcast_ref::<TopicTable>()?.fields()));
         let windows = windows::expand(&mut parsed, assigner)?;
         match Box::pin(names::plan(&state, parsed)).await {
             Ok(plan) => {
                 check_plan(&plan)?;
                 self.check_guesses(&state, &plan).map(|()| (plan, windows))
             }
-            // A missing name may also be a table function, or what the statement creates.
+            // Report a missing name only if planning failed on it: it may also be a table function, or the object that the statement
+            // creates.
             Err(error) => match missing.iter().find(|name| is_table_not_found(&error, name)) {
                 Some(name) => Err(self.not_found(name).await),
                 None => Err(error),
@@ -148,15 +150,15 @@ impl Scope {
     }
 }
 
-/// Whether planning failed because the table `name` does not exist. DataFusion names the table only in its message.
+/// Returns true if planning failed because the table `name` does not exist. DataFusion names the table only in its message.
 fn is_table_not_found(error: &DataFusionError, name: &str) -> bool {
     error.message().contains(&format!(".{name}' not found"))
 }
 
-/// Breaks at a `VALUES`.
-struct Values;
+/// A visitor that breaks at the first `VALUES` query.
+struct ValuesFinder;
 
-impl VisitorMut for Values {
+impl VisitorMut for ValuesFinder {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
@@ -168,10 +170,10 @@ impl VisitorMut for Values {
     }
 }
 
-/// Breaks at a `*`, and at a JSON operator, which may ask for any field.
-struct Star;
+/// A visitor that breaks at the first `*` or JSON operator, either of which may read any field.
+struct WildcardFinder;
 
-impl VisitorMut for Star {
+impl VisitorMut for WildcardFinder {
     type Break = ();
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
@@ -187,5 +189,5 @@ impl VisitorMut for Star {
 
 fn has_star(statement: &mut Parsed) -> bool {
     matches!(statement, Parsed::CopyTo(CopyToStatement { source: CopyToSource::Relation(_), .. }))
-        || visit(statement, &mut Star).is_break()
+        || visit(statement, &mut WildcardFinder).is_break()
 }

@@ -1,4 +1,4 @@
-//! The progress of a statement through the topics that it reads, and what it has found on the way.
+//! A statement's progress through the topics that it reads, together with its warnings and its assumptions about the data.
 
 use std::sync::{
     Arc,
@@ -19,7 +19,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The offsets that were read, and those that are to be read in all.
+    /// Returns the number of offsets read so far, and the total number to read.
     pub fn offsets(&self) -> (i64, i64) {
         (self.read.load(Relaxed), self.total.load(Relaxed))
     }

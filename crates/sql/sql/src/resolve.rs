@@ -1,6 +1,6 @@
-//! Name resolution: a name means an entry of the catalog, else a topic, else a file.
+//! Name resolution: a name refers to a catalog entry, or else to a topic, or else to a file.
 //!
-//! Invariant: within a statement, a name is looked up once. So a statement sees one snapshot of each table.
+//! Invariant: a name is resolved only once per statement, so a statement sees one snapshot of each table.
 
 use std::sync::Arc;
 
@@ -9,22 +9,22 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 
 use crate::{Access, debezium::ChangesTable, entry::Entry, scope::Scope, table::Stored, topic::TopicTable};
 
-/// Views may be built on views so deep.
+/// The maximum nesting depth of views that are built on other views.
 const DEPTH_MAX: usize = 16;
 
 impl Scope {
-    /// Looks up every table, for a statement about the catalog itself. One that can't be read hides no other.
-    pub(crate) async fn find_all(&self) -> Result<()> {
+    /// Resolves every table, for a statement that queries the catalog itself. Tables that can't be read are skipped.
+    pub(crate) async fn resolve_all(&self) -> Result<()> {
         for name in self.names().await? {
             let _ = self.find(&name).await;
         }
         Ok(())
     }
 
-    /// Makes the table of this name known to the planner.
+    /// Resolves a name to a table, and makes that table visible to the planner for the current statement.
     pub(crate) fn find<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Arc<dyn TableProvider>>>> {
         async move {
-            if let Some(known) = self.found(name) {
+            if let Some(known) = self.resolved_table(name) {
                 return Ok(Some(known));
             }
             if self.found.lock().depth == DEPTH_MAX {
@@ -43,7 +43,8 @@ impl Scope {
 
     async fn look_up(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
         let entry = self.entry(name).await?;
-        // Tables and topics check this when they are read: whoever only inserts needs their columns, too.
+        // Tables and topics check the `Read` permission only when they are scanned, because a caller that only inserts also needs their
+        // columns.
         if matches!(entry, Some(Entry::View { .. } | Entry::External { .. } | Entry::Materialized(_))) {
             self.check(Access::Read, name)?;
         }

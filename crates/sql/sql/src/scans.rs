@@ -1,6 +1,7 @@
-//! Corrects the scans of files in a physical plan, whether `files`, DataFusion or delta-rs has planned them.
+//! Optimizer rules that correct the file scans in a physical plan, whether `files`, DataFusion or delta-rs planned them.
 //!
-//! Code map: `nan` keeps statistics from hiding a NaN, `int96` warns of times that are cut off, and `frames` reads all of a compressed file.
+//! Code map: `nan` prevents statistics from pruning rows with NaN, `int96` warns about truncated timestamps, and `frames` reads every frame
+//! of a compressed file.
 
 mod frames;
 mod int96;
@@ -22,24 +23,24 @@ use datafusion::{
 };
 use klamm_sql_core::Warnings;
 
-/// Adds the rules to a session.
+/// Adds this module's physical optimizer rules to a session.
 pub(crate) fn configure(mut builder: SessionStateBuilder, warnings: &Arc<Warnings>) -> SessionStateBuilder {
     let rules = &mut builder.physical_optimizers().get_or_insert_with(PhysicalOptimizer::new).rules;
-    rules.insert(0, Arc::new(Rule::Statistics));
-    rules.push(Arc::new(Rule::Readers(Arc::clone(warnings))));
+    rules.insert(0, Arc::new(ScanRule::Statistics));
+    rules.push(Arc::new(ScanRule::Readers(Arc::clone(warnings))));
     builder
 }
 
 #[derive(Debug)]
-enum Rule {
-    /// Runs before any rule relies on statistics.
+enum ScanRule {
+    /// Removes the minimum and maximum of float columns from Parquet statistics. It runs before any rule that relies on statistics.
     Statistics,
-    /// Runs when the scans have their final predicates and projections.
+    /// Adjusts the predicates and readers of the scans. It runs last, when the scans have their final predicates and projections.
     Readers(Arc<Warnings>),
 }
 
-impl Rule {
-    /// None if the scan stays as it is.
+impl ScanRule {
+    /// Returns the corrected scan, or `None` if the scan needs no change.
     fn corrected(&self, scan: &FileScanConfig, options: &ConfigOptions) -> Result<Option<FileScanConfig>> {
         Ok(match (self, scan.file_source.downcast_ref::<ParquetSource>()) {
             (Self::Statistics, Some(_)) => nan::without_float_bounds(scan),
@@ -55,7 +56,7 @@ impl Rule {
     }
 }
 
-impl PhysicalOptimizerRule for Rule {
+impl PhysicalOptimizerRule for ScanRule {
     fn optimize(
         &self,
         plan: Arc<dyn ExecutionPlan>,

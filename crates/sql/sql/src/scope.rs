@@ -169,7 +169,7 @@ impl Scope {
         Ok(self.entries().await?.into_keys().chain(self.topics().await?).collect())
     }
 
-    pub(crate) fn found(&self, name: &str) -> Option<Arc<dyn TableProvider>> {
+    pub(crate) fn resolved_table(&self, name: &str) -> Option<Arc<dyn TableProvider>> {
         self.found.lock().tables.get(name).cloned()
     }
 

@@ -25,7 +25,7 @@ use crate::{
     Access, Error,
     delta::{self, Delta, Properties},
     entry::Definition,
-    gc::{Data, Staged},
+    gc::{EntryData, StagedData},
     lossless,
     scope::Scope,
 };
@@ -39,7 +39,7 @@ pub(crate) async fn create(
     name: &str,
     plan: CreateMemoryTable,
     defaults: BTreeMap<String, String>,
-) -> Result<(Definition, Staged)> {
+) -> Result<(Definition, StagedData)> {
     let (state, is_declared) =
         (Arc::new(scope.context.state()), matches!(*plan.input, LogicalPlan::EmptyRelation(_)));
     // Only then the types of a query are certain.
@@ -52,7 +52,7 @@ pub(crate) async fn create(
     if is_declared {
         rows.schema().fields().iter().try_for_each(|field| delta::stored_type(field).map(drop))?;
     } else {
-        rows = lossless::for_table(rows, &scope.progress.warnings)?;
+        rows = lossless::check_new_table(rows, &scope.progress.warnings)?;
     }
     let rows = delta::storable(rows)?;
     let fields = rows.schema().fields();
@@ -71,7 +71,7 @@ pub(crate) async fn create(
     let schema = Schema::new(fields.iter().map(column).collect::<Vec<_>>());
     let id = scope.shared.new_id(name);
     let table = scope.shared.store()?.table(&id);
-    let staged = Staged::begin(&scope.shared, Data { id: id.clone(), is_view: false }).await?;
+    let staged = StagedData::start(&scope.shared, EntryData { id: id.clone(), is_view: false }).await?;
     table.create(&schema, None, HISTORY).await?;
     if !is_declared {
         let written = delta::append(table.load().await?, rows, delta::on_this_version()).await?;

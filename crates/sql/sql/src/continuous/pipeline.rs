@@ -97,7 +97,7 @@ impl Pipeline {
         })?;
         let operations = drift::operations(&coerced)?;
         let cuts = Arc::default();
-        let (state, plan) = storable(lossless::for_table(DataFrame::new(state, plan), &cuts)?)?.into_parts();
+        let (state, plan) = storable(lossless::check_new_table(DataFrame::new(state, plan), &cuts)?)?.into_parts();
         let state = Arc::new(state);
         check_functions(&plan)?;
 

@@ -57,7 +57,7 @@ pub(super) struct FileTable {
     name: String,
     files: Vec<File>,
     /// The columns that are stored in the files, without the partition columns.
-    own: Fields,
+    file_fields: Fields,
     /// The values of the partition columns, with one row for each file.
     partitions: RecordBatch,
     schema: SchemaRef,
@@ -94,7 +94,7 @@ impl FileTable {
         if files.is_empty() {
             return Ok(None);
         }
-        let (reader, (own, column_warnings)) = match Format::choose(&request, &mut files, &warnings).await? {
+        let (reader, (file_fields, column_warnings)) = match Format::choose(&request, &mut files, &warnings).await? {
             Format::Parquet => {
                 let state = Box::new(scope.context.state());
                 let schemas =
@@ -110,17 +110,17 @@ impl FileTable {
             Format::Text(format) => {
                 let text =
                     TextReader::open(scope, &files, format, request.options, request.declared.clone()).await?;
-                let own = text.fields();
-                (Reader::Text(Arc::new(text)), (own, Vec::new()))
+                let file_fields = text.fields();
+                (Reader::Text(Arc::new(text)), (file_fields, Vec::new()))
             }
         };
         let partitions = match request.declared {
             Some(_) => RecordBatch::new_empty(Schema::empty().into()),
-            None => hive::partitions(&files, &own, request.is_external, &warnings)?,
+            None => hive::partitions(&files, &file_fields, request.is_external, &warnings)?,
         };
-        let fields: Fields = own.iter().chain(partitions.schema_ref().fields()).cloned().collect();
+        let fields: Fields = file_fields.iter().chain(partitions.schema_ref().fields()).cloned().collect();
         let (name, schema) = (request.locations.join(", "), Arc::new(Schema::new(fields)));
-        Ok(Some(Arc::new(Self { name, files, own, partitions, schema, reader, column_warnings, warnings })))
+        Ok(Some(Arc::new(Self { name, files, file_fields, partitions, schema, reader, column_warnings, warnings })))
     }
 
     fn partition_values(&self, file: usize) -> Result<Vec<ScalarValue>> {
@@ -167,18 +167,18 @@ impl TableProvider for FileTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let (schema, chosen) = (project_schema(&self.schema, projection)?, self.prune_files(state, filters)?);
+        let (schema, selected_files) = (project_schema(&self.schema, projection)?, self.prune_files(state, filters)?);
         let wanted: Fields =
-            schema.fields().iter().filter(|field| self.own.find(field.name()).is_some()).cloned().collect();
+            schema.fields().iter().filter(|field| self.file_fields.find(field.name()).is_some()).cloned().collect();
         for (_, remark) in self.column_warnings.iter().filter(|(column, _)| wanted.find(column).is_some()) {
             self.warnings.note(remark);
         }
-        let files: Arc<[File]> = chosen.iter().map(|file| self.files[*file].clone()).collect();
+        let files: Arc<[File]> = selected_files.iter().map(|file| self.files[*file].clone()).collect();
         let cores = state.config().target_partitions();
         let open: Box<dyn Fn() -> IndexedBatches + Send + Sync> = match &self.reader {
-            _ if chosen.is_empty() => return Ok(Arc::new(EmptyExec::new(schema))),
+            _ if selected_files.is_empty() => return Ok(Arc::new(EmptyExec::new(schema))),
             Reader::Parquet(schemas) => {
-                return parquet_scan::scan(state, self, schemas, &chosen, projection, limit).await;
+                return parquet_scan::scan(state, self, schemas, &selected_files, projection, limit).await;
             }
             Reader::Avro => Box::new(move || avro_rows(Arc::clone(&files), wanted.clone(), cores)),
             Reader::Text(text) => {
@@ -187,7 +187,7 @@ impl TableProvider for FileTable {
             }
         };
         let source =
-            FileRowSource { schema: Arc::clone(&schema), partitions: self.partitions.clone(), chosen, open };
+            FileRowSource { schema: Arc::clone(&schema), partitions: self.partitions.clone(), selected_files, open };
         Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(source)], None, [], false, limit)?))
     }
 }
@@ -197,13 +197,13 @@ struct FileRowSource {
     schema: SchemaRef,
     partitions: RecordBatch,
     /// For each scanned file, the index of its row in `partitions`.
-    chosen: Vec<usize>,
+    selected_files: Vec<usize>,
     open: Box<dyn Fn() -> IndexedBatches + Send + Sync>,
 }
 
 impl fmt::Debug for FileRowSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} files", self.chosen.len())
+        write!(f, "{} files", self.selected_files.len())
     }
 }
 
@@ -214,7 +214,7 @@ impl PartitionStream for FileRowSource {
 
     fn execute(&self, _: Arc<TaskContext>) -> SendableRecordBatchStream {
         let (schema, partitions, chosen) =
-            (Arc::clone(&self.schema), self.partitions.clone(), self.chosen.clone());
+            (Arc::clone(&self.schema), self.partitions.clone(), self.selected_files.clone());
         let batches = (self.open)().map(move |numbered| {
             let ((file, rows), mut columns) = (numbered?, Vec::new());
             for name in schema.fields().iter().map(|field| field.name()) {

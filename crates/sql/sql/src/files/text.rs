@@ -127,14 +127,14 @@ impl TextReader {
         if self.progress.guesses.writes()
             && let Some(message) = scan.clone().widen_from_all_files().await?
         {
-            return Err(self.progress.guesses.refuted(message, None));
+            return Err(self.progress.guesses.retry_error(message, None));
         }
         Ok(scan)
     }
 
     /// Widens the cached columns to fit `rows`, for later attempts and statements. Returns `None` if no widening is needed, or else an
     /// error message with the mismatch and the remedy for a statement that can't be retried.
-    fn learn(&self, piece: &Piece, rows: &Rows) -> Option<String> {
+    fn widen_columns(&self, piece: &Piece, rows: &Rows) -> Option<String> {
         let accepts_new_fields = self.progress.guesses.takes_all_fields() && self.columns.has_room();
         let faults = || rows.misfits.iter().chain(rows.new_fields.iter().filter(|_| accepts_new_fields));
         let first = faults().next().filter(|_| self.declared.is_none())?;
@@ -173,14 +173,14 @@ impl Scan {
 
     fn check(&self, piece: &Piece, rows: &Rows, wants_pass: &mut bool) -> Result<()> {
         let Progress { guesses, warnings, .. } = &*self.text.progress;
-        if let Some(message) = self.text.learn(piece, rows) {
+        if let Some(message) = self.text.widen_columns(piece, rows) {
             let pass =
                 std::mem::take(wants_pass).then(|| self.clone().widen_from_all_files().map(|all| all.map(drop)).boxed());
             match (guesses.writes(), rows.misfits.is_empty()) {
                 (true, false) => return Err(ErrorKind::Invalid.because(message)),
-                (false, false) => return Err(guesses.refuted(message, pass)),
+                (false, false) => return Err(guesses.retry_error(message, pass)),
                 (true, true) => {}
-                (false, true) => guesses.revise(pass),
+                (false, true) => guesses.request_retry(pass),
             }
         }
         // Any misfits that remain here belong to declared columns, which are never widened.
@@ -205,7 +205,7 @@ impl Scan {
     async fn widen_from_all_files(self) -> Result<Option<String>> {
         let (mut decoded, mut first) = (self.decoded(Arc::default()), None);
         while let Some((_, piece, rows)) = decoded.try_next().await? {
-            first = first.or(self.text.learn(&piece, &rows));
+            first = first.or(self.text.widen_columns(&piece, &rows));
         }
         Ok(first)
     }

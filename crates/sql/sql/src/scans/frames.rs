@@ -1,6 +1,6 @@
-//! On a stream from an object store, DataFusion's readers of CSV and JSON stop after the first frame of zstd, bzip2 or xz.
+//! Works around DataFusion's CSV and JSON readers, which stop after the first zstd, bzip2 or xz frame of a stream from an object store.
 //!
-//! Contract: they get the bytes of a compressed file from `unpack`, as if it were not compressed.
+//! Contract: the readers get a compressed file already decompressed by `unpack`, and treat it as uncompressed.
 
 use std::{fmt, sync::Arc};
 
@@ -24,18 +24,18 @@ use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream:
 
 use crate::unpack::decompress;
 
-/// None if the scan's files are not compressed. Nothing can be pushed into the new scan.
+/// Returns a scan that decompresses every frame, or `None` if the files are not compressed. The new scan accepts no further pushdown.
 pub(super) fn with_all_frames(scan: &FileScanConfig) -> Option<FileScanConfig> {
     scan.file_compression_type.is_compressed().then(|| {
         let mut scan = scan.clone();
-        scan.file_source = Arc::new(UnpackingSource(scan.file_source));
+        scan.file_source = Arc::new(DecompressingSource(scan.file_source));
         scan
     })
 }
 
-struct UnpackingSource(Arc<dyn FileSource>);
+struct DecompressingSource(Arc<dyn FileSource>);
 
-impl FileSource for UnpackingSource {
+impl FileSource for DecompressingSource {
     fn create_file_opener(
         &self,
         store: Arc<dyn ObjectStore>,
@@ -44,7 +44,7 @@ impl FileSource for UnpackingSource {
     ) -> Result<Arc<dyn FileOpener>> {
         let mut scan = scan.clone();
         scan.file_compression_type = FileCompressionType::UNCOMPRESSED;
-        self.0.create_file_opener(Arc::new(UnpackingStore(store)), &scan, partition)
+        self.0.create_file_opener(Arc::new(DecompressingStore(store)), &scan, partition)
     }
 
     fn table_schema(&self) -> &TableSchema {
@@ -79,18 +79,19 @@ impl FileSource for UnpackingSource {
     }
 }
 
-/// Only for reading whole files: sizes and ranges are those of the compressed bytes.
+/// An object store whose gets return decompressed bytes. Use it only to read entire files: sizes and ranges still refer to the compressed
+/// bytes.
 #[derive(Debug)]
-struct UnpackingStore(Arc<dyn ObjectStore>);
+struct DecompressingStore(Arc<dyn ObjectStore>);
 
-impl fmt::Display for UnpackingStore {
+impl fmt::Display for DecompressingStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
 #[async_trait]
-impl ObjectStore for UnpackingStore {
+impl ObjectStore for DecompressingStore {
     async fn get_opts(&self, path: &Path, options: GetOptions) -> object_store::Result<GetResult> {
         let packed = self.0.get_opts(path, options).await?;
         let chunks = decompress(path.to_string(), packed.payload).try_flatten_stream();

@@ -1,6 +1,7 @@
-//! Parquet's `INT96` times have nanoseconds and any year, and no type of Arrow has both.
+//! Warns about Parquet's `INT96` timestamps, which combine nanosecond precision with a range of years that no Arrow type covers.
 //!
-//! Contract: a scan that reads such a column has a warning about what its unit loses, unless Spark wrote the file and the unit is Spark's own.
+//! Contract: a scan of such a column warns about the precision or range that its time unit loses, unless Spark wrote the file and the unit
+//! is microseconds, as in Spark.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -23,7 +24,7 @@ use datafusion::{
 use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use klamm_sql_core::{Warnings, excerpt};
 
-/// The same source, with readers that warn.
+/// Wraps the source's readers, so that they warn when they open a file in which a scanned column is `INT96`.
 pub(super) fn with_warnings(source: ParquetSource, warnings: &Arc<Warnings>) -> ParquetSource {
     let unit = source.table_parquet_options().global.coerce_int96.as_deref().map(str::to_lowercase);
     let (Some(unit), Some(inner)) = (unit, source.parquet_file_reader_factory().cloned()) else {
@@ -32,20 +33,20 @@ pub(super) fn with_warnings(source: ParquetSource, warnings: &Arc<Warnings>) -> 
     let projected = source.projection().into_iter().flat_map(|projection| projection.expr_iter());
     let columns = projected.chain(source.filter()).flat_map(|expr| collect_columns(&expr));
     let columns = columns.map(|column| column.name().to_owned()).collect();
-    let check = Arc::new(Check { unit, columns, warnings: Arc::clone(warnings) });
-    source.with_parquet_file_reader_factory(Arc::new(Factory { inner, check }))
+    let check = Arc::new(Int96Check { unit, columns, warnings: Arc::clone(warnings) });
+    source.with_parquet_file_reader_factory(Arc::new(CheckingReaderFactory { inner, check }))
 }
 
 #[derive(Debug)]
-struct Check {
-    /// As the option `coerce_int96` has it.
+struct Int96Check {
+    /// The time unit from the option `coerce_int96`, in lower case.
     unit: String,
-    /// Those that the scan reads.
+    /// The names of the columns that the scan reads.
     columns: BTreeSet<String>,
     warnings: Arc<Warnings>,
 }
 
-impl Check {
+impl Int96Check {
     fn warn(&self, file: &FileMetaData) {
         let mut keys = file.key_value_metadata().into_iter().flatten();
         let loss = match &*self.unit {
@@ -69,12 +70,12 @@ impl Check {
 }
 
 #[derive(Debug)]
-struct Factory {
+struct CheckingReaderFactory {
     inner: Arc<dyn ParquetFileReaderFactory>,
-    check: Arc<Check>,
+    check: Arc<Int96Check>,
 }
 
-impl ParquetFileReaderFactory for Factory {
+impl ParquetFileReaderFactory for CheckingReaderFactory {
     fn create_reader(
         &self,
         partition: usize,
@@ -83,16 +84,16 @@ impl ParquetFileReaderFactory for Factory {
         metrics: &ExecutionPlanMetricsSet,
     ) -> Result<Box<dyn AsyncFileReader + Send>> {
         let inner = self.inner.create_reader(partition, file, size_hint, metrics)?;
-        Ok(Box::new(Reader { inner, check: Arc::clone(&self.check) }))
+        Ok(Box::new(CheckingReader { inner, check: Arc::clone(&self.check) }))
     }
 }
 
-struct Reader {
+struct CheckingReader {
     inner: Box<dyn AsyncFileReader + Send>,
-    check: Arc<Check>,
+    check: Arc<Int96Check>,
 }
 
-impl AsyncFileReader for Reader {
+impl AsyncFileReader for CheckingReader {
     fn get_bytes(&mut self, range: Range<u64>) -> BoxFuture<'_, ParquetResult<Bytes>> {
         self.inner.get_bytes(range)
     }

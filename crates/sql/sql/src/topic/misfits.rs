@@ -28,9 +28,9 @@ impl Scan {
             let pass = (!self.is_pass_requested.swap(true, Relaxed)).then(|| self.pass());
             match (progress.guesses.writes(), decoded.misfits.is_empty()) {
                 (true, false) => return Err(ErrorKind::Invalid.because(message)),
-                (false, false) => return Err(progress.guesses.refuted(message, pass)),
+                (false, false) => return Err(progress.guesses.retry_error(message, pass)),
                 (true, true) => {}
-                (false, true) => progress.guesses.revise(pass),
+                (false, true) => progress.guesses.request_retry(pass),
             }
         }
         if let Some(first) = decoded.new_fields.first().filter(|_| progress.guesses.takes_all_fields()) {
@@ -54,7 +54,7 @@ impl Scan {
     /// Reads all of its records, and fails if they widen the columns. Then the statement runs again.
     pub(super) async fn verify(&self) -> Result<()> {
         match self.learn_all().await? {
-            Some(message) => Err(self.progress.guesses.refuted(message, None)),
+            Some(message) => Err(self.progress.guesses.retry_error(message, None)),
             None => Ok(()),
         }
     }

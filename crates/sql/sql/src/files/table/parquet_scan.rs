@@ -30,7 +30,7 @@ pub(super) async fn scan(
     projection: Option<&Vec<usize>>,
     limit: Option<usize>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let (format, schema) = (&format(state), &Arc::new(Schema::new(table.own.clone())));
+    let (format, schema) = (&format(state), &Arc::new(Schema::new(table.file_fields.clone())));
     let store_url = &table.files[selected_files[0]].store_url;
     if table.files.iter().any(|file| file.store_url != *store_url) {
         return plan_err!("the Parquet files of one table must be in one store");
@@ -39,7 +39,7 @@ pub(super) async fn scan(
         async move {
             let file = &table.files[index];
             // If the file has other types than the table, its statistics would not be valid bounds for the table's columns.
-            let statistics = match schemas[index] == table.own && state.config().collect_statistics() {
+            let statistics = match schemas[index] == table.file_fields && state.config().collect_statistics() {
                 true => format.infer_stats(state, &file.store, Arc::clone(schema), &file.meta).await?,
                 false => Statistics::new_unknown(schema),
             };
