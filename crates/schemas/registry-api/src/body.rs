@@ -1,4 +1,4 @@
-//! The JSON object of a request. Its fields are taken one by one, and any that is left and says something is refused.
+//! The JSON object in a request's body. A handler takes its fields one by one, and any remaining field with a non-empty value is rejected.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ impl<'a> Body<'a> {
         })
     }
 
-    /// A field: None if it is absent, `Some(None)` if it is null. One of another type is an error with `code`.
+    /// Takes the field `name`. Returns `None` if it is absent, and `Some(None)` if it is null. A value of the wrong type is an error with
+    /// `code`.
     pub(crate) fn nullable<T: Deserialize<'a>>(
         &mut self,
         name: &str,
@@ -32,18 +33,19 @@ impl<'a> Body<'a> {
         })
     }
 
-    /// A field, unless it is absent or null.
+    /// Takes the field `name`. Returns `None` if it is absent or null.
     pub(crate) fn take<T: Deserialize<'a>>(&mut self, name: &str, code: Code) -> Result<Option<T>> {
         self.nullable(name, code).map(Option::flatten)
     }
 
-    /// Refuses the fields that were not taken, apart from those that ask for nothing, and the `descriptive` ones of a response that is sent back.
-    pub(crate) fn finish(self, descriptive: &[&str]) -> Result<()> {
+    /// Rejects any field that was not taken, unless its value is empty, null or false, or it is listed in `ignored`. That list names the
+    /// informational fields of responses, which clients may send back in a request.
+    pub(crate) fn finish(self, ignored: &[&str]) -> Result<()> {
         let is_empty = |raw: &RawValue| match raw.get().as_bytes() {
             [b'[' | b'{', inside @ .., _] => inside.trim_ascii().is_empty(),
             other => matches!(other, b"null" | b"false" | b"\"\""),
         };
-        match self.0.iter().find(|(name, raw)| !is_empty(raw) && !descriptive.contains(&name.as_str())) {
+        match self.0.iter().find(|(name, raw)| !is_empty(raw) && !ignored.contains(&name.as_str())) {
             Some((name, _)) => {
                 Err(Code::Unprocessable.with(format!("the field '{name:.50}' is not supported")))
             }

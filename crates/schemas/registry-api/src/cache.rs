@@ -1,4 +1,5 @@
-//! Parsed schemas. The key is a content's fingerprint, which covers all that it refers to, so an entry can't go stale.
+//! A cache of parsed schemas. The key is the schema's fingerprint, which also covers all of its references, so an entry cannot become
+//! stale.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,24 +13,25 @@ use klamm_schema::{
 };
 use quick_cache::{OptionsBuilder, Weighter, sync::Cache};
 
-/// The estimated memory of all entries.
+/// The limit on the estimated memory of all cache entries.
 const CAPACITY_BYTES: u64 = 128 << 20;
-/// The estimated memory of a parsed schema: so much for each byte of its text and of its references' texts, a fixed part, and its patterns.
+/// The estimated memory of a parsed schema for each byte of its text and of its references' texts. The total estimate adds
+/// `BYTES_PER_ENTRY` and the size of the schema's compiled patterns.
 const BYTES_PER_TEXT_BYTE: u64 = 10;
 const BYTES_PER_ENTRY: u64 = 4096;
 const _: () = assert!(CLOSURE_BYTES_MAX as u64 * BYTES_PER_TEXT_BYTE < CAPACITY_BYTES * 3 / 4);
 
-/// A schema, and the bytes of its text and of its references' texts.
-type Entry = (Arc<Schema>, usize);
+/// A parsed schema, and the total size in bytes of its text and its references' texts.
+type CacheEntry = (Arc<Schema>, usize);
 
 #[derive(Clone)]
-struct ByText;
+struct TextSizeWeighter;
 
-impl Weighter<[u8; 32], Entry> for ByText {
-    fn weight(&self, _: &[u8; 32], (schema, text_bytes): &Entry) -> u64 {
+impl Weighter<[u8; 32], CacheEntry> for TextSizeWeighter {
+    fn weight(&self, _: &[u8; 32], (schema, text_bytes): &CacheEntry) -> u64 {
         let bytes =
             BYTES_PER_ENTRY + *text_bytes as u64 * BYTES_PER_TEXT_BYTE + schema.pattern_bytes() as u64;
-        // A heavier entry would not be admitted, and would be parsed for each use.
+        // Cap the weight: the cache would not admit a heavier entry, so the schema would be parsed on every use.
         bytes.min(CAPACITY_BYTES * 3 / 4)
     }
 }
@@ -57,42 +59,42 @@ pub enum LoadError {
     Parse(#[from] InvalidSchema),
 }
 
-/// Parsed schemas, within a bound on their memory.
-pub struct SchemaCache(Cache<[u8; 32], Entry, ByText>);
+/// A memory-bounded cache of parsed schemas.
+pub struct SchemaCache(Cache<[u8; 32], CacheEntry, TextSizeWeighter>);
 
 impl Default for SchemaCache {
     fn default() -> Self {
-        // One shard, because an entry must fit its shard.
+        // Use a single cache shard, because an entry must fit into its shard's share of the capacity.
         let options = OptionsBuilder::new()
             .shards(1)
             .estimated_items_capacity(4096)
             .weight_capacity(CAPACITY_BYTES)
             .build();
         let options = options.expect("both capacities are set");
-        Self(Cache::with_options(options, ByText, Default::default(), Default::default()))
+        Self(Cache::with_options(options, TextSizeWeighter, Default::default(), Default::default()))
     }
 }
 
 impl SchemaCache {
-    /// The schema that a record names. An id is one of `subject`'s context.
+    /// Returns the parsed schema for the id or GUID in a record. A numeric id is looked up in the context of `subject`.
     ///
     /// # Errors
-    /// If there is no such schema.
+    /// If there is no such schema, or it cannot be parsed with its references.
     pub fn get(&self, registry: &Registry, subject: &str, id: SchemaId) -> Result<Arc<Schema>, LoadError> {
-        let context = names::split(plain(subject)).0;
+        let context = names::split(strip_default_context(subject)).0;
         let guid = match id {
             SchemaId::Guid(guid) => Some(registry.own_guid(guid.0)),
             SchemaId::Id(id) => {
                 let guid = registry.guid_of(context, id);
-                guid.filter(|guid| registry.uses_in(*guid, context).any(|found| found.id == id))
+                guid.filter(|guid| registry.uses_in_context(*guid, context).any(|found| found.id == id))
             }
         };
         let content = guid.and_then(|guid| registry.content(&guid));
-        self.parsed(registry, content.ok_or(LoadError::NotFound(id))?)
+        self.get_or_parse(registry, content.ok_or(LoadError::NotFound(id))?)
     }
 
-    /// A content of the registry, parsed.
-    pub(crate) fn parsed(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>, LoadError> {
+    /// Returns the parsed form of a stored schema, and parses it on a cache miss.
+    pub(crate) fn get_or_parse(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>, LoadError> {
         if let Some((schema, _)) = self.0.get(&content.fingerprint) {
             return Ok(schema);
         }
@@ -102,7 +104,7 @@ impl SchemaCache {
         })
     }
 
-    /// The schemas that `references` name. Too many or too large ones are refused before any is parsed.
+    /// Returns the parsed schemas that `references` point to. The limits on their number and size are checked before any of them is parsed.
     pub(crate) fn imports(
         &self,
         registry: &Registry,
@@ -110,12 +112,12 @@ impl SchemaCache {
     ) -> Result<Vec<Import>, LoadError> {
         let mut parsed = BTreeMap::new();
         let imports_of = |references: &[Reference], parsed: &BTreeMap<Guid, Arc<Schema>>| {
-            let import = |to: &Reference| {
-                Some(Import { name: to.name.clone(), schema: parsed.get(&to.guid)?.clone() })
+            let import = |reference: &Reference| {
+                Some(Import { name: reference.name.clone(), schema: parsed.get(&reference.guid)?.clone() })
             };
             references.iter().map(import).collect::<Option<Vec<_>>>().ok_or(LoadError::ReferenceCycle)
         };
-        for content in closure(registry, references)? {
+        for content in transitive_references(registry, references)? {
             let schema = match self.0.get(&content.fingerprint) {
                 Some((schema, _)) => schema,
                 None => self.parse(registry, content, imports_of(&content.references, &parsed)?)?,
@@ -131,20 +133,20 @@ impl SchemaCache {
         content: &Content,
         imports: Vec<Import>,
     ) -> Result<Arc<Schema>, LoadError> {
-        let imported = closure(registry, &content.references)?.iter().map(|it| it.text.len()).sum::<usize>();
+        let imported_bytes = transitive_references(registry, &content.references)?.iter().map(|it| it.text.len()).sum::<usize>();
         let schema = Arc::new(Schema::parse(schema_type(content.format), &content.text, imports)?);
-        self.0.insert(content.fingerprint, (schema.clone(), content.text.len() + imported));
+        self.0.insert(content.fingerprint, (schema.clone(), content.text.len() + imported_bytes));
         Ok(schema)
     }
 }
 
-/// All contents that `references` lead to, each once, and each behind those that it refers to.
-fn closure<'a>(registry: &'a Registry, references: &[Reference]) -> Result<Vec<&'a Content>, LoadError> {
+/// Returns the transitive closure of `references`. Each schema appears once, after the schemas that it references.
+fn transitive_references<'a>(registry: &'a Registry, references: &[Reference]) -> Result<Vec<&'a Content>, LoadError> {
     let (mut ordered, mut seen, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
-    let mut stack: Vec<_> = references.iter().map(|to| (to.guid, false)).collect();
-    while let Some((guid, has_targets)) = stack.pop() {
+    let mut stack: Vec<_> = references.iter().map(|reference| (reference.guid, false)).collect();
+    while let Some((guid, references_visited)) = stack.pop() {
         let content = registry.content(&guid).ok_or(LoadError::MissingReference)?;
-        if has_targets {
+        if references_visited {
             ordered.push(&**content);
         } else if seen.insert(guid) {
             bytes += content.text.len();
@@ -156,28 +158,28 @@ fn closure<'a>(registry: &'a Registry, references: &[Reference]) -> Result<Vec<&
             }
             stack.push((guid, true));
             stack.extend(
-                content.references.iter().filter(|to| !seen.contains(&to.guid)).map(|to| (to.guid, false)),
+                content.references.iter().filter(|reference| !seen.contains(&reference.guid)).map(|reference| (reference.guid, false)),
             );
         }
     }
     Ok(ordered)
 }
 
-/// Whether a version of `subject` that is not deleted has this schema. It parses nothing.
+/// Returns whether a version of `subject` that is not soft-deleted uses the schema `id`. No schema is parsed.
 pub fn has_schema(registry: &Registry, subject: &str, id: SchemaId) -> bool {
-    let subject = plain(subject);
+    let subject = strip_default_context(subject);
     match id {
         SchemaId::Guid(guid) => {
-            registry.uses_by(registry.own_guid(guid.0), subject).any(|found| !found.deleted)
+            registry.uses_in_subject(registry.own_guid(guid.0), subject).any(|found| !found.deleted)
         }
         SchemaId::Id(id) => registry.guid_of(names::split(subject).0, id).is_some_and(|guid| {
-            registry.uses_by(guid, subject).any(|found| found.id == id && !found.deleted)
+            registry.uses_in_subject(guid, subject).any(|found| found.id == id && !found.deleted)
         }),
     }
 }
 
-/// A subject without the name of the default context.
-fn plain(subject: &str) -> &str {
+/// Strips the explicit prefix of the default context (`:.:`) from a subject.
+fn strip_default_context(subject: &str) -> &str {
     subject.strip_prefix(names::DEFAULT).unwrap_or(subject)
 }
 

@@ -1,4 +1,5 @@
-//! A request in hand, and the steps that routes share: names, rights, the image, commands.
+//! The state of one request, and the steps that all routes share: resolving names, authorization, catching up the image, and submitting
+//! commands.
 
 use std::sync::Arc;
 
@@ -9,46 +10,47 @@ use crate::{
     error::{Code, Error, Result},
     host::{Action, Host},
     query::Query,
-    references::hidden_subject,
+    references::find_unreadable_subject,
 };
 
 pub(crate) struct Call<'a> {
     pub(crate) host: &'a dyn Host,
-    /// The context of the path's prefix `/contexts/NAME`, if it has one.
+    /// The schema context that the path prefix `/contexts/NAME` selects, if the path has one.
     pub(crate) prefix: Option<String>,
     pub(crate) query: Query<'a>,
     pub(crate) body: &'a [u8],
 }
 
 impl Call<'_> {
-    /// The context of names that have none.
+    /// Returns the schema context for names that do not specify one.
     pub(crate) fn context(&self) -> &str {
         self.prefix.as_deref().unwrap_or_default()
     }
 
-    /// The qualified name of a subject to which the caller may do this.
-    pub(crate) fn subject(&self, written: &str, action: Action) -> Result<String> {
-        self.name(written, action, names::check_subject)
+    /// Qualifies and validates a subject name from the request, and checks that the caller may perform `action` on it. Returns the
+    /// qualified name.
+    pub(crate) fn authorize_subject(&self, raw_name: &str, action: Action) -> Result<String> {
+        self.authorize_name(raw_name, action, names::check_subject)
     }
 
-    /// Likewise, of a subject or a context.
-    pub(crate) fn scope(&self, written: &str, action: Action) -> Result<String> {
-        self.name(written, action, names::check_scope)
+    /// Like `authorize_subject`, but also accepts the name of a context.
+    pub(crate) fn authorize_scope(&self, raw_name: &str, action: Action) -> Result<String> {
+        self.authorize_name(raw_name, action, names::check_scope)
     }
 
-    fn name(
+    fn authorize_name(
         &self,
-        written: &str,
+        raw_name: &str,
         action: Action,
         check: fn(&str) -> Result<(), names::InvalidName>,
     ) -> Result<String> {
-        let name = names::qualify(self.context(), written);
+        let name = names::qualify(self.context(), raw_name);
         check(&name)
-            .map_err(|why| Code::InvalidSubject.with(format!("'{written:.100}' is no valid name: {why}")))?;
+            .map_err(|error| Code::InvalidSubject.with(format!("'{raw_name:.100}' is not a valid name: {error}")))?;
         self.require(action, &name).map(|()| name)
     }
 
-    /// Denies the request unless the caller may do this to a subject or a context.
+    /// Denies the request unless the caller may perform `action` on `scope`, which is a subject or a context.
     pub(crate) fn require(&self, action: Action, scope: &str) -> Result<()> {
         let subject = Some(names::split(scope).1).filter(|name| !name.is_empty());
         if self.host.may(action, subject) {
@@ -62,53 +64,56 @@ impl Call<'_> {
         self.host.may(Action::Read, Some(names::split(subject).1))
     }
 
-    /// An image with all changes that were acknowledged before the request.
-    pub(crate) async fn current(&self) -> Result<Registry> {
+    /// Waits until this broker's image has all changes that were acknowledged before the request, and returns the image.
+    pub(crate) async fn caught_up_image(&self) -> Result<Registry> {
         self.host.catch_up().await?;
         Ok(self.host.registry())
     }
 
-    /// Has a command on `scope` carried out, and writes its audit line.
-    pub(crate) async fn change(&self, command: Command, scope: &str, change: &str) -> Result<()> {
+    /// Submits a command on `scope` to the controller. If it succeeds, writes `description` to the audit log.
+    pub(crate) async fn submit_and_audit(&self, command: Command, scope: &str, description: &str) -> Result<()> {
         match self.host.submit(command).await? {
             Outcome::Done => {
-                self.host.audit(change, if scope.is_empty() { names::DEFAULT } else { scope });
+                self.host.audit(description, if scope.is_empty() { names::DEFAULT } else { scope });
                 Ok(())
             }
-            other => Err(failure(other, scope)),
+            other => Err(outcome_error(other, scope)),
         }
     }
 
-    /// Denies the request unless the caller may read all schemas that `references` lead to.
+    /// Denies the request unless the caller may read every schema that `references` lead to, directly or indirectly.
     pub(crate) fn require_references(&self, registry: &Registry, references: &[Reference]) -> Result<()> {
         let may_read = |subject: &str| self.may_read(subject);
-        let Some(hidden) = hidden_subject(registry, references, &may_read) else { return Ok(()) };
-        // The host's reason names the subject, which is for the audit line only.
+        let Some(hidden) = find_unreadable_subject(registry, references, &may_read) else { return Ok(()) };
+        // Discard the denial reason that the host returns: it names the hidden subject, which only the audit log may show.
         self.host.deny(Action::Read, Some(names::split(hidden).1));
         Err(Code::Denied.with("a schema's references, at any depth, need the right to read their subjects"))
     }
 
-    /// A stored schema for a comparison, whose reasons quote the schemas that it refers to.
-    pub(crate) fn parsed(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
+    /// Parses a stored schema for a compatibility check. The caller must be allowed to read the schema's references, because the reasons
+    /// for an incompatibility quote them.
+    pub(crate) fn parse_authorized(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
         self.require_references(registry, &content.references)?;
-        self.parsed_unchecked(registry, content)
+        self.parse_unchecked(registry, content)
     }
 
-    /// A stored schema for a response that shows nothing of the schemas that it refers to.
-    pub(crate) fn parsed_unchecked(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
-        let parsed = self.host.schemas().parsed(registry, content);
-        parsed.map_err(|why| Code::Store.with(format!("a stored schema can't be parsed: {why}")))
+    /// Parses a stored schema without authorizing its references. Use it only for a response that reveals nothing about the referenced
+    /// schemas.
+    pub(crate) fn parse_unchecked(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
+        let parsed = self.host.schemas().get_or_parse(registry, content);
+        parsed.map_err(|error| Code::Store.with(format!("a stored schema can't be parsed: {error}")))
     }
 
-    /// The subjects that the caller may read and that `subjectPrefix`, or else `default`, selects; and whether each has a version that is not
-    /// deleted. A prefix that starts with `:*:` applies in every context.
-    pub(crate) fn listed(&self, registry: &Registry, default: &str) -> Vec<(String, bool)> {
-        let written = self.query.subject_prefix.as_deref().unwrap_or(default);
-        let prefixes = match written.strip_prefix(":*:") {
+    /// Returns the subjects that the caller may read and that match the `subjectPrefix` parameter, or `default_prefix` if the parameter is
+    /// absent. The flag is true if the subject has a version that is not soft-deleted. A prefix that starts with `:*:` matches in every
+    /// context.
+    pub(crate) fn list_subjects(&self, registry: &Registry, default_prefix: &str) -> Vec<(String, bool)> {
+        let raw_prefix = self.query.subject_prefix.as_deref().unwrap_or(default_prefix);
+        let prefixes = match raw_prefix.strip_prefix(":*:") {
             Some(rest) if self.prefix.is_none() => {
                 registry.contexts().map(|context| format!("{context}{rest}")).collect()
             }
-            rest => vec![names::qualify(self.context(), rest.unwrap_or(written))],
+            rest => vec![names::qualify(self.context(), rest.unwrap_or(raw_prefix))],
         };
         let subjects = prefixes.iter().flat_map(|prefix| registry.subjects_in(prefix));
         subjects
@@ -118,37 +123,38 @@ impl Call<'_> {
     }
 }
 
-/// The error for an outcome that is no success.
-pub(crate) fn failure(outcome: Outcome, scope: &str) -> Error {
+/// Converts an unsuccessful outcome of a command on `scope` into an API error.
+pub(crate) fn outcome_error(outcome: Outcome, scope: &str) -> Error {
     match outcome {
         Outcome::Refused(refusal) => Error::refused(refusal, scope),
         other => Code::Store.with(format!("the controller responded with {other:?}")),
     }
 }
 
-/// A version's number in a path; None for the latest.
-pub(crate) fn version_number(written: &str) -> Result<Option<i32>> {
-    match written.parse() {
+/// Parses a version number from a path. Returns `None` for the latest version (`latest` or -1).
+pub(crate) fn parse_version_number(text: &str) -> Result<Option<i32>> {
+    match text.parse() {
         Ok(number @ 1..) => Ok(Some(number)),
         Ok(-1) => Ok(None),
-        _ if written.eq_ignore_ascii_case("latest") => Ok(None),
+        _ if text.eq_ignore_ascii_case("latest") => Ok(None),
         _ => Err(Code::InvalidVersion
-            .with(format!("the version '{written:.50}' is neither 'latest' nor from 1 to {}", i32::MAX))),
+            .with(format!("the version '{text:.50}' is neither 'latest' nor from 1 to {}", i32::MAX))),
     }
 }
 
-/// A version by its number, which with `deleted` may be soft-deleted, or else the latest that is not.
+/// Returns the version with `number`, which may be soft-deleted if `include_deleted` is true. Without a number, returns the latest version
+/// that is not soft-deleted.
 pub(crate) fn find_version<'a>(
     registry: &'a Registry,
     subject: &str,
     number: Option<i32>,
-    deleted: bool,
+    include_deleted: bool,
 ) -> Result<&'a Version> {
     let found = match number {
-        Some(number) => registry.version(subject, number).filter(|version| deleted || !version.deleted),
+        Some(number) => registry.version(subject, number).filter(|version| include_deleted || !version.deleted),
         None => registry.latest(subject),
     };
-    found.ok_or_else(|| match registry.has_subject(subject, deleted) {
+    found.ok_or_else(|| match registry.has_subject(subject, include_deleted) {
         true => Code::NoVersion.with(format!("Version {} not found.", number.unwrap_or(-1))),
         false => Error::no_subject(subject),
     })

@@ -1,12 +1,12 @@
-//! The schema of a request, and its identity.
+//! Parses the schema in a request, and computes its fingerprint.
 //!
-//! The fingerprint is a SHA-256 over the type, the canonical text, the references with the contents that they name, the metadata and the rules.
-//! A stored schema keeps its fingerprint. If a release has another canonical text for it, its subject still finds it by the stored text; where
-//! that fails too, registering it again makes a new version.
+//! The fingerprint is a SHA-256 hash of the schema type, the canonical text, the references with the GUIDs of their targets, the metadata
+//! and the rule set. A stored schema keeps its fingerprint. If a later release computes a different canonical text, the schema is still
+//! found within its subject by comparing the stored text. If that fails too, registering the schema again creates a new version.
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use klamm_registry::{CONTENT_BYTES_MAX, Content, Format, Guid, Reference, Registry, Version, Wanted, names};
+use klamm_registry::{CONTENT_BYTES_MAX, Content, Format, Guid, Reference, Registry, Version, RequestedVersion, names};
 use klamm_schema::{
     Import, Schema, SchemaType,
     limits::{IMPORTS_MAX, SCHEMA_BYTES_MAX},
@@ -24,49 +24,50 @@ use crate::{
 };
 
 const REFERENCE_NAME_BYTES_MAX: usize = 1024;
-/// The bytes of `metadata`, and those of `ruleSet`.
+/// The size limit in bytes of each of the fields `metadata` and `ruleSet`.
 const OPAQUE_BYTES_MAX: usize = 128 << 10;
-/// How many of a subject's newest versions are compared by their stored text.
-const COMPARED_MAX: usize = 1000;
+/// The maximum number of a subject's newest versions that are compared by their stored text when no fingerprint matches.
+const TEXT_COMPARISONS_MAX: usize = 1000;
 
 #[derive(Deserialize)]
-struct WrittenReference {
+struct SubmittedReference {
     name: String,
     subject: String,
     version: i32,
 }
 
-/// The body of a registration, a lookup or a test of compatibility.
-pub(crate) struct Submitted {
+/// The body of a request that registers a schema, looks it up, or tests its compatibility.
+pub(crate) struct SubmittedSchema {
     format: Format,
     text: String,
-    references: Vec<WrittenReference>,
-    /// None inherits those of the latest version. An empty object, `Some(None)`, does not.
+    references: Vec<SubmittedReference>,
+    /// `None` inherits the metadata of the subject's latest version. `Some(None)` stands for an empty object, which does not inherit.
     metadata: Option<Option<String>>,
     rule_set: Option<Option<String>>,
     pub(crate) id: Option<i32>,
-    /// It counts only in an import. Elsewhere it is a part of a response that was sent back.
+    /// The GUID to import. Outside an import it is ignored, because clients may send back the GUID of an earlier response.
     pub(crate) guid: Option<Guid>,
-    pub(crate) version: Wanted,
+    pub(crate) version: RequestedVersion,
 }
 
-/// A submitted schema, parsed against an image.
+/// A submitted schema after it was parsed and its references were resolved against an image.
 pub(crate) struct Candidate {
     pub(crate) schema: Schema,
-    /// What a new version would have.
+    /// The content that would be stored if the schema became a new version.
     pub(crate) content: Arc<Content>,
-    /// The contents of the versions that count as this schema, the closest match first: with and without what it inherits, and normalized or not.
+    /// The GUIDs under which a subject may already have this schema, closest match first. They cover the schema with and without inherited
+    /// metadata and rules, and in normalized and original form.
     pub(crate) matches: Vec<Guid>,
 }
 
 impl Candidate {
-    /// Refuses what only an import may bring.
+    /// Applies the stricter validation for new schemas, which imports skip.
     pub(crate) fn check_as_new(&self) -> Result<()> {
-        self.schema.check_as_new().map_err(|why| Code::InvalidSchema.with(format!("Invalid schema: {why}")))
+        self.schema.check_as_new().map_err(|reason| Code::InvalidSchema.with(format!("Invalid schema: {reason}")))
     }
 }
 
-impl Submitted {
+impl SubmittedSchema {
     pub(crate) fn parse(body: &[u8]) -> Result<Self> {
         let invalid = Code::InvalidSchema;
         let mut body = Body::parse(body)?;
@@ -82,20 +83,20 @@ impl Submitted {
             format,
             text: text.ok_or_else(|| invalid.with("the field 'schema' is missing or empty"))?,
             references: body.take("references", invalid)?.unwrap_or_default(),
-            metadata: opaque(&mut body, "metadata")?,
-            rule_set: opaque(&mut body, "ruleSet")?,
+            metadata: take_json_object(&mut body, "metadata")?,
+            rule_set: take_json_object(&mut body, "ruleSet")?,
             id: body.take("id", invalid)?.filter(|id| *id >= 0),
             guid: match body.take::<String>("guid", invalid)?.filter(|text| !text.is_empty()) {
                 Some(text) => {
                     let guid = text.parse::<klamm_schema::Guid>();
-                    Some(guid.map_err(|why| invalid.with(format!("the field 'guid' is malformed: {why}")))?.0)
+                    Some(guid.map_err(|reason| invalid.with(format!("the field 'guid' is malformed: {reason}")))?.0)
                 }
                 None => None,
             },
             version: match body.take("version", Code::InvalidVersion)? {
-                None | Some(0) => Wanted::Any,
-                Some(-1) => Wanted::Latest,
-                Some(number @ 1..) => Wanted::Number(number),
+                None | Some(0) => RequestedVersion::Any,
+                Some(-1) => RequestedVersion::Latest,
+                Some(number @ 1..) => RequestedVersion::Number(number),
                 Some(number) => {
                     return Err(Code::InvalidVersion.with(format!("there is no version {number}")));
                 }
@@ -113,36 +114,37 @@ impl Submitted {
         &self.text
     }
 
-    /// Whether the metadata, and whether the rules, are left to the latest version.
+    /// Returns whether the metadata and the rule set, respectively, are inherited from the latest version.
     pub(crate) fn inherits(&self) -> (bool, bool) {
         (self.metadata.is_none(), self.rule_set.is_none())
     }
 
-    /// Whether the subject has a version with the same JSON, however it is formatted.
+    /// Returns whether this is a JSON Schema and `subject` has a version with the same JSON value, ignoring formatting.
     fn is_json_version_of(&self, registry: &Registry, subject: &str) -> bool {
         let json = |text: &str| serde_json::from_str::<Value>(text).ok();
         let own = json(&self.text).filter(|_| self.format == Format::Json);
         own.is_some() && registry.versions(subject).any(|version| json(&version.content.text) == own)
     }
 
-    /// Parses it for `subject`. It inherits from `latest`. With `deleted`, it may refer to soft-deleted versions.
-    pub(crate) fn candidate(
+    /// Parses the schema for `subject`, and resolves its references. Missing metadata and rules are inherited from `latest`. References may
+    /// point to soft-deleted versions if `include_deleted` is true.
+    pub(crate) fn to_candidate(
         &self,
         call: &Call,
         registry: &Registry,
         subject: &str,
         latest: Option<&Version>,
-        deleted: bool,
+        include_deleted: bool,
     ) -> Result<Candidate> {
-        let invalid = |why: String| Code::InvalidSchema.with(format!("Invalid schema: {why}"));
-        let mut references = self.resolve(call, registry, names::split(subject).0, deleted)?;
+        let invalid = |reason: String| Code::InvalidSchema.with(format!("Invalid schema: {reason}"));
+        let mut references = self.resolve(call, registry, names::split(subject).0, include_deleted)?;
         let imports =
             call.host.schemas().imports(registry, &references).map_err(|error| invalid(error.to_string()))?;
         call.require_references(registry, &references)?;
         let parse = |text: &str, imports: Vec<Import>| {
             let kind = schema_type(self.format);
             let parsed = match Schema::parse_new(kind, text, imports.clone()) {
-                // The limits for new schemas must not lock out the clients of a version that predates them.
+                // The limits for new schemas must not reject a schema that was registered before those limits existed.
                 Err(_) if self.is_json_version_of(registry, subject) => Schema::parse(kind, text, imports),
                 parsed => parsed,
             };
@@ -158,14 +160,14 @@ impl Submitted {
             [&inherited, &own].map(|opaque| self.content(schema, &canonical, references, opaque))
         };
         let mut schema = parse(&self.text, imports.clone())?;
-        let [mut content, without] = contents(&schema, &references);
-        let mut matches = [&without, &content].map(|it| stored_guid(registry, subject, it)).to_vec();
+        let [mut content, without_inherited] = contents(&schema, &references);
+        let mut matches = [&without_inherited, &content].map(|variant| stored_guid(registry, subject, variant)).to_vec();
         if call.query.normalize || registry.normalize(subject) == Some(true) {
             schema = parse(&schema.normalized(), imports)?;
             references.sort_by(|a, b| a.name.cmp(&b.name));
             references.dedup();
-            let [normalized, without] = contents(&schema, &references);
-            matches.splice(..0, [&without, &normalized].map(|it| stored_guid(registry, subject, it)));
+            let [normalized, without_inherited] = contents(&schema, &references);
+            matches.splice(..0, [&without_inherited, &normalized].map(|variant| stored_guid(registry, subject, variant)));
             content = normalized;
         }
         check_size("the schema as it is stored", content.text.len(), SCHEMA_BYTES_MAX)?;
@@ -182,28 +184,28 @@ impl Submitted {
         call: &Call,
         registry: &Registry,
         context: &str,
-        deleted: bool,
+        include_deleted: bool,
     ) -> Result<Vec<Reference>> {
-        let mut named = BTreeMap::new();
-        let resolve = |WrittenReference { name, subject, version }: &WrittenReference| {
-            let invalid = |why: &str| {
-                Code::InvalidSchema.with(format!("Invalid schema: the reference '{name:.100}' {why}"))
+        let mut guid_by_name = BTreeMap::new();
+        let resolve = |SubmittedReference { name, subject, version }: &SubmittedReference| {
+            let invalid = |reason: &str| {
+                Code::InvalidSchema.with(format!("Invalid schema: the reference '{name:.100}' {reason}"))
             };
             if name.is_empty() || name.len() > REFERENCE_NAME_BYTES_MAX {
                 return Err(invalid(&format!("needs a name of 1 to {REFERENCE_NAME_BYTES_MAX} bytes")));
             }
             let target = names::qualify(context, subject);
-            names::check_subject(&target).map_err(|why| invalid(&format!("names no subject: {why}")))?;
+            names::check_subject(&target).map_err(|reason| invalid(&format!("names no subject: {reason}")))?;
             call.require(Action::Read, &target)?;
             let found =
-                find_version(registry, &target, Some(*version).filter(|number| *number != -1), deleted)
+                find_version(registry, &target, Some(*version).filter(|number| *number != -1), include_deleted)
                     .map_err(|_| {
                         invalid(&format!(
                             "names version {version} of subject '{target}', which does not exist"
                         ))
                     })?;
             let guid = found.content.guid();
-            if named.insert(name.clone(), guid).is_some_and(|other| other != guid) {
+            if guid_by_name.insert(name.clone(), guid).is_some_and(|other| other != guid) {
                 return Err(invalid("names two schemas"));
             }
             Ok(Reference { name: name.clone(), subject: subject.clone(), version: found.number, guid })
@@ -226,10 +228,10 @@ impl Submitted {
         add(schema.kind().name().as_bytes());
         add(canonical.as_bytes());
         for json in opaque {
-            add(json.as_deref().map(sorted).unwrap_or_default().as_bytes());
+            add(json.as_deref().map(canonical_json).unwrap_or_default().as_bytes());
         }
-        for to in references {
-            [to.name.as_bytes(), to.subject.as_bytes(), &to.version.to_be_bytes(), &to.guid]
+        for reference in references {
+            [reference.name.as_bytes(), reference.subject.as_bytes(), &reference.version.to_be_bytes(), &reference.guid]
                 .into_iter()
                 .for_each(&mut add);
         }
@@ -245,23 +247,25 @@ impl Submitted {
     }
 }
 
-/// The GUID by which `subject` has a content, if it has it.
+/// Returns the GUID under which `subject` stores `content`, which differs from the computed GUID if another release fingerprinted it.
+/// Returns the computed GUID if the subject does not have the schema.
 fn stored_guid(registry: &Registry, subject: &str, content: &Content) -> Guid {
-    if registry.uses_by(content.guid(), subject).next().is_some() {
+    if registry.uses_in_subject(content.guid(), subject).next().is_some() {
         return content.guid();
     }
-    let mut stored = registry.versions(subject).rev().take(COMPARED_MAX).map(|version| &*version.content);
-    stored.find(|stored| is_written_alike(stored, content)).unwrap_or(content).guid()
+    let mut stored = registry.versions(subject).rev().take(TEXT_COMPARISONS_MAX).map(|version| &*version.content);
+    stored.find(|stored| equal_except_fingerprint(stored, content)).unwrap_or(content).guid()
 }
 
-/// Whether two contents differ in nothing but their fingerprints.
-pub(crate) fn is_written_alike(a: &Content, b: &Content) -> bool {
+/// Returns whether two contents are equal in everything except their fingerprints.
+pub(crate) fn equal_except_fingerprint(a: &Content, b: &Content) -> bool {
     (a.format, &a.text, &a.references, &a.metadata, &a.rule_set)
         == (b.format, &b.text, &b.references, &b.metadata, &b.rule_set)
 }
 
-/// A field with a JSON object that is kept as it was written.
-fn opaque(body: &mut Body, name: &str) -> Result<Option<Option<String>>> {
+/// Takes a field that holds a JSON object, and returns its text unchanged. Returns `None` if the field is absent or null, and `Some(None)`
+/// if the object is empty.
+fn take_json_object(body: &mut Body, name: &str) -> Result<Option<Option<String>>> {
     let Some(raw) = body.take::<&RawValue>(name, Code::InvalidSchema)? else { return Ok(None) };
     check_size(&format!("the field '{name}'"), raw.get().len(), OPAQUE_BYTES_MAX)?;
     match serde_json::from_str(raw.get()) {
@@ -271,17 +275,17 @@ fn opaque(body: &mut Body, name: &str) -> Result<Option<Option<String>>> {
     }
 }
 
-/// JSON without its layout and the order of its keys.
-fn sorted(json: &str) -> String {
+/// Returns the JSON text with sorted keys and without white space, so that formatting does not affect the fingerprint.
+fn canonical_json(json: &str) -> String {
     let Ok(mut value) = serde_json::from_str::<Value>(json) else { return json.to_owned() };
     value.sort_all_objects();
     value.to_string()
 }
 
-fn check_size(what: &str, bytes: usize, bytes_max: usize) -> Result<()> {
+fn check_size(description: &str, bytes: usize, bytes_max: usize) -> Result<()> {
     match bytes > bytes_max {
         true => {
-            Err(Code::SchemaTooLarge.with(format!("{what} has {bytes} bytes, and the limit is {bytes_max}")))
+            Err(Code::SchemaTooLarge.with(format!("{description} has {bytes} bytes, and the limit is {bytes_max}")))
         }
         false => Ok(()),
     }

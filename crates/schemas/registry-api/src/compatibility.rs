@@ -1,29 +1,30 @@
-//! Compatibility of a schema with earlier versions, and `/compatibility`.
+//! Checks a schema's compatibility with earlier versions, and serves the `/compatibility` routes.
 
 use klamm_registry::{Level, Registry, Version};
 use klamm_schema::{Schema, limits::REASONS_MAX};
 use serde_json::json;
 
 use crate::{
-    call::{Call, version_number},
-    candidate::Submitted,
+    call::{Call, parse_version_number},
+    candidate::SubmittedSchema,
     error::{Code, Result},
     host::{Action, offload},
     message::Response,
 };
 
-/// No further version is compared after this much work. The wait for other clients' jobs does not count.
+/// The time budget of one compatibility check; no further version is compared once it is used up. Time spent waiting behind other clients'
+/// jobs does not count.
 const COMPARE_MS_MAX: i64 = 30_000;
 
-/// POST /compatibility/subjects/{subject}/versions, and /{version} below it
+/// Handles `POST /compatibility/subjects/{subject}/versions` and `POST /compatibility/subjects/{subject}/versions/{version}`.
 pub(crate) async fn test(call: &Call<'_>, subject: &str, number: Option<&str>) -> Result {
-    let (subject, number) = (call.subject(subject, Action::Read)?, number.map(version_number).transpose()?);
-    let submitted = Submitted::parse(call.body)?;
-    let registry = call.current().await?;
+    let (subject, number) = (call.authorize_subject(subject, Action::Read)?, number.map(parse_version_number).transpose()?);
+    let submitted = SubmittedSchema::parse(call.body)?;
+    let registry = call.caught_up_image().await?;
     let level = registry.level(&subject);
     let versions: Vec<_> = match number {
-        None => registry.to_check(&subject, level).collect(),
-        // A subject's first schema is compatible.
+        None => registry.versions_to_check(&subject, level).collect(),
+        // A subject without versions has nothing to compare with, so its first schema is always compatible.
         Some(None) => registry.latest(&subject).into_iter().collect(),
         Some(Some(number)) => match registry.version(&subject, number).filter(|version| !version.deleted) {
             Some(version) => vec![version],
@@ -31,11 +32,11 @@ pub(crate) async fn test(call: &Call<'_>, subject: &str, number: Option<&str>) -
         },
     };
     let candidate = || {
-        let candidate = submitted.candidate(call, &registry, &subject, None, false)?;
+        let candidate = submitted.to_candidate(call, &registry, &subject, None, false)?;
         candidate.check_as_new().map(|()| candidate)
     };
     let reasons = match offload(call.host, candidate).await {
-        Ok(candidate) => reasons(call, &registry, &candidate.schema, &subject, &versions).await,
+        Ok(candidate) => incompatibilities(call, &registry, &candidate.schema, &subject, &versions).await,
         Err(error) if error.code == Code::InvalidSchema && call.query.verbose => Ok(vec![error.message]),
         Err(error) => Err(error),
     }?;
@@ -45,9 +46,10 @@ pub(crate) async fn test(call: &Call<'_>, subject: &str, number: Option<&str>) -
     }))
 }
 
-/// Why `new` may not follow `versions` in `subject`. Each reason names the version, and which of the two is the reader.
-/// Each version is a job of its own, so that a long history does not delay other clients' jobs.
-pub(crate) async fn reasons(
+/// Returns the reasons why the schema `new` is incompatible with `versions` of `subject`, or an empty list if it is compatible. Each reason
+/// names the version, and which of the two schemas is the reader. Each version is compared in a separate offloaded job, so that a long
+/// history does not delay other clients' jobs.
+pub(crate) async fn incompatibilities(
     call: &Call<'_>,
     registry: &Registry,
     new: &Schema,
@@ -72,21 +74,21 @@ pub(crate) async fn reasons(
             )));
         }
         let job = || -> Result<()> {
-            let began_ms = call.host.now_ms();
-            let old = call.parsed(registry, content)?;
+            let started_ms = call.host.now_ms();
+            let old = call.parse_authorized(registry, content)?;
             if level.is_backward() {
-                let lead = format!(
+                let prefix = format!(
                     "backward: the new schema (the reader) can't read data of version {number} (the writer)"
                 );
-                reasons.extend(compare(new, &old).iter().map(|why| format!("{lead}: {why}")));
+                reasons.extend(compare(new, &old).iter().map(|reason| format!("{prefix}: {reason}")));
             }
             if level.is_forward() {
-                let lead = format!(
+                let prefix = format!(
                     "forward: version {number} (the reader) can't read data of the new schema (the writer)"
                 );
-                reasons.extend(compare(&old, new).iter().map(|why| format!("{lead}: {why}")));
+                reasons.extend(compare(&old, new).iter().map(|reason| format!("{prefix}: {reason}")));
             }
-            spent_ms += (call.host.now_ms() - began_ms).max(0);
+            spent_ms += (call.host.now_ms() - started_ms).max(0);
             Ok(())
         };
         offload(call.host, job).await?;

@@ -1,4 +1,4 @@
-//! `/contexts`. A context exists while it has a version, also a soft-deleted one. Its ids stay used after that.
+//! The `/contexts` routes. A context exists as long as it has a version, even a soft-deleted one. Its ids remain reserved after that.
 
 use bytes::Bytes;
 use klamm_registry::names;
@@ -13,7 +13,7 @@ use crate::{
 
 /// GET /contexts
 pub(crate) async fn list(call: &Call<'_>) -> Result {
-    let registry = call.current().await?;
+    let registry = call.caught_up_image().await?;
     let is_listed = |context: &&str| {
         !context.is_empty() && registry.subjects_in(context).any(|(name, _)| call.may_read(name))
     };
@@ -23,22 +23,22 @@ pub(crate) async fn list(call: &Call<'_>) -> Result {
 }
 
 /// DELETE /contexts/{context}
-pub(crate) async fn delete(call: &Call<'_>, written: &str) -> Result {
-    let context = parse(written)?;
+pub(crate) async fn delete(call: &Call<'_>, raw_name: &str) -> Result {
+    let context = parse(raw_name)?;
     call.require(Action::Delete, &context)?;
-    if call.current().await?.subjects_in(&context).next().is_some() {
+    if call.caught_up_image().await?.subjects_in(&context).next().is_some() {
         return Err(Code::ContextNotEmpty
-            .with(format!("context '{written}' has subjects; delete them permanently first")));
+            .with(format!("context '{raw_name}' has subjects; delete them permanently first")));
     }
     Ok(Response { status: 204, body: Bytes::new() })
 }
 
-/// A context in a path: `name`, `.name` or `:.name:`.
-pub(crate) fn parse(written: &str) -> Result<String> {
-    let name = written.trim_matches(':');
+/// Parses a context name from a path (`name`, `.name` or `:.name:`), and returns its qualified prefix.
+pub(crate) fn parse(raw_name: &str) -> Result<String> {
+    let name = raw_name.trim_matches(':');
     let context = names::qualify("", &format!(":.{}:", name.strip_prefix('.').unwrap_or(name)));
     let invalid =
-        |why: &str| Code::InvalidSubject.with(format!("'{written:.100}' is no valid context: {why}"));
+        |reason: &str| Code::InvalidSubject.with(format!("'{raw_name:.100}' is not a valid context: {reason}"));
     if name.contains(':') {
         return Err(invalid("it has a colon"));
     }

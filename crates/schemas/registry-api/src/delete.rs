@@ -1,9 +1,10 @@
-//! Soft and permanent deletion. The command names each version with its id, so deciding it twice deletes nothing else.
+//! Soft and permanent deletion of subjects and versions. The command identifies each version by number and schema id, so a command that is
+//! decided twice cannot delete a different version.
 
 use klamm_registry::{Command, Deletion};
 
 use crate::{
-    call::{Call, find_version, version_number},
+    call::{Call, find_version, parse_version_number},
     error::{Code, Error, Result},
     host::Action,
     message::Response,
@@ -14,8 +15,8 @@ const SOFT_HINT: &str = "must be soft-deleted first, without permanent=true";
 
 /// DELETE /subjects/{subject}
 pub(crate) async fn subject(call: &Call<'_>, subject: &str) -> Result {
-    let (subject, permanent) = (call.subject(subject, Action::Delete)?, call.query.permanent);
-    let registry = call.current().await?;
+    let (subject, permanent) = (call.authorize_subject(subject, Action::Delete)?, call.query.permanent);
+    let registry = call.caught_up_image().await?;
     match (registry.has_subject(&subject, false), permanent) {
         _ if !registry.has_subject(&subject, true) => return Err(Error::no_subject(&subject)),
         (false, false) => {
@@ -28,16 +29,16 @@ pub(crate) async fn subject(call: &Call<'_>, subject: &str) -> Result {
         }
         _ => {}
     }
-    let due = registry.versions(&subject).filter(|version| version.deleted == permanent);
-    let versions: Vec<_> = due.map(|version| (version.number, version.id)).collect();
+    let to_delete = registry.versions(&subject).filter(|version| version.deleted == permanent);
+    let versions: Vec<_> = to_delete.map(|version| (version.number, version.id)).collect();
     let response = Response::json(&versions.iter().map(|(number, _)| number).collect::<Vec<_>>());
     delete(call, &subject, versions, "all versions").await.map(|()| response)
 }
 
 /// DELETE /subjects/{subject}/versions/{version}
 pub(crate) async fn version(call: &Call<'_>, subject: &str, number: &str) -> Result {
-    let (subject, number) = (call.subject(subject, Action::Delete)?, version_number(number)?);
-    let registry = call.current().await?;
+    let (subject, number) = (call.authorize_subject(subject, Action::Delete)?, parse_version_number(number)?);
+    let registry = call.caught_up_image().await?;
     let version = find_version(&registry, &subject, number, true)?;
     let name = format!("version {}", version.number);
     match (version.deleted, call.query.permanent) {
@@ -53,9 +54,9 @@ pub(crate) async fn version(call: &Call<'_>, subject: &str, number: &str) -> Res
     }
 }
 
-async fn delete(call: &Call<'_>, subject: &str, versions: Vec<(i32, i32)>, what: &str) -> Result<()> {
+async fn delete(call: &Call<'_>, subject: &str, versions: Vec<(i32, i32)>, description: &str) -> Result<()> {
     let permanent = call.query.permanent;
     let command = Command::Delete(Deletion { subject: subject.to_owned(), versions, permanent });
-    call.change(command, subject, &format!("delete {what}{}", if permanent { " permanently" } else { "" }))
+    call.submit_and_audit(command, subject, &format!("delete {description}{}", if permanent { " permanently" } else { "" }))
         .await
 }

@@ -1,4 +1,4 @@
-//! Errors, with Confluent's codes.
+//! The API's errors, with the error codes of Confluent's schema registry.
 
 use klamm_registry::{Mode, Refusal, names};
 
@@ -6,7 +6,7 @@ use crate::{host::HostError, message::Response};
 
 pub(crate) type Result<T = Response, E = Error> = std::result::Result<T, E>;
 
-/// The first three digits are HTTP's status.
+/// A Confluent error code. Its first three digits are the HTTP status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Code {
     BadRequest = 400,
@@ -56,37 +56,37 @@ impl Error {
         Code::NoSubject.with(format!("Subject '{subject}' not found."))
     }
 
-    /// Why the state does not allow a command on `scope`.
+    /// Converts the registry's refusal of a command on `scope` into an API error.
     pub(crate) fn refused(refusal: Refusal, scope: &str) -> Self {
-        let place = match names::split(scope) {
+        let scope_label = match names::split(scope) {
             ("", "") => "the default context".to_owned(),
             (context, "") => format!("context '{context}'"),
             _ => format!("subject '{scope}'"),
         };
         Code::NotPermitted.with(match refusal {
             Refusal::Mode(Mode::ReadWrite) => {
-                format!("{place} is not in IMPORT mode, so a new version can't bring its id")
+                format!("{scope_label} is not in IMPORT mode, so a new version can't bring its id")
             }
             Refusal::Mode(Mode::Import) => {
-                format!("{place} is in IMPORT mode, so a new version must bring its id")
+                format!("{scope_label} is in IMPORT mode, so a new version must bring its id")
             }
-            Refusal::Mode(mode) => format!("{place} is in read-only mode ({})", mode.name()),
+            Refusal::Mode(mode) => format!("{scope_label} is in read-only mode ({})", mode.name()),
             Refusal::IdTaken(id) => {
                 format!("the id {id} was given to another schema, and an id is never used twice")
             }
             Refusal::VersionTaken(number) => {
-                format!("version {number} of {place} has another id; delete it permanently first")
+                format!("version {number} of {scope_label} has another id; delete it permanently first")
             }
-            Refusal::Exhausted => format!("{place} has no higher id or version number left"),
-            Refusal::NotEmpty => format!("{place} has versions; set force=true to import beside them"),
-            Refusal::Invalid(why) => why,
+            Refusal::Exhausted => format!("{scope_label} has no higher id or version number left"),
+            Refusal::NotEmpty => format!("{scope_label} has versions; set force=true to import beside them"),
+            Refusal::Invalid(reason) => reason,
             Refusal::NotNext(next) => {
-                return Code::InvalidSchema.with(format!("the next version of {place} is {next}"));
+                return Code::InvalidSchema.with(format!("the next version of {scope_label} is {next}"));
             }
             Refusal::Referenced(number) => {
                 let hint = "its route referencedby?deleted=true lists them";
                 return Code::Referenced
-                    .with(format!("other schemas refer to version {number} of {place}; {hint}"));
+                    .with(format!("other schemas refer to version {number} of {scope_label}; {hint}"));
             }
         })
     }
@@ -95,9 +95,9 @@ impl Error {
 impl From<HostError> for Error {
     fn from(error: HostError) -> Self {
         match error {
-            HostError::Unavailable(why) => Code::Timeout.with(why),
-            // Clients retry after a status of 500.
-            HostError::Refused(why) => Code::NotPermitted.with(why),
+            HostError::Unavailable(reason) => Code::Timeout.with(reason),
+            // Do not use the status 500 here: clients would retry, and a retry cannot succeed.
+            HostError::Refused(reason) => Code::NotPermitted.with(reason),
         }
     }
 }

@@ -1,11 +1,11 @@
-//! What the API needs of a broker.
+//! The interface through which the API uses the broker.
 
 use async_trait::async_trait;
 use klamm_registry::{Command, Outcome, Registry};
 
 use crate::cache::SchemaCache;
 
-/// What a caller wants to do.
+/// An operation that the caller must be authorized for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Read schemas or settings, or test a schema against them.
@@ -18,47 +18,49 @@ pub enum Action {
     Configure,
 }
 
-/// Why the broker can't reach the registry's state.
+/// The reason why the broker cannot read or change the registry's state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HostError {
-    /// No controller responded in time. A command may have been carried out.
+    /// No controller responded in time. A submitted command may still have been applied.
     #[error("{0}")]
     Unavailable(String),
-    /// The command was not carried out, and a retry will not help: the store is full, or the format level is too low.
+    /// The command was not applied, and a retry will not help: the store is full, or the format level is too low.
     #[error("{0}")]
     Refused(String),
 }
 
-/// A broker, acting for one caller.
+/// The broker's services for the API, bound to the identity of one caller.
 #[async_trait]
 pub trait Host: Send + Sync {
-    /// This broker's image of the registry.
+    /// Returns this broker's image of the registry, which may lag behind the controller.
     fn registry(&self) -> Registry;
-    /// This broker's parsed schemas.
+    /// Returns this broker's cache of parsed schemas.
     fn schemas(&self) -> &SchemaCache;
     /// Waits until [`Self::registry`] has all changes that any broker has acknowledged.
     async fn catch_up(&self) -> Result<(), HostError>;
-    /// Has the controller decide a command. Afterwards, [`Self::registry`] has its change, or the state that refused it. It may be decided twice.
+    /// Submits a command to the controller. When this returns, [`Self::registry`] contains the command's change, or the state that refused
+    /// it. A retry may cause the command to be decided twice.
     async fn submit(&self, command: Command) -> Result<Outcome, HostError>;
     /// Runs `job` once. By default it runs off the I/O threads, which needs a Tokio runtime.
     async fn offload(&self, job: &mut (dyn FnMut() + Send)) {
         klamm_env::offload(job).await;
     }
-    /// Whether the caller may do this to a subject, given without its context. None stands for the whole registry or a whole context.
+    /// Returns whether the caller may perform `action` on `subject`, which is given without its context. `None` stands for the whole
+    /// registry or a whole context.
     fn may(&self, action: Action, subject: Option<&str>) -> bool;
-    /// Writes the audit line of a request that was denied, and returns the reason, which names the missing right.
+    /// Records a denied request in the audit log, and returns the reason for the denial, which names the missing permission.
     fn deny(&self, action: Action, subject: Option<&str>) -> String;
-    /// Writes the audit line of a change.
+    /// Records a successful change in the audit log.
     fn audit(&self, change: &str, subject: &str);
-    /// The wall clock, in milliseconds.
+    /// Returns the wall-clock time in milliseconds.
     fn now_ms(&self) -> i64;
-    /// The cluster's id, for `/v1/metadata/id`.
+    /// Returns the cluster id, which `/v1/metadata/id` reports.
     fn cluster_id(&self) -> Option<String> {
         None
     }
 }
 
-/// [`Host::offload`] for work that has a result.
+/// Runs `work` through [`Host::offload`], and returns its result.
 pub(crate) async fn offload<T: Send>(host: &dyn Host, work: impl FnOnce() -> T + Send) -> T {
     let (mut work, mut result) = (Some(work), None);
     host.offload(&mut || result = work.take().map(|work| work())).await;

@@ -1,8 +1,8 @@
-//! Confluent's REST API of the schema registry, as a function of a request over a [`Host`].
+//! Confluent's REST API for the schema registry, implemented as a function from a request to a response over a [`Host`].
 //!
-//! Any broker responds. It catches up, checks a request against its image, and submits a command that says what it relied on; if that has
-//! changed, it checks again. Only a schema that is found by its id or GUID needs no catching up, because those never name another one.
-//! What the API does not implement, it refuses.
+//! Any broker can serve a request. It catches up with the controller, validates the request against its image, and submits a command that
+//! carries the preconditions of that validation. If they no longer hold, it validates the request again. Only a successful lookup by id or
+//! GUID skips the catch-up, because an id or a GUID always identifies the same schema. Requests for unimplemented features are rejected.
 
 mod body;
 mod cache;

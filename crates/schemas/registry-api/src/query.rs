@@ -1,5 +1,5 @@
-//! The parameters of a request. Clients send the same ones to several routes, so a route passes over those that only others have. A
-//! parameter that no route has is refused, unless it is empty or false, and so asks for nothing.
+//! The query parameters of a request. Clients send the same parameters to several routes, so a route ignores those that only other routes
+//! use. A parameter that no route uses is rejected, unless its value is empty or false and so has no effect.
 
 use std::borrow::Cow;
 
@@ -7,13 +7,13 @@ use percent_encoding::percent_decode_str;
 
 use crate::error::{Code, Result};
 
-/// Whether a response has a schema's text, or a Protobuf file's descriptor.
+/// The value of the `format` parameter, which selects whether a response contains a schema's text or a serialized Protobuf file descriptor.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum OutputFormat {
     #[default]
     Text,
     Serialized,
-    /// With its references written out, which is served only for a schema that has none.
+    /// The schema with its references inlined. An Avro schema that has references is rejected; any other schema is returned unchanged.
     Resolved,
 }
 
@@ -46,7 +46,7 @@ pub(crate) struct Query<'a> {
     pub(crate) normalize: bool,
     pub(crate) permanent: bool,
     pub(crate) verbose: bool,
-    pub(crate) form: Form,
+    pub(crate) form: OutputFormat,
     pub(crate) qualifies_references: bool,
     pub(crate) subject: Option<Cow<'a, str>>,
     pub(crate) subject_prefix: Option<Cow<'a, str>>,
@@ -68,12 +68,12 @@ impl<'a> Query<'a> {
             };
             query
                 .set(name, value)
-                .map_err(|why| Code::BadRequest.with(format!("the parameter '{name:.50}' {why}")))?;
+                .map_err(|error| Code::BadRequest.with(format!("the parameter '{name:.50}' {error}")))?;
         }
         Ok(query)
     }
 
-    /// The names with an underscore are the Python client's.
+    /// Parses and stores one parameter. The spellings with an underscore are sent by the Python client.
     fn set(&mut self, name: &str, value: Cow<'a, str>) -> Result<(), InvalidParameter> {
         let flag = || match &*value {
             text if text.eq_ignore_ascii_case("true") => Ok(true),
@@ -91,13 +91,13 @@ impl<'a> Query<'a> {
             "normalize" => self.normalize = flag()?,
             "permanent" => self.permanent = flag()?,
             "verbose" => self.verbose = flag()?,
-            // There are no aliases to include.
+            // The registry has no subject aliases, so this flag is validated and ignored.
             "aliases" => _ = flag()?,
             "format" => {
                 self.form = match &*value.to_ascii_lowercase() {
-                    "" | "default" => Form::Text,
-                    "serialized" => Form::Serialized,
-                    "resolved" => Form::Resolved,
+                    "" | "default" => OutputFormat::Text,
+                    "serialized" => OutputFormat::Serialized,
+                    "resolved" => OutputFormat::Resolved,
                     _ => return Err(InvalidParameter::Format),
                 }
             }
@@ -124,18 +124,18 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    /// The part of a listing that was asked for.
+    /// Returns the page of `items` that the `offset` and `limit` parameters select.
     pub(crate) fn page<T>(&self, items: impl IntoIterator<Item = T>) -> Vec<T> {
         items.into_iter().skip(self.offset).take(self.limit.unwrap_or(usize::MAX)).collect()
     }
 
-    /// Whether a listing has something that is soft-deleted, or something that is not.
-    pub(crate) fn lists(&self, is_deleted: bool) -> bool {
+    /// Returns whether a listing includes an item with this soft-deletion state, according to the `deleted` and `deletedOnly` parameters.
+    pub(crate) fn includes(&self, is_deleted: bool) -> bool {
         if self.deleted_only { is_deleted } else { self.deleted || !is_deleted }
     }
 }
 
-/// Undoes percent-encoding.
+/// Percent-decodes a part of a URL.
 pub(crate) fn decode(text: &str) -> Result<Cow<'_, str>> {
     percent_decode_str(text).decode_utf8().map_err(|_| Code::BadRequest.with("the URL is not UTF-8"))
 }

@@ -1,4 +1,4 @@
-//! From a method and a path to a handler. A path is split before it is decoded, so a subject may have a `%2F`.
+//! Routes a method and a path to a handler. The path is split into segments before it is percent-decoded, so a subject may contain `%2F`.
 
 use serde_json::json;
 
@@ -16,9 +16,9 @@ use crate::{
 pub const ROOTS: [&str; 9] =
     ["associations", "compatibility", "config", "contexts", "exporters", "mode", "schemas", "subjects", "v1"];
 
-/// The segments of the longest path, with a context's prefix.
+/// The number of segments in the longest route, including the `/contexts/NAME` prefix.
 const SEGMENTS_MAX: usize = 7;
-/// The bytes of a path with its query.
+/// The maximum size of a path with its query string, in bytes.
 const TARGET_BYTES_MAX: usize = 64 << 10;
 
 /// Responds to a request.
@@ -52,7 +52,7 @@ async fn route(host: &dyn Host, Request { method, target, body }: &Request) -> R
 }
 
 async fn dispatch(call: &Call<'_>, method: &str, path: &[&str]) -> Result {
-    /// The handlers of one path.
+    /// Selects the handler of a path by HTTP method, and returns a 405 error for any other method.
     macro_rules! on {
         ($($method:pat => $handler:expr),*) => {
             match method {
@@ -116,7 +116,8 @@ async fn dispatch(call: &Call<'_>, method: &str, path: &[&str]) -> Result {
     }
 }
 
-/// There are no associations and no exporters, and none can be made. Serializers ask for associations before they choose a subject.
+/// Handles `/associations` and `/exporters`, which are not implemented: listings are empty, and changes are rejected. The listings must
+/// succeed, because serializers query the associations before they choose a subject.
 fn unsupported(method: &str, root: &str, rest: &[&str]) -> Result {
     match (method, root, rest) {
         ("GET", "associations", ["resources" | "subjects", _, ..]) | ("GET", "exporters", []) => {

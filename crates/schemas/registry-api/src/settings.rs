@@ -1,4 +1,5 @@
-//! `/config` and `/mode`. Without a name, they are the default context's. A subject inherits from its context, and a context from `:.__GLOBAL:`.
+//! The `/config` and `/mode` routes. Without a name in the path, they apply to the default context. A subject inherits settings from its
+//! context, and a context from `:.__GLOBAL:`.
 
 use klamm_registry::{Command, Level, Mode, Registry, names};
 use serde_json::{Map, Value, json};
@@ -13,9 +14,9 @@ use crate::{
 
 /// GET /config[/{scope}]
 pub(crate) async fn config(call: &Call<'_>, scope: &str) -> Result {
-    let scope = call.scope(scope, Action::Read)?;
-    let registry = call.current().await?;
-    if !has_config(&registry, &scope) && !is_top(&scope) && !call.query.default_to_global {
+    let scope = call.authorize_scope(scope, Action::Read)?;
+    let registry = call.caught_up_image().await?;
+    if !has_config(&registry, &scope) && !is_top_level(&scope) && !call.query.default_to_global {
         return Err(Code::NoLevel.with(format!("'{scope}' has no compatibility level of its own")));
     }
     Ok(config_response(&registry, &scope))
@@ -23,16 +24,16 @@ pub(crate) async fn config(call: &Call<'_>, scope: &str) -> Result {
 
 /// PUT /config[/{scope}]
 pub(crate) async fn set_config(call: &Call<'_>, scope: &str) -> Result {
-    let scope = call.scope(scope, Action::Configure)?;
+    let scope = call.authorize_scope(scope, Action::Configure)?;
     let mut body = Body::parse(call.body)?;
-    // The second name is that of responses, which some clients send back.
-    let written = body.nullable::<String>("compatibility", Code::InvalidLevel)?;
-    let written = written.or(body.nullable("compatibilityLevel", Code::InvalidLevel)?);
-    let choose_level = |name: String| choose(&name, &Level::ALL, Level::name, Code::InvalidLevel);
-    let level = written.map(|name| name.map(choose_level).transpose()).transpose()?;
+    // `compatibilityLevel` is the field's name in responses, which some clients send back as a request.
+    let level_name = body.nullable::<String>("compatibility", Code::InvalidLevel)?;
+    let level_name = level_name.or(body.nullable("compatibilityLevel", Code::InvalidLevel)?);
+    let choose_level = |name: String| parse_choice(&name, &Level::ALL, Level::name, Code::InvalidLevel);
+    let level = level_name.map(|name| name.map(choose_level).transpose()).transpose()?;
     let normalize = body.nullable("normalize", Code::Unprocessable)?;
     let policy = body.nullable::<String>("compatibilityPolicy", Code::Unprocessable)?;
-    let choose_policy = |name: String| choose(&name, &[false, true], policy_name, Code::Unprocessable);
+    let choose_policy = |name: String| parse_choice(&name, &[false, true], policy_name, Code::Unprocessable);
     let policy = policy.filter(|name| name.as_deref() != Some(""));
     let lenient = policy.map(|name| name.map(choose_policy).transpose()).transpose()?;
     if body.take("validateNewSchemas", Code::Unprocessable)? == Some(false) {
@@ -51,7 +52,7 @@ pub(crate) async fn set_config(call: &Call<'_>, scope: &str) -> Result {
         .iter()
         .map(|(name, value)| format!("{name}={}", value.to_string().trim_matches('"')))
         .collect();
-    call.change(
+    call.submit_and_audit(
         Command::Configure { scope: scope.clone(), level, normalize, lenient },
         &scope,
         &format!("set {}", change.join(" ")),
@@ -62,9 +63,9 @@ pub(crate) async fn set_config(call: &Call<'_>, scope: &str) -> Result {
 
 /// DELETE /config[/{scope}]
 pub(crate) async fn delete_config(call: &Call<'_>, scope: &str) -> Result {
-    let scope = call.scope(scope, Action::Configure)?;
-    let before = call.current().await?;
-    if !has_config(&before, &scope) && !is_top(&scope) {
+    let scope = call.authorize_scope(scope, Action::Configure)?;
+    let before = call.caught_up_image().await?;
+    if !has_config(&before, &scope) && !is_top_level(&scope) {
         return Err(Error::no_subject(&scope));
     }
     let command = Command::Configure {
@@ -73,14 +74,14 @@ pub(crate) async fn delete_config(call: &Call<'_>, scope: &str) -> Result {
         normalize: Some(None),
         lenient: Some(None),
     };
-    call.change(command, &scope, "delete the configuration").await?;
+    call.submit_and_audit(command, &scope, "delete the configuration").await?;
     Ok(config_response(&before, &scope))
 }
 
 /// GET /mode[/{scope}]
 pub(crate) async fn mode(call: &Call<'_>, scope: &str) -> Result {
-    let scope = call.scope(scope, Action::Read)?;
-    let registry = call.current().await?;
+    let scope = call.authorize_scope(scope, Action::Read)?;
+    let registry = call.caught_up_image().await?;
     let mode =
         if call.query.default_to_global { Some(registry.mode(&scope)) } else { own_mode(&registry, &scope) };
     mode.map(mode_response).ok_or_else(|| Code::NoMode.with(format!("'{scope}' has no mode of its own")))
@@ -88,21 +89,21 @@ pub(crate) async fn mode(call: &Call<'_>, scope: &str) -> Result {
 
 /// PUT /mode[/{scope}]
 pub(crate) async fn set_mode(call: &Call<'_>, scope: &str) -> Result {
-    let scope = call.scope(scope, Action::Configure)?;
+    let scope = call.authorize_scope(scope, Action::Configure)?;
     let mut body = Body::parse(call.body)?;
     let name = body.take::<String>("mode", Code::InvalidMode)?.unwrap_or_default();
-    let mode = choose(&name, &Mode::ALL, Mode::name, Code::InvalidMode)?;
+    let mode = parse_choice(&name, &Mode::ALL, Mode::name, Code::InvalidMode)?;
     body.finish(&[])?;
     let command = Command::SetMode { scope: scope.clone(), mode: Some(mode), force: call.query.force };
-    call.change(command, &scope, &format!("set mode={}", mode.name())).await?;
+    call.submit_and_audit(command, &scope, &format!("set mode={}", mode.name())).await?;
     Ok(mode_response(mode))
 }
 
 /// DELETE /mode[/{scope}]
 pub(crate) async fn delete_mode(call: &Call<'_>, scope: &str) -> Result {
-    let scope = call.scope(scope, Action::Configure)?;
-    let before = own_mode(&call.current().await?, &scope).ok_or_else(|| Error::no_subject(&scope))?;
-    call.change(
+    let scope = call.authorize_scope(scope, Action::Configure)?;
+    let before = own_mode(&call.caught_up_image().await?, &scope).ok_or_else(|| Error::no_subject(&scope))?;
+    call.submit_and_audit(
         Command::SetMode { scope: scope.clone(), mode: None, force: false },
         &scope,
         "delete the mode",
@@ -111,8 +112,8 @@ pub(crate) async fn delete_mode(call: &Call<'_>, scope: &str) -> Result {
     Ok(mode_response(before))
 }
 
-/// Whether a scope has settings even if nobody made any.
-fn is_top(scope: &str) -> bool {
+/// Returns whether `scope` is the default or the global context, which report settings even if none were set.
+fn is_top_level(scope: &str) -> bool {
     scope.is_empty() || scope == names::GLOBAL
 }
 
@@ -122,7 +123,7 @@ fn has_config(registry: &Registry, scope: &str) -> bool {
 }
 
 fn own_mode(registry: &Registry, scope: &str) -> Option<Mode> {
-    registry.settings(scope).mode.or_else(|| is_top(scope).then(|| registry.mode(scope)))
+    registry.settings(scope).mode.or_else(|| is_top_level(scope).then(|| registry.mode(scope)))
 }
 
 fn config_response(registry: &Registry, scope: &str) -> Response {
@@ -144,9 +145,9 @@ fn mode_response(mode: Mode) -> Response {
     Response::json(&json!({"mode": mode.name()}))
 }
 
-fn choose<T: Copy>(written: &str, all: &[T], name: fn(T) -> &'static str, code: Code) -> Result<T> {
-    all.iter().copied().find(|it| name(*it).eq_ignore_ascii_case(written)).ok_or_else(|| {
+fn parse_choice<T: Copy>(text: &str, all: &[T], name: fn(T) -> &'static str, code: Code) -> Result<T> {
+    all.iter().copied().find(|choice| name(*choice).eq_ignore_ascii_case(text)).ok_or_else(|| {
         let names: Vec<_> = all.iter().copied().map(name).collect();
-        code.with(format!("'{written:.50}' is none of {}", names.join(", ")))
+        code.with(format!("'{text:.50}' is none of {}", names.join(", ")))
     })
 }

@@ -1,4 +1,4 @@
-//! A schema in a response.
+//! The JSON representation of a schema in responses.
 
 use std::borrow::Cow;
 
@@ -11,19 +11,19 @@ use crate::{
     call::Call,
     error::{Code, Result},
     message::Response,
-    query::Form,
+    query::OutputFormat,
 };
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct View<'a> {
+pub(crate) struct SchemaResponse<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) subject: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) id: Option<i32>,
-    #[serde(serialize_with = "guid_text")]
+    #[serde(serialize_with = "serialize_guid")]
     pub(crate) guid: klamm_registry::Guid,
     schema_type: &'static str,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -48,9 +48,9 @@ struct ReferenceView<'a> {
     version: i32,
 }
 
-impl<'a> View<'a> {
-    /// A content as it appears under `id` in `context`, in the form that the request asks for.
-    pub(crate) fn of_content(
+impl<'a> SchemaResponse<'a> {
+    /// Builds the response for a schema that has `id` in `context`, in the format that the request selects.
+    pub(crate) fn from_content(
         call: &Call,
         registry: &Registry,
         context: &str,
@@ -58,28 +58,28 @@ impl<'a> View<'a> {
         content: &'a Content,
     ) -> Result<Self> {
         let schema = match call.query.form {
-            Form::Serialized if content.format == Format::Protobuf => {
-                let parsed = call.parsed_unchecked(registry, content)?;
+            OutputFormat::Serialized if content.format == Format::Protobuf => {
+                let parsed = call.parse_unchecked(registry, content)?;
                 parsed.serialized().map_or(Cow::Borrowed(&*content.text), Cow::Owned)
             }
-            Form::Resolved if content.format == Format::Avro && !content.references.is_empty() => {
+            OutputFormat::Resolved if content.format == Format::Avro && !content.references.is_empty() => {
                 return Err(
                     Code::BadRequest.with("format=resolved is not supported for a schema with references")
                 );
             }
             _ => Cow::Borrowed(&*content.text),
         };
-        let references = content.references.iter().map(|to| ReferenceView {
-            name: &to.name,
+        let references = content.references.iter().map(|reference| ReferenceView {
+            name: &reference.name,
             subject: match call.query.qualifies_references {
-                true => names::qualify(context, &to.subject).into(),
-                false => Cow::Borrowed(&to.subject),
+                true => names::qualify(context, &reference.subject).into(),
+                false => Cow::Borrowed(&reference.subject),
             },
-            version: to.version,
+            version: reference.version,
         });
         let raw = |json: &'a Option<String>| {
             let raw = json.as_deref().map(serde_json::from_str).transpose();
-            raw.map_err(|_| Code::Store.with("a stored schema's metadata or rules are no JSON"))
+            raw.map_err(|_| Code::Store.with("a stored schema's metadata or rules are not valid JSON"))
         };
         Ok(Self {
             subject: None,
@@ -97,7 +97,7 @@ impl<'a> View<'a> {
         })
     }
 
-    pub(crate) fn of_version(
+    pub(crate) fn from_version(
         call: &Call,
         registry: &Registry,
         subject: &'a str,
@@ -109,26 +109,26 @@ impl<'a> View<'a> {
             id: Some(version.id),
             ts: Some(version.created_ms),
             deleted: Some(version.deleted),
-            ..Self::of_content(call, registry, names::split(subject).0, version.id, &version.content)?
+            ..Self::from_content(call, registry, names::split(subject).0, version.id, &version.content)?
         })
     }
 
-    /// The response with all of it, or with the bare text.
+    /// Returns the complete JSON object as the response, or just the schema's text if `only_text` is true.
     pub(crate) fn respond(self, only_text: bool) -> Response {
         match only_text {
             true => Response { status: 200, body: self.schema.into_owned().into() },
-            // Avro's and JSON Schema's texts are full of quotes, which take two bytes each.
-            false => Response::json_of_about(self.schema.len() * 3 / 2 + 256, &self),
+            // Reserve extra capacity: Avro and JSON Schema texts are full of quotes, and each takes two bytes when escaped.
+            false => Response::json_with_capacity(self.schema.len() * 3 / 2 + 256, &self),
         }
     }
 }
 
-fn guid_text<S: Serializer>(guid: &klamm_registry::Guid, out: S) -> Result<S::Ok, S::Error> {
-    // By hand, because the formatting machinery would be a large part of a lookup by id.
+fn serialize_guid<S: Serializer>(guid: &klamm_registry::Guid, out: S) -> Result<S::Ok, S::Error> {
+    // Format the GUID by hand, because `std::fmt` would account for a large part of the time of a lookup by id.
     let mut text = [b'-'; 36];
-    let places = (0..text.len()).filter(|place| !matches!(place, 8 | 13 | 18 | 23));
-    for (place, digit) in places.zip(guid.iter().flat_map(|byte| [byte >> 4, byte & 15])) {
-        text[place] = b"0123456789abcdef"[usize::from(digit)];
+    let positions = (0..text.len()).filter(|position| !matches!(position, 8 | 13 | 18 | 23));
+    for (position, digit) in positions.zip(guid.iter().flat_map(|byte| [byte >> 4, byte & 15])) {
+        text[position] = b"0123456789abcdef"[usize::from(digit)];
     }
     out.serialize_str(&String::from_utf8_lossy(&text))
 }

@@ -1,7 +1,8 @@
-//! Backups: the state as pieces, each a sequence of edits. The invariants hold after every piece: ids come first, the highest in front, a
-//! content is in the piece of its first version, and a version follows those that it refers to.
+//! Backup and restore of the registry. The state is exported in pieces, each of which is a sequence of edits. The order of the edits keeps
+//! the invariants true after every piece: ids come first, starting with the highest; a schema's content is in the same piece as its first
+//! version; and a version follows the versions that it references.
 //!
-//! A piece comes from outside, so it is checked edit by edit, and taken in whole or not at all.
+//! A piece is untrusted input, so each of its edits is validated, and the piece is restored completely or not at all.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -55,7 +56,8 @@ pub(crate) enum RestoreError {
 }
 
 impl Registry {
-    /// The whole state for a backup, in pieces of at most 2 MiB for [`crate::Command::Restore`], to be restored in this order.
+    /// Exports the complete state for a backup, in pieces of at most 2 MiB. The pieces must be passed to [`crate::Command::Restore`] in the
+    /// returned order.
     pub fn export(&self) -> Vec<Bytes> {
         let mut pieces: Vec<Vec<u8>> = Vec::new();
         let mut add = |edits: Vec<u8>| match pieces.last_mut() {
@@ -66,17 +68,17 @@ impl Registry {
         let (mut visited, mut contents) = (BTreeSet::new(), BTreeSet::new());
         for ((subject, _), version) in &self.0.versions {
             let mut stack = vec![(subject.to_string(), version, false)];
-            while let Some((subject, version, has_targets)) = stack.pop() {
-                if has_targets {
+            while let Some((subject, version, references_visited)) = stack.pop() {
+                if references_visited {
                     let is_new = contents.insert(version.content.guid());
                     let content = is_new.then(|| to_bytes(&Edit::Content(version.content.clone())));
-                    add([content.unwrap_or_default(), to_bytes(&Edit::of_version(&subject, version))]
+                    add([content.unwrap_or_default(), to_bytes(&Edit::from_version(&subject, version))]
                         .concat());
                 } else if visited.insert((subject.clone(), version.number)) {
                     stack.push((subject.clone(), version, true));
-                    for to in &version.content.references {
-                        let target = qualify(split(&subject).0, &to.subject);
-                        stack.extend(self.version(&target, to.version).map(|found| (target, found, false)));
+                    for reference in &version.content.references {
+                        let target = qualify(split(&subject).0, &reference.subject);
+                        stack.extend(self.version(&target, reference.version).map(|found| (target, found, false)));
                     }
                 }
             }
@@ -85,29 +87,30 @@ impl Registry {
         pieces.into_iter().map(Bytes::from).collect()
     }
 
-    /// The edits of a piece that the state lacks.
+    /// Decodes and validates a backup piece, and returns the edits that the state does not contain yet.
     pub(crate) fn edits_to_restore(&self, piece: Bytes) -> Result<Vec<Edit>, RestoreError> {
         if piece.len() > PIECE_BYTES_MAX {
             return Err(RestoreError::PieceTooLarge);
         }
-        let (mut input, mut after, mut edits) = (PayloadReader::new(piece), self.clone(), Vec::new());
+        let (mut input, mut restored, mut edits) = (PayloadReader::new(piece), self.clone(), Vec::new());
         while input.remaining() > 0 {
             let edit = Edit::get(&mut input)?;
-            if after.lacks(&edit)? {
-                Arc::make_mut(&mut after.0).apply(&edit)?;
+            if restored.is_new_edit(&edit)? {
+                Arc::make_mut(&mut restored.0).apply(&edit)?;
                 edits.push(edit);
             }
         }
         let is_unused =
-            |edit: &Edit| matches!(edit, Edit::Content(new) if after.uses(new.guid()).next().is_none());
+            |edit: &Edit| matches!(edit, Edit::Content(new) if restored.uses(new.guid()).next().is_none());
         if edits.iter().any(is_unused) { Err(RestoreError::UnusedSchema) } else { Ok(edits) }
     }
 
-    /// Whether an edit adds something; an error if it contradicts the state or breaks an invariant.
-    fn lacks(&self, edit: &Edit) -> Result<bool, RestoreError> {
+    /// Returns true if `edit` adds something to the state, and false if the state already contains it. Fails if the edit contradicts the
+    /// state or breaks an invariant.
+    fn is_new_edit(&self, edit: &Edit) -> Result<bool, RestoreError> {
         match *edit {
             Edit::Content(ref content) => match self.content(&content.guid()) {
-                Some(known) if known.fingerprint == content.fingerprint => Ok(false),
+                Some(existing) if existing.fingerprint == content.fingerprint => Ok(false),
                 None if content.bytes() <= CONTENT_BYTES_MAX
                     && self.own_guid(content.guid()) == content.guid() =>
                 {
@@ -125,26 +128,26 @@ impl Registry {
                 }
             }
             Edit::ImportedGuid { ref context, id, guid } => match self.guid_of(context, id) {
-                Some(own) => Ok(self.lacks_guid(context, id, own, guid)?),
+                Some(own) => Ok(self.needs_imported_guid(context, id, own, guid)?),
                 None => Err(RestoreError::GuidWithoutId),
             },
             Edit::Version { ref subject, number, id, deleted, .. } => {
                 check_subject(subject)?;
                 let context = split(subject).0;
                 let content = self.guid_of(context, id).and_then(|guid| self.content(&guid));
-                let is_whole = content.is_some_and(|content| self.has_references(context, content, true));
+                let is_complete = content.is_some_and(|content| self.references_resolve(context, content, true));
                 match self.version(subject, number) {
-                    None if is_whole && number > 0 => Ok(true),
+                    None if is_complete && number > 0 => Ok(true),
                     None => Err(RestoreError::IncompleteVersion { subject: subject.clone(), number }),
-                    Some(known) if (known.id, known.deleted) == (id, deleted) => Ok(false),
+                    Some(existing) if (existing.id, existing.deleted) == (id, deleted) => Ok(false),
                     Some(_) => Err(RestoreError::VersionDiffers { subject: subject.clone(), number }),
                 }
             }
             Edit::Settings { ref scope, settings } => {
                 check_scope(scope)?;
                 match self.settings(scope) {
-                    known if known == settings => Ok(false),
-                    known if known == Settings::default() => Ok(true),
+                    existing if existing == settings => Ok(false),
+                    existing if existing == Settings::default() => Ok(true),
                     _ if scope.is_empty() => Err(RestoreError::DefaultSettingsDiffer),
                     _ => Err(RestoreError::SettingsDiffer { scope: scope.clone() }),
                 }

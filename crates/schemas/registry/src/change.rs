@@ -1,5 +1,5 @@
-//! The persisted form of the state: edits. Changes, snapshots and backups all consist of them. A released edit keeps its layout and its
-//! effect; anything new is a new tag.
+//! Edits, the persisted form of the registry's state. Changes, snapshots and backups all consist of edits. The layout and the effect of a
+//! released edit never change; new behavior needs a new tag.
 
 use std::sync::Arc;
 
@@ -12,20 +12,20 @@ use crate::{
     settings::Settings,
 };
 
-/// One step of a change.
+/// One modification of the registry's state. A `Change` is a sequence of edits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Edit {
-    /// Keeps a content. A version with it follows.
+    /// Stores a schema's content. It is followed by a `Version` edit that uses the content.
     Content(Arc<Content>),
-    /// Binds an id for ever.
+    /// Permanently binds a schema id in `context` to the content with this GUID.
     Id { context: String, id: i32, guid: Guid },
-    /// Sets a version, whose id and content are known.
+    /// Adds or replaces a version of a subject. Its id must already be bound, and its content stored.
     Version { subject: String, number: i32, id: i32, deleted: bool, created_ms: i64 },
-    /// Replaces a scope's settings.
+    /// Replaces the settings of a subject or a context.
     Settings { scope: String, settings: Settings },
-    /// Marks versions as deleted, or removes them.
+    /// Soft-deletes versions of a subject, or removes them if `permanent` is true.
     Delete { subject: String, numbers: Vec<i32>, permanent: bool },
-    /// Gives a bound id the GUID that it has in another registry, for ever.
+    /// Permanently assigns to an existing id the GUID that it had in the registry from which it was imported.
     ImportedGuid { context: String, id: i32, guid: Guid },
 }
 
@@ -40,28 +40,28 @@ coded_enum!(
 );
 
 impl Edit {
-    /// The edit that sets `version`.
-    pub(crate) fn of_version(subject: &str, version: &Version) -> Self {
+    /// Returns the edit that adds `version` to `subject`.
+    pub(crate) fn from_version(subject: &str, version: &Version) -> Self {
         let &Version { number, id, deleted, created_ms, .. } = version;
         Self::Version { subject: subject.to_owned(), number, id, deleted, created_ms }
     }
 }
 
-/// A persisted change.
+/// The edits that result from one command. They are persisted and replayed together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change(pub(crate) Vec<Edit>);
 
 impl Change {
-    /// Its persisted form.
+    /// Writes the change in its persisted format.
     pub fn encode(&self, out: &mut PayloadWriter) {
         use_format_level(FormatLevel::SCHEMA_REGISTRY);
         self.0.put(out);
     }
 
-    /// Reads [`Self::encode`].
+    /// Reads a change that [`Self::encode`] wrote.
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the bytes are not a valid change.
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         Coded::get(input).map(Self)
     }

@@ -1,14 +1,15 @@
-//! What the persisted forms have in common. A tag is never reused, and one that this release does not know is an error.
+//! The binary encoding that all of the registry's persisted types share. An enum tag is never reused, and a tag that this release does not
+//! know is a decoding error.
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 
-/// A value with a persisted form.
+/// A value that has a binary encoding: `put` writes it, and `get` reads it.
 pub(crate) trait Coded: Sized {
     fn put(&self, out: &mut PayloadWriter);
     fn get(input: &mut PayloadReader) -> Result<Self, Corrupt>;
 }
 
-/// The form of a struct: its fields in this order.
+/// Implements `Coded` for a struct by encoding the listed fields in order.
 macro_rules! coded_struct {
     ($name:ident { $($field:ident),* }) => {
         impl $crate::codec::Coded for $name {
@@ -22,7 +23,8 @@ macro_rules! coded_struct {
     };
 }
 
-/// The form of an enum: a tag, then the variant's fields in this order. The text is the error of any other tag.
+/// Implements `Coded` for an enum by encoding a one-byte tag, then the variant's fields in the listed order. `$unknown` is the error
+/// message for any other tag.
 macro_rules! coded_enum {
     ($name:ident, $unknown:literal, $($tag:literal => $variant:ident $(($only:ident))? $({ $($field:ident),* })?),* $(,)?) => {
         impl $crate::codec::Coded for $name {
@@ -51,14 +53,14 @@ macro_rules! coded_enum {
 
 pub(crate) use {coded_enum, coded_struct};
 
-/// A value's form in one piece.
+/// Encodes `value` into one contiguous buffer.
 pub(crate) fn to_bytes(value: &impl Coded) -> Vec<u8> {
     let mut out = PayloadWriter::default();
     value.put(&mut out);
     out.finish().concat()
 }
 
-/// Reads a value that takes all of `bytes`.
+/// Decodes one value, and fails if any bytes are left over.
 pub(crate) fn from_bytes<T: Coded>(bytes: bytes::Bytes) -> Result<T, Corrupt> {
     let mut input = PayloadReader::new(bytes);
     let value = T::get(&mut input)?;

@@ -1,4 +1,5 @@
-//! Commands and their outcomes, and their forms in calls between brokers. All names are qualified.
+//! The registry's commands, their outcomes, and the encoding of both in calls between brokers. All subject names are qualified with their
+//! context.
 
 use std::sync::Arc;
 
@@ -11,19 +12,19 @@ use crate::{
     settings::{Level, Mode},
 };
 
-/// How many soft-deleted versions with its id a new version replaces at most.
-pub(crate) const REPLACED_MAX: usize = 16;
+/// The maximum number of soft-deleted versions with the same schema id that one new version replaces.
+pub(crate) const REPLACED_VERSIONS_MAX: usize = 16;
 
-/// What the registry is asked to change.
+/// A request to change the registry's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
-    /// Take in a piece of [`crate::Registry::export`]. Doing so twice changes nothing.
+    /// Restores one piece of a backup from [`crate::Registry::export`]. Restoring the same piece again changes nothing.
     Restore(Bytes),
-    /// Add a version, unless the subject has it.
+    /// Adds a schema to a subject as a new version, unless the subject already has the schema.
     Register(Registration),
-    /// Delete versions.
+    /// Deletes versions of a subject.
     Delete(Deletion),
-    /// Change the settings that are given. `Some(None)` removes one.
+    /// Changes the configuration of a scope. For each setting, `None` keeps the current value and `Some(None)` removes it.
     Configure {
         /// A subject or a context.
         scope: String,
@@ -34,13 +35,13 @@ pub enum Command {
         /// Whether the compatibility policy is lenient.
         lenient: Option<Option<bool>>,
     },
-    /// Set or remove a mode.
+    /// Sets or removes the mode of a scope.
     SetMode {
         /// A subject or a context.
         scope: String,
-        /// The mode.
+        /// The new mode, or `None` to remove the scope's own mode.
         mode: Option<Mode>,
-        /// Whether [`Mode::Import`] may be set although the scope has versions.
+        /// Whether [`Mode::Import`] may be set even though the scope already has versions.
         force: bool,
     },
 }
@@ -54,159 +55,160 @@ coded_enum!(
     5 => SetMode { scope, mode, force },
 );
 
-/// A schema for a subject.
+/// A request to register a schema under a subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Registration {
-    /// The subject.
+    /// The qualified name of the subject.
     pub subject: String,
-    /// The schema.
+    /// The schema to register.
     pub content: Arc<Content>,
-    /// The id of a schema that is imported.
+    /// The id that the schema must get. It is set only for an import.
     pub id: Option<i32>,
-    /// The GUID that this id has where it is imported from.
+    /// The GUID that `id` has in the registry from which the schema is imported.
     pub guid: Option<Guid>,
-    /// The version that it is to be.
-    pub version: Wanted,
-    /// The time, in milliseconds.
+    /// The version number that the client requested.
+    pub version: RequestedVersion,
+    /// The wall-clock time of the request in milliseconds, which becomes the version's creation time.
     pub now_ms: i64,
-    /// What the broker relied on. An import relies on nothing.
-    pub basis: Basis,
+    /// The state against which the broker validated the schema. It is ignored for an import.
+    pub preconditions: Preconditions,
 }
 
-coded_struct!(Registration { subject, content, id, guid, version, now_ms, basis });
+coded_struct!(Registration { subject, content, id, guid, version, now_ms, preconditions });
 
-/// Which version a registration asks for.
+/// The version number that a registration requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
-    /// Any that has the content, or else a new one.
+pub enum RequestedVersion {
+    /// Any existing version that has the schema, or else a new version.
     Any,
-    /// The latest if it has the content, or else a new one.
+    /// The latest version if it has the schema, or else a new version.
     Latest,
-    /// This one.
+    /// Exactly this version number.
     Number(i32),
 }
 
-coded_enum!(Wanted, "an unknown choice of a version", 0 => Any, 1 => Latest, 2 => Number(number));
+coded_enum!(RequestedVersion, "an unknown choice of a version", 0 => Any, 1 => Latest, 2 => Number(number));
 
-/// The preconditions of a registration. They concern its own subject only.
+/// The state against which a broker validated a registration. If it has changed by the time the command is decided, the outcome is `Stale`.
+/// The preconditions concern only the registration's own subject.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Basis {
-    /// The level at which compatibility was checked.
+pub struct Preconditions {
+    /// The compatibility level at which the schema was checked.
     pub level: Level,
-    /// Whether the policy was lenient.
+    /// Whether the compatibility policy was lenient during the check.
     pub lenient: bool,
-    /// The contents of [`crate::Registry::to_check`].
+    /// The GUIDs of the schemas that the new one was compared with, in the order of [`crate::Registry::versions_to_check`].
     pub checked: Vec<Guid>,
-    /// Whether the metadata are those of the latest version.
+    /// Whether the schema's metadata was inherited from the subject's latest version.
     pub inherits_metadata: bool,
-    /// Whether the rules are those of the latest version.
+    /// Whether the schema's rule set was inherited from the subject's latest version.
     pub inherits_rule_set: bool,
 }
 
-coded_struct!(Basis { level, lenient, checked, inherits_metadata, inherits_rule_set });
+coded_struct!(Preconditions { level, lenient, checked, inherits_metadata, inherits_rule_set });
 
-/// Versions to delete. Those that are deleted already, or have become something else, are left out.
+/// A request to delete versions of a subject. A version is skipped if it is already deleted, or if its number now belongs to another id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Deletion {
-    /// Their subject.
+    /// The qualified name of the subject.
     pub subject: String,
-    /// The number and the id of each.
+    /// The version number and the schema id of each version to delete.
     pub versions: Vec<(i32, i32)>,
-    /// Whether soft-deleted versions are removed. The subject's settings go with its last version.
+    /// True to remove soft-deleted versions permanently, false to soft-delete. Removing a subject's last version also removes its settings.
     pub permanent: bool,
 }
 
 coded_struct!(Deletion { subject, versions, permanent });
 
-/// What came of a command.
+/// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was carried out, or there was nothing to do.
+    /// The command was applied, or there was nothing to change.
     Done,
-    /// A piece to restore is malformed, or contradicts the state. Brokers exchange the reason as text.
+    /// A backup piece is malformed or contradicts the state. The reason is text, because brokers exchange it in that form.
     NotRestored(String),
-    /// The subject has the schema, now or already.
+    /// The schema was registered, or the subject already had it.
     Registered {
         /// The schema's id.
         id: i32,
-        /// The version's number.
+        /// The version number.
         version: i32,
     },
-    /// The basis or a reference of a registration no longer holds. The broker checks it again.
+    /// The preconditions or a reference of a registration no longer hold. The broker must validate the registration again.
     Stale,
-    /// The state does not allow it.
+    /// The current state does not allow the command.
     Refused(Refusal),
 }
 
 coded_enum!(
     Outcome, "an unknown outcome of the schema registry",
-    1 => Done, 2 => NotRestored(why), 3 => Registered { id, version }, 4 => Stale, 5 => Refused(refusal),
+    1 => Done, 2 => NotRestored(reason), 3 => Registered { id, version }, 4 => Stale, 5 => Refused(refusal),
 );
 
-/// Why the state does not allow a command.
+/// The reason why the current state does not allow a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
-    /// The scope's mode forbids it.
+    /// The scope is in this mode, which forbids the command.
     Mode(Mode),
-    /// This id names, or once named, another content.
+    /// The requested id is, or once was, bound to a different schema.
     IdTaken(i32),
-    /// This version has another id.
+    /// The requested version number already exists with a different schema id.
     VersionTaken(i32),
-    /// The version that was asked for is not the next, which is this one.
+    /// The requested version number is not the subject's next one. The value is the next version number.
     NotNext(i32),
-    /// The highest id or version number is in use.
+    /// No id or version number is left, because the highest possible one is in use.
     Exhausted,
-    /// Another version refers to this one.
+    /// The version with this number cannot be deleted, because another version references it.
     Referenced(i32),
-    /// The scope has versions, so an import needs force.
+    /// The scope has versions, so switching it to import mode requires `force`.
     NotEmpty,
-    /// A name, a number or a size is out of range. Brokers exchange the reason as text.
+    /// A name, a number or a size is invalid. The reason is text, because brokers exchange it in that form.
     Invalid(String),
 }
 
 coded_enum!(
     Refusal, "an unknown refusal of the schema registry",
     1 => Mode(mode), 2 => IdTaken(id), 3 => VersionTaken(number), 4 => NotNext(number), 5 => Exhausted,
-    6 => Referenced(number), 7 => NotEmpty, 8 => Invalid(why),
+    6 => Referenced(number), 7 => NotEmpty, 8 => Invalid(reason),
 );
 
 impl Command {
-    /// The space that its change needs at most; None if it frees space.
+    /// Returns an upper bound on the encoded size of the command's change, or `None` for a deletion, which frees space.
     pub fn space_bytes(&self) -> Option<u64> {
         let bytes = match self {
             Self::Restore(piece) => piece.len(),
-            Self::Register(new) => new.content.bytes() + 3 * new.subject.len() + 4 * REPLACED_MAX,
-            // A soft deletion is the only way to a permanent one.
+            Self::Register(registration) => registration.content.bytes() + 3 * registration.subject.len() + 4 * REPLACED_VERSIONS_MAX,
+            // A soft deletion counts as freeing space too, because it must precede a permanent deletion.
             Self::Delete(_) => return None,
             Self::Configure { scope, .. } | Self::SetMode { scope, .. } => scope.len(),
         };
         Some(bytes as u64 + 128)
     }
 
-    /// Its form in calls between brokers.
+    /// Encodes the command for a call between brokers.
     pub fn encode(&self, out: &mut PayloadWriter) {
         self.put(out);
     }
 
-    /// Reads [`Self::encode`].
+    /// Reads a command that [`Self::encode`] wrote.
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the bytes are not a valid command.
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         Self::get(input)
     }
 }
 
 impl Outcome {
-    /// Its form in calls between brokers.
+    /// Encodes the outcome for a call between brokers.
     pub fn encode(&self, out: &mut PayloadWriter) {
         self.put(out);
     }
 
-    /// Reads [`Self::encode`].
+    /// Reads an outcome that [`Self::encode`] wrote.
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the bytes are not a valid outcome.
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         Self::get(input)
     }

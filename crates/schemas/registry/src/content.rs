@@ -1,13 +1,13 @@
-//! What an id and a version stand for.
+//! Stored schemas (`Content`), their references, and the versions of subjects.
 
 use std::sync::Arc;
 
 use crate::codec::{coded_enum, coded_struct};
 
-/// What [`Content::bytes`] may be, so that any content fits a piece of a backup.
+/// The limit on [`Content::bytes`]. It ensures that any schema fits into one piece of a backup.
 pub const CONTENT_BYTES_MAX: usize = 3 << 19;
 
-/// A content's name in all contexts.
+/// The identifier of a schema's content. Unlike an id, it is the same in all contexts.
 pub type Guid = [u8; 16];
 
 /// The language of a schema.
@@ -23,34 +23,34 @@ pub enum Format {
 
 coded_enum!(Format, "an unknown format of schemas", 0 => Avro, 1 => Protobuf, 2 => Json);
 
-/// A schema's reference to a version.
+/// A reference from a schema to a version of a subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reference {
-    /// What the schema's text calls it.
+    /// The name by which the referring schema's text uses the reference: a type name, an import path or a URL.
     pub name: String,
-    /// The subject as it was written. Without a context, it is in the referrer's.
+    /// The referenced subject, as the client wrote it. A name without a context is resolved in the referring schema's context.
     pub subject: String,
-    /// The version's number.
+    /// The referenced version number.
     pub version: i32,
-    /// The version's content.
+    /// The GUID of the referenced version's content.
     pub guid: Guid,
 }
 
 coded_struct!(Reference { name, subject, version, guid });
 
-/// A schema with all that belongs to its identity.
+/// A schema's text together with everything else that determines its identity: format, references, metadata and rule set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Content {
-    /// A hash of its meaning, which covers the contents that it refers to. Contents with one fingerprint are one content. It is
-    /// stored, and never computed again.
+    /// A hash of the schema's canonical form, which also covers the schemas that it references. Two contents with the same fingerprint are
+    /// the same schema. The fingerprint is stored, and never recomputed.
     pub fingerprint: [u8; 32],
-    /// The language of the text.
+    /// The schema language of `text`.
     pub format: Format,
-    /// The schema.
+    /// The text of the schema.
     pub text: String,
-    /// What it refers to.
+    /// The versions that the schema references directly.
     pub references: Vec<Reference>,
-    /// A JSON object that only clients interpret.
+    /// The schema's metadata, a JSON object that only clients interpret.
     pub metadata: Option<String>,
     /// A JSON object with rules that clients run.
     pub rule_set: Option<String>,
@@ -59,14 +59,14 @@ pub struct Content {
 coded_struct!(Content { fingerprint, format, text, references, metadata, rule_set });
 
 impl Content {
-    /// Its own GUID: the first half of its fingerprint.
+    /// Returns the content's own GUID, which is the first half of its fingerprint.
     pub fn guid(&self) -> Guid {
         std::array::from_fn(|index| self.fingerprint[index])
     }
 
-    /// No fewer than the bytes of its persisted form.
+    /// Returns an upper bound on the content's encoded size, in bytes.
     pub fn bytes(&self) -> usize {
-        let references = self.references.iter().map(|to| to.name.len() + to.subject.len() + 32);
+        let references = self.references.iter().map(|reference| reference.name.len() + reference.subject.len() + 32);
         let opaque = self.metadata.iter().chain(&self.rule_set).map(String::len);
         64 + self.text.len() + references.chain(opaque).sum::<usize>()
     }
@@ -75,14 +75,14 @@ impl Content {
 /// A version of a subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Version {
-    /// Its number, from 1.
+    /// The version number, starting at 1.
     pub number: i32,
-    /// Its content's id in the subject's context.
+    /// The id of the version's schema in the subject's context.
     pub id: i32,
-    /// Whether it is soft-deleted.
+    /// Whether the version is soft-deleted.
     pub deleted: bool,
-    /// When it was registered, by the clock of the broker that took the request.
+    /// The time of the registration, by the wall clock of the broker that received the request.
     pub created_ms: i64,
-    /// Its schema.
+    /// The version's schema.
     pub content: Arc<Content>,
 }

@@ -1,30 +1,30 @@
 //! Names of subjects and contexts.
 //!
-//! The state knows a subject by its qualified name: its context, then its own name. A context is written `:.name:`, and the default context
-//! is the empty string. A scope of settings is a subject or a context.
+//! The state identifies a subject by its qualified name: the context, followed by the subject's own name. A context is written `:.name:`,
+//! and the default context is the empty string. A scope is anything that can have settings: a subject or a context.
 
-/// The bytes of a subject's own name.
+/// The maximum length of a subject's name without its context, in bytes.
 pub const SUBJECT_BYTES_MAX: usize = 1024;
-/// The bytes of a context's name, without its dot and colons.
+/// The maximum length of a context's name without its dot and colons, in bytes.
 pub const CONTEXT_BYTES_MAX: usize = 255;
-/// The scope whose settings all contexts inherit. It has no subjects.
+/// The global context, whose settings all other contexts inherit. It has no subjects.
 pub const GLOBAL: &str = ":.__GLOBAL:";
-/// How a client names the default context.
+/// The prefix with which a client explicitly names the default context.
 pub const DEFAULT: &str = ":.:";
 
-/// A qualified name's context and the rest.
+/// Splits a qualified name into its context prefix and the subject's own name. Either part may be empty.
 pub fn split(name: &str) -> (&str, &str) {
     let end = name.strip_prefix(":.").and_then(|rest| rest.find(':')).map_or(0, |colon| colon + 3);
     name.split_at(end)
 }
 
-/// The qualified form of a name that was written in `context`.
-pub fn qualify(context: &str, written: &str) -> String {
-    match split(written) {
+/// Returns the qualified form of a name from a client. A name without a context prefix is placed in `context`.
+pub fn qualify(context: &str, raw_name: &str) -> String {
+    match split(raw_name) {
         (DEFAULT, name) => name.to_owned(),
         ("", unclosed) if unclosed.starts_with(":.") => qualify(context, &format!("{unclosed}:")),
         ("", name) => format!("{context}{name}"),
-        _ => written.to_owned(),
+        _ => raw_name.to_owned(),
     }
 }
 
@@ -51,10 +51,10 @@ pub enum InvalidName {
     EmptySubject,
 }
 
-/// Checks the qualified name of a subject or a context.
+/// Validates the qualified name of a subject or a context.
 ///
 /// # Errors
-/// The rule that it breaks.
+/// The rule that the name breaks.
 pub fn check_scope(scope: &str) -> Result<(), InvalidName> {
     let (context, name) = split(scope);
     if scope.contains(char::is_control) {
@@ -72,10 +72,10 @@ pub fn check_scope(scope: &str) -> Result<(), InvalidName> {
     }
 }
 
-/// Checks the qualified name of a subject.
+/// Validates the qualified name of a subject.
 ///
 /// # Errors
-/// The rule that it breaks.
+/// The rule that the name breaks.
 pub fn check_subject(subject: &str) -> Result<(), InvalidName> {
     check_scope(subject)?;
     if split(subject).1.is_empty() { Err(InvalidName::EmptySubject) } else { Ok(()) }

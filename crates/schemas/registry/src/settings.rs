@@ -2,23 +2,23 @@
 
 use crate::codec::{coded_enum, coded_struct};
 
-/// What a new version must be compatible with.
+/// The compatibility level, which selects the earlier versions that a new schema is checked against, and the direction of the check.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Level {
-    /// Nothing.
+    /// Compatibility is not checked.
     None,
-    /// It reads what the latest version wrote.
+    /// The new schema can read data written with the latest version.
     #[default]
     Backward,
-    /// It reads what any version wrote.
+    /// The new schema can read data written with any earlier version.
     BackwardTransitive,
-    /// The latest version reads what it writes.
+    /// The latest version can read data written with the new schema.
     Forward,
-    /// Every version reads what it writes.
+    /// Every earlier version can read data written with the new schema.
     ForwardTransitive,
-    /// Backward and forward.
+    /// The new schema is backward and forward compatible with the latest version.
     Full,
-    /// Backward and forward, with every version.
+    /// The new schema is backward and forward compatible with every earlier version.
     FullTransitive,
 }
 
@@ -39,7 +39,7 @@ impl Level {
         Self::FullTransitive,
     ];
 
-    /// Its name in the REST API.
+    /// Returns the level's name in the REST API.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "NONE",
@@ -52,33 +52,33 @@ impl Level {
         }
     }
 
-    /// Whether the new version must read what earlier ones wrote.
+    /// Returns whether the new schema must be able to read data written with earlier versions.
     pub fn is_backward(self) -> bool {
         !matches!(self, Self::None | Self::Forward | Self::ForwardTransitive)
     }
 
-    /// Whether earlier versions must read what the new one writes.
+    /// Returns whether earlier versions must be able to read data written with the new schema.
     pub fn is_forward(self) -> bool {
         !matches!(self, Self::None | Self::Backward | Self::BackwardTransitive)
     }
 
-    /// Whether all earlier versions count, and not only the latest.
+    /// Returns whether the new schema is checked against all earlier versions, and not only the latest.
     pub fn is_transitive(self) -> bool {
         matches!(self, Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive)
     }
 }
 
-/// Which changes a scope accepts.
+/// The mode of a subject or a context, which determines the changes that it accepts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// Registrations, to which the registry gives ids.
+    /// Accepts registrations, and the registry assigns their ids.
     #[default]
     ReadWrite,
-    /// None but of the mode.
+    /// Rejects all changes except a change of the mode.
     ReadOnly,
-    /// Likewise, whatever the modes of narrower scopes are.
+    /// Like `ReadOnly`, but also overrides the modes of narrower scopes.
     ReadOnlyOverride,
-    /// Registrations that bring their ids, without a check of compatibility.
+    /// Accepts only registrations that supply their own ids, and skips the compatibility check.
     Import,
 }
 
@@ -88,7 +88,7 @@ impl Mode {
     /// All modes.
     pub const ALL: [Self; 4] = [Self::ReadWrite, Self::ReadOnly, Self::ReadOnlyOverride, Self::Import];
 
-    /// Its name in the REST API.
+    /// Returns the mode's name in the REST API.
     pub fn name(self) -> &'static str {
         match self {
             Self::ReadWrite => "READWRITE",
@@ -98,20 +98,20 @@ impl Mode {
         }
     }
 
-    /// Whether it refuses changes.
+    /// Returns whether the mode rejects changes.
     pub fn is_read_only(self) -> bool {
         matches!(self, Self::ReadOnly | Self::ReadOnlyOverride)
     }
 }
 
-/// The settings of a subject or a context. None stands for what is inherited.
+/// The settings of a subject or a context. A setting that is `None` is inherited from the enclosing scope.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The compatibility level.
     pub level: Option<Level>,
-    /// Whether schemas are normalized, also if a request does not ask for it.
+    /// Whether schemas are normalized even if the request does not ask for it.
     pub normalize: Option<bool>,
-    /// The mode.
+    /// The mode: read-write, read-only or import.
     pub mode: Option<Mode>,
     /// Whether the compatibility policy is `LENIENT`, and not `STRICT`.
     pub lenient: Option<bool>,

@@ -1,5 +1,5 @@
-//! Snapshots: a pair for the revision, and one for each edit that rebuilds the state. A key starts with its edit's tag, so contents and ids
-//! come before the versions that need them.
+//! Snapshots of the registry: one key-value pair for the revision, and one for each edit that is needed to rebuild the state. A key starts
+//! with its edit's tag, so contents and ids sort before the versions that depend on them.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::{
 const REVISION_KEY: &[u8] = &[0];
 
 impl Registry {
-    /// The whole state as pairs with sorted, unique keys; none for a registry that was never changed.
+    /// Returns the complete state as pairs with sorted, unique keys. A registry that was never changed has no pairs.
     pub fn snapshot(&self) -> Vec<Pair> {
         if self.revision() == 0 {
             return Vec::new();
@@ -24,7 +24,7 @@ impl Registry {
         use_format_level(FormatLevel::SCHEMA_REGISTRY);
         let contents = self.0.contents.values().cloned().map(Edit::Content);
         let versions =
-            self.0.versions.iter().map(|((subject, _), version)| Edit::of_version(subject, version));
+            self.0.versions.iter().map(|((subject, _), version)| Edit::from_version(subject, version));
         let edits = contents.chain(self.id_edits()).chain(versions).chain(self.settings_edits());
         let edits = edits.chain(self.guid_edits());
         let pairs = edits.filter_map(|edit| Some((key(&edit)?.into(), to_bytes(&edit).into())));
@@ -32,10 +32,10 @@ impl Registry {
         std::iter::once(revision).chain(pairs).collect()
     }
 
-    /// Takes a pair of a snapshot back in. Pairs come in the order of their keys.
+    /// Restores one pair of a snapshot. Pairs must be passed in key order.
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the pair is malformed, or depends on a pair that is missing.
     pub fn restore(&mut self, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
         let state = Arc::make_mut(&mut self.0);
         if key == REVISION_KEY {
@@ -49,27 +49,28 @@ impl Registry {
         state.apply(&edit)
     }
 
-    /// The edits that bind all ids, in order.
+    /// Returns an `Id` edit for every id ever assigned, sorted by context and id.
     pub(crate) fn id_edits(&self) -> impl DoubleEndedIterator<Item = Edit> {
         self.0.ids.iter().flat_map(|(context, ids)| {
             ids.iter().map(|(&id, &guid)| Edit::Id { context: context.to_string(), id, guid })
         })
     }
 
-    /// The edits that bind all imported GUIDs, in order.
+    /// Returns an `ImportedGuid` edit for every imported GUID, sorted by context and id.
     pub(crate) fn guid_edits(&self) -> impl Iterator<Item = Edit> {
         self.0.imported_guids.iter().flat_map(|(context, ids)| {
             ids.iter().map(|(&id, &guid)| Edit::ImportedGuid { context: context.to_string(), id, guid })
         })
     }
 
-    /// The edits that make all settings, in order.
+    /// Returns a `Settings` edit for every scope that has settings, sorted by scope.
     pub(crate) fn settings_edits(&self) -> impl Iterator<Item = Edit> {
         self.0.settings.iter().map(|(scope, &settings)| Edit::Settings { scope: scope.to_string(), settings })
     }
 }
 
-/// The key of an edit that adds something. Names have no byte 0 and numbers no sign, so keys sort as the state's maps do.
+/// Returns the snapshot key of an edit, or `None` for a deletion. Names contain no zero byte and numbers are not negative, so the keys sort
+/// in the same order as the state's maps.
 fn key(edit: &Edit) -> Option<Vec<u8>> {
     Some(match edit {
         Edit::Content(content) => [&[1][..], &content.guid()].concat(),

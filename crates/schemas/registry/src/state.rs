@@ -1,5 +1,5 @@
-//! The state, its indexes, and how edits change them. All names are qualified. Apart from listings, a call costs a few searches in ordered
-//! maps, plus at most the versions of one subject or of one content.
+//! The registry's state, its indexes, and the application of edits. All subject names are qualified. Except for listings, a call costs a
+//! few lookups in ordered maps, plus at most a scan of the versions of one subject or of one schema.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -14,12 +14,13 @@ use crate::{
 };
 
 type Name = Arc<str>;
-/// A subject and a version's number.
+/// A subject and a version number.
 type VersionKey = (Name, i32);
-/// A content, whether the subject's name has a context, the subject, and a version's number. A content's uses in one context are adjacent.
+/// The key of the `uses` index: a schema's GUID, whether the subject has a context prefix, the subject, and the version number. In this
+/// order, the uses of a schema within one context are adjacent.
 type UseKey = (Guid, bool, Name, i32);
 
-/// The registry's state. Cloning shares everything.
+/// The registry's state. Cloning is cheap, because clones share all data.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Registry(pub(crate) Arc<State>);
 
@@ -27,60 +28,60 @@ pub struct Registry(pub(crate) Arc<State>);
 pub(crate) struct State {
     pub(crate) revision: u64,
     pub(crate) contents: OrdMap<Guid, Arc<Content>>,
-    /// For each context, every id that was ever given.
+    /// For each context, every id that was ever assigned, with the GUID of its schema.
     pub(crate) ids: OrdMap<Name, OrdMap<i32, Guid>>,
     /// For each context, the GUIDs that ids were imported with.
     pub(crate) imported_guids: OrdMap<Name, OrdMap<i32, Guid>>,
-    /// For each imported GUID, its content's own.
+    /// Maps each imported GUID to the own GUID of its schema.
     pub(crate) own_guids: OrdMap<Guid, Guid>,
     pub(crate) versions: OrdMap<VersionKey, Version>,
     pub(crate) settings: OrdMap<Name, Settings>,
-    /// For each subject with versions, how many are not deleted.
+    /// For each subject that has versions, the number of versions that are not soft-deleted.
     subjects: OrdMap<Name, u32>,
-    /// The id of each version, and whether it is deleted.
+    /// An index of the versions by schema. The value is the version's schema id, and whether the version is soft-deleted.
     uses: OrdMap<UseKey, (i32, bool)>,
-    /// A version, and one that refers to it.
+    /// The reverse index of references, as pairs of a referenced version and a version that references it.
     referrers: OrdSet<(VersionKey, VersionKey)>,
     counts: Counts,
 }
 
-/// How much a registry holds.
+/// The number of subjects and schemas in a registry, and the size of the schemas.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Subjects with a version that is not deleted.
+    /// The number of subjects that have a version that is not soft-deleted.
     pub subjects: u64,
-    /// Schemas with an id.
+    /// The number of distinct stored schemas.
     pub schemas: u64,
-    /// The bytes of their texts.
+    /// The total size of the stored schemas' texts, in bytes.
     pub bytes: u64,
 }
 
-/// A version that has a certain content.
+/// A version of a subject that uses a given schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Use<'a> {
-    /// Its subject.
+pub struct SchemaUse<'a> {
+    /// The qualified name of the subject.
     pub subject: &'a str,
-    /// Its number.
+    /// The version number.
     pub version: i32,
-    /// The content's id there.
+    /// The schema's id in the subject's context.
     pub id: i32,
-    /// Whether it is soft-deleted.
+    /// Whether the version is soft-deleted.
     pub deleted: bool,
 }
 
 impl Registry {
-    /// How many changes were replayed. An image with a higher revision knows all that one with a lower revision knows.
+    /// Returns the number of changes that were replayed. An image with a higher revision includes all changes of one with a lower revision.
     pub fn revision(&self) -> u64 {
         self.0.revision
     }
 
-    /// How much it holds, in constant time.
+    /// Returns the counts of subjects, schemas and bytes, in constant time.
     pub fn counts(&self) -> Counts {
         self.0.counts
     }
 
-    /// Changes the state, and raises the revision by one. A salvage replays the changes after lost ones: an edit that needs something
-    /// lost has no effect.
+    /// Applies a change, and increments the revision. A salvage replays the changes that follow lost ones, so an edit that depends on lost
+    /// data is skipped.
     pub fn replay(&mut self, change: &Change) {
         let state = Arc::make_mut(&mut self.0);
         state.revision += 1;
@@ -89,60 +90,61 @@ impl Registry {
         }
     }
 
-    /// The content whose own GUID this is, if a version has it.
+    /// Returns the schema whose own GUID is `guid`, if any version uses it.
     pub fn content(&self, guid: &Guid) -> Option<&Arc<Content>> {
         self.0.contents.get(guid)
     }
 
-    /// The content that an id names, or named until its last version was removed.
+    /// Returns the own GUID of the schema that `id` is bound to. The binding remains after the schema's last version is removed.
     pub fn guid_of(&self, context: &str, id: i32) -> Option<Guid> {
         self.0.ids.get(context)?.get(&id).copied()
     }
 
-    /// The highest id that a context ever gave; 0 if it gave none.
+    /// Returns the highest id ever assigned in `context`, or 0 if there is none.
     pub fn id_max(&self, context: &str) -> i32 {
         self.0.ids.get(context).and_then(OrdMap::get_max).map_or(0, |(id, _)| *id)
     }
 
-    /// The contexts that ever gave an id, in order.
+    /// Returns the contexts in which an id was ever assigned, sorted by name.
     pub fn contexts(&self) -> impl Iterator<Item = &str> {
         self.0.ids.keys().map(|context| &**context)
     }
 
-    /// The subjects whose qualified names start with `prefix`, in order, and whether each has a version that is not deleted.
+    /// Returns the subjects whose qualified names start with `prefix`, sorted by name. The flag is true if the subject has a version that
+    /// is not soft-deleted.
     pub fn subjects<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, bool)> {
         let from = self.0.subjects.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
         from.map(|(name, live)| (&**name, *live > 0)).take_while(move |(name, _)| name.starts_with(prefix))
     }
 
-    /// Those of [`Self::subjects`] that are in the context of `prefix`.
+    /// Like [`Self::subjects`], but returns only subjects in the same context as `prefix`.
     pub fn subjects_in<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, bool)> {
         self.subjects(prefix).filter(move |(name, _)| split(name).0 == split(prefix).0)
     }
 
-    /// Whether a subject has a version; with `deleted`, a soft-deleted one counts.
-    pub fn has_subject(&self, subject: &str, deleted: bool) -> bool {
-        self.0.subjects.get(subject).is_some_and(|live| deleted || *live > 0)
+    /// Returns whether `subject` has a version. Soft-deleted versions count only if `include_deleted` is true.
+    pub fn has_subject(&self, subject: &str, include_deleted: bool) -> bool {
+        self.0.subjects.get(subject).is_some_and(|live| include_deleted || *live > 0)
     }
 
-    /// A subject's versions, also the soft-deleted ones, the oldest first.
+    /// Returns a subject's versions, including soft-deleted ones, oldest first.
     pub fn versions<'a>(&'a self, subject: &str) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
-        let name = self.0.name(subject);
+        let name = self.0.subject_key(subject);
         self.0.versions.range((name.clone(), 0)..=(name, i32::MAX)).map(|(_, version)| version)
     }
 
-    /// A version, also a soft-deleted one.
+    /// Returns a version of a subject, even if it is soft-deleted.
     pub fn version(&self, subject: &str, number: i32) -> Option<&Version> {
-        self.0.versions.get(&(self.0.name(subject), number))
+        self.0.versions.get(&(self.0.subject_key(subject), number))
     }
 
-    /// The newest version that is not deleted.
+    /// Returns the subject's newest version that is not soft-deleted.
     pub fn latest(&self, subject: &str) -> Option<&Version> {
         self.versions(subject).rfind(|version| !version.deleted)
     }
 
-    /// The versions that a new one must be compatible with at `level`, the newest first.
-    pub fn to_check<'a>(
+    /// Returns the versions that a new schema must be compatible with at `level`, newest first.
+    pub fn versions_to_check<'a>(
         &'a self,
         subject: &str,
         level: Level,
@@ -151,89 +153,91 @@ impl Registry {
         self.versions(subject).rev().filter(|version| !version.deleted).take(count)
     }
 
-    /// The versions with a content, by context, subject and number.
-    pub fn uses(&self, guid: Guid) -> impl Iterator<Item = Use<'_>> {
+    /// Returns all versions that use the schema `guid`, sorted by context, subject and version number.
+    pub fn uses(&self, guid: Guid) -> impl Iterator<Item = SchemaUse<'_>> {
         self.0.uses_from(guid, Name::default())
     }
 
-    /// Those of [`Self::uses`] in one context.
-    pub fn uses_in<'a>(&'a self, guid: Guid, context: &'a str) -> impl Iterator<Item = Use<'a>> {
+    /// Like [`Self::uses`], but returns only the versions in `context`.
+    pub fn uses_in_context<'a>(&'a self, guid: Guid, context: &'a str) -> impl Iterator<Item = SchemaUse<'a>> {
         let from = if context.is_empty() { Name::default() } else { context.into() };
         self.0.uses_from(guid, from).take_while(move |found| split(found.subject).0 == context)
     }
 
-    /// Those of [`Self::uses`] in one subject.
-    pub fn uses_by<'a>(&'a self, guid: Guid, subject: &'a str) -> impl Iterator<Item = Use<'a>> {
-        self.0.uses_from(guid, self.0.name(subject)).take_while(move |found| found.subject == subject)
+    /// Like [`Self::uses`], but returns only the versions of `subject`.
+    pub fn uses_in_subject<'a>(&'a self, guid: Guid, subject: &'a str) -> impl Iterator<Item = SchemaUse<'a>> {
+        self.0.uses_from(guid, self.0.subject_key(subject)).take_while(move |found| found.subject == subject)
     }
 
-    /// The versions that refer to a version, also the soft-deleted ones, each with its subject.
+    /// Returns the versions that reference the given version, including soft-deleted ones, each with its subject.
     pub fn referrers<'a>(
         &'a self,
         subject: &str,
         number: i32,
     ) -> impl Iterator<Item = (&'a str, &'a Version)> + use<'a> {
-        let target = (self.0.name(subject), number);
+        let target = (self.0.subject_key(subject), number);
         let from = self.0.referrers.range((target.clone(), (Name::default(), 0))..);
         from.take_while(move |(to, _)| *to == target)
             .filter_map(|(_, referrer)| Some((&*referrer.0, self.0.versions.get(referrer)?)))
     }
 
-    /// Whether all versions that `content` refers to from `context` are what it takes them for. With `deleted`, they may be soft-deleted.
-    pub(crate) fn has_references(&self, context: &str, content: &Content, deleted: bool) -> bool {
-        content.references.iter().all(|to| {
-            let target = self.version(&qualify(context, &to.subject), to.version);
-            target.is_some_and(|target| target.content.guid() == to.guid && (deleted || !target.deleted))
+    /// Returns whether every reference of `content`, resolved in `context`, points to an existing version with the expected GUID.
+    /// Soft-deleted versions count only if `include_deleted` is true.
+    pub(crate) fn references_resolve(&self, context: &str, content: &Content, include_deleted: bool) -> bool {
+        content.references.iter().all(|reference| {
+            let target = self.version(&qualify(context, &reference.subject), reference.version);
+            target.is_some_and(|target| target.content.guid() == reference.guid && (include_deleted || !target.deleted))
         })
     }
 
-    /// What is set for exactly this scope.
+    /// Returns the settings of exactly this scope, without inherited values.
     pub fn settings(&self, scope: &str) -> Settings {
         self.0.settings.get(scope).copied().unwrap_or_default()
     }
 
-    /// The compatibility level that applies to a scope.
+    /// Returns the effective compatibility level of a scope, which may be inherited.
     pub fn level(&self, scope: &str) -> Level {
-        self.inherited(scope).iter().find_map(|settings| settings.level).unwrap_or_default()
+        self.settings_chain(scope).iter().find_map(|settings| settings.level).unwrap_or_default()
     }
 
-    /// Whether schemas are normalized in a scope; None if nothing says so.
+    /// Returns the effective `normalize` setting of a scope, or `None` if neither it nor an enclosing scope sets one.
     pub fn normalize(&self, scope: &str) -> Option<bool> {
-        self.inherited(scope).iter().find_map(|settings| settings.normalize)
+        self.settings_chain(scope).iter().find_map(|settings| settings.normalize)
     }
 
-    /// Whether the compatibility policy of a scope is lenient; None if nothing says so.
+    /// Returns whether a scope's effective compatibility policy is lenient, or `None` if neither it nor an enclosing scope sets a policy.
     pub fn lenient(&self, scope: &str) -> Option<bool> {
-        self.inherited(scope).iter().find_map(|settings| settings.lenient)
+        self.settings_chain(scope).iter().find_map(|settings| settings.lenient)
     }
 
-    /// The mode that applies to a scope.
+    /// Returns the effective mode of a scope, which may be inherited or overridden by an enclosing scope.
     pub fn mode(&self, scope: &str) -> Mode {
-        let modes = self.inherited(scope).map(|settings| settings.mode);
+        let modes = self.settings_chain(scope).map(|settings| settings.mode);
         match modes.contains(&Some(Mode::ReadOnlyOverride)) {
             true => Mode::ReadOnlyOverride,
             false => modes.into_iter().flatten().next().unwrap_or_default(),
         }
     }
 
-    /// The settings that bear on a scope, the narrowest first.
-    fn inherited(&self, scope: &str) -> [Settings; 3] {
+    /// Returns the settings of the scope itself, of its context, and of the global context, in that order.
+    fn settings_chain(&self, scope: &str) -> [Settings; 3] {
         [scope, split(scope).0, GLOBAL].map(|scope| self.settings(scope))
     }
 }
 
 impl State {
-    /// A subject's name as a key; the one that the maps share, if it has versions.
-    fn name(&self, subject: &str) -> Name {
+    /// Returns a subject's name as a map key. If the subject has versions, this reuses the allocation that the maps share.
+    fn subject_key(&self, subject: &str) -> Name {
         self.subjects.get_key_value(subject).map_or_else(|| subject.into(), |(name, _)| name.clone())
     }
 
-    fn uses_from(&self, guid: Guid, subject: Name) -> impl Iterator<Item = Use<'_>> {
+    fn uses_from(&self, guid: Guid, subject: Name) -> impl Iterator<Item = SchemaUse<'_>> {
         let from = self.uses.range(use_key(guid, subject, 0)..).take_while(move |(key, _)| key.0 == guid);
-        from.map(|((_, _, subject, version), &(id, deleted))| Use { subject, version: *version, id, deleted })
+        from.map(|((_, _, subject, version), &(id, deleted))| SchemaUse { subject, version: *version, id, deleted })
     }
 
-    /// An edit that fails changes nothing. A salvage skips the pairs that fail with [`Corrupt::MissingReferent`].
+    /// Applies one edit. An edit that fails changes nothing. A salvage skips the snapshot pairs that fail with
+    /// [`Corrupt::MissingReferent`].
     pub(crate) fn apply(&mut self, edit: &Edit) -> Result<(), Corrupt> {
         match edit {
             Edit::Content(content) => {
@@ -256,13 +260,13 @@ impl State {
                 let guid = self.ids.get(split(subject).0).and_then(|ids| ids.get(&id));
                 let content = guid.and_then(|guid| self.contents.get(guid)).cloned();
                 let content = content.ok_or(Corrupt("a version of a schema that is not there"))?;
-                let name = self.name(subject);
-                // The number is taken only if the removal of that version was lost.
+                let name = self.subject_key(subject);
+                // The version number can belong to another schema only if the change that removed that version was lost.
                 let old = self.versions.get(&(name.clone(), number));
                 if old.is_some_and(|old| old.content.guid() != content.guid()) {
                     self.delete(&name, number, true);
                 }
-                self.set(name, Version { number, id, deleted, created_ms, content });
+                self.set_version(name, Version { number, id, deleted, created_ms, content });
             }
             Edit::Settings { scope, settings } if *settings == Settings::default() => {
                 self.settings.remove(scope.as_str());
@@ -271,16 +275,16 @@ impl State {
                 self.settings.insert(scope.as_str().into(), *settings);
             }
             Edit::Delete { subject, numbers, permanent } => {
-                let name = self.name(subject);
+                let name = self.subject_key(subject);
                 numbers.iter().for_each(|number| self.delete(&name, *number, *permanent));
             }
         }
         Ok(())
     }
 
-    /// Adds a version, or replaces one with the same content.
-    fn set(&mut self, subject: Name, version: Version) {
-        for link in self.links(&subject, &version) {
+    /// Adds a version, or replaces a version that has the same schema, and updates the indexes.
+    fn set_version(&mut self, subject: Name, version: Version) {
+        for link in self.referrer_entries(&subject, &version) {
             self.referrers.insert(link);
         }
         let (number, is_live) = (version.number, !version.deleted);
@@ -293,18 +297,18 @@ impl State {
         self.counts.subjects += u64::from(*live > 0);
     }
 
-    /// Marks a version as deleted, or removes it, if it exists.
+    /// Soft-deletes a version, or removes it if `permanent` is true. Does nothing if the version does not exist.
     fn delete(&mut self, subject: &Name, number: i32, permanent: bool) {
         let Some(version) = self.versions.get(&(subject.clone(), number)).cloned() else { return };
-        self.set(subject.clone(), Version { deleted: true, ..version.clone() });
+        self.set_version(subject.clone(), Version { deleted: true, ..version.clone() });
         if permanent {
             self.remove(subject, &version);
         }
     }
 
-    /// Removes a soft-deleted version, and its subject and content if nothing else has them.
+    /// Removes a soft-deleted version. Also removes its subject and its schema if no other version uses them.
     fn remove(&mut self, subject: &Name, version: &Version) {
-        for link in self.links(subject, version) {
+        for link in self.referrer_entries(subject, version) {
             self.referrers.remove(&link);
         }
         let guid = version.content.guid();
@@ -320,10 +324,10 @@ impl State {
         }
     }
 
-    /// A version's entries in `referrers`.
-    fn links(&self, subject: &Name, version: &Version) -> Vec<(VersionKey, VersionKey)> {
+    /// Returns the entries of the `referrers` index for the references that `version` makes.
+    fn referrer_entries(&self, subject: &Name, version: &Version) -> Vec<(VersionKey, VersionKey)> {
         let targets = version.content.references.iter();
-        let targets = targets.map(|to| (self.name(&qualify(split(subject).0, &to.subject)), to.version));
+        let targets = targets.map(|reference| (self.subject_key(&qualify(split(subject).0, &reference.subject)), reference.version));
         targets.map(|target| (target, (subject.clone(), version.number))).collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_registry::{Basis, Command, Content, Registration, Wanted};
+use klamm_registry::{Preconditions, Command, Content, Registration, RequestedVersion};
 use klamm_registry_api::has_schema;
 use klamm_schema::SchemaId;
 use serde_json::{Value, json};
@@ -100,9 +100,9 @@ fn a_schema_with_the_fingerprint_of_another_release_is_found() {
             content: Arc::new(content),
             id: None,
             guid: None,
-            version: Wanted::Any,
+            version: RequestedVersion::Any,
             now_ms: 0,
-            basis: Basis::default(),
+            preconditions: Preconditions::default(),
         };
         decide(&mut b.controller.lock(), &Command::Register(registration));
         assert_eq!(b.ok("POST /subjects/a", &record("x"))["guid"], "07070707-0707-0707-0707-070707070707");

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use klamm_registry::{
-    Basis, Change, Command, Content, Deletion, Format, Level, Outcome, PayloadReader, Registration, Registry,
-    Wanted,
+    Preconditions, Change, Command, Content, Deletion, Format, Level, Outcome, PayloadReader, Registration, Registry,
+    RequestedVersion,
 };
 use serde_json::json;
 
@@ -25,9 +25,9 @@ fn registration(subject: &str, seed: u8, text: String) -> Command {
         content: Arc::new(content),
         id: None,
         guid: None,
-        version: Wanted::Any,
+        version: RequestedVersion::Any,
         now_ms: 9,
-        basis: Basis::default(),
+        preconditions: Preconditions::default(),
     })
 }
 
@@ -102,7 +102,7 @@ fn a_damaged_piece_is_refused_or_leaves_a_whole_state() {
 fn a_salvage_replays_the_changes_after_a_lost_one() {
     let add = |subject, seed| match registration(subject, seed, "{}".into()) {
         Command::Register(new) => {
-            Command::Register(Registration { basis: Basis { level: Level::None, ..new.basis }, ..new })
+            Command::Register(Registration { preconditions: Preconditions { level: Level::None, ..new.preconditions }, ..new })
         }
         other => other,
     };

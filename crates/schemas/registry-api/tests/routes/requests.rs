@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_registry::{Basis, Command, Content, Format, Registration, Wanted};
+use klamm_registry::{Preconditions, Command, Content, Format, Registration, RequestedVersion};
 use klamm_registry_api::BODY_BYTES_MAX;
 use klamm_schema::limits::SCHEMA_BYTES_MAX;
 use serde_json::json;
@@ -102,9 +102,9 @@ fn a_listing_that_is_too_large_is_read_in_pages() {
             content: content.clone(),
             id: None,
             guid: None,
-            version: Wanted::Any,
+            version: RequestedVersion::Any,
             now_ms: 0,
-            basis: Basis::default(),
+            preconditions: Preconditions::default(),
         }));
         state.replay(&change.unwrap());
     }
