@@ -28,9 +28,9 @@ use crate::{
 };
 
 #[derive(Default)]
-pub(crate) struct Catalog(PostgresCompatibilityParser);
+pub(crate) struct PostgresDialect(PostgresCompatibilityParser);
 
-impl Dialect for Catalog {
+impl Dialect for PostgresDialect {
     fn prepare(&self, context: &SessionContext, caller: &Caller) -> Result<()> {
         // `setup_pg_catalog` replaces the session's type planner with its own, so save ours and chain the two.
         let session_planner = SessionStateBuilder::new_from_existing(context.state()).type_planner().take();

@@ -36,7 +36,7 @@ pub(crate) type RawValue = Option<Vec<u8>>;
 /// The reason why values cannot be decoded as the type in which they were sent.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ValueError {
-    #[error("Klamm lacks this type; send a text")]
+    #[error("Klamm does not support this type; send the value as text")]
     UnsupportedType,
     #[error(transparent)]
     Malformed(#[from] MalformedValue),

@@ -41,7 +41,7 @@ use klamm_tls::Acceptor;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 
-use self::{catalog::Catalog, conversation::QueryHandler, wire::user_error};
+use self::{catalog::PostgresDialect, conversation::QueryHandler, wire::user_error};
 
 /// The maximum number of concurrent connections. Further clients wait to be accepted.
 const CONNECTIONS_MAX: usize = 500;
@@ -59,7 +59,7 @@ struct Server {
     database: Arc<Database>,
     tls: Option<Arc<Acceptor>>,
     env: Env,
-    dialect: Arc<Catalog>,
+    dialect: Arc<PostgresDialect>,
     /// The cancellation signal of each connection, keyed by the process id and secret that a CancelRequest must present.
     cancel_signals: Mutex<BTreeMap<(i32, i32), Weak<Notify>>>,
 }
@@ -118,7 +118,7 @@ impl Server {
             wire.output.send_error("FATAL", user_error("28000", expired.to_string())).await
         };
         if let Err(error) = served.await {
-            tracing::debug!(%error, %peer, "a PostgreSQL connection broke off");
+            tracing::debug!(%error, %peer, "a PostgreSQL connection closed with an error");
         }
     }
 }

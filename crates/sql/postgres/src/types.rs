@@ -88,8 +88,8 @@ pub(crate) fn sql_name(data_type: &DataType) -> String {
 /// Returns the Arrow type that a parameter of `pg_type` is decoded to, or `None` if it is not supported. The actual precision and scale of
 /// a `numeric` depend on its value.
 pub(crate) fn arrow_type(pg_type: &Type) -> Option<DataType> {
-    if let Some(element_type) = &element_type(pg_type) {
-        return Some(DataType::new_list(arrow_type(element_type)?, true));
+    if let Some(element) = &element_type(pg_type) {
+        return Some(DataType::new_list(arrow_type(element)?, true));
     }
     Some(match *pg_type {
         Type::BOOL => DataType::Boolean,
@@ -123,7 +123,7 @@ pub(crate) fn binary_flags(codes: &[i16], count: usize) -> PgWireResult<Vec<bool
     match codes {
         [] | [_] => Ok(vec![codes == [1]; count]),
         _ if codes.len() == count => Ok(codes.iter().map(|code| *code == 1).collect()),
-        _ => Err(user_error("08P01", "the number of formats is not that of the values")),
+        _ => Err(user_error("08P01", "the number of format codes does not match the number of values")),
     }
 }
 

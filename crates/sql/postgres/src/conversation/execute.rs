@@ -104,7 +104,7 @@ impl QueryHandler {
                 rows.column_by_name("count").and_then(|counts| counts.as_primitive_opt::<UInt64Type>());
             count += counts.into_iter().flatten().flatten().sum::<u64>();
         }
-        output.complete_command(&command_tag(count), result.warnings()).await
+        output.complete_command(&format_tag(count), result.warnings()).await
     }
 
     async fn start_copy(&mut self, CopyStatement { query, target, layout }: &CopyStatement, output: &mut Output) -> PgWireResult<()> {
