@@ -1,4 +1,5 @@
-//! The routes of Confluent's API. Nothing is parsed or cached here. Where Karapace or Redpanda lack a route, the call does without it.
+//! Calls to the routes of Confluent's REST API. Schemas are neither parsed nor cached here. If Karapace or Redpanda lacks a route, the call
+//! falls back to working without it.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -13,7 +14,7 @@ use serde_json::{Map, Value, json};
 use tokio::task::JoinSet;
 
 use crate::{
-    error::{Error, found, offered},
+    error::{Error, none_if_not_found, none_if_missing_or_unsupported},
     rights::Permissions,
     subject::{context_prefix, escaped},
     transport::Transport,
@@ -21,17 +22,17 @@ use crate::{
 };
 
 const IN_FLIGHT_MAX: usize = 8;
-/// Ends a list whose pages never do.
+/// The maximum number of pages in one listing, in case a registry never stops returning new items.
 const PAGES_MAX: usize = 1000;
-/// The entries of a page that has the texts of schemas.
-const PAGE_SCHEMAS: usize = 1000;
+/// The page size for listings that include schema texts.
+const SCHEMAS_PER_PAGE: usize = 1000;
 
 /// A setting of a subject, a context, or the whole registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Setting {
-    /// The compatibility level, and what else `/config` has.
+    /// The compatibility level and the other settings under `/config`.
     Config,
-    /// The mode.
+    /// The mode under `/mode`, such as `READWRITE` or `IMPORT`.
     Mode,
 }
 
@@ -45,17 +46,17 @@ impl Setting {
     }
 }
 
-/// The routes of one registry. Each call fails if the registry does not respond, or refuses.
+/// A client for the REST routes of one registry. Each call fails if the registry does not respond, or responds with an error.
 #[derive(Debug, Clone)]
 pub struct Api(pub(crate) Arc<Transport>, pub(crate) Option<Permissions>);
 
-/// A version that has a schema.
+/// An item in the response of `/schemas/ids/{id}/versions`: a version that uses the schema.
 #[derive(Deserialize)]
-struct Use {
+struct SchemaUse {
     subject: String,
 }
 
-/// An id that a GUID has.
+/// An item in the response of `/schemas/guids/{guid}/ids`: the schema's id in one context.
 #[derive(Deserialize)]
 struct IdInContext {
     context: String,
@@ -80,8 +81,9 @@ impl Api {
         self.0.call::<IgnoredAny>(Method::DELETE, target, Bytes::new()).await.map(drop)
     }
 
-    /// All pages of a list. A registry may cut it at a limit of its own, or know no offsets: it ends with a page that has nothing new.
-    async fn pages<T: DeserializeOwned + Ord>(&self, target: &str) -> Result<BTreeSet<T>, Error> {
+    /// Fetches all pages of a listing. A registry may apply its own page limit or ignore `offset`, so paging stops at the first page
+    /// without new items.
+    async fn get_all_pages<T: DeserializeOwned + Ord>(&self, target: &str) -> Result<BTreeSet<T>, Error> {
         let (mut all, mut offset) = (BTreeSet::new(), 0);
         for _ in 0..PAGES_MAX {
             let page: Vec<T> = self.get(&format!("{target}&offset={offset}")).await?;
@@ -95,7 +97,7 @@ impl Api {
         Err(Error::Unavailable(format!("a list of {self} has more than {PAGES_MAX} pages")))
     }
 
-    /// Calls the registry for each subject, for several at a time. The results are in the order of the subjects.
+    /// Runs `call` for each subject, with several calls in flight at a time. The results are in the order of `subjects`.
     pub async fn for_each<T, F>(
         &self,
         subjects: &[String],
@@ -119,41 +121,42 @@ impl Api {
         Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 
-    /// The prefixes of the contexts besides the default one.
+    /// Returns the prefixes of all contexts except the default context.
     pub(crate) async fn contexts(&self) -> Result<Vec<String>, Error> {
-        let names: Vec<String> = offered(self.get("/contexts").await)?.unwrap_or_default();
+        let names: Vec<String> = none_if_missing_or_unsupported(self.get("/contexts").await)?.unwrap_or_default();
         Ok(names.iter().map(|name| context_prefix(name)).filter(|prefix| !prefix.is_empty()).collect())
     }
 
-    /// The parameter that extends a list to all contexts. A registry without contexts would take it for a part of a name.
-    async fn in_all_contexts(&self) -> Result<&'static str, Error> {
+    /// Returns the query parameter that extends a listing to all contexts. It is empty if there are no other contexts, because a registry
+    /// without support for contexts would treat the wildcard as a part of a name.
+    async fn all_contexts_parameter(&self) -> Result<&'static str, Error> {
         Ok(if self.contexts().await?.is_empty() { "" } else { "&subjectPrefix=%3A%2A%3A" })
     }
 
-    /// The subjects of all contexts, sorted; if `deleted`, also those that are soft-deleted.
-    pub async fn subjects(&self, deleted: bool) -> Result<Vec<String>, Error> {
-        let wildcard = self.in_all_contexts().await?;
-        Ok(self.pages(&format!("/subjects?deleted={deleted}{wildcard}")).await?.into_iter().collect())
+    /// Returns the sorted subjects of all contexts. Soft-deleted subjects are included if `include_deleted` is true.
+    pub async fn subjects(&self, include_deleted: bool) -> Result<Vec<String>, Error> {
+        let wildcard = self.all_contexts_parameter().await?;
+        Ok(self.get_all_pages(&format!("/subjects?deleted={include_deleted}{wildcard}")).await?.into_iter().collect())
     }
 
-    /// The ids and GUIDs of all schemas, in whichever context.
+    /// Returns the ids and GUIDs of all schemas in all contexts.
     pub(crate) async fn ids(&self) -> Result<Vec<SchemaId>, Error> {
-        let wildcard = self.in_all_contexts().await?;
+        let wildcard = self.all_contexts_parameter().await?;
         let all: BTreeSet<ListedSchema> =
-            self.pages(&format!("/schemas?deleted=true&limit={PAGE_SCHEMAS}{wildcard}")).await?;
-        let guids = all.iter().filter_map(|one| one.guid.as_ref()?.parse().ok()).map(SchemaId::Guid);
-        Ok(all.iter().map(|one| SchemaId::Id(one.id)).chain(guids).collect())
+            self.get_all_pages(&format!("/schemas?deleted=true&limit={SCHEMAS_PER_PAGE}{wildcard}")).await?;
+        let guids = all.iter().filter_map(|schema| schema.guid.as_ref()?.parse().ok()).map(SchemaId::Guid);
+        Ok(all.iter().map(|schema| SchemaId::Id(schema.id)).chain(guids).collect())
     }
 
-    /// The schema with an id of this context, which is a prefix such as `:.east:`, or empty.
+    /// Fetches the schema `id` in `context`, which is a prefix such as `:.east:`, or empty for the default context.
     pub(crate) async fn definition(&self, context: &str, id: SchemaId) -> Result<Option<Definition>, Error> {
         let definition: Option<Definition> = match id {
-            SchemaId::Guid(guid) => offered(self.get(&format!("/schemas/guids/{guid}")).await),
+            SchemaId::Guid(guid) => none_if_missing_or_unsupported(self.get(&format!("/schemas/guids/{guid}")).await),
             SchemaId::Id(..0) => Ok(None),
-            // Some registries demand that the schema is one of a named subject's, and that of a record need not be.
-            SchemaId::Id(id) if context.is_empty() => found(self.get(&format!("/schemas/ids/{id}")).await),
+            // Omit the `subject` parameter: some registries require the schema to belong to that subject, and a record's schema need not.
+            SchemaId::Id(id) if context.is_empty() => none_if_not_found(self.get(&format!("/schemas/ids/{id}")).await),
             SchemaId::Id(id) => {
-                found(self.get(&format!("/schemas/ids/{id}?subject={}", escaped(context))).await)
+                none_if_not_found(self.get(&format!("/schemas/ids/{id}?subject={}", escaped(context))).await)
             }
         }?;
         if let (Some(rights), true) = (&self.1, definition.is_some()) {
@@ -162,13 +165,13 @@ impl Api {
         Ok(definition)
     }
 
-    /// The subjects that have a schema, in any context if it is named by a GUID.
+    /// Returns the subjects that use the schema `id`. For a GUID, these may be in any context.
     #[klamm_env::boxed]
     async fn subjects_of(&self, context: &str, id: SchemaId) -> Result<Vec<String>, Error> {
         let ids: Vec<IdInContext> = match id {
             SchemaId::Id(id) => vec![IdInContext { context: context.to_owned(), id }],
             SchemaId::Guid(guid) => {
-                offered(self.get(&format!("/schemas/guids/{guid}/ids")).await)?.unwrap_or_default()
+                none_if_missing_or_unsupported(self.get(&format!("/schemas/guids/{guid}/ids")).await)?.unwrap_or_default()
             }
         };
         let mut subjects = Vec::new();
@@ -178,69 +181,70 @@ impl Api {
             if !context.is_empty() {
                 target = format!("{target}&subject={}", escaped(&context));
             }
-            let uses: Vec<Use> = offered(self.get(&target).await)?.unwrap_or_default();
+            let uses: Vec<SchemaUse> = none_if_missing_or_unsupported(self.get(&target).await)?.unwrap_or_default();
             subjects.extend(uses.into_iter().map(|found| found.subject));
         }
         Ok(subjects)
     }
 
-    /// The schema with an id of a context, such as `.east`; `.` is the default one.
+    /// Fetches the schema `id` in the context with this name, such as `.east`. The default context is `.`.
     pub async fn schema(&self, context: &str, id: SchemaId) -> Result<Option<Definition>, Error> {
         self.definition(&context_prefix(context), id).await
     }
 
-    /// A version, or the latest one; if `deleted`, also one that is soft-deleted.
+    /// Fetches a version of a subject, or the latest version if `version` is `None`. A soft-deleted version is returned only if
+    /// `include_deleted` is true.
     pub async fn version(
         &self,
         subject: &str,
         version: Option<i32>,
-        deleted: bool,
+        include_deleted: bool,
     ) -> Result<Option<SubjectVersion>, Error> {
         if let Some(rights) = &self.1 {
             rights.require_subject(subject)?;
         }
-        found(self.get(&format!("{}?deleted={deleted}", version_target(subject, version))).await)
+        none_if_not_found(self.get(&format!("{}?deleted={include_deleted}", version_target(subject, version))).await)
     }
 
-    async fn numbers(&self, subject: &str, deleted: bool) -> Result<BTreeSet<i32>, Error> {
-        let target = format!("/subjects/{}/versions?deleted={deleted}", escaped(subject));
-        Ok(found(self.get(&target).await)?.unwrap_or_default())
+    async fn version_numbers(&self, subject: &str, include_deleted: bool) -> Result<BTreeSet<i32>, Error> {
+        let target = format!("/subjects/{}/versions?deleted={include_deleted}", escaped(subject));
+        Ok(none_if_not_found(self.get(&target).await)?.unwrap_or_default())
     }
 
-    /// All versions of a subject, the oldest first; if `deleted`, also those that are soft-deleted.
-    pub async fn versions(&self, subject: &str, deleted: bool) -> Result<Vec<SubjectVersion>, Error> {
-        // In this order, a version that is registered meanwhile does not pass for a deleted one.
-        let numbers = self.numbers(subject, deleted).await?;
-        let live = if deleted { self.numbers(subject, false).await? } else { numbers.clone() };
+    /// Fetches all versions of a subject, oldest first. Soft-deleted versions are included if `include_deleted` is true.
+    pub async fn versions(&self, subject: &str, include_deleted: bool) -> Result<Vec<SubjectVersion>, Error> {
+        // List the live versions second, so that a version registered between the two calls is not mistaken for a deleted one.
+        let numbers = self.version_numbers(subject, include_deleted).await?;
+        let live = if include_deleted { self.version_numbers(subject, false).await? } else { numbers.clone() };
         let mut all = Vec::new();
         for number in numbers {
-            let version = self.version(subject, Some(number), deleted).await?;
+            let version = self.version(subject, Some(number), include_deleted).await?;
             let (subject, deleted) = (subject.to_owned(), !live.contains(&number));
             all.extend(version.map(|version| SubjectVersion { subject, deleted, ..version }));
         }
         Ok(all)
     }
 
-    /// Registers a schema, unless the subject has it.
+    /// Registers a schema under `subject`, or returns the existing registration if the subject already has the schema.
     pub async fn register(
         &self,
         subject: &str,
         definition: &Definition,
         normalize: bool,
     ) -> Result<Registered, Error> {
-        // Without the parameter, the subject's configuration decides.
+        // Omit the parameter instead of sending `false`, so that the subject's configuration decides.
         let (subject, query) = (escaped(subject).to_string(), if normalize { "?normalize=true" } else { "" });
         let registered: Registered =
             self.post(&format!("/subjects/{subject}/versions{query}"), json!(definition)).await?;
         if registered.version.is_some() {
             return Ok(registered);
         }
-        // It is registered, even if the caller may not look it up.
+        // The response has no version, so look it up. The registration has succeeded even if the caller may not do the lookup.
         Ok(self.post(&format!("/subjects/{subject}{query}"), json!(definition)).await.unwrap_or(registered))
     }
 
-    /// Registers a version of another registry's, with its number, id and GUID. The subject's mode must be IMPORT.
-    pub(crate) async fn register_copy(&self, version: &SubjectVersion) -> Result<(), Error> {
+    /// Imports a version from another registry, preserving its number, id and GUID. The subject must be in IMPORT mode.
+    pub(crate) async fn import_version(&self, version: &SubjectVersion) -> Result<(), Error> {
         let mut body = json!(version.definition);
         (body["id"], body["version"]) = (version.id.into(), version.version.into());
         if let Some(guid) = &version.guid {
@@ -250,22 +254,23 @@ impl Api {
         self.post::<IgnoredAny>(&target, body).await.map(drop)
     }
 
-    /// Why a schema is incompatible with a version, or else with those that the subject's level names; nothing if it is compatible.
+    /// Tests a schema's compatibility with `version`, or with the versions that the subject's compatibility level selects. Returns the
+    /// reasons for an incompatibility, or an empty list if the schema is compatible.
     pub async fn check(
         &self,
         subject: &str,
         version: Option<i32>,
         definition: &Definition,
     ) -> Result<Vec<String>, Error> {
-        let of_one = format!("/compatibility{}?verbose=true", version_target(subject, version));
-        let of_all = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
+        let one_version_target = format!("/compatibility{}?verbose=true", version_target(subject, version));
+        let all_versions_target = format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
         let verdict = match version {
             Some(_) => None,
-            None => offered(self.post(&of_all, json!(definition)).await)?,
+            None => none_if_missing_or_unsupported(self.post(&all_versions_target, json!(definition)).await)?,
         };
         let verdict: Verdict = match verdict {
             Some(verdict) => verdict,
-            None => self.post(&of_one, json!(definition)).await?,
+            None => self.post(&one_version_target, json!(definition)).await?,
         };
         Ok(match verdict {
             Verdict { is_compatible: true, .. } => Vec::new(),
@@ -276,7 +281,8 @@ impl Api {
         })
     }
 
-    /// Soft-deletes a version, or the whole subject. If `permanent`, it then deletes it for good, also if it was soft-deleted before.
+    /// Soft-deletes a version, or the whole subject if `version` is `None`. If `permanent` is true, then also deletes it permanently, even
+    /// if it was already soft-deleted.
     pub async fn delete(&self, subject: &str, version: Option<i32>, permanent: bool) -> Result<(), Error> {
         let target = match version {
             Some(_) => version_target(subject, version),
@@ -286,12 +292,13 @@ impl Api {
         if !permanent {
             return soft;
         }
-        found(soft)?;
+        none_if_not_found(soft)?;
         self.remove(&format!("{target}?permanent=true")).await
     }
 
-    /// What is set for a subject or a context, or else for the registry. With `inherit`, what applies to it if nothing is.
-    /// The level is under `compatibility`, as [`Self::set`] takes it.
+    /// Returns the configuration or mode of a subject or a context, or of the registry if `subject` is `None`. With `inherit`, a scope
+    /// without its own values returns the inherited ones. The compatibility level is under the key `compatibility`, which [`Self::set`]
+    /// expects.
     pub async fn setting(
         &self,
         setting: Setting,
@@ -300,7 +307,7 @@ impl Api {
     ) -> Result<Option<Map<String, Value>>, Error> {
         let query = if inherit { "?defaultToGlobal=true" } else { "" };
         let mut values: Option<Map<String, Value>> =
-            found(self.get(&(setting.target(subject) + query)).await)?;
+            none_if_not_found(self.get(&(setting.target(subject) + query)).await)?;
         if let Some(values) = &mut values {
             values.retain(|_, value| !value.is_null());
             if let Some(level) = values.remove("compatibilityLevel") {
@@ -310,7 +317,7 @@ impl Api {
         Ok(values)
     }
 
-    /// Changes the values that are named. `force` allows the mode IMPORT where there are schemas.
+    /// Updates the configuration or mode with the fields in `values`. `force` allows IMPORT mode in a scope that already has schemas.
     pub async fn set(
         &self,
         setting: Setting,
@@ -322,9 +329,9 @@ impl Api {
         self.0.call::<IgnoredAny>(Method::PUT, &target, values.to_string().into()).await.map(drop)
     }
 
-    /// Removes what is set, if anything is.
+    /// Removes the configuration or mode of a scope. Succeeds if the scope has none.
     pub async fn unset(&self, setting: Setting, subject: Option<&str>) -> Result<(), Error> {
-        found(self.remove(&setting.target(subject)).await).map(drop)
+        none_if_not_found(self.remove(&setting.target(subject)).await).map(drop)
     }
 }
 

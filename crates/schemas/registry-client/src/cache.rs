@@ -1,8 +1,8 @@
-//! Schemas by id, within a bound on their memory. No I/O.
+//! A memory-bounded cache of schemas by id. It does no I/O.
 //!
-//! An id never changes its schema, so a schema stays until it is evicted. A failed lookup is remembered for [`FAILURE_TTL`]. That does not
-//! help where each record seems to have another id, as binary data does: after [`MISSES_MAX`] such misses, the client lists the ids
-//! that exist, and asks for no others while that list is fresh.
+//! An id always identifies the same schema, so an entry stays valid until it is evicted. A failed lookup is cached for [`FAILURE_TTL`].
+//! That does not help if every record appears to have a different id, as with arbitrary binary data. So after [`MISSES_MAX`] misses, the
+//! client lists the ids that exist, and requests no other ids while that listing is fresh.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -11,20 +11,20 @@ use quick_cache::{Equivalent, Weighter, unsync};
 
 use crate::error::Error;
 
-/// The bytes of the cached schemas' texts, with their references and their compiled patterns.
+/// The cache's capacity in bytes. It counts the schemas' texts, their references' texts and their compiled patterns.
 const BYTES_MAX: u64 = 32 << 20;
-/// What an entry costs besides its texts.
+/// The estimated overhead of a cache entry in addition to its texts.
 const ENTRY_BYTES: usize = 2 << 10;
 const FAILURES_MAX: usize = 4096;
 const FAILURE_TTL: Duration = Duration::from_secs(10);
 const MISSES_MAX: usize = 50;
-/// So many ids above the highest listed one may have been registered since.
+/// The number of ids above the highest listed id that are still looked up, because they may have been registered after the listing.
 const NEW_IDS_MAX: i32 = 100;
 
-/// A context's prefix, and an id.
+/// A context prefix and a schema id.
 type Key = (String, SchemaId);
 
-/// Hashes as [`Key`] does.
+/// A borrowed key for lookups without an allocation. It must hash exactly like [`Key`].
 #[derive(Hash)]
 struct KeyRef<'a>(&'a str, SchemaId);
 
@@ -35,41 +35,41 @@ impl Equivalent<Key> for KeyRef<'_> {
 }
 
 #[derive(Clone)]
-struct ByBytes;
+struct SizeWeighter;
 
-impl Weighter<Key, (Arc<Schema>, usize)> for ByBytes {
+impl Weighter<Key, (Arc<Schema>, usize)> for SizeWeighter {
     fn weight(&self, _: &Key, (schema, bytes): &(Arc<Schema>, usize)) -> u64 {
-        // A heavier entry would not be admitted, and would be fetched for each record.
+        // Cap the weight: the cache would not admit a heavier entry, so the schema would be fetched for every record.
         ((bytes + ENTRY_BYTES + schema.pattern_bytes()) as u64).min(BYTES_MAX * 3 / 4)
     }
 }
 
-/// The ids that existed a moment ago.
-struct Listing {
+/// A recent listing of all schema ids in the registry.
+struct IdListing {
     ids: HashSet<SchemaId>,
     highest: i32,
     expires: Duration,
 }
 
-/// Times are those of the monotonic clock.
+/// Parsed schemas and recent lookup failures. All times are from the monotonic clock.
 pub(crate) struct Cache {
-    schemas: unsync::Cache<Key, (Arc<Schema>, usize), ByBytes>,
-    /// Each with the time when it expires.
+    schemas: unsync::Cache<Key, (Arc<Schema>, usize), SizeWeighter>,
+    /// Recent lookup failures, each with its expiry time.
     failures: unsync::Cache<Key, (Error, Duration)>,
-    /// The misses since the last listing.
+    /// The number of lookups of nonexistent ids in the current counting window.
     misses: usize,
-    /// When the last listing began, or the count of misses.
-    counted_since: Duration,
-    listing: Option<Listing>,
+    /// The start of the current counting window. It is reset when the window expires, and when a listing starts.
+    window_start: Duration,
+    listing: Option<IdListing>,
 }
 
 impl Cache {
     pub(crate) fn new() -> Self {
         Self {
-            schemas: unsync::Cache::with_weighter(256, BYTES_MAX, ByBytes),
+            schemas: unsync::Cache::with_weighter(256, BYTES_MAX, SizeWeighter),
             failures: unsync::Cache::new(FAILURES_MAX),
             misses: 0,
-            counted_since: Duration::ZERO,
+            window_start: Duration::ZERO,
             listing: None,
         }
     }
@@ -82,7 +82,7 @@ impl Cache {
         self.schemas.insert((context.to_owned(), id), (schema, bytes));
     }
 
-    /// Why a recent lookup failed.
+    /// Returns the error of a recent failed lookup of `id`, unless it has expired.
     pub(crate) fn failure(&self, context: &str, id: SchemaId, now: Duration) -> Option<Error> {
         let (error, expires) = self.failures.get(&KeyRef(context, id))?;
         (now < *expires).then(|| error.clone())
@@ -92,14 +92,15 @@ impl Cache {
         self.failures.insert((context.to_owned(), id), (error, now + FAILURE_TTL));
     }
 
-    /// Counts an id that does not exist. True if the ids should be listed now, which is at most once in [`FAILURE_TTL`].
+    /// Counts a lookup of an id that does not exist. Returns true if the client should list all ids now, which happens at most once per
+    /// [`FAILURE_TTL`].
     pub(crate) fn count_miss(&mut self, now: Duration) -> bool {
-        if now >= self.counted_since + FAILURE_TTL {
-            (self.misses, self.counted_since) = (0, now);
+        if now >= self.window_start + FAILURE_TTL {
+            (self.misses, self.window_start) = (0, now);
         }
         self.misses += 1;
         if self.misses == MISSES_MAX {
-            self.counted_since = now;
+            self.window_start = now;
         }
         self.misses == MISSES_MAX
     }
@@ -107,10 +108,10 @@ impl Cache {
     pub(crate) fn set_listing(&mut self, ids: Vec<SchemaId>, now: Duration) {
         let numbers = ids.iter().filter_map(|id| if let SchemaId::Id(id) = id { Some(*id) } else { None });
         let highest = numbers.max().unwrap_or(0);
-        self.listing = Some(Listing { ids: ids.into_iter().collect(), highest, expires: now + FAILURE_TTL });
+        self.listing = Some(IdListing { ids: ids.into_iter().collect(), highest, expires: now + FAILURE_TTL });
     }
 
-    /// Whether a fresh listing says that there is no such id.
+    /// Returns true if a fresh listing shows that `id` does not exist.
     pub(crate) fn rules_out(&self, id: SchemaId, now: Duration) -> bool {
         self.listing.as_ref().filter(|listing| now < listing.expires).is_some_and(|listing| {
             let new = listing.highest..=listing.highest.saturating_add(NEW_IDS_MAX);
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn misses_expire() {
+    fn cached_failures_and_id_listings_expire() {
         let (mut cache, now) = (Cache::new(), Duration::from_secs(1));
         cache.add_failure("", SchemaId::Id(7), Error::NoRegistry, now);
         assert!(cache.failure("", SchemaId::Id(7), now).is_some());

@@ -1,4 +1,4 @@
-//! Parsed schemas of one registry. Those by id are cached; what a subject has is asked for each time.
+//! A client that fetches and parses the schemas of one registry. Lookups by id are cached; a subject's versions are fetched on every call.
 
 use std::{fmt, sync::Arc};
 
@@ -22,11 +22,11 @@ use crate::{
 /// A version of a subject.
 #[derive(Debug, Clone)]
 pub struct Version {
-    /// Its number.
+    /// The version number.
     pub version: i32,
-    /// Its schema's id.
+    /// The id of the version's schema.
     pub id: i32,
-    /// Its schema.
+    /// The parsed schema.
     pub schema: Arc<Schema>,
 }
 
@@ -43,12 +43,12 @@ impl RegistryClient {
         Self { api: Api(Arc::new(transport), None), clock, cache: Arc::new(Mutex::new(Cache::new())) }
     }
 
-    /// The registry of the cluster that `client` talks to, with that client's rights.
+    /// Creates a client for the built-in registry of the cluster that `client` is connected to. It has the permissions of `client`.
     pub fn of_cluster(client: Client) -> Self {
         Self::new(Arc::clone(&client.env().clock), Transport::Cluster(client))
     }
 
-    /// Any registry with Confluent's API. The URL may have a user and a password, and a path.
+    /// Creates a client for any registry that has Confluent's REST API. The URL may contain a user, a password and a path.
     ///
     /// # Errors
     /// If the URL is malformed.
@@ -56,7 +56,7 @@ impl RegistryClient {
         Self::at_url_trusting(url, None, env)
     }
 
-    /// As [`Self::at_url`]. The certificates in `ca`, which is PEM text, replace the system's roots.
+    /// Like [`Self::at_url`], but trusts the PEM certificates in `ca` instead of the system's root certificates.
     ///
     /// # Errors
     /// If the URL or the certificates are malformed.
@@ -64,8 +64,8 @@ impl RegistryClient {
         Ok(Self::new(Arc::clone(&env.clock), Transport::Http(Box::new(Endpoint::new(url, ca, env)?))))
     }
 
-    /// A client that reads only the schemas that a caller may read, if the caller has limits. It shares the connections, but not the
-    /// cache, whose schemas were read for others.
+    /// Returns a client that reads only the schemas that `rights` allows, or a plain clone if `rights` is `None`. A restricted client
+    /// shares the connections but not the cache, because the cached schemas were authorized for other callers.
     #[must_use]
     pub fn restricted_to(&self, rights: Option<MayReadAny>) -> Self {
         let Some(rights) = rights else { return self.clone() };
@@ -76,23 +76,24 @@ impl RegistryClient {
         }
     }
 
-    /// The registry's routes.
+    /// Returns the client for the registry's REST routes, which neither parses nor caches schemas.
     pub fn api(&self) -> &Api {
         &self.api
     }
 
-    /// The latest version of a subject, as it is now; None if there is no such subject.
+    /// Fetches the latest version of a subject, or `None` if the subject does not exist.
     ///
     /// # Errors
-    /// If the registry fails or refuses.
+    /// If the registry is unavailable or rejects the request.
     pub async fn latest(&self, subject: &str) -> Result<Option<Version>, Error> {
         self.version(subject, None).await
     }
 
-    /// A version of a subject, or the latest one; None if there is none, or it is deleted.
+    /// Fetches a version of a subject, or the latest version if `version` is `None`. Returns `None` if the version does not exist or is
+    /// deleted.
     ///
     /// # Errors
-    /// If the registry fails or refuses.
+    /// If the registry is unavailable or rejects the request.
     pub async fn version(&self, subject: &str, version: Option<i32>) -> Result<Option<Version>, Error> {
         match self.api.version(subject, version, false).await? {
             Some(stored) => self.parsed_version(subject, stored).await.map(Some),
@@ -100,10 +101,10 @@ impl RegistryClient {
         }
     }
 
-    /// All versions of a subject that are not deleted, the oldest first.
+    /// Fetches all versions of a subject that are not deleted, oldest first.
     ///
     /// # Errors
-    /// If the registry fails or refuses.
+    /// If the registry is unavailable or rejects the request.
     pub async fn versions(&self, subject: &str) -> Result<Vec<Version>, Error> {
         let mut all = Vec::new();
         for stored in self.api.versions(subject, false).await? {
@@ -112,22 +113,23 @@ impl RegistryClient {
         Ok(all)
     }
 
-    /// Parses a schema that is meant for `subject`, with the references that it has in this registry.
+    /// Parses a schema that is intended for `subject`, and resolves its references in this registry.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if it is no schema.
+    /// [`Error::Invalid`] if the definition is not a valid schema.
     pub async fn parse(&self, subject: &str, definition: Definition) -> Result<Arc<Schema>, Error> {
         Ok(references::parse(&self.api, context_of(subject), definition).await?.0)
     }
 
-    /// The schema that a record names, with its references; cached. An id is one of `subject`'s context.
+    /// Returns the schema for the id or GUID in a record, with its references resolved. The result is cached. A numeric id is looked up in
+    /// the context of `subject`.
     ///
     /// # Errors
     /// [`Error::Record`] if there is no such schema.
     pub async fn schema(&self, subject: &str, id: SchemaId) -> Result<Arc<Schema>, Error> {
         let context = context_of(subject);
-        if let Some(known) = self.known(context, id) {
-            return known;
+        if let Some(cached) = self.cached_result(context, id) {
+            return cached;
         }
         let fetched = Box::pin(self.fetch(context, id)).await;
         if let Err(error @ (Error::Record(_) | Error::Invalid(_) | Error::Refused { .. })) = &fetched {
@@ -136,10 +138,11 @@ impl RegistryClient {
         fetched
     }
 
-    /// A key or value as JSON, by its writer's schema. `header` is the value of the record's last [`klamm_schema::Side::header`].
+    /// Decodes a record's key or value to JSON with the writer's schema. `header` is the value of the record's last
+    /// [`klamm_schema::Side::header`].
     ///
     /// # Errors
-    /// [`Error::Record`] if the fault is the record's.
+    /// [`Error::Record`] if the record itself is invalid.
     pub async fn decode(
         &self,
         subject: &str,
@@ -151,11 +154,11 @@ impl RegistryClient {
         Ok(self.schema(subject, framed.id).await?.decode(&framed.body(), reader)?)
     }
 
-    fn known(&self, context: &str, id: SchemaId) -> Option<Result<Arc<Schema>, Error>> {
+    fn cached_result(&self, context: &str, id: SchemaId) -> Option<Result<Arc<Schema>, Error>> {
         let cache = self.cache.lock();
         cache.schema(context, id).map(Ok).or_else(|| {
             let now = self.clock.monotonic();
-            cache.failure(context, id, now).or_else(|| cache.rules_out(id, now).then(|| unknown(id))).map(Err)
+            cache.failure(context, id, now).or_else(|| cache.rules_out(id, now).then(|| unknown_schema_error(id))).map(Err)
         })
     }
 
@@ -165,11 +168,11 @@ impl RegistryClient {
             return self.parse_and_cache(context, id, definition).await;
         }
         let should_list = self.cache.lock().count_miss(self.clock.monotonic());
-        // Not every registry has such a list. Without it, each id is asked for.
+        // Not every registry can list its ids. If the listing fails, each id is still requested individually.
         if should_list && let Ok(ids) = self.api.ids().await {
             self.cache.lock().set_listing(ids, self.clock.monotonic());
         }
-        Err(unknown(id))
+        Err(unknown_schema_error(id))
     }
 
     async fn parsed_version(&self, subject: &str, stored: SubjectVersion) -> Result<Version, Error> {
@@ -191,7 +194,7 @@ impl RegistryClient {
     ) -> Result<Arc<Schema>, Error> {
         let (schema, bytes) =
             references::parse(&self.api, context, definition).await.map_err(|error| match error {
-                Error::Invalid(why) => Error::Invalid(format!("schema {id} can't be used: {why}")),
+                Error::Invalid(reason) => Error::Invalid(format!("schema {id} can't be used: {reason}")),
                 other => other,
             })?;
         self.cache.lock().add(context, id, Arc::clone(&schema), bytes);
@@ -199,7 +202,7 @@ impl RegistryClient {
     }
 }
 
-fn unknown(id: SchemaId) -> Error {
+fn unknown_schema_error(id: SchemaId) -> Error {
     Mismatch::new(format!("it names schema {id}, which the registry does not have")).into()
 }
 

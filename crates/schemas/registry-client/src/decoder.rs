@@ -1,4 +1,5 @@
-//! The keys and values of a topic's records as JSON, each by its writer's schema. JSON stays text, so numbers keep their digits.
+//! Decodes the keys and values of a topic's records to JSON, each with its writer's schema. The JSON stays text, so numbers lose no
+//! precision.
 
 use std::collections::BTreeMap;
 
@@ -14,21 +15,21 @@ use crate::{client::RegistryClient, error::Error, subject::context_prefix};
 #[derive(Debug, Clone)]
 pub struct Decoder {
     registry: RegistryClient,
-    /// Each with its subject.
+    /// The sides to decode (key, value or both), each with its subject.
     sides: Vec<(Side, String)>,
 }
 
-/// A record whose keys or values were decoded.
+/// A record after its key, its value or both were decoded.
 #[derive(Debug, Clone)]
 pub struct Decoded {
-    /// The record. A side that was decoded is JSON text; one that is null, or could not be decoded, is as it was.
+    /// The record. A decoded key or value is JSON text; one that is null or could not be decoded is unchanged.
     pub record: Record,
-    /// The sides that could not be decoded, and why.
+    /// The sides (key or value) that could not be decoded, each with the reason.
     pub failures: Vec<(Side, String)>,
     decoded: Vec<Side>,
 }
 
-/// A record's key or value.
+/// Returns the record's key or value, as selected by `side`.
 pub(crate) fn payload(record: &mut Record, side: Side) -> &mut Option<Bytes> {
     match side {
         Side::Key => &mut record.key,
@@ -37,7 +38,8 @@ pub(crate) fn payload(record: &mut Record, side: Side) -> &mut Option<Bytes> {
 }
 
 impl Decoder {
-    /// Decodes these sides. Their ids are those of `context`, such as `.east`, or else of the default context.
+    /// Creates a decoder for the given `sides` of the records in `topic`. Schema ids are looked up in `context`, such as `.east`, or else
+    /// in the default context.
     pub fn new(registry: RegistryClient, topic: &str, context: Option<&str>, sides: &[Side]) -> Self {
         let context = context_prefix(context.unwrap_or_default());
         let sides = sides.iter().map(|side| (*side, format!("{context}{}", side.subject(topic)))).collect();
@@ -47,7 +49,8 @@ impl Decoder {
     /// Decodes a record.
     ///
     /// # Errors
-    /// If the registry fails, or refuses the login. What is wrong with the record or with its schema is in [`Decoded::failures`].
+    /// If the registry is unavailable or rejects the credentials. Problems with the record or its schema are reported in
+    /// [`Decoded::failures`] instead.
     pub async fn decode(&self, record: &Record) -> Result<Decoded, Error> {
         let mut result = Decoded { record: record.clone(), failures: Vec::new(), decoded: Vec::new() };
         for (side, subject) in &self.sides {
@@ -58,7 +61,7 @@ impl Decoder {
                     *bytes = json.into();
                     result.decoded.push(*side);
                 }
-                // Any producer can name a schema that this reader may not read.
+                // A denial (40301) fails only this record, because any producer can use a schema that this consumer may not read.
                 Err(error @ (Error::Record(_) | Error::Invalid(_) | Error::Refused { code: 40301, .. })) => {
                     result.failures.push((*side, error.to_string()))
                 }
@@ -70,20 +73,20 @@ impl Decoder {
 }
 
 impl Decoded {
-    /// The record in the form of [`json::write`], with JSON in place of the text of a decoded side. A side that could not be decoded is in
-    /// `key_base64` or `value_base64`, and the reason in `key_error` or `value_error`.
-    pub fn into_json(mut self, of: &TopicPartition) -> String {
+    /// Returns the record in the format of [`json::write`], with each decoded side embedded as JSON instead of as a string. A side that
+    /// could not be decoded is in `key_base64` or `value_base64`, and the reason is in `key_error` or `value_error`.
+    pub fn into_json(mut self, partition: &TopicPartition) -> String {
         let mut take = |side| payload(&mut self.record, side).take().unwrap_or_default();
         let mut members = BTreeMap::new();
         for side in &self.decoded {
             members.insert(side.name().to_owned(), String::from_utf8_lossy(&take(*side)).into_owned());
         }
-        for (side, why) in &self.failures {
+        for (side, reason) in &self.failures {
             let bytes = Value::from(BASE64_STANDARD.encode(take(*side)));
             members.insert(format!("{}_base64", side.name()), bytes.to_string());
-            members.insert(format!("{}_error", side.name()), Value::from(why.as_str()).to_string());
+            members.insert(format!("{}_error", side.name()), Value::from(reason.as_str()).to_string());
         }
-        if let Value::Object(rest) = json::write(of, &self.record) {
+        if let Value::Object(rest) = json::write(partition, &self.record) {
             let has_failed = |name: &str| self.failures.iter().any(|(side, _)| side.name() == name);
             for (name, value) in rest.into_iter().filter(|(name, _)| !has_failed(name)) {
                 members.entry(name).or_insert_with(|| value.to_string());

@@ -12,14 +12,14 @@ use crate::{
     error::Error,
 };
 
-/// Which schema a key or value is encoded with.
+/// Selects the schema with which a key or a value is encoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SchemaChoice {
-    /// The subject.
+    /// The subject that has the schema.
     pub subject: String,
-    /// The version; none is the latest.
+    /// The version number, or `None` for the latest version.
     pub version: Option<i32>,
-    /// The Protobuf message; none is the first.
+    /// The name of the Protobuf message, or `None` for the first message in the file.
     pub message: Option<String>,
 }
 
@@ -38,10 +38,10 @@ pub enum EncodeError {
     /// The key or the value is given in Base64 and not as JSON.
     #[error("{name}_base64 can't be encoded; give {name} as JSON", name = .0.name())]
     Base64(Side),
-    /// The key or the value does not fit its schema.
+    /// The key or the value does not match its schema.
     #[error("{}: {mismatch}", .side.name())]
     Mismatch {
-        /// The side that does not fit.
+        /// The side (key or value) that does not match.
         side: Side,
         /// The field, and what is wrong with it.
         mismatch: Mismatch,
@@ -55,15 +55,15 @@ struct Encoder {
     message: Option<String>,
 }
 
-/// How records are encoded. By default, neither side is.
+/// The encoders for the keys and values of records. By default, neither the key nor the value is encoded.
 #[derive(Debug, Clone, Default)]
 pub struct Encoders(Vec<Encoder>);
 
 impl Encoders {
-    /// Encodes this side too.
+    /// Fetches the chosen schema, and adds an encoder for `side` that uses it.
     ///
     /// # Errors
-    /// If the registry fails or refuses, or lacks the subject, the version or the message.
+    /// If the registry is unavailable or rejects the request, or if the subject, the version or the message does not exist.
     pub async fn add(
         &mut self,
         registry: &RegistryClient,
@@ -75,7 +75,7 @@ impl Encoders {
         let version = found.ok_or_else(|| Error::no_version(&subject, version))?;
         if message.is_some() {
             let invalid =
-                |why| Error::Invalid(format!("version {} of subject {subject}: {why}", version.version));
+                |reason| Error::Invalid(format!("version {} of subject {subject}: {reason}", version.version));
             if version.schema.kind() != SchemaType::Protobuf {
                 return Err(invalid("only Protobuf schemas have messages to choose from".to_owned()));
             }
@@ -85,20 +85,20 @@ impl Encoders {
         Ok(())
     }
 
-    /// Whether this side is encoded.
+    /// Returns whether `side` has an encoder.
     pub fn has(&self, side: Side) -> bool {
         self.0.iter().any(|encoder| encoder.side == side)
     }
 
-    /// Whether neither side is encoded.
+    /// Returns true if neither the key nor the value has an encoder.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Encodes the sides of a record, which are JSON text. One that is null stays so.
+    /// Encodes each side of the record that has an encoder, from JSON text. A null key or value stays null.
     ///
     /// # Errors
-    /// The side and the field that do not fit.
+    /// If a side is not valid JSON for its schema. The error names the side and the field.
     pub fn encode(&self, mut record: Record) -> Result<Record, EncodeError> {
         for Encoder { side, version, message } in &self.0 {
             let Some(bytes) = payload(&mut record, *side) else { continue };
@@ -106,16 +106,17 @@ impl Encoders {
             let body = version.schema.encode(text, message.as_deref());
             let body = body.map_err(|mismatch| EncodeError::Mismatch { side: *side, mismatch })?;
             *bytes = frame(version.id, &body).into();
-            // Readers prefer the header, which names the schema that the record had before.
+            // Remove any schema header: it names the record's previous schema, and consumers prefer it to the id in the payload.
             record.headers.retain(|(name, _)| name != side.header());
         }
         Ok(record)
     }
 
-    /// As [`json::parse`], and encodes the record. Where a side is encoded, a string is the JSON string, and not JSON text.
+    /// Parses a record like [`json::parse`], and then encodes it. For an encoded side, a string in the input is encoded as a JSON string,
+    /// and is not parsed as JSON text.
     ///
     /// # Errors
-    /// If it is no record, or does not fit.
+    /// If the text does not describe a record, or a side does not match its schema.
     pub fn parse(&self, text: &[u8]) -> Result<(Record, Option<i32>), EncodeError> {
         let (mut record, partition) = json::parse(text).map_err(EncodeError::RecordSyntax)?;
         if self.is_empty() {

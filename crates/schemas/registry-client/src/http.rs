@@ -1,6 +1,7 @@
-//! HTTP and HTTPS to one registry. Connections are kept for the next request.
+//! The HTTP and HTTPS transport to one registry. Connections are reused.
 //!
-//! Invariant: the user and the password are only in `authorization`, and go only to the URL's host, so redirects are not followed.
+//! Invariant: the user and the password are stored only in `authorization`, and are sent only to the URL's host. Redirects are therefore
+//! not followed.
 
 use std::{fmt, time::Duration};
 
@@ -32,7 +33,7 @@ pub enum UrlError {
     /// The text is not a URL.
     #[error(transparent)]
     Syntax(#[from] url::ParseError),
-    /// The URL continues after its path.
+    /// The URL has a query or a fragment after its path.
     #[error("it has a query or a fragment")]
     QueryOrFragment,
 }
@@ -44,7 +45,8 @@ pub(crate) struct Endpoint {
     authorization: Option<String>,
 }
 
-/// The URL without its credentials, and those as `user:password`. They end at the last `@`, because secrets often have an unescaped `/`.
+/// Splits a registry URL into the URL without credentials, and the credentials as `user:password`. The credentials end at the last `@`,
+/// because secrets often contain an unescaped `/`.
 fn parse(text: &str) -> Result<(Url, Option<Vec<u8>>), UrlError> {
     let text = text.trim();
     let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
@@ -54,15 +56,15 @@ fn parse(text: &str) -> Result<(Url, Option<Vec<u8>>), UrlError> {
     if rest.contains("://") {
         return Err(UrlError::List);
     }
-    let (login, place) = rest.rsplit_once('@').map_or((None, rest), |(login, place)| (Some(login), place));
-    let url = Url::parse(&format!("{scheme}://{place}"))?;
+    let (credentials, address) = rest.rsplit_once('@').map_or((None, rest), |(credentials, address)| (Some(credentials), address));
+    let url = Url::parse(&format!("{scheme}://{address}"))?;
     if url.query().is_some() || url.fragment().is_some() {
         return Err(UrlError::QueryOrFragment);
     }
-    let decoded = |login: &str| {
-        percent_decode_str(login).chain((!login.contains(':')).then_some(b':')).collect::<Vec<_>>()
+    let decoded = |credentials: &str| {
+        percent_decode_str(credentials).chain((!credentials.contains(':')).then_some(b':')).collect::<Vec<_>>()
     };
-    Ok((url, login.map(decoded)))
+    Ok((url, credentials.map(decoded)))
 }
 
 /// Checks the URL of a registry.
@@ -74,11 +76,11 @@ pub fn check_url(url: &str) -> Result<(), UrlError> {
 }
 
 impl Endpoint {
-    /// `ca` is PEM text that replaces the system's roots.
+    /// Creates the transport for the registry at `url`. If `ca` is given, its PEM certificates replace the system's root certificates.
     pub(crate) fn new(url: &str, ca: Option<&[u8]>, env: &Env) -> Result<Self, Error> {
-        let (url, login) = parse(url).map_err(|why| {
+        let (url, credentials) = parse(url).map_err(|reason| {
             Error::Invalid(format!(
-                "the schema registry's URL is malformed: {why}; expected http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]"
+                "the schema registry's URL is malformed: {reason}; expected http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]"
             ))
         })?;
         if ca.is_some() && url.scheme() != "https" {
@@ -96,11 +98,11 @@ impl Endpoint {
             response_bytes_max: RESPONSE_BYTES_MAX,
             idle_connections_max: IDLE_CONNECTIONS_MAX,
         };
-        let authorization = login.map(|login| format!("Basic {}", BASE64_STANDARD.encode(login)));
+        let authorization = credentials.map(|credentials| format!("Basic {}", BASE64_STANDARD.encode(credentials)));
         Ok(Self { client: Client::new(env, options), url, authorization })
     }
 
-    /// Sends a request to `target`, which is relative to the registry's URL. A deletion is never repeated.
+    /// Sends a request to `target`, which is relative to the registry's URL. A `DELETE` request is never retried.
     pub(crate) async fn send(
         &self,
         method: &Method,
@@ -115,7 +117,8 @@ impl Endpoint {
         }
     }
 
-    /// Whether the response has a `Retry-After`, which [`Self::send`] has honoured as far as its deadline allows.
+    /// Returns whether the response has a `Retry-After` header. [`Self::send`] has already honored the header as far as its deadline
+    /// allowed.
     pub(crate) fn has_retry_after(&self, response: &Response<Bytes>) -> bool {
         self.client.retry_after(response).is_some()
     }
@@ -126,7 +129,7 @@ impl Endpoint {
             .uri(format!("{}{target}", self.url.path().trim_end_matches('/')))
             .header(header::ACCEPT, MEDIA_TYPE)
             .header(header::CONTENT_TYPE, MEDIA_TYPE)
-            // Without it, Confluent leaves out the fields that old clients refuse, such as GUIDs.
+            // Without this header, Confluent's registry omits the fields that old clients reject, such as GUIDs.
             .header("confluent-accept-unknown-properties", "true");
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
@@ -146,15 +149,15 @@ mod tests {
     use super::parse;
 
     #[test]
-    fn credentials_leave_the_url() {
-        for (text, place, login) in [
+    fn credentials_are_stripped_from_urls_and_errors() {
+        for (text, expected_url, credentials) in [
             ("registry:8081", "http://registry:8081/", None),
             ("https://key:12/a+b#c@registry/api/", "https://registry/api/", Some("key:12/a+b#c")),
             ("http://ann@example.com:a%40:b@[::1]:1", "http://[::1]:1/", Some("ann@example.com:a@:b")),
             ("http://token@registry", "http://registry/", Some("token:")),
         ] {
             let (url, found) = parse(text).unwrap();
-            assert_eq!((url.as_str(), found.as_deref()), (place, login.map(str::as_bytes)));
+            assert_eq!((url.as_str(), found.as_deref()), (expected_url, credentials.map(str::as_bytes)));
         }
         for text in
             ["ftp://a:secret@b", "http://a:secret@", "http://a:secret", "http://a,http://b", "a?secret"]

@@ -1,8 +1,8 @@
-//! Copies one registry into another, with its ids and versions.
+//! Copies one registry into another, preserving ids and version numbers.
 //!
 //! Contract: both registries are read first, and nothing is changed if they conflict. The target's versions are never replaced or
-//! deleted for good. Each step depends only on what the registries have, so an import can be repeated, also after it was killed.
-//! Only the subject that is being copied is in the mode IMPORT: the target's other subjects take registrations meanwhile.
+//! permanently deleted. Each step depends only on the contents of the two registries, so an import can be repeated, even after it was
+//! killed. Only the subject that is being copied is in IMPORT mode, so the target's other subjects still accept registrations.
 
 mod apply;
 mod contents;
@@ -14,7 +14,7 @@ pub use self::apply::Report;
 use self::{contents::Contents, plan::Plan};
 use crate::{client::RegistryClient, error::Error};
 
-/// What an import has to do.
+/// A planned import of one registry into another, ready to be previewed or run.
 #[derive(Debug)]
 pub struct Import {
     target: RegistryClient,
@@ -22,33 +22,34 @@ pub struct Import {
 }
 
 impl Import {
-    /// Reads and compares the registries. It changes nothing.
+    /// Reads and compares the two registries, and plans the import. Changes nothing.
     ///
     /// # Errors
-    /// If one of them fails, or refuses to show something.
+    /// If either registry is unavailable or rejects a read.
     #[klamm_env::boxed]
     pub async fn prepare(source: &RegistryClient, target: &RegistryClient) -> Result<Self, Error> {
-        let theirs = Contents::read(source.api()).await?;
-        let ours = Contents::read(target.api()).await?;
-        let modes = contents::read_target_modes(target.api(), &theirs).await?;
-        let mut plan = Plan::new(&theirs, &ours, modes);
-        for (their, our) in plan::shared_ids(&theirs, &ours) {
-            if !contents::is_same_schema((source, their), (target, our)).await? {
+        let source_contents = Contents::read(source.api()).await?;
+        let target_contents = Contents::read(target.api()).await?;
+        let modes = contents::read_target_modes(target.api(), &source_contents).await?;
+        let mut plan = Plan::new(&source_contents, &target_contents, modes);
+        for (source_version, target_version) in plan::shared_ids(&source_contents, &target_contents) {
+            if !contents::is_same_schema((source, source_version), (target, target_version)).await? {
                 plan.conflicts.push(format!(
                     "id {} is version {} of subject {} in the source, and another schema here: version {} of subject {}",
-                    their.id, their.version, their.subject, our.version, our.subject
+                    source_version.id, source_version.version, source_version.subject, target_version.version, target_version.subject
                 ));
             }
         }
         Ok(Self { target: target.clone(), plan })
     }
 
-    /// What [`Self::run`] would report if the target refused nothing.
+    /// Returns the report that [`Self::run`] would produce if the target accepted every step.
     pub fn preview(&self) -> Report {
         apply::preview(&self.plan)
     }
 
-    /// Copies what the target lacks, unless there are conflicts. Once `stop` is set, it restores the current subject's mode and returns.
+    /// Copies everything that the target lacks, unless there are conflicts. When `stop` is set, it restores the current subject's mode and
+    /// returns.
     #[klamm_env::boxed]
     pub async fn run(&self, stop: &AtomicBool) -> Report {
         apply::run(self.target.api(), &self.plan, stop).await

@@ -1,4 +1,4 @@
-//! Levels, their reasons, and `/config`.
+//! Tests of compatibility levels, the reasons for incompatibilities, and `/config`.
 
 use serde_json::json;
 
@@ -15,7 +15,8 @@ fn each_level_checks_its_versions_and_directions() {
         "FULL",
         "FULL_TRANSITIVE",
     ];
-    // After the versions "a c" and "b c": what each level says to a third.
+    // The subject has the versions "a c" and "b c". Each row has the fields of a third schema, and whether each of `levels` accepts it (y
+    // or n).
     let verdicts = [
         ("a? b? c", "yyyyyyy"),
         ("a? b c", "yynyyyn"),
@@ -56,10 +57,10 @@ fn reasons_name_the_version_and_the_direction() {
             ("forward: version 1 (the reader) can't read data of the new schema", "old"),
         ];
         assert_eq!(tested["messages"].as_array().unwrap().len(), expected.len(), "{tested}");
-        for (index, (lead, field)) in expected.into_iter().enumerate() {
+        for (index, (prefix, field)) in expected.into_iter().enumerate() {
             let reason = tested["messages"][index].as_str().unwrap();
             assert!(
-                reason.starts_with(lead) && reason.contains(field) && message.contains(reason),
+                reason.starts_with(prefix) && reason.contains(field) && message.contains(reason),
                 "{reason}"
             );
         }
@@ -68,7 +69,7 @@ fn reasons_name_the_version_and_the_direction() {
 }
 
 #[test]
-fn one_version_is_tested_and_deleted_ones_do_not_count() {
+fn check_against_one_version_ignores_deleted_versions() {
     check(|b| {
         let test = |version: &str, fields| {
             b.ok(&format!("POST /compatibility/subjects/a/versions/{version}"), &record(fields))["is_compatible"]
@@ -139,7 +140,7 @@ fn the_lenient_policy_lets_an_open_object_gain_a_property() {
 }
 
 #[test]
-fn other_settings_are_refused() {
+fn unsupported_config_fields_are_rejected() {
     check(|b| {
         let others = json!({
             "alias": "b", "compatibilityGroup": "major", "defaultRuleSet": {"domainRules": []}, "overrideMetadata": {"tags": {}},
@@ -170,7 +171,7 @@ fn each_compared_version_is_an_offloaded_job() {
             b.ok(line, &record("d?"));
             *b.jobs.lock()
         };
-        // One job parses the schema. A registration checks it as new in another.
+        // One job parses the schema, and one runs for each compared version. A registration needs another to validate the schema as new.
         assert_eq!(jobs("POST /compatibility/subjects/a/versions"), 1 + 3);
         assert_eq!(jobs("POST /subjects/a/versions"), 2 + 3);
         assert_eq!(jobs("POST /subjects/a"), 1);

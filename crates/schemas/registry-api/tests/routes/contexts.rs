@@ -1,8 +1,8 @@
-//! Contexts, in names and as a prefix of paths.
+//! Tests of schema contexts, selected in subject names or by a path prefix.
 
 use serde_json::json;
 
-use crate::host::{NONE, check, record, referring};
+use crate::host::{NONE, check, record, record_with_references};
 
 #[test]
 fn each_context_has_its_own_ids() {
@@ -61,14 +61,14 @@ fn settings_come_from_the_context_then_from_the_global_one() {
 fn a_reference_is_in_its_referrers_context_unless_it_names_one() {
     check(|b| {
         b.register("row", &record("x"));
-        b.fails(42201, "POST /subjects/:.dev:a/versions", &referring("A", &[("Row", "row", 1)]));
+        b.fails(42201, "POST /subjects/:.dev:a/versions", &record_with_references("A", &[("Row", "row", 1)]));
         b.register(":.dev:row", &record("y"));
-        assert_eq!(b.register(":.dev:a", &referring("A", &[("Row", "row", 1)])), (2, 1));
+        assert_eq!(b.register(":.dev:a", &record_with_references("A", &[("Row", "row", 1)])), (2, 1));
         assert_eq!(
             b.get("/subjects/:.dev:a/versions/1?referenceFormat=qualified")["references"][0]["subject"],
             ":.dev:row"
         );
-        b.register(":.dev:b", &referring("B", &[("Row", ":.:row", 1)]));
+        b.register(":.dev:b", &record_with_references("B", &[("Row", ":.:row", 1)]));
         b.fails(42206, "DELETE /subjects/row", NONE);
         b.fails(42206, "DELETE /subjects/:.dev:row", NONE);
     });

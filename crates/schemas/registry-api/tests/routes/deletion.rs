@@ -1,4 +1,4 @@
-//! Soft and permanent deletion.
+//! Tests of soft and permanent deletion.
 
 use klamm_registry::Counts;
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::host::{NONE, check, record};
 
 #[test]
-fn a_version_is_deleted_softly_first() {
+fn version_must_be_soft_deleted_before_permanent_deletion() {
     check(|b| {
         b.register("a", &record("x"));
         b.register("a", &record("x y?"));
@@ -37,7 +37,7 @@ fn a_version_is_deleted_softly_first() {
 }
 
 #[test]
-fn a_subject_is_deleted_softly_first() {
+fn subject_must_be_soft_deleted_before_permanent_deletion() {
     check(|b| {
         b.register("a", &record("x"));
         b.register("a", &record("x y?"));
@@ -57,7 +57,7 @@ fn a_subject_is_deleted_softly_first() {
 }
 
 #[test]
-fn numbers_go_on_after_a_soft_deletion_and_ids_after_any() {
+fn version_numbers_are_reused_only_after_permanent_deletion_and_ids_never() {
     check(|b| {
         b.register("a", &record("x"));
         b.delete("/subjects/a");
@@ -72,7 +72,7 @@ fn numbers_go_on_after_a_soft_deletion_and_ids_after_any() {
 }
 
 #[test]
-fn a_schema_stays_while_another_subject_has_it() {
+fn schema_is_retained_while_another_subject_uses_it() {
     check(|b| {
         b.register("a", &record("x"));
         b.register("b", &record("x"));

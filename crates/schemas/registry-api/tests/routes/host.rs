@@ -1,4 +1,4 @@
-//! A broker and its controller in memory. Every command, change and outcome goes through its encoding.
+//! An in-memory broker and controller for the route tests. Every command, change and outcome is encoded and decoded on its way.
 
 use std::{
     pin::pin,
@@ -12,32 +12,33 @@ use klamm_registry_api::{Action, Host, HostError, Request, Response, SchemaCache
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-type Rights = fn(Action, Option<&str>) -> bool;
+type Permissions = fn(Action, Option<&str>) -> bool;
 
 #[derive(Default)]
 pub(crate) struct Broker {
     pub(crate) controller: Arc<Mutex<Registry>>,
     pub(crate) image: Mutex<Registry>,
     pub(crate) cache: SchemaCache,
-    /// Its image is empty at the start of each request, and the controller decides each command twice.
-    pub(crate) is_awkward: bool,
-    pub(crate) rights: Option<Rights>,
+    /// If true, the broker's image is reset to empty before each request, and the controller decides each command twice.
+    pub(crate) is_worst_case: bool,
+    pub(crate) permissions: Option<Permissions>,
     pub(crate) failure: Option<HostError>,
-    /// Runs between a request's checks and the decision of its command.
+    /// A hook that runs after a request is validated and before its command is decided.
     pub(crate) before_submit: Option<Box<dyn Fn() + Send + Sync>>,
     pub(crate) audit: Mutex<Vec<String>>,
     pub(crate) outcomes: Mutex<Vec<Outcome>>,
-    /// How many jobs were offloaded.
+    /// The number of jobs that were offloaded.
     pub(crate) jobs: Mutex<usize>,
-    /// How far the clock advances each time that it is read.
+    /// The amount by which the clock advances on each read.
     pub(crate) tick_ms: Mutex<i64>,
     pub(crate) elapsed_ms: Mutex<i64>,
 }
 
-/// Runs a test with a plain broker and with an awkward one. What it leaves must survive a snapshot and a backup.
+/// Runs `test` once with a normal broker and once with a worst-case broker. Then checks that the resulting state survives a round trip
+/// through a snapshot and through a backup.
 pub(crate) fn check(test: impl Fn(&Broker)) {
-    for is_awkward in [false, true] {
-        let broker = Broker { is_awkward, ..Broker::default() };
+    for is_worst_case in [false, true] {
+        let broker = Broker { is_worst_case, ..Broker::default() };
         test(&broker);
         let state = broker.state();
         assert_eq!(from_snapshot(&state), state);
@@ -71,7 +72,7 @@ pub(crate) fn encoded<T>(value: &T, encode: fn(&T, &mut PayloadWriter)) -> Vec<u
     out.finish().concat()
 }
 
-fn sent<T: PartialEq + std::fmt::Debug>(
+fn round_trip<T: PartialEq + std::fmt::Debug>(
     value: &T,
     encode: fn(&T, &mut PayloadWriter),
     decode: fn(&mut PayloadReader) -> Result<T, Corrupt>,
@@ -83,16 +84,16 @@ fn sent<T: PartialEq + std::fmt::Debug>(
 }
 
 pub(crate) fn decide(state: &mut Registry, command: &Command) -> Outcome {
-    let (change, outcome) = state.decide(sent(command, Command::encode, Command::decode));
+    let (change, outcome) = state.decide(round_trip(command, Command::encode, Command::decode));
     if let Some(change) = change {
         assert!(encoded(&change, Change::encode).len() as u64 <= command.space_bytes().unwrap_or(u64::MAX));
-        state.replay(&sent(&change, Change::encode, Change::decode));
+        state.replay(&round_trip(&change, Change::encode, Change::decode));
     }
-    sent(&outcome, Outcome::encode, Outcome::decode)
+    round_trip(&outcome, Outcome::encode, Outcome::decode)
 }
 
-/// Lets the other futures of [`interleave`] take a step.
-async fn pause() {
+/// Yields once, so that the other futures in [`interleave`] can take a step.
+async fn yield_once() {
     let mut has_paused = false;
     std::future::poll_fn(|_| {
         if std::mem::replace(&mut has_paused, true) { Poll::Ready(()) } else { Poll::Pending }
@@ -132,10 +133,10 @@ impl Host for Broker {
     }
 
     async fn submit(&self, command: Command) -> Result<Outcome, HostError> {
-        pause().await;
+        yield_once().await;
         self.before_submit.iter().for_each(|hook| hook());
         let outcome = decide(&mut self.controller.lock(), &command);
-        if self.is_awkward {
+        if self.is_worst_case {
             assert_eq!(self.state().decide(command), (None, outcome.clone()));
         }
         self.outcomes.lock().push(outcome.clone());
@@ -148,7 +149,7 @@ impl Host for Broker {
     }
 
     fn may(&self, action: Action, subject: Option<&str>) -> bool {
-        self.rights.is_none_or(|may| may(action, subject))
+        self.permissions.is_none_or(|may| may(action, subject))
     }
 
     fn deny(&self, action: Action, subject: Option<&str>) -> String {
@@ -173,18 +174,18 @@ impl Host for Broker {
 }
 
 impl Broker {
-    /// Another broker of the same cluster.
+    /// Returns another broker that shares this broker's controller.
     pub(crate) fn peer(&self) -> Self {
-        Self { controller: self.controller.clone(), is_awkward: self.is_awkward, ..Self::default() }
+        Self { controller: self.controller.clone(), is_worst_case: self.is_worst_case, ..Self::default() }
     }
 
     pub(crate) fn state(&self) -> Registry {
         self.controller.lock().clone()
     }
 
-    /// `line` is a method and a target.
+    /// Sends a request. `line` is the method and the target, such as `GET /subjects`.
     pub(crate) async fn request(&self, line: &str, body: String) -> Response {
-        if self.is_awkward {
+        if self.is_worst_case {
             *self.image.lock() = Registry::default();
         }
         let (method, target) = line.split_once(' ').unwrap();
@@ -212,14 +213,14 @@ impl Broker {
         self.ok(&format!("DELETE {target}"), NONE)
     }
 
-    /// Deletes softly, then permanently.
+    /// Soft-deletes `target`, then deletes it permanently.
     #[track_caller]
     pub(crate) fn remove(&self, target: &str) {
         self.delete(target);
         self.delete(&format!("{target}?permanent=true"));
     }
 
-    /// Expects an error with this code, and returns its message.
+    /// Sends a request, asserts that it fails with `code`, and returns the error message.
     #[track_caller]
     pub(crate) fn fails(&self, code: u32, line: &str, body: &Value) -> String {
         let response = self.raw(line, &body.to_string());
@@ -259,7 +260,8 @@ pub(crate) fn id_and_version(found: &Value) -> (i64, i64) {
     (found["id"].as_i64().unwrap(), found["version"].as_i64().unwrap())
 }
 
-/// A request with an Avro record. Its fields are ints; those with a `?` have a default.
+/// Returns a request body with an Avro record schema. `fields` lists its int fields, separated by spaces; a field that ends in `?` has a
+/// default.
 pub(crate) fn record(fields: &str) -> Value {
     let field = |name: &str| match name.strip_suffix('?') {
         Some(name) => json!({"name": name, "type": "int", "default": 0}),
@@ -269,8 +271,9 @@ pub(crate) fn record(fields: &str) -> Value {
     json!({"schema": json!({"type": "record", "name": "Row", "fields": fields}).to_string()})
 }
 
-/// A request with an Avro record `name` that has a field of each type that it refers to: (type, subject, version).
-pub(crate) fn referring(name: &str, targets: &[(&str, &str, i32)]) -> Value {
+/// Returns a request body with an Avro record schema called `name`, which has one field for each referenced type. Each target is (type,
+/// subject, version).
+pub(crate) fn record_with_references(name: &str, targets: &[(&str, &str, i32)]) -> Value {
     let fields: Vec<_> =
         targets.iter().map(|(name, ..)| json!({"name": name.to_lowercase(), "type": name})).collect();
     let references = targets
@@ -282,8 +285,8 @@ pub(crate) fn referring(name: &str, targets: &[(&str, &str, i32)]) -> Value {
     })
 }
 
-/// A request with more fields.
-pub(crate) fn with(mut body: Value, more: Value) -> Value {
-    body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+/// Returns `body` with the fields of `extra` added.
+pub(crate) fn with(mut body: Value, extra: Value) -> Value {
+    body.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
     body
 }

@@ -1,4 +1,4 @@
-//! Imported GUIDs, and fingerprints of other releases.
+//! Tests of imported GUIDs, and of fingerprints that another release computed.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use klamm_registry_api::has_schema;
 use klamm_schema::SchemaId;
 use serde_json::{Value, json};
 
-use crate::host::{Broker, NONE, check, decide, from_backup, from_snapshot, record, referring, with};
+use crate::host::{Broker, NONE, check, decide, from_backup, from_snapshot, record, record_with_references, with};
 
 const FIRST: &str = "0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0";
 const SECOND: &str = "11111111-2222-3333-4444-555555555555";
@@ -24,7 +24,7 @@ fn an_import_keeps_its_guid() {
             let registered = b.ok("POST /subjects/a/versions", &imported("x", 7, FIRST));
             assert_eq!(registered, json!({"id": 7, "version": 1, "guid": FIRST}));
         }
-        // The source may tell two schemas apart that are one here.
+        // The source registry may have two ids and GUIDs for what is one schema here.
         b.register("b", &imported("x", 8, SECOND));
         b.set_mode("", "READWRITE");
         for state in [b.state(), from_snapshot(&b.state()), from_backup(&b.state())] {
@@ -55,12 +55,12 @@ fn an_import_keeps_its_guid() {
 }
 
 #[test]
-fn a_version_that_exists_gets_a_guid_only_by_an_import() {
+fn existing_version_accepts_a_guid_only_in_import_mode() {
     check(|b| {
         let own = b.ok("POST /subjects/a/versions", &record("x"))["guid"].as_str().unwrap().to_owned();
         assert_eq!(b.ok("POST /subjects/a/versions", &imported("x", 1, FIRST))["guid"], own);
         b.set_mode("a", "IMPORT");
-        let writer = Broker { rights: Some(|_, subject| subject.is_some()), ..b.peer() };
+        let writer = Broker { permissions: Some(|_, subject| subject.is_some()), ..b.peer() };
         writer.fails(40301, "POST /subjects/a/versions", &imported("x", 1, FIRST));
         b.fails(40403, &format!("GET /schemas/guids/{FIRST}"), NONE);
         assert_eq!(b.register("a", &imported("x", 1, FIRST)), (1, 1));
@@ -71,7 +71,7 @@ fn a_version_that_exists_gets_a_guid_only_by_an_import() {
 }
 
 #[test]
-fn a_guid_never_names_another_schema() {
+fn guid_cannot_be_rebound_to_another_schema() {
     check(|b| {
         let own = b.ok("POST /subjects/own/versions", &record("z"))["guid"].as_str().unwrap().to_owned();
         b.set_mode("", "IMPORT");
@@ -108,7 +108,7 @@ fn a_schema_with_the_fingerprint_of_another_release_is_found() {
         assert_eq!(b.ok("POST /subjects/a", &record("x"))["guid"], "07070707-0707-0707-0707-070707070707");
         assert_eq!(b.register("a", &record("x")), (1, 1));
         assert_eq!(b.register("a", &record("x y?")), (2, 2));
-        assert_eq!(b.register("b", &referring("B", &[("Row", "a", 1)])), (3, 1));
+        assert_eq!(b.register("b", &record_with_references("B", &[("Row", "a", 1)])), (3, 1));
         b.set_mode("c", "IMPORT");
         assert_eq!(b.register("c", &with(record("x"), json!({"id": 1}))), (1, 1));
     });

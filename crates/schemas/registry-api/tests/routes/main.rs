@@ -1,4 +1,4 @@
-//! The routes, over a registry in memory.
+//! Tests of the REST API's routes against an in-memory registry.
 
 mod compatibility;
 mod contexts;

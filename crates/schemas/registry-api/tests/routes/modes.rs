@@ -1,4 +1,4 @@
-//! Read-only modes, and imports.
+//! Tests of the read-only modes and of import mode.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ fn imported(fields: &str, id: i32, version: i32) -> Value {
 }
 
 #[test]
-fn read_only_refuses_changes_and_finds_what_exists() {
+fn read_only_mode_rejects_changes_but_returns_existing_versions() {
     check(|b| {
         b.register("a", &record("x"));
         assert_eq!(b.get("/mode"), json!({"mode": "READWRITE"}));
@@ -33,7 +33,7 @@ fn read_only_refuses_changes_and_finds_what_exists() {
 }
 
 #[test]
-fn an_import_starts_in_an_empty_scope_or_by_force() {
+fn import_mode_requires_an_empty_scope_or_force() {
     check(|b| {
         let import = json!({"mode": "IMPORT"});
         b.register("a", &record("x"));
@@ -71,7 +71,7 @@ fn an_import_keeps_ids_and_versions() {
 }
 
 #[test]
-fn a_removed_id_returns_only_for_its_schema() {
+fn removed_id_can_be_imported_only_with_its_original_schema() {
     check(|b| {
         b.register("a", &record("x"));
         b.remove("/subjects/a");
@@ -96,7 +96,7 @@ fn ids_and_versions_do_not_wrap_around() {
 }
 
 #[test]
-fn only_an_import_brings_a_wrong_default() {
+fn invalid_field_default_is_accepted_only_in_an_import() {
     check(|b| {
         let field = json!({"name": "x", "type": "int", "default": "0"});
         let old = json!({"schema": json!({"type": "record", "name": "Row", "fields": [field]}).to_string()});

@@ -1,4 +1,4 @@
-//! Snapshots, backups, and the persisted forms.
+//! Tests of snapshots, backups, and the persisted formats.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -8,9 +8,9 @@ use klamm_registry::{
 };
 use serde_json::json;
 
-use crate::host::{Broker, decide, encoded, from_backup, from_snapshot, record, referring, with};
+use crate::host::{Broker, decide, encoded, from_backup, from_snapshot, record, record_with_references, with};
 
-/// A registration that needs no parsing. `seed` makes its fingerprint.
+/// Returns a command that registers `text` without parsing it. The fingerprint consists of the byte `seed`.
 fn registration(subject: &str, seed: u8, text: String) -> Command {
     let content = Content {
         fingerprint: [seed; 32],
@@ -31,10 +31,10 @@ fn registration(subject: &str, seed: u8, text: String) -> Command {
     })
 }
 
-fn filled() -> Broker {
+fn populated_broker() -> Broker {
     let b = Broker::default();
     b.register("row", &record("x"));
-    b.register("a", &referring("A", &[("Row", "row", 1)]));
+    b.register("a", &record_with_references("A", &[("Row", "row", 1)]));
     b.register("gone", &record("y"));
     b.remove("/subjects/gone");
     b.set_level("a", "FULL");
@@ -48,7 +48,7 @@ fn filled() -> Broker {
 
 #[test]
 fn removed_ids_stay_used_after_a_restart_and_a_restore() {
-    let state = filled().state();
+    let state = populated_broker().state();
     for state in [from_snapshot(&state), from_backup(&state)] {
         let b = Broker { controller: Arc::new(state.into()), ..Broker::default() };
         assert_eq!(b.register("new", &record("z")), (4, 1));
@@ -73,16 +73,16 @@ fn a_large_registry_is_exported_in_pieces_with_each_text_once() {
 
 #[test]
 fn a_backup_that_contradicts_the_state_is_refused() {
-    let piece = filled().state().export().remove(0);
+    let piece = populated_broker().state().export().remove(0);
     let other = Broker::default();
     other.register("b", &record("other"));
-    let why = "the id 1 belongs to another schema in this registry";
-    assert_eq!(other.state().decide(Command::Restore(piece)), (None, Outcome::NotRestored(why.into())));
+    let reason = "the id 1 belongs to another schema in this registry";
+    assert_eq!(other.state().decide(Command::Restore(piece)), (None, Outcome::NotRestored(reason.into())));
 }
 
 #[test]
-fn a_damaged_piece_is_refused_or_leaves_a_whole_state() {
-    let piece = filled().state().export().remove(0);
+fn damaged_backup_piece_is_rejected_or_leaves_a_consistent_state() {
+    let piece = populated_broker().state().export().remove(0);
     for at in 0..piece.len() {
         let mut flipped = piece.to_vec();
         flipped[at] ^= 1;
@@ -109,9 +109,9 @@ fn a_salvage_replays_the_changes_after_a_lost_one() {
     let delete = |permanent| {
         Command::Delete(Deletion { subject: "a".into(), versions: vec![(1, 1), (2, 2)], permanent })
     };
-    let (mut whole, mut changes) = (Registry::default(), Vec::new());
+    let (mut complete, mut changes) = (Registry::default(), Vec::new());
     decide(
-        &mut whole,
+        &mut complete,
         &Command::Configure {
             scope: String::new(),
             level: Some(Some(Level::None)),
@@ -119,33 +119,33 @@ fn a_salvage_replays_the_changes_after_a_lost_one() {
             lenient: None,
         },
     );
-    let start = whole.clone();
+    let start = complete.clone();
     for command in [add("a", 1), add("a", 2), add("b", 1), delete(false), delete(true), add("a", 3)] {
-        let change = whole.decide(command).0.unwrap();
-        whole.replay(&change);
+        let change = complete.decide(command).0.unwrap();
+        complete.replay(&change);
         changes.push(change);
     }
-    // The ids of the versions of a and of b that are left, also the soft-deleted ones.
-    let left: [[&[i32]; 2]; 6] =
+    // For each lost change, the schema ids of the remaining versions of subjects a and b, including soft-deleted versions.
+    let remaining: [[&[i32]; 2]; 6] =
         [[&[3], &[]], [&[3], &[1]], [&[3], &[]], [&[3], &[1]], [&[3, 2], &[1]], [&[], &[1]]];
-    for (lost, left) in left.into_iter().enumerate() {
+    for (lost, remaining) in remaining.into_iter().enumerate() {
         let mut state = start.clone();
         changes[..lost].iter().chain(&changes[lost + 1..]).for_each(|change| state.replay(change));
         let ids = |subject| state.versions(subject).map(|version| version.id).collect::<Vec<_>>();
-        assert_eq!([ids("a"), ids("b")], left, "without change {lost}");
+        assert_eq!([ids("a"), ids("b")], remaining, "without change {lost}");
         assert_eq!(from_snapshot(&state), state, "without change {lost}");
     }
 }
 
 #[test]
-fn a_pair_that_needs_a_lost_one_says_so() {
-    let (pairs, mut errors) = (filled().state().snapshot(), BTreeSet::new());
+fn snapshot_pair_reports_its_missing_dependency() {
+    let (pairs, mut errors) = (populated_broker().state().snapshot(), BTreeSet::new());
     for lost in 0..pairs.len() {
         let mut state = Registry::default();
-        let left = pairs[..lost].iter().chain(&pairs[lost + 1..]).cloned();
-        errors.extend(left.filter_map(|(key, value)| state.restore(key, value).err()).map(|error| error.0));
+        let remaining = pairs[..lost].iter().chain(&pairs[lost + 1..]).cloned();
+        errors.extend(remaining.filter_map(|(key, value)| state.restore(key, value).err()).map(|error| error.0));
     }
-    assert!(errors.len() == 2 && errors.iter().all(|why| why.contains("is not there")), "{errors:?}");
+    assert!(errors.len() == 2 && errors.iter().all(|reason| reason.contains("is not there")), "{errors:?}");
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn changes_keep_their_layout() {
         [&[3][..], b"\0\0\0\x01s", &[0, 0, 0, 1], &[0, 0, 0, 1], &[0], &9_i64.to_be_bytes()].concat();
     assert_eq!(layout(registration("s", 7, "{}".into())), [vec![0, 0, 0, 3], content, id, version].concat());
     let imported = [&[6][..], b"\0\0\0\x06:.old:", &[0, 0, 0, 5], &[7; 16]].concat();
-    assert_eq!(filled().state().snapshot().pop().unwrap().1, imported);
+    assert_eq!(populated_broker().state().snapshot().pop().unwrap().1, imported);
     let configure = Command::Configure {
         scope: "s".into(),
         level: Some(Some(Level::Full)),
@@ -168,7 +168,7 @@ fn changes_keep_their_layout() {
 }
 
 #[test]
-fn unknown_tags_are_a_later_releases() {
+fn unknown_tags_are_attributed_to_a_newer_release() {
     let input = |bytes: &'static [u8]| PayloadReader::new(bytes.into());
     let errors = [
         Change::decode(&mut input(&[0, 0, 0, 1, 99])).unwrap_err(),

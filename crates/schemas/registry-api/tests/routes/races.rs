@@ -1,4 +1,4 @@
-//! Callers whose checks and commands interleave.
+//! Tests of concurrent requests whose validation and commands interleave.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -6,9 +6,10 @@ use klamm_registry::Outcome;
 use klamm_registry_api::Response;
 use serde_json::{Value, json};
 
-use crate::host::{Broker, NONE, check, id_and_version, interleave, json_of, record, referring, with};
+use crate::host::{Broker, NONE, check, id_and_version, interleave, json_of, record, record_with_references, with};
 
-/// Each registration is checked before any is decided. Also returns how many commands were stale.
+/// Runs registrations concurrently, so that all are validated before any is decided. Returns the responses and the number of `Stale`
+/// outcomes.
 fn race(cluster: &Broker, registrations: impl Iterator<Item = (String, Value)>) -> (Vec<Response>, usize) {
     let callers: Vec<_> = registrations
         .map(|(subject, body)| (cluster.peer(), format!("POST /subjects/{subject}/versions"), body))
@@ -19,21 +20,22 @@ fn race(cluster: &Broker, registrations: impl Iterator<Item = (String, Value)>) 
     (responses, outcomes.filter(|outcome| *outcome == Outcome::Stale).count())
 }
 
-fn registered(responses: &[Response]) -> Vec<(i64, i64)> {
+fn ids_and_versions(responses: &[Response]) -> Vec<(i64, i64)> {
     responses.iter().map(|response| id_and_version(&json_of(response))).collect()
 }
 
-/// A broker whose first command is overtaken by `other`.
-fn overtaken(cluster: &Broker, other: fn(&Broker)) -> Broker {
+/// Returns a broker whose first command loses a race: `other` runs on a peer after the request is validated and before the command is
+/// decided.
+fn broker_losing_race_to(cluster: &Broker, other: fn(&Broker)) -> Broker {
     let (peer, once) = (cluster.peer(), std::sync::Once::new());
     Broker { before_submit: Some(Box::new(move || once.call_once(|| other(&peer)))), ..cluster.peer() }
 }
 
 #[test]
-fn one_schema_gets_one_id() {
+fn concurrent_registrations_of_one_schema_get_one_id() {
     check(|b| {
         let (responses, stale) = race(b, (0..6).map(|index| (format!("s{}", index % 2), record("x"))));
-        assert_eq!((registered(&responses), stale), (vec![(1, 1); 6], 0));
+        assert_eq!((ids_and_versions(&responses), stale), (vec![(1, 1); 6], 0));
     });
 }
 
@@ -42,45 +44,45 @@ fn subjects_do_not_make_each_other_stale() {
     check(|b| {
         let (responses, stale) =
             race(b, (1..=4).map(|index| (format!("s{index}"), record(&format!("f{index}")))));
-        assert_eq!((registered(&responses), stale), (vec![(1, 1), (2, 1), (3, 1), (4, 1)], 0));
+        assert_eq!((ids_and_versions(&responses), stale), (vec![(1, 1), (2, 1), (3, 1), (4, 1)], 0));
     });
 }
 
 #[test]
-fn the_loser_is_checked_against_the_winner() {
+fn race_loser_is_checked_against_the_winning_version() {
     check(|b| {
         let (responses, _) = race(b, ["x", "y"].into_iter().map(|fields| ("a".to_owned(), record(fields))));
         assert_eq!([responses[0].status, responses[1].status], [200, 409]);
         let (responses, stale) =
             race(b, (2..=4).map(|index| ("a".to_owned(), record(&format!("f{index}?")))));
-        assert_eq!((registered(&responses), stale), (vec![(2, 2), (3, 3), (4, 4)], 3));
+        assert_eq!((ids_and_versions(&responses), stale), (vec![(2, 2), (3, 3), (4, 4)], 3));
     });
 }
 
 #[test]
-fn what_a_check_relied_on_is_checked_again() {
+fn changed_preconditions_are_validated_again() {
     check(|b| {
         b.register("a", &record("x"));
-        overtaken(b, |b| b.set_level("", "FULL")).fails(409, "POST /subjects/a/versions", &record("y?"));
-        overtaken(b, |b| b.set_mode("a", "READONLY")).fails(
+        broker_losing_race_to(b, |b| b.set_level("", "FULL")).fails(409, "POST /subjects/a/versions", &record("y?"));
+        broker_losing_race_to(b, |b| b.set_mode("a", "READONLY")).fails(
             42205,
             "POST /subjects/a/versions",
             &record("x y?"),
         );
         b.register("row", &record("r"));
-        overtaken(b, |b| b.remove("/subjects/row")).fails(
+        broker_losing_race_to(b, |b| b.remove("/subjects/row")).fails(
             42201,
             "POST /subjects/b/versions",
-            &referring("B", &[("Row", "row", 1)]),
+            &record_with_references("B", &[("Row", "row", 1)]),
         );
         b.register("row", &record("r"));
-        overtaken(b, |b| _ = b.register("b", &referring("B", &[("Row", "row", 1)]))).fails(
+        broker_losing_race_to(b, |b| _ = b.register("b", &record_with_references("B", &[("Row", "row", 1)]))).fails(
             42206,
             "DELETE /subjects/row",
             NONE,
         );
         b.set_level("c", "NONE");
-        overtaken(b, |b| _ = b.register("c", &with(record("x"), json!({"ruleSet": {"a": 1}}))))
+        broker_losing_race_to(b, |b| _ = b.register("c", &with(record("x"), json!({"ruleSet": {"a": 1}}))))
             .register("c", &record("y"));
         assert_eq!(b.get("/subjects/c/versions/2")["ruleSet"], json!({"a": 1}));
     });
@@ -90,7 +92,7 @@ fn what_a_check_relied_on_is_checked_again() {
 fn a_late_deletion_spares_a_version_that_reuses_the_number() {
     check(|b| {
         b.register("a", &record("x"));
-        let late = overtaken(b, |b| {
+        let late = broker_losing_race_to(b, |b| {
             b.remove("/subjects/a");
             b.register("a", &record("y"));
         });
@@ -100,7 +102,7 @@ fn a_late_deletion_spares_a_version_that_reuses_the_number() {
 }
 
 #[test]
-fn attempts_are_bounded() {
+fn stale_registration_retries_are_bounded() {
     let cluster = Broker::default();
     let (peer, count) = (cluster.peer(), AtomicUsize::new(0));
     let overtake =

@@ -1,4 +1,4 @@
-//! Paths, parameters and bodies.
+//! Tests of the parsing of paths, query parameters and bodies.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ fn names_are_decoded_and_checked() {
 }
 
 #[test]
-fn what_is_not_understood_is_refused() {
+fn invalid_or_unsupported_input_is_rejected() {
     let b = Broker::default();
     for query in ["deleted=yes", "offset=-1", "limit=x", "format=logical", "findTags=PII", "permanant=true"] {
         assert!(
@@ -113,7 +113,7 @@ fn a_listing_that_is_too_large_is_read_in_pages() {
 }
 
 #[test]
-fn what_clients_send_by_default_is_accepted() {
+fn default_client_parameters_are_accepted() {
     let b = Broker::default();
     let empty = json!({"id": 0, "version": 0, "guid": "", "references": [], "metadata": null, "propagateSchemaTags": false});
     b.ok("POST /subjects/a/versions?normalize=False&force=false&format=", &with(record("x"), empty));

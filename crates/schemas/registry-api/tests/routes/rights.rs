@@ -1,26 +1,26 @@
-//! What a caller without all rights sees.
+//! Tests of authorization for callers with limited permissions.
 
 use klamm_registry_api::Action;
 use serde_json::json;
 
-use crate::host::{Broker, NONE, check, record, referring, with};
+use crate::host::{Broker, NONE, check, record, record_with_references, with};
 
-/// A caller with all rights on "own", and the right to write "drop".
-fn limited(admin: &Broker) -> Broker {
+/// Returns a broker whose caller has all permissions on the subject "own", and only write permission on the subject "drop".
+fn restricted_broker(admin: &Broker) -> Broker {
     let rights = |action, subject: Option<&str>| {
         subject == Some("own") || (action, subject) == (Action::Write, Some("drop"))
     };
-    Broker { rights: Some(rights), ..admin.peer() }
+    Broker { permissions: Some(rights), ..admin.peer() }
 }
 
 #[test]
-fn listings_have_only_what_may_be_read() {
+fn listings_contain_only_readable_subjects() {
     check(|admin| {
         for subject in ["hidden", "own", ":.dev:own", ":.prod:hidden"] {
             admin.register(subject, &record("x"));
         }
-        admin.register("referrer", &referring("A", &[("Row", "own", 1)]));
-        let b = limited(admin);
+        admin.register("referrer", &record_with_references("A", &[("Row", "own", 1)]));
+        let b = restricted_broker(admin);
         assert_eq!(b.get("/subjects"), json!(["own", ":.dev:own"]));
         assert_eq!(b.get("/contexts"), json!([".", ".dev"]));
         assert_eq!(b.get("/schemas").as_array().unwrap().len(), 1);
@@ -40,7 +40,7 @@ fn denials_reveal_nothing() {
             .unwrap()
             .to_owned();
         admin.register("drop", &with(record("secret"), json!({"metadata": {"properties": {"a": "secret"}}})));
-        let b = limited(admin);
+        let b = restricted_broker(admin);
         for target in [
             "ids/1",
             "ids/1/schema",
@@ -74,7 +74,7 @@ fn denials_reveal_nothing() {
                     format!("no {action} on {subject}")
                 );
             }
-            b.fails(40301, "POST /subjects/own/versions", &referring("A", &[("Row", subject, 1)]));
+            b.fails(40301, "POST /subjects/own/versions", &record_with_references("A", &[("Row", subject, 1)]));
         }
         assert_eq!(b.fails(40301, "PUT /config/:.dev:", NONE), "no Configure on the registry");
         admin.set_level("drop", "FULL");
@@ -85,19 +85,19 @@ fn denials_reveal_nothing() {
 }
 
 #[test]
-fn a_right_that_a_lagging_image_does_not_show_counts() {
+fn lookup_by_id_catches_up_before_denying() {
     let admin = Broker::default();
     admin.register("hidden", &record("x"));
-    let b = limited(&admin);
+    let b = restricted_broker(&admin);
     b.fails(40301, "GET /schemas/ids/1", NONE);
     admin.register("own", &record("x"));
     assert_eq!(b.get("/schemas/ids/1")["schemaType"], "AVRO");
 }
 
 #[test]
-fn choosing_an_id_needs_the_right_to_configure_the_context() {
+fn importing_an_id_requires_permission_to_configure_the_context() {
     check(|admin| {
-        let b = limited(admin);
+        let b = restricted_broker(admin);
         b.set_mode("own", "IMPORT");
         b.fails(40301, "POST /subjects/own/versions", &with(record("x"), json!({"id": i32::MAX})));
         assert_eq!(*b.audit.lock(), ["own: set mode=IMPORT", "no Configure on the registry"]);
@@ -105,13 +105,13 @@ fn choosing_an_id_needs_the_right_to_configure_the_context() {
 }
 
 #[test]
-fn references_need_the_right_to_read_at_any_depth() {
+fn references_require_read_permission_at_any_depth() {
     check(|admin| {
         admin.register("hidden", &record("secret"));
-        admin.register("own", &referring("A", &[("Row", "hidden", 1)]));
-        let b = limited(admin);
-        let through_own = referring("B", &[("A", "own", 1)]);
-        // The first is compared with the stored version. The second refers to it.
+        admin.register("own", &record_with_references("A", &[("Row", "hidden", 1)]));
+        let b = restricted_broker(admin);
+        let through_own = record_with_references("B", &[("A", "own", 1)]);
+        // The first schema is compared with the stored version of "own". The second references that version.
         for body in [record("x"), through_own.clone()] {
             for line in
                 ["POST /compatibility/subjects/own/versions?verbose=true", "POST /subjects/own/versions"]

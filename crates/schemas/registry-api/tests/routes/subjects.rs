@@ -1,4 +1,4 @@
-//! Registering, reading and looking up.
+//! Tests of registering, reading and looking up schemas.
 
 use klamm_registry_api::{HostError, has_schema};
 use klamm_schema::SchemaId;
@@ -73,7 +73,7 @@ fn a_hit_by_id_or_guid_needs_no_controller() {
 }
 
 #[test]
-fn what_was_returned_finds_its_version() {
+fn returned_schema_resolves_to_the_same_version() {
     let schemas = [
         (
             "AVRO",
@@ -109,7 +109,7 @@ fn what_was_returned_finds_its_version() {
 }
 
 #[test]
-fn a_default_makes_another_schema() {
+fn adding_a_field_default_creates_a_new_schema() {
     check(|b| {
         assert_eq!(b.register("a", &record("x")), (1, 1));
         assert_eq!(b.register("a", &record("x?")), (2, 2));
@@ -117,7 +117,7 @@ fn a_default_makes_another_schema() {
 }
 
 #[test]
-fn normalizing_is_asked_for_or_configured() {
+fn normalization_is_enabled_by_parameter_or_config() {
     let file = |fields: &str| json!({"schemaType": "PROTOBUF", "schema": format!("syntax = \"proto3\"; message Row {{ {fields} }}")});
     let (one, other) =
         (file("int32 z = 3; int32 y = 2; int32 x = 1;"), file("int32 y = 2; int32 x = 1; int32 z = 3;"));
@@ -142,7 +142,7 @@ fn metadata_and_rules_are_kept_and_inherited() {
     check(|b| {
         assert_eq!(b.register("plain", &record("x")), (1, 1));
         assert_eq!(b.register("a", &with(record("x"), contract.clone())), (2, 1));
-        // A serializer that knows only the schema gets the version with the rules.
+        // A serializer that sends only the schema text gets the version that has the rules.
         let found = b.ok("POST /subjects/a/versions", &record("x"));
         assert_eq!((id_and_version(&found), &found["ruleSet"]), ((2, 1), &contract["ruleSet"]));
         assert_eq!(b.ok("POST /subjects/a", &record("x"))["id"], 2);
@@ -166,7 +166,7 @@ fn metadata_and_rules_are_kept_and_inherited() {
 }
 
 #[test]
-fn a_registration_may_name_its_version() {
+fn registration_may_request_a_version_number() {
     check(|b| {
         let numbered = |fields, version: i32| with(record(fields), json!({"version": version, "id": 0}));
         assert_eq!(b.register("a", &numbered("x", 0)), (1, 1));
@@ -204,7 +204,7 @@ fn listings_are_filtered_and_paged() {
 }
 
 #[test]
-fn records_find_their_schemas() {
+fn record_schema_ids_resolve_to_schemas() {
     check(|b| {
         let guid =
             b.ok("POST /subjects/t-value/versions", &record("x"))["guid"].as_str().unwrap().parse().unwrap();

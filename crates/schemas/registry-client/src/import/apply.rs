@@ -1,4 +1,5 @@
-//! Carries out the steps of an import. A step that the target refuses is reported, and the others go on; if the target fails, it ends.
+//! Runs the steps of an import. If the target rejects a step, the failure is reported and the remaining steps still run. If the target
+//! becomes unavailable, the import stops.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,22 +14,22 @@ use crate::{
     wire::SubjectVersion,
 };
 
-/// What came of an import.
+/// The result of an import.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// The versions that were copied.
+    /// The number of versions that were copied.
     pub copied: usize,
-    /// The versions that the target had already.
+    /// The number of versions that the target already had.
     pub present: usize,
-    /// The versions that were soft-deleted, as they are in the source.
+    /// The number of versions that were soft-deleted in the target to match the source.
     pub deleted: usize,
-    /// The configurations of subjects, contexts and the registry that were set.
+    /// The number of configurations that were copied, for subjects, contexts and the registry itself.
     pub configs: usize,
-    /// Why nothing was changed.
+    /// The conflicts between the two registries. If there are any, nothing was changed.
     pub conflicts: Vec<String>,
-    /// What was not copied, and why.
+    /// A message for each step that failed, with the reason.
     pub failures: Vec<String>,
-    /// What else differs, or was changed.
+    /// Messages about other differences between the registries, and about other changes to the target.
     pub notes: Vec<String>,
 }
 
@@ -55,15 +56,15 @@ impl Report {
         }
     }
 
-    /// Records a failure. Err if no later step would work.
-    fn fail(&mut self, what: &str, error: &Error) -> Result<(), Ended> {
-        self.failures.push(format!("can't {what}: {error}"));
-        if matches!(error, Error::Unavailable(_) | Error::NoRegistry) { Err(Ended) } else { Ok(()) }
+    /// Records that `action` failed. Returns `Aborted` if the target is unavailable, so that no later step could succeed.
+    fn record_failure(&mut self, action: &str, error: &Error) -> Result<(), Aborted> {
+        self.failures.push(format!("can't {action}: {error}"));
+        if matches!(error, Error::Unavailable(_) | Error::NoRegistry) { Err(Aborted) } else { Ok(()) }
     }
 }
 
-/// The import ends before its last step.
-struct Ended;
+/// The error that stops an import before its last step.
+struct Aborted;
 
 pub(super) fn preview(plan: &Plan) -> Report {
     let mut report = Report::new(plan);
@@ -74,29 +75,29 @@ pub(super) fn preview(plan: &Plan) -> Report {
 }
 
 pub(super) async fn run(target: &Api, plan: &Plan, stop: &AtomicBool) -> Report {
-    let mut run = Run { target, plan, stop, report: Report::new(plan), other_guids: 0 };
-    if plan.conflicts.is_empty() && run.all().await.is_err() {
+    let mut run = ImportRun { target, plan, stop, report: Report::new(plan), unresolved_guids: 0 };
+    if plan.conflicts.is_empty() && run.run_all().await.is_err() {
         run.report.failures.push("the import was interrupted; run it again to copy the rest".to_owned());
     }
-    if run.other_guids > 0 {
+    if run.unresolved_guids > 0 {
         run.report.notes.push(format!(
             "the GUIDs of {} of the copied versions are unknown here; records that name their schema by such a GUID can't be decoded",
-            run.other_guids
+            run.unresolved_guids
         ));
     }
     run.report
 }
 
-struct Run<'a> {
+struct ImportRun<'a> {
     target: &'a Api,
     plan: &'a Plan,
     stop: &'a AtomicBool,
     report: Report,
-    other_guids: usize,
+    unresolved_guids: usize,
 }
 
-impl Run<'_> {
-    async fn all(&mut self) -> Result<(), Ended> {
+impl ImportRun<'_> {
+    async fn run_all(&mut self) -> Result<(), Aborted> {
         for subject in &self.plan.left_in_import {
             if self.restore_mode(subject).await? {
                 self.report
@@ -106,30 +107,30 @@ impl Run<'_> {
         }
         for steps in self.plan.steps.chunk_by(|one, next| one.subject() == next.subject()) {
             let Some(subject) = steps[0].subject() else {
-                self.steps(steps).await?;
+                self.run_steps(steps).await?;
                 continue;
             };
-            let done =
+            let result =
                 match self.target.set(Setting::Mode, Some(subject), &json!({"mode": "IMPORT"}), true).await {
-                    Ok(()) => self.steps(steps).await,
+                    Ok(()) => self.run_steps(steps).await,
                     Err(error) => {
-                        let ended =
-                            self.report.fail(&format!("put subject {subject} in the mode IMPORT"), &error);
-                        // Without a response, the mode may have changed.
-                        if ended.is_ok() {
+                        let recorded =
+                            self.report.record_failure(&format!("put subject {subject} in the mode IMPORT"), &error);
+                        // If the target refused, skip the subject. If it did not respond, the mode may have changed, so try to restore it.
+                        if recorded.is_ok() {
                             continue;
                         }
-                        ended
+                        recorded
                     }
                 };
             self.restore_mode(subject).await?;
-            done?;
+            result?;
         }
         Ok(())
     }
 
-    /// Whether it worked.
-    async fn restore_mode(&mut self, subject: &str) -> Result<bool, Ended> {
+    /// Restores the mode that `subject` had before the import, and returns whether that succeeded.
+    async fn restore_mode(&mut self, subject: &str) -> Result<bool, Aborted> {
         let mode = self.plan.modes.get(subject);
         let restored = match mode {
             Some(mode) => self.target.set(Setting::Mode, Some(subject), &json!({"mode": mode}), false).await,
@@ -137,25 +138,25 @@ impl Run<'_> {
         };
         if let Err(error) = &restored {
             let mode = mode.map_or("inherited", String::as_str);
-            self.report.fail(&format!("give subject {subject} its {mode} mode back"), error)?;
+            self.report.record_failure(&format!("give subject {subject} its {mode} mode back"), error)?;
         }
         Ok(restored.is_ok())
     }
 
-    async fn steps(&mut self, steps: &[Step]) -> Result<(), Ended> {
+    async fn run_steps(&mut self, steps: &[Step]) -> Result<(), Aborted> {
         for step in steps {
             if self.stop.load(Ordering::Relaxed) {
-                return Err(Ended);
+                return Err(Aborted);
             }
-            let (what, done) = match step {
-                Step::Copy(one) => {
-                    (format!("copy version {} of subject {}", one.version, one.subject), self.copy(one).await)
+            let (action, result) = match step {
+                Step::Copy(source_version) => {
+                    (format!("copy version {} of subject {}", source_version.version, source_version.subject), self.copy(source_version).await)
                 }
                 Step::SoftDelete { subject, version } => {
                     match self.target.delete(subject, Some(*version), false).await {
-                        // It could not be copied, which is reported.
+                        // The version does not exist because copying it failed, and that failure is already reported.
                         Err(error) if error.is_not_found() => continue,
-                        done => (format!("delete version {version} of subject {subject}"), done),
+                        result => (format!("delete version {version} of subject {subject}"), result),
                     }
                 }
                 Step::Configure { name, config } => (
@@ -163,42 +164,43 @@ impl Run<'_> {
                     self.configure(name.as_deref(), json!(config)).await,
                 ),
             };
-            match done {
+            match result {
                 Ok(()) => self.report.count(step),
-                Err(error) => self.report.fail(&what, &error)?,
+                Err(error) => self.report.record_failure(&action, &error)?,
             }
         }
         Ok(())
     }
 
-    async fn copy(&mut self, their: &SubjectVersion) -> Result<(), Error> {
-        match self.target.register_copy(their).await {
-            // In Confluent's registry, one text has one GUID in all contexts, although its references may name other schemas in each.
-            Err(Error::Refused { code: 42205, message }) if their.guid.is_some() => {
-                self.target.register_copy(&SubjectVersion { guid: None, ..their.clone() }).await?;
-                let SubjectVersion { subject, version, .. } = their;
+    async fn copy(&mut self, source_version: &SubjectVersion) -> Result<(), Error> {
+        match self.target.import_version(source_version).await {
+            // The GUID may conflict, so retry without it. Confluent's registry gives one text the same GUID in all contexts, even if its
+            // references resolve to different schemas in each.
+            Err(Error::Refused { code: 42205, message }) if source_version.guid.is_some() => {
+                self.target.import_version(&SubjectVersion { guid: None, ..source_version.clone() }).await?;
+                let SubjectVersion { subject, version, .. } = source_version;
                 self.report.notes.push(format!(
                     "version {version} of subject {subject} was copied without its GUID: {message}"
                 ));
             }
-            done => done?,
+            result => result?,
         }
-        // A registry may respond with a version that has the same schema.
-        let our = self.target.version(&their.subject, Some(their.version), true).await?;
-        let our = our.filter(|our| our.id == their.id).ok_or_else(|| {
-            Error::Invalid(format!("the registry did not store it under that number, with id {}", their.id))
+        // Verify the copy: a registry may report success by returning another version that has the same schema.
+        let target_version = self.target.version(&source_version.subject, Some(source_version.version), true).await?;
+        let target_version = target_version.filter(|target_version| target_version.id == source_version.id).ok_or_else(|| {
+            Error::Invalid(format!("the registry did not store it under that number, with id {}", source_version.id))
         })?;
-        // A registry may know a schema by its own GUID and by the imported one.
-        if our.guid != their.guid
-            && let Some(guid) = their.guid.as_ref().and_then(|guid| guid.parse().ok())
+        // A different GUID in the response is harmless if the target also resolves the imported GUID, so look that one up.
+        if target_version.guid != source_version.guid
+            && let Some(guid) = source_version.guid.as_ref().and_then(|guid| guid.parse().ok())
         {
-            self.other_guids +=
+            self.unresolved_guids +=
                 usize::from(self.target.definition("", SchemaId::Guid(guid)).await?.is_none());
         }
         Ok(())
     }
 
-    /// If the target refuses a part of a configuration, it still gets the level.
+    /// Copies a configuration to the target. If the target rejects it, copies only the compatibility level, and still returns the error.
     async fn configure(&self, name: Option<&str>, config: Value) -> Result<(), Error> {
         let level = json!({"compatibility": config["compatibility"]});
         match self.target.set(Setting::Config, name, &config, false).await {
@@ -211,7 +213,7 @@ impl Run<'_> {
                     message: format!("{message}; only its compatibility level was copied"),
                 })
             }
-            done => done,
+            result => result,
         }
     }
 }

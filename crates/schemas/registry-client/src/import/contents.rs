@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use crate::{
     api::{Api, Setting},
     client::RegistryClient,
-    error::{Error, offered},
+    error::{Error, none_if_missing_or_unsupported},
     subject::{context_of, qualified},
     wire::{Definition, SubjectVersion},
 };
@@ -41,7 +41,7 @@ async fn read_settings(
     names: Vec<String>,
 ) -> Result<impl Iterator<Item = (String, Map<String, Value>)>, Error> {
     let read =
-        |api: Api, name: String| async move { offered(api.setting(setting, Some(&name), false).await) };
+        |api: Api, name: String| async move { none_if_missing_or_unsupported(api.setting(setting, Some(&name), false).await) };
     let all = api.for_each(&names, read).await?;
     Ok(names.into_iter().zip(all).filter_map(|(name, own)| Some((name, own??))))
 }
