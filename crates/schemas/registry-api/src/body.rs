@@ -16,7 +16,7 @@ impl<'a> Body<'a> {
         }
         let fields = serde_json::from_slice(bytes);
         fields.map(Self).map_err(|error| {
-            Code::BadRequest.with(format!("the body is no JSON object: {:.200}", error.to_string()))
+            Code::BadRequest.with(format!("the body is not a JSON object: {:.200}", error.to_string()))
         })
     }
 

@@ -270,7 +270,7 @@ fn take_json_object(body: &mut Body, name: &str) -> Result<Option<Option<String>
     check_size(&format!("the field '{name}'"), raw.get().len(), OPAQUE_BYTES_MAX)?;
     match serde_json::from_str(raw.get()) {
         Ok(Value::Object(fields)) => Ok(Some((!fields.is_empty()).then(|| raw.get().to_owned()))),
-        Ok(_) => Err(Code::InvalidSchema.with(format!("the field '{name}' is no JSON object"))),
+        Ok(_) => Err(Code::InvalidSchema.with(format!("the field '{name}' is not a JSON object"))),
         Err(error) => Err(Code::InvalidSchema.with(format!("the field '{name}' is malformed: {error}"))),
     }
 }

@@ -165,7 +165,7 @@ fn uses_of_id<'a>(registry: &'a Registry, context: &'a str, id: i32) -> impl Ite
 }
 
 fn parse_id(text: &str) -> Result<i32> {
-    text.parse().map_err(|_| Code::NoRoute.with(format!("'{text:.50}' is no schema id")))
+    text.parse().map_err(|_| Code::NoRoute.with(format!("'{text:.50}' is not a schema id")))
 }
 
 fn parse_guid(text: &str) -> Result<Guid> {

@@ -144,9 +144,9 @@ impl Registry {
             && self.lenient(subject).unwrap_or(false) == preconditions.lenient
             && to_check.eq(preconditions.checked.iter().copied())
             && (!preconditions.inherits_metadata
-                || latest.and_then(|latest_content| latest_content.metadata.as_ref()) == content.metadata.as_ref())
+                || latest.and_then(|latest| latest.metadata.as_ref()) == content.metadata.as_ref())
             && (!preconditions.inherits_rule_set
-                || latest.and_then(|latest_content| latest_content.rule_set.as_ref()) == content.rule_set.as_ref())
+                || latest.and_then(|latest| latest.rule_set.as_ref()) == content.rule_set.as_ref())
     }
 
     fn choose_id(&self, context: &str, guid: Guid, requested: Option<i32>) -> Result<i32, Refusal> {

@@ -187,7 +187,7 @@ impl ImportRun<'_> {
         }
         // Verify the copy: a registry may report success by returning another version that has the same schema.
         let target_version = self.target.version(&source_version.subject, Some(source_version.version), true).await?;
-        let target_version = target_version.filter(|target_version| target_version.id == source_version.id).ok_or_else(|| {
+        let target_version = target_version.filter(|stored| stored.id == source_version.id).ok_or_else(|| {
             Error::Invalid(format!("the registry did not store it under that number, with id {}", source_version.id))
         })?;
         // A different GUID in the response is harmless if the target also resolves the imported GUID, so look that one up.
