@@ -8,63 +8,25 @@ use std::sync::Weak;
 use bytes::Bytes;
 use klamm_machine::PayloadReader;
 use klamm_model::BrokerId;
-use parking_lot::Mutex;
+use klamm_peer::Call as _;
 
 use crate::{
-    cluster::Introduction,
-    node::{JoinState, Node},
-    rpc::{EXPECT, RETIRE, WHO},
+    change_requests::ChangeRequest,
+    cluster::{Introduction, JoinState},
+    node::Node,
+    rpc::{Kind, Retire, Who},
 };
-
-/// The most requests that wait for a subscriber. Further ones are only in the log.
-const BACKLOG_MAX: usize = 64;
-
-/// An operator's request for a change of the cluster.
-#[derive(Debug)]
-pub struct ChangeRequest {
-    /// `init`, `join`, `remove` or `replace-disk`.
-    pub change: &'static str,
-    /// The broker that is to be removed or replaced.
-    pub broker: Option<BrokerId>,
-    /// The caller's address.
-    pub address: String,
-    /// When the request arrived, in milliseconds since 1970.
-    pub time_ms: i64,
-}
-
-type Subscriber = Box<dyn Fn(ChangeRequest) + Send>;
-
-/// Passes requests to a subscriber. `init` and `join` arrive before the broker can subscribe, so they wait in a backlog.
-#[derive(Default)]
-pub(crate) struct ChangeRequests(Mutex<(Option<Subscriber>, Vec<ChangeRequest>)>);
-
-impl ChangeRequests {
-    pub(crate) fn subscribe(&self, new: Subscriber) {
-        let (subscriber, backlog) = &mut *self.0.lock();
-        backlog.drain(..).for_each(&new);
-        *subscriber = Some(new);
-    }
-
-    fn publish(&self, request: ChangeRequest) {
-        match &mut *self.0.lock() {
-            (Some(subscriber), _) => subscriber(request),
-            (None, backlog) if backlog.len() < BACKLOG_MAX => backlog.push(request),
-            (None, _) => {}
-        }
-    }
-}
 
 /// Logs and publishes a call if it is an operator's request for a change.
 pub(crate) fn operator_call(node: &Weak<Node>, address: &str, kind: u16, body: &Bytes) {
     let input = || PayloadReader::new(body.clone());
     let is_join = |caller: Introduction| caller.disk == 0 && !caller.known.is_empty();
-    let (change, broker) = match kind {
-        EXPECT => ("init", None),
-        WHO if Introduction::decode(&mut input()).is_ok_and(is_join) => ("join", None),
-        RETIRE => {
-            let mut input = input();
-            let (Ok(disk), Ok(is_lost)) = (input.u64(), input.u8()) else { return };
-            (if is_lost == 0 { "remove" } else { "replace-disk" }, broker_of(node, disk))
+    let (change, broker) = match Kind::from_number(kind) {
+        Some(Kind::Expect) => ("init", None),
+        Some(Kind::Who) if Who::decode_request(input()).is_ok_and(is_join) => ("join", None),
+        Some(Kind::Retire) => {
+            let Ok((disk, is_lost)) = Retire::decode_request(input()) else { return };
+            (if is_lost { "replace-disk" } else { "remove" }, broker_of(node, disk))
         }
         _ => return,
     };

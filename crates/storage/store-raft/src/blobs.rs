@@ -140,11 +140,11 @@ impl RaftBlobs {
         let group = self.0.route(shard_of(name)).await?;
         let name = ValueName::Blob(name.into());
         let range = range.start..range.end.max(range.start);
-        let value = match group.read(&name, range.clone()).await? {
+        let value = match group.read(&self.0, &name, range.clone()).await? {
             Some(value) => Some(value),
             None => {
                 group.ensure_linearizable().await?;
-                group.read(&name, range).await?
+                group.read(&self.0, &name, range).await?
             }
         };
         Ok(value.map(flatten))
@@ -191,7 +191,9 @@ impl Blobs for RaftBlobs {
 
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
         Ok(match self.0.route(shard_of(name)).await? {
-            Route::Local(group) => group.read_repair(&ValueName::Blob(name.into()), 0..0).await.is_some(),
+            Route::Local(group) => {
+                group.read_repair(&self.0, &ValueName::Blob(name.into()), 0..0).await.is_some()
+            }
             Route::Remote(_) => false,
         })
     }

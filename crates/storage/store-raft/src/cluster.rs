@@ -4,7 +4,7 @@
 //! to begin with. One of them founds it, after all others have promised to join no other one. Later, the metadata's group says
 //! which disks there are.
 
-use std::{collections::BTreeMap, io, path::Path};
+use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use klamm_env::Env;
@@ -29,6 +29,28 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Nodes,
     /// The entry of the metadata's group that says so; 0 for the founders.
     pub(crate) version: u64,
+}
+
+/// How far a broker has joined its cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum JoinState {
+    /// It looks for the others.
+    Looking,
+    /// It was in the cluster before, and asks the others whether its disk is as they know it.
+    Returning(Arc<Cluster>),
+    Member(Arc<Cluster>),
+    /// It can't be in the cluster. The text says what to do.
+    Refused(String),
+}
+
+impl JoinState {
+    /// The cluster, if this broker knows it.
+    pub(crate) fn cluster(&self) -> Option<Arc<Cluster>> {
+        match self {
+            Self::Returning(cluster) | Self::Member(cluster) => Some(Arc::clone(cluster)),
+            Self::Looking | Self::Refused(_) => None,
+        }
+    }
 }
 
 /// What a broker's disk says of itself.
@@ -151,8 +173,8 @@ impl Identity {
         let input = &mut PayloadReader::new(written);
         match input.u8()? {
             VERSION => {}
-            0..VERSION => return Err(Corrupt("an identity of an earlier release")),
-            _ => return Err(Corrupt("an identity of an unknown version")),
+            0..VERSION => return Err(Corrupt::Malformed("an identity of an earlier release")),
+            _ => return Err(Corrupt::Unknown("an identity of an unknown version")),
         }
         let (disk, cluster) = (input.u64()?, decode_option(input)?);
         let seen = (0..input.count(16)?).map(|_| Ok((input.u64()?, input.u64()?)));
@@ -183,16 +205,13 @@ impl Introduction {
 }
 
 impl PeerStatus {
-    pub(crate) fn encode(&self) -> Bytes {
-        bytes(|out| {
-            self.by.encode(out);
-            encode_option(out, self.cluster.as_ref());
-            out.bytes(self.refusal.as_bytes());
-        })
+    pub(crate) fn encode(&self, out: &mut PayloadWriter) {
+        self.by.encode(out);
+        encode_option(out, self.cluster.as_ref());
+        out.bytes(self.refusal.as_bytes());
     }
 
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, Corrupt> {
-        let input = &mut PayloadReader::new(bytes);
+    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         Ok(Self { by: Introduction::decode(input)?, cluster: decode_option(input)?, refusal: input.text()? })
     }
 }
@@ -281,7 +300,8 @@ mod tests {
         assert_eq!(of_cluster(&cluster, all), [new(5, 7), knows.clone()], "another cluster does not count");
         assert_eq!(step(30, -1, 2, &[new(5, 7), knows.clone()]), Step::Join(cluster.clone()));
         assert_eq!(step(31, -1, 2, &[new(5, 7), knows.clone()]), Step::Apply(cluster.clone()));
-        assert_eq!(PeerStatus::decode(knows.encode()), Ok(knows));
+        let mut encoded = PayloadReader::new(bytes(|out| knows.encode(out)));
+        assert_eq!(PeerStatus::decode(&mut encoded), Ok(knows));
         let identity = Identity { disk: 4, cluster: Some(cluster), seen: [(5, 6)].into() };
         assert_eq!(Identity::decode(identity.encode()), Ok(identity));
     }

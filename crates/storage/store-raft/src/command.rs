@@ -79,7 +79,7 @@ impl ValueName {
             0 => Ok(Self::Journal(Name::Entry(Key { epoch: Epoch(input.u32()?), slot: Slot(input.u64()?) }))),
             1 => Ok(Self::Journal(Name::Head(Slot(input.u64()?)))),
             2 => Ok(Self::Blob(input.text()?.into())),
-            _ => Err(Corrupt("an unknown kind of name")),
+            _ => Err(Corrupt::Unknown("an unknown kind of name")),
         }
     }
 }
@@ -140,7 +140,7 @@ impl Command {
                 let names = (0..input.count(5)?).map(|_| ValueName::decode(input));
                 Self::Delete { names: names.collect::<Result<_, _>>()? }
             }
-            _ => return Err(Corrupt("an unknown kind of command")),
+            _ => return Err(Corrupt::Unknown("an unknown kind of command")),
         };
         input.finish().map(|()| command)
     }
@@ -159,7 +159,7 @@ impl Outcome {
         [Self::Done, Self::Exists, Self::Missing]
             .into_iter()
             .find(|outcome| outcome.code() == code)
-            .ok_or(Corrupt("an unknown outcome"))
+            .ok_or(Corrupt::Unknown("an unknown outcome"))
     }
 }
 

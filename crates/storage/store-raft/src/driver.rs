@@ -1,15 +1,15 @@
 //! The journal of a shard in its group.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, SpacePressure, Value, Written};
-use klamm_store_remote::{Failure, append_max, rest};
+use klamm_store_remote::{Failure, append_max, backoff};
 
 use crate::{
-    command::{Command, Outcome, ValueName},
-    early_ack::EarlyAck,
+    append::put_if_absent,
+    command::{Command, ValueName},
     node::Node,
     router::Route,
     shard::Shard,
@@ -34,7 +34,7 @@ impl RaftDriver {
             // Another broker may have removed what this replica has yet.
             _ => group.ensure_linearizable().await?,
         }
-        let Some(value) = group.read(&name, 0..u64::MAX).await? else { return Ok(None) };
+        let Some(value) = group.read(node, &name, 0..u64::MAX).await? else { return Ok(None) };
         shard.origins.lock().add(&name, &value);
         Ok(Some(value))
     }
@@ -44,26 +44,7 @@ impl RaftDriver {
 impl Driver for RaftDriver {
     async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
         let Self(node, shard) = self;
-        let group = node.route(shard.id).await?;
-        let value_name = ValueName::Journal(name);
-        let command = Command::Put { name: value_name.clone(), value: value.clone() };
-        let early_ack = if written.is_wanted() { EarlyAck::register(&group, name, &value) } else { None };
-        let mut proposal = pin!(group.propose(command));
-        let outcome = match early_ack {
-            Some(early_ack) => tokio::select! { biased;
-                outcome = &mut proposal => outcome,
-                () = early_ack.signal(written) => proposal.await,
-            },
-            None => proposal.await,
-        };
-        match outcome? {
-            Outcome::Done => {
-                shard.origins.lock().add(&value_name, &value);
-                group.request_leadership();
-                Ok(())
-            }
-            Outcome::Exists | Outcome::Missing => Err(PutError::Exists),
-        }
+        put_if_absent(node, shard, name, value, written).await
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
@@ -78,7 +59,7 @@ impl Driver for RaftDriver {
             match group.find(&name) {
                 Some(stored) if stored.bytes() > bytes_max as u64 => return Ok(Small::Larger),
                 Some(_) => {
-                    if let Ok(Some(value)) = group.read_or_repair(&name, 0..u64::MAX).await {
+                    if let Ok(Some(value)) = group.read_or_repair(node, &name, 0..u64::MAX).await {
                         shard.origins.lock().add(&name, &value);
                         return Ok(Small::Value(Some(value)));
                     }
@@ -136,6 +117,6 @@ impl Driver for RaftDriver {
     }
 
     async fn rest(&self, failed: u32) {
-        rest(failed).await;
+        backoff(failed).await;
     }
 }

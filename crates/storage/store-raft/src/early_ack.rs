@@ -3,7 +3,7 @@
 //! Invariant: an entry is signalled only if it becomes part of the journal once this leader's log is committed. In any doubt the token is
 //! dropped, and the reply waits for the commit.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, pin::Pin};
 
 use klamm_model::Slot;
 use klamm_store::{Header, Key, Name, Value, Written, entry::HEADER_BYTES, value_bytes};
@@ -30,8 +30,20 @@ impl<'a> EarlyAck<'a> {
         Some(Self { group, header, logged })
     }
 
-    /// Waits for the write, and then signals `written` or drops it.
-    pub(crate) async fn signal(mut self, written: Written) {
+    /// Waits for the proposal, and meanwhile signals `written` if the leader's write comes first.
+    pub(crate) async fn signal_during<F: Future>(
+        self,
+        mut proposal: Pin<&mut F>,
+        written: Written,
+    ) -> F::Output {
+        tokio::select! { biased;
+            outcome = &mut proposal => outcome,
+            () = self.signal(written) => proposal.await,
+        }
+    }
+
+    /// Waits for the leader's write. Then it signals `written` if the entry is safe to acknowledge, and otherwise drops it.
+    async fn signal(mut self, written: Written) {
         let is_logged = (&mut self.logged).await.is_ok();
         if is_logged && self.extends_journal() && self.group.is_leader() && self.group.is_in_contact() {
             written.tell();

@@ -4,7 +4,7 @@ use std::{error::Error, io};
 
 use klamm_machine::Corrupt;
 use klamm_model::BrokerId;
-use klamm_peer::PeerError;
+use klamm_peer::{PeerError, UnknownKind};
 use klamm_store_remote::Failure;
 use tokio::task::JoinError;
 
@@ -13,10 +13,8 @@ use tokio::task::JoinError;
 pub(crate) enum ReplicaError {
     #[error("a call between replicas: {0}")]
     BadRequest(#[from] Corrupt),
-    #[error("{0}")]
-    BadResponse(Corrupt),
-    #[error("this broker does not know calls of kind {0}; it has another version")]
-    UnknownKind(u16),
+    #[error(transparent)]
+    UnknownKind(#[from] UnknownKind),
     #[error("another broker was here before; the caller does not know yet")]
     WrongDisk,
     #[error("this broker has ended")]
@@ -99,6 +97,11 @@ impl ReplicaError {
     }
 }
 
+/// The failure of any operation after the replicas were closed.
+pub(crate) fn closed() -> Failure {
+    Failure { text: "the replicas are closed".to_owned(), refused: true }
+}
+
 impl From<Failure> for ReplicaError {
     fn from(failure: Failure) -> Self {
         Self::Store(failure)
@@ -107,17 +110,16 @@ impl From<Failure> for ReplicaError {
 
 #[test]
 fn wrapped_errors_keep_their_texts() {
-    let failure = Failure { text: "the replicas are closed".to_owned(), refused: true };
     let errors: [ReplicaError; 5] = [
-        failure.into(),
-        PeerError::NotSent("h:1".to_owned()).into(),
+        closed().into(),
+        PeerError::NotSent(klamm_peer::Unreachable::UnknownDisk(1)).into(),
         ReplicaError::raft(io::Error::other("the disk is full")),
         MembershipError::LastBroker(3).into(),
         SnapshotError::InProgress.into(),
     ];
     let texts = [
         "the replicas are closed",
-        "not sent to h:1",
+        "not sent to no broker has disk 0000000000000001",
         "the disk is full",
         "broker 3 is the last that stays",
         "another snapshot is being taken in",

@@ -1,5 +1,5 @@
 //! AppendEntries on a follower. Requests enter Raft's queue in the order of their connection, and none waits for the sync of the one
-//! before it.
+//! before it. This is step 6 of the [append path](crate::append).
 
 use std::{
     future::{Future, ready},
@@ -10,37 +10,48 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use klamm_peer::Response;
+use klamm_peer::{Call as _, Refusal, Response};
 use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse},
-    type_config::TypeConfigExt as _,
+    type_config::{TypeConfigExt as _, alias::InstantOf},
 };
 use tokio::{runtime::Handle, task::coop::unconstrained};
 
-use crate::{error::ReplicaError, group::Group, types::Types, wire};
+use crate::{error::ReplicaError, group::Group, rpc::AppendEntries, types::Types};
 
 impl Group {
     /// Puts a request into Raft's queue before it returns, unless that is full.
     pub(crate) fn submit(self: Arc<Self>, request: AppendEntriesRequest<Types>) -> Response {
-        let mut response: Response =
-            Box::pin(async move { self.append(request).await.map_err(|error| error.to_string()) });
+        let mut response: Response = Box::pin(async move {
+            let response = self.append(request).await.map_err(Refusal::from)?;
+            Ok(AppendEntries::encode_response(&response))
+        });
         // The first poll enqueues. The task's cooperative budget must not put it off.
-        let early = unconstrained(&mut response).now_or_never();
-        match early {
+        let first_poll = unconstrained(&mut response).now_or_never();
+        match first_poll {
             Some(result) => Box::pin(ready(result)),
             None => Box::pin(FinishOnDrop(Some(response))),
         }
     }
 
-    /// Responds once the entries are durable.
-    pub(crate) async fn append(&self, request: AppendEntriesRequest<Types>) -> Result<Bytes, ReplicaError> {
-        let came = Types::now();
+    /// Hands a request to Raft, which checks it against the log and appends its entries. Returns once they are durable.
+    pub(crate) async fn append(
+        &self,
+        request: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<Types>, ReplicaError> {
+        let received_at = Types::now();
         let response = self.raft.append_entries(request).await.map_err(ReplicaError::raft)?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
-            let mut heard = self.leader_heard.lock();
-            *heard = Some(heard.map_or(came, |heard| heard.max(came)));
+        let is_from_leader = !matches!(response, AppendEntriesResponse::HigherVote(_));
+        if is_from_leader {
+            self.record_leader_contact(received_at);
         }
-        Ok(wire::bytes(|out| wire::write_appended(out, &response)))
+        Ok(response)
+    }
+
+    /// Requests may complete out of order, so the time only moves forward.
+    fn record_leader_contact(&self, received_at: InstantOf<Types>) {
+        let mut heard = self.leader_heard.lock();
+        *heard = Some(heard.map_or(received_at, |heard| heard.max(received_at)));
     }
 }
 
@@ -49,7 +60,7 @@ impl Group {
 struct FinishOnDrop(Option<Response>);
 
 impl Future for FinishOnDrop {
-    type Output = Result<Bytes, String>;
+    type Output = Result<Bytes, Refusal>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         let mut response = self.0.take().expect("it is not polled after its end");
@@ -74,7 +85,7 @@ async fn a_dropped_call_is_finished() {
     let (sender, finished) = tokio::sync::oneshot::channel();
     let response: Response =
         Box::pin(
-            async move { sender.send(()).map(|()| Bytes::new()).map_err(|()| "nobody waits".to_owned()) },
+            async move { sender.send(()).map(|()| Bytes::new()).map_err(|()| Refusal::new("nobody waits")) },
         );
     drop(FinishOnDrop(Some(response)));
     assert_eq!(finished.await, Ok(()));

@@ -36,7 +36,11 @@ pub(crate) fn are_founders(value: &Bytes) -> bool {
 impl Group {
     /// Begins a group that nobody used yet. If several brokers do that, they do the same. Whoever needs the group first leads it first;
     /// one that is merely asked for its vote does not begin it, too.
-    pub(crate) async fn bootstrap(self: &Arc<Self>, cluster: &Cluster) -> Result<(), Failure> {
+    pub(crate) async fn bootstrap(
+        self: &Arc<Self>,
+        node: &Arc<Node>,
+        cluster: &Cluster,
+    ) -> Result<(), Failure> {
         let bootstrap = async {
             let failed = |error| indeterminate(format!("a replica of shard {}: {error}", self.id));
             if self.raft.is_initialized().await.map_err(failed)?
@@ -51,7 +55,6 @@ impl Group {
                 self.await_log(TURN * turn).await;
                 cluster.founders.clone()
             } else {
-                let node = self.node.get()?;
                 node.founders(cluster, self.id).await?
             };
             // Raft refuses once it has voted, or heard of a leader.
@@ -62,7 +65,7 @@ impl Group {
                 return Ok(());
             }
             // A caller that gives up must not leave the replica stopped.
-            let restarted = tokio::spawn(Arc::clone(self).restart_with(founders)).await;
+            let restarted = tokio::spawn(Arc::clone(self).restart_with(Arc::clone(node), founders)).await;
             restarted.map_err(|panic| indeterminate(panic.to_string()))?
         };
         self.bootstrapped.get_or_try_init(|| bootstrap).await.copied()
@@ -75,8 +78,7 @@ impl Group {
 
     /// The candidate that this replica voted for has sent no entry, and may be lost. A replica without members never stands for
     /// election. So it gets entry 0 while Raft is stopped, keeps its vote, and starts again at its next use.
-    async fn restart_with(self: Arc<Self>, founders: Nodes) -> Result<(), Failure> {
-        let node = self.node.get()?;
+    async fn restart_with(self: Arc<Self>, node: Arc<Node>, founders: Nodes) -> Result<(), Failure> {
         self.stop().await;
         let mut log = self.machine.log.clone();
         let mut written = Ok(());
@@ -124,7 +126,7 @@ impl Node {
             zero.propose(Command::Put { name: name.clone(), value }).await?;
         }
         zero.ensure_linearizable().await?;
-        let written = zero.read(&name, 0..u64::MAX).await?.map(flatten);
+        let written = zero.read(self, &name, 0..u64::MAX).await?.map(flatten);
         let nodes = written.map(|written| decode_nodes(&mut PayloadReader::new(written)));
         nodes
             .and_then(Result::ok)

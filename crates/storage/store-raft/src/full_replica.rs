@@ -11,10 +11,16 @@ use klamm_model::ShardId;
 use klamm_store_remote::Failure;
 use tokio::time::timeout;
 
-use crate::{command::ValueName, group::Group, node::Node, router::RemoteGroup};
+use crate::{command::ValueName, group::Group, network::PausedReplicas, node::Node, router::RemoteGroup};
 
 /// How long one step for a paused replica may take.
 const STEP_MAX: Duration = Duration::from_secs(3);
+
+impl PausedReplicas for Node {
+    fn contains(&self, group: u32, disk: u64) -> bool {
+        self.is_paused(group, disk)
+    }
+}
 
 impl Node {
     /// Whether the replica of a group on this disk, which may be another broker's, should get no entries. All brokers need the metadata.

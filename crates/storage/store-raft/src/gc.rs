@@ -13,7 +13,7 @@ use std::{
 use klamm_model::Slot;
 use tokio::time::{sleep, timeout};
 
-use crate::{Replicas, group::Group, group_log::GroupLog, node::Node};
+use crate::{Replicas, group::Group, log::LogError, node::Node};
 
 /// How often the shared log is looked after.
 const GC_INTERVAL: Duration = Duration::from_secs(2);
@@ -206,7 +206,7 @@ impl Node {
         &self,
         erasure: &mut Erasure,
         swept: &mut Option<Roots>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, LogError> {
         let (log, groups) = (&self.storage.log, self.started());
         let files = log.files();
         let mut horizon = erasure.below;
@@ -246,15 +246,9 @@ impl Node {
             if !index.lock().is_forgotten {
                 return Ok(false); // what this group needs is not known
             }
-            let log = GroupLog {
-                group: id,
-                disk: self.disk,
-                log: Arc::clone(&self.storage.log),
-                index: Arc::clone(&index),
-                saving: Arc::default(),
-            };
+            let log = self.group_log(id, Arc::clone(&index));
             if index.lock().needs().is_some_and(|slot| slot < horizon) {
-                log.forget_again().await.map_err(|error| error.to_string())?;
+                log.forget_again().await?;
             }
             needed = index.lock().needs().into_iter().fold(needed, Slot::min);
         }
@@ -289,7 +283,7 @@ impl Node {
         groups: &[Arc<Group>],
         erased: Option<Slot>,
         stride: usize,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, LogError> {
         let log = &self.storage.log;
         let (mut files, mut kept) = (BTreeSet::<u64>::new(), BTreeMap::<Slot, u64>::new());
         for group in groups {
@@ -300,7 +294,7 @@ impl Node {
                 }
             });
         }
-        self.storage.files.keep_only(&files).await.map_err(|error| error.to_string())?;
+        self.storage.files.keep_only(&files).await?;
         let file_bytes = self.settings.file_bytes;
         let live_max = if self.is_disk_full() { file_bytes - file_bytes / 10 } else { file_bytes / 2 };
         let mut sparse = BTreeSet::new();

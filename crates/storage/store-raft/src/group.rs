@@ -1,26 +1,23 @@
 //! One group on this broker: a replica of a shard's values. Whoever wants to change or read them comes here; the group finds its
 //! leader.
 
-mod server;
-
 use std::{
     ops::Range,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use futures_util::FutureExt as _;
-use klamm_machine::PayloadReader;
+use klamm_env::Backoff;
 use klamm_model::{Bug, Slot, planted};
+use klamm_peer::PeerError;
 use klamm_store::Value;
 use klamm_store_remote::{DEADLINE, Failure};
 use openraft::{
-    Config, ReadPolicy, SnapshotPolicy,
-    async_runtime::WatchReceiver as _,
-    errors::{ClientWriteError, Fatal, RaftError},
+    Config, ReadPolicy, SnapshotPolicy, async_runtime::WatchReceiver as _, errors::Fatal,
     type_config::alias::InstantOf,
 };
 use parking_lot::Mutex;
@@ -30,23 +27,27 @@ use tokio::{
 };
 
 use crate::{
-    command::{Command, Outcome, ValueName},
-    error::ReplicaError,
-    group_log::{GroupLog, Index},
-    machine::Machine,
+    command::ValueName,
+    connections::Connections,
+    error::{ReplicaError, closed},
+    group_log::GroupLog,
+    machine::{Disk, Machine},
     network::Network,
-    node::Node,
     pieces::Stored,
-    placement::Nodes,
-    rpc::{PROPOSE, READ, REQUEST_LEADERSHIP, Routed, group_body, read_routed},
-    snapshot_install::StagedSnapshot,
+    placement::{Membership, Nodes},
+    rpc::{GroupHeader, ReadIndex, RequestLeadership, Routed},
+    staged_snapshot::StagedSnapshot,
     timing::{ELECTION_MS, HEARTBEAT_MS},
-    types::{Membership, Raft, Types},
+    types::Types,
     values::Usage,
 };
 
-/// The pause while a group has no leader.
-const PAUSE: Duration = Duration::from_millis(20);
+type Raft = openraft::Raft<Types, Machine>;
+
+/// The delay before a request is retried while the group has no reachable leader.
+const LEADER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
+/// The time between two checks of whether a transfer of leadership has finished.
+const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long one call to a leader may take.
 const CALL_MAX: Duration = Duration::from_secs(3);
 /// Between two requests for leadership.
@@ -55,7 +56,7 @@ const LEADERSHIP_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 /// A replica.
 pub(crate) struct Group {
     pub(crate) id: u32,
-    pub(crate) node: Arc<NodeRef>,
+    connections: Weak<Connections>,
     pub(crate) raft: Raft,
     pub(crate) machine: Machine,
     /// One change of the members is under way at a time.
@@ -80,26 +81,14 @@ pub(crate) struct Group {
     caught_up: tokio::sync::Mutex<u64>,
 }
 
-/// The node, which has the groups.
-pub(crate) struct NodeRef(std::sync::Weak<Node>);
-
-impl NodeRef {
-    pub(crate) fn get(&self) -> Result<Arc<Node>, Failure> {
-        self.0.upgrade().ok_or(Failure { text: "the replicas are closed".to_owned(), refused: true })
-    }
-}
-
 pub(crate) fn indeterminate(text: String) -> Failure {
     Failure { text, refused: false }
 }
 
 impl Group {
     /// Starts the replica.
-    pub(crate) async fn start(
-        node: &Arc<Node>,
-        id: u32,
-        index: Arc<Mutex<Index>>,
-    ) -> Result<Arc<Self>, Failure> {
+    pub(crate) async fn start(log: GroupLog, storage: Disk, network: Network) -> Result<Arc<Self>, Failure> {
+        let (id, disk, connections) = (log.group, log.disk, network.connections.clone());
         let failed =
             |error: String| Failure { text: format!("replica of shard {id}: {error}"), refused: true };
         let config = Config {
@@ -116,24 +105,13 @@ impl Group {
             enable_leader_restore: Some(planted(Bug::LeadAgain)),
             ..Config::default()
         };
-        index.lock().is_forgotten = false;
-        index.lock().memory = Some(node.settings.entries_memory.lease());
         let config = config.validate().map_err(|error| failed(error.to_string()))?;
-        let log = GroupLog {
-            group: id,
-            disk: node.disk,
-            log: Arc::clone(&node.storage.log),
-            index,
-            saving: Arc::default(),
-        };
-        let machine = Machine::new(log.clone(), node.storage.clone());
-        let network = Network { group: id, node: Arc::downgrade(node), index: Arc::clone(&log.index) };
-        let raft = Box::pin(Raft::new(node.disk, Arc::new(config), network, log, machine.clone())).await;
+        let machine = Machine::new(log.clone(), storage);
+        let raft = Box::pin(Raft::new(disk, Arc::new(config), network, log, machine.clone())).await;
         let raft = raft.map_err(|error| failed(error.to_string()))?;
-        let node = Arc::new(NodeRef(Arc::downgrade(node)));
         Ok(Arc::new(Self {
             id,
-            node,
+            connections,
             raft,
             machine,
             changing: Default::default(),
@@ -148,6 +126,15 @@ impl Group {
             readers: Default::default(),
             caught_up: Default::default(),
         }))
+    }
+
+    pub(crate) fn connections(&self) -> Result<Arc<Connections>, Failure> {
+        self.connections.upgrade().ok_or_else(closed)
+    }
+
+    /// Addresses a call to this group's replica on another disk.
+    pub(crate) fn header_for(&self, disk: u64) -> GroupHeader {
+        GroupHeader { group: self.id, disk }
     }
 
     /// The effective membership, which may not be committed yet.
@@ -213,22 +200,6 @@ impl Group {
         self.machine.log.forget().await
     }
 
-    /// Has the group agree on a command. A failure that is no refusal says that it may have, or may still.
-    pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, Failure> {
-        let node = self.node.get()?;
-        let body = |leader| {
-            group_body(self.id, leader, |out| {
-                out.raw(&command.head());
-                command.value().iter().for_each(|piece| out.shared(piece));
-            })
-        };
-        let forward = |leader| {
-            let call = node.call(leader, None, PROPOSE, body(leader), DEADLINE);
-            async { read_routed(call.await, |input| Outcome::of_code(input.u8()?)) }
-        };
-        self.with_leader(|| self.write(command.clone()), forward).await
-    }
-
     /// Waits until this replica has all that was agreed on before the call. Those who wait together ask the leader once.
     pub(crate) async fn ensure_linearizable(&self) -> Result<(), Failure> {
         let reader = self.readers.fetch_add(1, Ordering::SeqCst) + 1;
@@ -257,11 +228,9 @@ impl Group {
 
     /// Up to which entry the group has agreed, as a leader with a quorum confirms it.
     pub(crate) async fn commit_index(&self) -> Result<u64, Failure> {
-        let node = self.node.get()?;
-        let forward = |leader| {
-            let call = node.call(leader, None, READ, group_body(self.id, leader, |_| {}), CALL_MAX);
-            async { read_routed(call.await, PayloadReader::u64) }
-        };
+        let connections = self.connections()?;
+        let forward =
+            |leader| connections.call_group(ReadIndex, self.header_for(leader), None, &(), CALL_MAX);
         self.with_leader(|| self.read_index(), forward).await
     }
 
@@ -271,15 +240,15 @@ impl Group {
         applied.map(drop).map_err(|error| indeterminate(error.to_string()))
     }
 
-    /// Asks the leader, whoever that is, until it answers.
-    async fn with_leader<T, L, F>(
+    /// Runs a request on the leader: `local` tries this replica, and `forward` the leader that it names. Retries until [`DEADLINE`].
+    pub(crate) async fn with_leader<T, L, F>(
         &self,
         local: impl Fn() -> L,
         forward: impl Fn(u64) -> F,
     ) -> Result<T, Failure>
     where
         L: Future<Output = Result<Routed<T>, ReplicaError>>,
-        F: Future<Output = Result<Routed<T>, ReplicaError>>,
+        F: Future<Output = Result<Routed<T>, PeerError>>,
     {
         let (own, mut last) = (*self.raft.node_id(), ReplicaError::NoLeader);
         let call = async {
@@ -288,14 +257,14 @@ impl Group {
                 if let Ok(Routed::Redirect(Some(leader))) = routed
                     && leader != own
                 {
-                    routed = forward(leader).await;
+                    routed = forward(leader).await.map_err(ReplicaError::Peer);
                 }
                 match routed {
                     Ok(Routed::Done(response)) => return response,
                     Ok(Routed::Redirect(_)) => {}
                     Err(error) => last = error,
                 }
-                sleep(PAUSE).await;
+                sleep(LEADER_BACKOFF.initial()).await;
             }
         };
         let response = timeout(DEADLINE, call).await;
@@ -303,17 +272,7 @@ impl Group {
             .map_err(|_| indeterminate(format!("the replicas of shard {} do not answer: {last}", self.id)))
     }
 
-    async fn write(&self, command: Command) -> Result<Routed<Outcome>, ReplicaError> {
-        match self.raft.client_write(command).await {
-            Ok(written) => Ok(Routed::Done(written.data)),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
-                Ok(Routed::Redirect(to.leader_id))
-            }
-            Err(error) => Err(ReplicaError::raft(error)),
-        }
-    }
-
-    async fn read_index(&self) -> Result<Routed<u64>, ReplicaError> {
+    pub(crate) async fn read_index(&self) -> Result<Routed<u64>, ReplicaError> {
         if !self.raft.is_leader() {
             return Ok(Routed::Redirect(self.raft.current_leader().await));
         }
@@ -323,8 +282,8 @@ impl Group {
 
     /// Asks the leader to transfer leadership to this broker: it writes more than others.
     pub(crate) fn request_leadership(self: &Arc<Self>) {
-        let Ok(node) = self.node.get() else { return };
-        let now = node.env.clock.monotonic();
+        let Ok(connections) = self.connections() else { return };
+        let now = connections.clock.monotonic();
         {
             let mut leadership_requested = self.leadership_requested.lock();
             if self.raft.is_leader()
@@ -342,8 +301,8 @@ impl Group {
             // A leader that transfers to itself takes no writes until the next election.
             let own = *group.raft.node_id();
             if let Some(leader) = group.raft.current_leader().await.filter(|leader| *leader != own) {
-                let body = group_body(group.id, leader, |out| out.u64(own));
-                let _ = node.call(leader, None, REQUEST_LEADERSHIP, body, CALL_MAX).await;
+                let to = group.header_for(leader);
+                let _ = connections.call_group(RequestLeadership, to, None, &own, CALL_MAX).await;
             }
         });
     }
@@ -438,7 +397,7 @@ impl Group {
         let Some(next) = next.filter(|_| self.raft.is_leader()) else { return };
         let _ = self.raft.trigger().transfer_leader(next).await;
         while self.raft.is_leader() {
-            sleep(PAUSE).await;
+            sleep(TRANSFER_POLL_INTERVAL).await;
         }
     }
 

@@ -3,6 +3,7 @@
 //! Each record in the shared log says which group it is of. After a start, the records are replayed in order, and give the
 //! same index.
 
+mod append;
 pub(crate) mod forced;
 
 use std::{
@@ -17,7 +18,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use klamm_env::MemoryLease;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{Bug, Slot, planted};
+use klamm_model::Slot;
 use klamm_store::{Key, Name, Value, Written};
 use openraft::{
     AsyncRuntime as _, EntryPayload, LogState, OptionalSend, RaftLogReader,
@@ -29,11 +30,11 @@ use rand::Rng as _;
 
 use crate::{
     command::{Command, ValueName},
+    election_pace::ElectionPace,
     log::{Done, SharedLog},
     pieces::Place,
     runtime::Runtime,
     state::State,
-    timing::ElectionPace,
     types::{Entry, LogId, SnapshotMeta, Types, Vote},
     wire,
 };
@@ -106,6 +107,8 @@ pub(crate) struct Index {
     pub(crate) is_blank: bool,
     /// Where its log ended when it was forgotten. It gets that back piece by piece, and meanwhile votes for no shorter log, not even its own.
     pub(crate) forgotten_end: Option<LogId>,
+    /// Whether a read failed because a newer release wrote the entry. `openraft` keeps only the text of a storage error.
+    pub(crate) has_newer_entry: bool,
     /// What follows from the time that the last vote took to save.
     pub(crate) pace: ElectionPace,
     /// A lower limit than [`MESSAGE_BYTES`], while a replica's disk is short of space.
@@ -179,7 +182,8 @@ impl Index {
                 if input.u8()? == 0 {
                     self.parts = Some((slot, State::default()));
                 }
-                let (_, state) = self.parts.as_mut().ok_or(Corrupt("a snapshot without its beginning"))?;
+                let (_, state) =
+                    self.parts.as_mut().ok_or(Corrupt::Malformed("a snapshot without its beginning"))?;
                 state.read_part(input)?;
             }
             VALUES => {}
@@ -190,7 +194,7 @@ impl Index {
                     self.forgotten_end = wire::read_log_id(input)?;
                 }
             }
-            _ => return Err(Corrupt("an unknown kind of record in the log of the replicas")),
+            _ => return Err(Corrupt::Unknown("an unknown kind of record in the log of the replicas")),
         }
         Ok(())
     }
@@ -214,14 +218,6 @@ impl Index {
     /// The entries from an index on; None for each that is not in memory.
     pub(crate) fn recent_entries(&self, from: u64) -> impl Iterator<Item = Option<&Entry>> {
         self.entries.range(from..).map(|(_, located)| located.entry.as_ref())
-    }
-
-    /// Takes the tokens that wait for the write of these entries.
-    fn take_awaited(&mut self, entries: &[Entry]) -> Vec<Written> {
-        if self.awaited.is_empty() {
-            return Vec::new();
-        }
-        entries.iter().filter_map(journal_put).filter_map(|(key, _)| self.awaited.remove(&key)).collect()
     }
 
     /// The last entry that the replica has, or had when it was forgotten.
@@ -332,24 +328,6 @@ fn ignore() -> Done {
     Box::new(|_| {})
 }
 
-/// Splits entries into what goes into a record each.
-fn split(entries: impl IntoIterator<Item = Entry>) -> Vec<Vec<Entry>> {
-    let (mut records, mut bytes) = (vec![Vec::new()], 0);
-    for entry in entries {
-        let size = match &entry.payload {
-            EntryPayload::Normal(command) => command.value().iter().map(Bytes::len).sum(),
-            _ => 0,
-        };
-        if bytes > 0 && bytes + size > RECORD_BYTES {
-            records.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += size;
-        records.last_mut().expect("there is one").push(entry);
-    }
-    records
-}
-
 impl GroupLog {
     /// Appends bytes that the state will refer to, and gives where each of them is.
     pub(crate) async fn put_values(&self, values: Vec<Value>) -> io::Result<Vec<Place>> {
@@ -381,7 +359,7 @@ impl GroupLog {
         update: impl FnOnce(&mut Index, Vote, Slot),
     ) -> io::Result<bool> {
         let (sender, durable) = tokio::sync::oneshot::channel();
-        let room = self.log.room().await?;
+        let permit = self.log.reserve().await?;
         {
             let mut index = self.index.lock();
             if !is_due(&index) {
@@ -391,7 +369,7 @@ impl GroupLog {
             let mut out = record(self.group, FORGOTTEN);
             wire::write_vote(&mut out, &vote);
             wire::write_log_id(&mut out, index.furthest().as_ref());
-            let slot = room.append(out.finish(), Box::new(|result| drop(sender.send(result))));
+            let slot = permit.append(out.finish(), Box::new(|result| drop(sender.send(result))));
             update(&mut index, vote, slot);
         }
         durable.await.map_err(io::Error::other)?.map(|()| true)
@@ -424,7 +402,7 @@ impl GroupLog {
             begins.get_or_insert(slot);
         }
         let (sender, durable) = tokio::sync::oneshot::channel();
-        let room = self.log.room().await?;
+        let permit = self.log.reserve().await?;
         let slot = {
             // No vote comes between what is read here and its place in the log.
             let index = self.index.lock();
@@ -436,7 +414,7 @@ impl GroupLog {
             wire::write_log_id(&mut out, index.purged.as_ref());
             wire::write_snapshot_meta(&mut out, &meta);
             last.iter().for_each(|piece| out.shared(piece));
-            room.append(out.finish(), Box::new(|result| drop(sender.send(result))))
+            permit.append(out.finish(), Box::new(|result| drop(sender.send(result))))
         };
         durable.await.map_err(io::Error::other)??;
         self.index.lock().take(Saved { meta, state, slot: begins.unwrap_or(slot) });
@@ -467,10 +445,17 @@ impl GroupLog {
             }
             let payload = match last.take() {
                 Some((slot, payload)) if slot == located.slot => payload,
-                _ => self.log.read(located.slot).await?,
+                _ => {
+                    let read = self.log.read(located.slot).await;
+                    read.inspect_err(|_| {
+                        self.index.lock().has_newer_entry |= self.log.is_newer(located.slot)
+                    })?
+                }
             };
             let mut input = PayloadReader::new(payload.slice(located.start..located.end));
-            entries.push(wire::read_entry(&mut input).map_err(io::Error::other)?);
+            let entry = wire::read_entry(&mut input)
+                .inspect_err(|corrupt| self.index.lock().has_newer_entry |= corrupt.is_newer());
+            entries.push(entry.map_err(io::Error::other)?);
             last = Some((located.slot, payload));
         }
         Ok(entries)
@@ -540,10 +525,10 @@ impl RaftLogStorage<Types> for GroupLog {
         let mut out = record(self.group, VOTE);
         wire::write_vote(&mut out, vote);
         let (sender, durable) = tokio::sync::oneshot::channel();
-        let room = self.log.room().await?;
+        let permit = self.log.reserve().await?;
         {
             let mut index = self.index.lock();
-            let slot = room.append(out.finish(), Box::new(|result| drop(sender.send(result))));
+            let slot = permit.append(out.finish(), Box::new(|result| drop(sender.send(result))));
             index.vote = Some(*vote);
             index.first.get_or_insert(slot);
         }
@@ -557,47 +542,17 @@ impl RaftLogStorage<Types> for GroupLog {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut callback = Some(callback);
-        let mut records = split(entries).into_iter().peekable();
-        while let Some(entries) = records.next() {
-            let mut out = record(self.group, ENTRIES);
-            out.u32(entries.len() as u32);
-            let mut places = Vec::with_capacity(entries.len());
-            for entry in &entries {
-                let start = out.len();
-                wire::write_entry(&mut out, entry);
-                places.push(start..out.len());
-            }
-            let room = self.log.room().await?;
-            let mut index = self.index.lock();
-            // The last record is durable after the others.
-            let done: Done = match callback.take_if(|_| records.peek().is_none()) {
-                Some(callback) if planted(Bug::CountUnsynced) => {
-                    callback.io_completed(Ok(()));
-                    ignore()
-                }
-                Some(callback) => Box::new(|result| callback.io_completed(result)),
-                None => ignore(),
-            };
-            let slot = room.append_signalling(out.finish(), index.take_awaited(&entries), done);
-            index.first.get_or_insert(slot);
-            for (entry, place) in entries.into_iter().zip(places) {
-                let (log_id, start, end) = (entry.log_id, place.start, place.end);
-                index.keep(Located { log_id, slot, start, end, entry: Some(entry) });
-            }
-            index.appended.notify_waiters();
-        }
-        Ok(())
+        self.append_entries(entries, callback).await
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let next = last.map_or(0, |last| last.index() + 1);
         let mut out = record(self.group, TRUNCATED);
         out.u64(next);
-        let room = self.log.room().await?;
+        let permit = self.log.reserve().await?;
         let mut index = self.index.lock();
         // What is appended afterwards is written afterwards.
-        room.append(out.finish(), ignore());
+        permit.append(out.finish(), ignore());
         index.entries.split_off(&next);
         index.recount();
         Ok(())
@@ -606,9 +561,9 @@ impl RaftLogStorage<Types> for GroupLog {
     async fn purge(&mut self, up_to: LogId) -> io::Result<()> {
         let mut out = record(self.group, PURGED);
         wire::write_log_id(&mut out, Some(&up_to));
-        let room = self.log.room().await?;
+        let permit = self.log.reserve().await?;
         let mut index = self.index.lock();
-        index.purge_slot = Some(room.append(out.finish(), ignore()));
+        index.purge_slot = Some(permit.append(out.finish(), ignore()));
         index.purge(Some(up_to));
         index.recount();
         Ok(())

@@ -9,26 +9,28 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::future::join_all;
+use klamm_env::Backoff;
 use klamm_peer::phase;
 use tokio::time::sleep;
 
 use crate::{
-    cluster::{Cluster, Identity, Introduction, NO_DISK, PeerStatus, Step, newest, next, of_cluster},
+    cluster::{
+        Cluster, Identity, Introduction, JoinState, NO_DISK, PeerStatus, Step, newest, next, of_cluster,
+    },
     error::{MembershipError, ReplicaError},
-    node::{JoinState, Node},
+    node::Node,
     placement::{NodeInfo, Nodes},
     router::RemoteGroup,
-    rpc::{HOLDS, PROMISE, WHO},
-    wire::bytes,
+    rpc::{Holds, Promise, Who},
 };
 
 /// A broker that answers at all answers within this time who it is.
 const WHO_MAX: Duration = Duration::from_secs(1);
-const PAUSE: Duration = Duration::from_millis(100);
-/// Between two tries of a broker that the cluster does not take in.
-const REFUSED_PAUSE: Duration = Duration::from_secs(2);
+/// The delay before a broker looks for the others again.
+const DISCOVERY_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
+/// The delay after the cluster has refused this broker, or its identity could not be saved.
+const REFUSAL_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 /// How long a broker keeps its promise to join one cluster and no other. Whoever founds it takes at most half of that.
 const PROMISED: Duration = Duration::from_secs(10);
 /// The longest time between two greetings of a member.
@@ -72,11 +74,10 @@ impl Node {
     /// What other brokers answer. If a seed has answered too, also the known addresses at which nobody has.
     async fn survey(&self) -> (Vec<PeerStatus>, Option<Vec<String>>) {
         let own = self.introduction();
-        let body = bytes(|out| own.encode(out));
         let others = own.known.iter().filter(|address| **address != own.info.address);
         let asked = others.map(|address| async {
-            let response = self.call_at(address, WHO, body.clone(), WHO_MAX).await.ok()?;
-            Some((address.clone(), PeerStatus::decode(response).ok()?))
+            let status = self.connections.call_at(Who, address, &own, WHO_MAX).await.ok()?;
+            Some((address.clone(), status))
         });
         let (mut answered, mut reported): (BTreeSet<_>, Vec<_>) =
             join_all(asked).await.into_iter().flatten().unzip();
@@ -86,6 +87,11 @@ impl Node {
         let has_seed = reported.iter().any(|reported| reported.by.disk == NO_DISK);
         reported.retain(|reported| reported.by.disk != NO_DISK);
         (reported, has_seed.then(|| self.known.lock().difference(&answered).cloned().collect()))
+    }
+
+    /// The status of the broker at an address, if one responds. This broker does not introduce itself.
+    async fn status_at(&self, address: &str) -> Option<PeerStatus> {
+        self.connections.call_at(Who, address, &Introduction::default(), WHO_MAX).await.ok()
     }
 
     /// Remembers where it may find others.
@@ -107,7 +113,7 @@ impl Node {
         self.learn_addresses(&other);
         let refusal = if other.disk == 0 { String::new() } else { self.validate_disk(&other).await };
         if other.disk != 0 && refusal.is_empty() {
-            self.heard.lock().insert(other.disk, other.info.address.clone());
+            self.connections.reported_addresses.lock().insert(other.disk, other.info.address.clone());
         }
         let cluster = self.known_cluster().map(|cluster| (*cluster).clone());
         PeerStatus { by: self.introduction(), cluster, refusal }
@@ -131,12 +137,9 @@ impl Node {
         let info = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&other.disk));
         let Some(info) = info.filter(|info| info.address != other.info.address) else { return String::new() };
         // It has moved, or this is a copy of a disk that is in use.
-        let body = bytes(|out| Introduction::default().encode(out));
-        let reported = self.call_at(&info.address, WHO, body, WHO_MAX).await.ok().map(PeerStatus::decode);
+        let reported = self.status_at(&info.address).await;
         match reported {
-            Some(Ok(reported))
-                if reported.by.disk == other.disk && reported.by.info.address == info.address =>
-            {
+            Some(reported) if reported.by.disk == other.disk && reported.by.info.address == info.address => {
                 format!(
                     "this data folder is a copy of that of broker {}, which runs at {}; start with an empty folder",
                     info.broker, info.address
@@ -156,14 +159,14 @@ impl Node {
         };
         *self.awaited.lock() = silent.unwrap_or_default();
         match next(&own, expects, &reported) {
-            Step::Wait => PAUSE,
+            Step::Wait => DISCOVERY_BACKOFF.initial(),
             Step::Join(cluster) => self.enter(cluster).await,
             Step::Found(nodes) => self.found(nodes).await,
             Step::Apply(cluster) => {
                 let applied =
                     RemoteGroup::new(self, 0, Arc::new(cluster)).set_node(self.disk, own.info).await;
                 let why = match applied {
-                    Ok(Ok(())) => return PAUSE,
+                    Ok(Ok(())) => return DISCOVERY_BACKOFF.initial(),
                     Ok(Err(refusal)) => refusal.to_string(),
                     Err(failure) => failure.text,
                 };
@@ -171,11 +174,11 @@ impl Node {
                     tracing::warn!("the cluster does not take this broker in; trying again: {why}");
                     *refused = why;
                 }
-                REFUSED_PAUSE
+                REFUSAL_BACKOFF.initial()
             }
             Step::Refused(why) => {
                 self.join_state.send_replace(JoinState::Refused(why));
-                PAUSE
+                DISCOVERY_BACKOFF.initial()
             }
         }
     }
@@ -184,14 +187,14 @@ impl Node {
     async fn found(&self, nodes: Nodes) -> Duration {
         let clock = &self.env.clock;
         let until = clock.monotonic() + PROMISED / 2;
-        let body = bytes(|out| out.u64(self.disk));
         let others = nodes.iter().filter(|(disk, _)| **disk != self.disk);
-        let asked = others.map(|(_, info)| self.call_at(&info.address, PROMISE, body.clone(), WHO_MAX));
+        let asked =
+            others.map(|(_, info)| self.connections.call_at(Promise, &info.address, &self.disk, WHO_MAX));
         let is_agreed = self.promise(self.disk).is_ok() && join_all(asked).await.iter().all(Result::is_ok);
         if !is_agreed || clock.monotonic() > until {
             // What it promised to another founder, it keeps.
             self.promised.lock().take_if(|(founder, _)| *founder == self.disk);
-            return PAUSE + Duration::from_millis(self.env.entropy.u64() % 500);
+            return DISCOVERY_BACKOFF.initial() + Duration::from_millis(self.env.entropy.u64() % 500);
         }
         let id = self.env.entropy.bytes16();
         let cluster = Cluster { id, founders: nodes.clone(), nodes, version: 0 };
@@ -199,7 +202,7 @@ impl Node {
         if self.save(Some(&Arc::new(cluster.clone()))).await.is_err() || clock.monotonic() > until {
             // The others may have promised to join another one by now.
             let _ = self.save(None).await;
-            return REFUSED_PAUSE;
+            return REFUSAL_BACKOFF.initial();
         }
         self.join_state.send_replace(JoinState::Member(Arc::new(cluster)));
         Duration::ZERO
@@ -223,7 +226,7 @@ impl Node {
         let cluster = Arc::new(cluster);
         if let Err(error) = self.save(Some(&cluster)).await {
             tracing::warn!(%error, "can't write the identity of this disk; trying again");
-            return REFUSED_PAUSE;
+            return REFUSAL_BACKOFF.initial();
         }
         self.join_state.send_replace(JoinState::Member(cluster));
         Duration::ZERO
@@ -246,13 +249,13 @@ impl Node {
         };
         if let Some(why) = self.refusal(&cluster, &reported) {
             self.join_state.send_replace(JoinState::Refused(why));
-            return PAUSE;
+            return DISCOVERY_BACKOFF.initial();
         }
         let stays = |disk: &u64| cluster.nodes.get(disk).is_some_and(|info| !info.is_leaving);
         let all = cluster.nodes.keys().filter(|disk| stays(disk)).count();
         let greeted = reported.iter().filter(|reported| stays(&reported.by.disk)).count() + 1;
         if greeted * 2 <= all {
-            return PAUSE;
+            return DISCOVERY_BACKOFF.initial();
         }
         self.join_state.send_replace(JoinState::Member(cluster));
         Duration::ZERO
@@ -295,9 +298,8 @@ impl Node {
             return Err(MembershipError::LastBroker(broker).into());
         }
         if is_lost || !singles.is_empty() {
-            let body = bytes(|out| Introduction::default().encode(out));
-            let reported = self.call_at(&info.address, WHO, body, WHO_MAX).await.ok().map(PeerStatus::decode);
-            let is_running = matches!(reported, Some(Ok(status)) if status.by.disk == disk);
+            let reported = self.status_at(&info.address).await;
+            let is_running = reported.is_some_and(|status| status.by.disk == disk);
             match (is_lost, is_running) {
                 (true, true) => return Err(MembershipError::DiskNotLost(broker).into()),
                 (false, false) => return Err(MembershipError::OnlyReplica(broker).into()),
@@ -326,9 +328,8 @@ impl Node {
     pub(crate) async fn is_free(&self, cluster: &Cluster, disk: u64) -> bool {
         let stay = cluster.nodes.iter().filter(|(other, info)| !info.is_leaving && **other != self.disk);
         let asked = stay.map(|(other, info)| async move {
-            let body: Bytes = bytes(|out| out.u64(disk));
-            let response = self.call(*other, Some(info), HOLDS, body, WHO_MAX).await;
-            response.is_ok_and(|response| response[..] == [0])
+            let holds = self.connections.call(Holds, *other, info, &disk, WHO_MAX).await;
+            holds.is_ok_and(|holds| !holds)
         });
         !self.holds(disk) && join_all(asked).await.into_iter().all(|is_free| is_free)
     }

@@ -5,6 +5,7 @@
 //! [`klamm_store::Blobs`] need, so a shard in a group follows the same rules as one in an object store.
 //!
 //! ```text
+//! append            the steps from a journal entry to its acknowledgement: start here. proposal: gets a command to the leader
 //! driver, blobs     what a shard asks for; origins: bytes that the group has already
 //! early_ack         `acks=1`: signals a journal entry when the leader has written it
 //! router, replicas  routes to a group, also for a broker without a replica of it; what others may know of the copies
@@ -26,8 +27,9 @@
 //! seed              a process that only tells brokers of each other
 //! placement         which disks should have a group's replicas; reconciler: the membership changes that get them there
 //! single            groups with one replica, which never leave their disk
-//! node, operator    calls between the brokers, and from whoever changes the cluster
-//! rpc               the kinds and headers of those calls; `server` in `node` and `group` handles them
+//! node              this broker's replicas, and the state that they share
+//! operator          changes a cluster from outside
+//! rpc               the calls between brokers; connections sends them, and server handles them
 //! error             why such a call fails
 //! survivor          one disk read offline, and made a cluster of its own
 //! ```
@@ -35,12 +37,16 @@
 //! Contract: a command is durable on a majority of a group's disks when it is answered. Votes are durable before they are given.
 //! Any broker can change and read any group. The one that writes to a journal becomes its group's leader soon.
 
+mod append;
 mod audit;
 mod blobs;
+mod change_requests;
 mod cluster;
 mod command;
+mod connections;
 mod driver;
 mod early_ack;
+mod election_pace;
 mod error;
 mod files;
 mod follower;
@@ -62,6 +68,8 @@ mod pieces;
 mod pipeline;
 mod placement;
 mod pressure;
+mod pressure_reports;
+mod proposal;
 mod reader;
 mod readiness;
 mod reconciler;
@@ -73,9 +81,11 @@ mod rpc;
 mod runtime;
 mod scrub;
 mod seed;
+mod server;
 mod shard;
 mod single;
 mod snapshot_install;
+mod staged_snapshot;
 mod state;
 mod survivor;
 #[cfg(test)]
@@ -84,6 +94,7 @@ mod timing;
 mod types;
 mod values;
 mod verification;
+mod verification_progress;
 mod watching;
 mod wire;
 
@@ -100,22 +111,24 @@ use tokio::{task::JoinHandle, time::timeout};
 
 use crate::{
     blobs::RaftBlobs,
-    cluster::Identity,
+    cluster::{Identity, JoinState},
     driver::RaftDriver,
     files::Files,
     group_log::Index,
     log::{SharedLog, claim},
     machine::Disk,
-    node::{JoinState, Node, server::RpcHandler},
+    node::Node,
     replicas::RaftReplication,
+    server::RpcHandler,
     shard::Shards,
 };
 
-pub use audit::ChangeRequest;
-pub use operator::{Operator, Seated, Settlement, VerifyError};
+pub use change_requests::ChangeRequest;
+pub use group_log::forced::LogFiles;
+pub use operator::{Operator, OperatorError, Seated, Settlement, VerifyError};
 pub use seed::Seed;
-pub use survivor::{Forced, LocalReplica, LogFiles, RaftLogs, Survivor};
-pub use verification::Verification;
+pub use survivor::{Forced, LocalReplica, RaftLogs, Survivor};
+pub use verification_progress::Verification;
 
 const REPLACE: &str =
     "; start with an empty data folder and run `klamm cluster replace-disk`, or see docs/recovery.md";
@@ -191,13 +204,14 @@ pub async fn open(
     let identity = Identity::open(&env, folder).await.map_err(refused(what()))?;
     let mut found = BTreeMap::<u32, Index>::new();
     let claim = claim(LOG_SHARD, 0, env.entropy.bytes16(), env.clock.wall_ms());
-    let log = SharedLog::open(log, claim, settings.file_bytes, |slot, record| {
-        let (group, record) = group_log::group_of(record).map_err(|corrupt| corrupt.to_string())?;
-        found.entry(group).or_default().replay(slot, record).map_err(|corrupt| corrupt.to_string())
+    let store = log;
+    let log = SharedLog::open(store.clone(), claim, settings.file_bytes, |slot, record| {
+        let (group, record) = group_log::group_of(record)?;
+        found.entry(group).or_default().replay(slot, record)
     });
-    let log = log.await.map_err(|why| {
-        let remedy = if why.contains("is damaged") { REPLACE } else { "" };
-        ConnectError::Refused(format!("{}: {why}{remedy}", what()))
+    let log = log.await.map_err(|error| {
+        let remedy = if error.is_damage(&store) { REPLACE } else { "" };
+        ConnectError::Refused(format!("{}: {error}{remedy}", what()))
     })?;
     // The folder is created before the first record of a group.
     if !found.is_empty()

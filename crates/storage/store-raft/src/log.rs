@@ -3,44 +3,62 @@
 //! Invariant: what is appended gets its slot at once, and is written in the order of the slots. A slot below the one that
 //! [`SharedLog::trim`] was given is not read any more.
 
-use std::{collections::BTreeMap, io, ops::Range, time::Duration};
+mod append;
+mod writer;
+
+use std::{collections::BTreeMap, io, ops::Range};
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
 use klamm_env::watch;
+use klamm_machine::Corrupt;
 use klamm_model::{BrokerId, Epoch, Offset, PartitionId, ShardId, Slot, TopicId};
 use klamm_store::Place::{Journal, Segment};
 use klamm_store::{
-    AppendError, BatchAt, BatchTime, Claim, Entry, EntryHash, EntryKind, Head, Header, Key, Nonce, ReadError,
-    SegmentError, SegmentId, ShardStore, SpacePressure, Value, Written, acquire, entry::crc32c, flatten,
-    value_bytes,
+    AcquireError, BatchAt, BatchTime, Claim, Entry, EntryHash, EntryKind, Head, Key, Nonce, ReadError,
+    SegmentError, SegmentId, ShardStore, SpacePressure, TrimError, acquire, flatten,
 };
 use parking_lot::Mutex;
-use tokio::{sync::mpsc, task::JoinHandle, time::sleep};
+use tokio::{sync::mpsc, task::JoinHandle};
 
+pub(crate) use self::append::AppendPermit;
+use self::writer::Job;
 use crate::pieces::{Piece, Place};
 
 /// What waits to be written; a group that has more to write waits.
 const WAITING_MAX: usize = 1024;
-/// Entries that are under way to the disk.
-const IN_FLIGHT_MAX: usize = 64;
-/// A full disk is looked at again after this time.
-const FULL_RETRY: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 16 << 20;
+
+/// Why the shared log could not be opened, or its space not be freed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LogError {
+    #[error(transparent)]
+    Acquire(#[from] AcquireError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Segment(#[from] SegmentError),
+    #[error(transparent)]
+    Trim(#[from] TrimError),
+    /// A record has a valid checksum, but can't be decoded.
+    #[error(transparent)]
+    Record(#[from] Corrupt),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl LogError {
+    /// Whether `store` has damaged data, as opposed to data of a newer release or a failed call.
+    pub(crate) fn is_damage(&self, store: &ShardStore) -> bool {
+        match self {
+            Self::Read(error) | Self::Acquire(AcquireError::Read(error)) => error.is_damage(&*store.journal),
+            Self::Segment(error) => error.is_damage(&*store.segments),
+            Self::Acquire(_) | Self::Trim(_) | Self::Record(_) | Self::Io(_) => false,
+        }
+    }
+}
 
 /// Told when an entry is durable, or why it never will be.
 pub(crate) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
-
-enum Job {
-    Append(Entry, Vec<Written>, Done),
-    /// What follows goes into the next file.
-    Roll(Slot),
-}
-
-enum Finished {
-    Appended(Slot, Result<(), AppendError>, Done),
-    Rolled(Result<(), SegmentError>),
-}
 
 /// Where the next entry goes.
 struct End {
@@ -70,23 +88,17 @@ pub(crate) struct SharedLog {
     task: JoinHandle<()>,
 }
 
-/// Room for one entry.
-pub(crate) struct Room<'a> {
-    log: &'a SharedLog,
-    jobs: [mpsc::Permit<'a, Job>; 2],
-}
-
 impl SharedLog {
     /// Opens the log that `store` has, and gives all of its entries to `replay`, in order. Nobody else may use the store.
     pub(crate) async fn open(
         store: ShardStore,
         claim: Claim,
         file_bytes: u64,
-        mut replay: impl FnMut(Slot, Bytes) -> Result<(), String>,
-    ) -> Result<Self, String> {
-        let ownership = acquire(&*store.journal, claim).await.map_err(|error| error.to_string())?;
+        mut replay: impl FnMut(Slot, Bytes) -> Result<(), Corrupt>,
+    ) -> Result<Self, LogError> {
+        let ownership = acquire(&*store.journal, claim).await?;
         let start = ownership.head.as_ref().map_or(Slot(0), |head| head.slot);
-        let sealed = store.segments.list().await.map_err(|error| error.to_string())?;
+        let sealed = store.segments.list().await?;
         let kept: BTreeMap<_, _> = sealed.into_iter().map(|info| (info.id.first, info.slots)).collect();
         let mut files = BTreeMap::from([(start, None)]);
         // A file may have been sealed just before the log was to begin after it.
@@ -96,8 +108,7 @@ impl SharedLog {
         }
         let (mut at, mut sizes) = (start, BTreeMap::new());
         while at < ownership.next.slot {
-            let entries =
-                store.journal.read(at, READ_BYTES).await.map_err(|error: ReadError| error.to_string())?;
+            let entries = store.journal.read(at, READ_BYTES).await?;
             for Entry { header, payload } in entries {
                 if let Some(first) = files.get_mut(&header.key.slot) {
                     *first = Some((header.key, header.hash()));
@@ -113,7 +124,7 @@ impl SharedLog {
         }
         let (jobs, waiting) = mpsc::channel(WAITING_MAX);
         let (durable_sender, durable) = watch::channel(ownership.next.slot);
-        let task = tokio::spawn(write(store.clone(), waiting, durable_sender));
+        let task = tokio::spawn(writer::run(store.clone(), waiting, durable_sender));
         let file_start = files.last_key_value().map_or(start, |(slot, _)| *slot);
         tracing::debug!(slots = ownership.next.slot.0 - start.0, %file_start, "read the log of the replicas");
         let end = End {
@@ -163,7 +174,7 @@ impl SharedLog {
     pub(crate) async fn wait_durable(&self, slot: Slot) -> io::Result<()> {
         let mut durable = self.durable.clone();
         let written = durable.wait_for(|durable| *durable > slot).await.map(drop);
-        written.map_err(|_| io::Error::other("the log is closed"))
+        written.map_err(|_| closed())
     }
 
     /// Makes the next entry begin a new file, and returns its slot.
@@ -178,19 +189,9 @@ impl SharedLog {
         self.end.lock().files.first_key_value().map_or(Slot(0), |(slot, _)| *slot)
     }
 
-    /// Waits until an entry can be appended.
-    pub(crate) async fn room(&self) -> io::Result<Room<'_>> {
-        let mut permits =
-            self.jobs.reserve_many(2).await.map_err(|_| io::Error::other("the log is closed"))?;
-        let jobs = [(); 2].map(|()| permits.next().expect("two were reserved"));
-        Ok(Room { log: self, jobs })
-    }
-
-    /// Appends an entry, and waits until it is durable.
-    pub(crate) async fn append(&self, payload: Value) -> io::Result<Slot> {
-        let (sender, durable) = tokio::sync::oneshot::channel();
-        let slot = self.room().await?.append(payload, Box::new(|result| drop(sender.send(result))));
-        durable.await.unwrap_or_else(|_| Err(io::Error::other("the log is closed"))).map(|()| slot)
+    /// Whether a slot can't be read because a newer release wrote it.
+    pub(crate) fn is_newer(&self, slot: Slot) -> bool {
+        self.store.journal.is_newer(slot)
     }
 
     /// The payload of an entry.
@@ -207,7 +208,7 @@ impl SharedLog {
     ) -> io::Result<impl Iterator<Item = (Slot, Bytes)>> {
         let mut durable = self.durable.clone();
         let written = durable.wait_for(|durable| *durable > slot).await.map(|durable| *durable);
-        let end = written.map_err(|_| io::Error::other("the log is closed"))?;
+        let end = written.map_err(|_| closed())?;
         let entries = self.store.journal.read(slot, bytes_max).await.map_err(io::Error::other)?;
         if entries.first().is_none_or(|entry| entry.header.key.slot != slot) {
             return Err(io::Error::other(format!("slot {slot} of the replicas' log is not there")));
@@ -245,7 +246,7 @@ impl SharedLog {
     }
 
     /// Lets a complete file stay when the log begins after it. Gives the position of each payload there.
-    pub(crate) async fn keep(&self, slots: Range<Slot>) -> Result<BTreeMap<Slot, u64>, String> {
+    pub(crate) async fn keep(&self, slots: Range<Slot>) -> Result<BTreeMap<Slot, u64>, LogError> {
         let partition = PartitionId { topic: TopicId([0; 16]), index: 0 };
         let entries: Vec<_> = {
             let end = self.end.lock();
@@ -258,15 +259,14 @@ impl SharedLog {
         let (segments, id) = (&self.store.segments, SegmentId::sealed(slots.start));
         let is_sealed = self.end.lock().kept.contains_key(&slots.start);
         let extents = if is_sealed {
-            let sealed = segments.list().await.map_err(|error| error.to_string())?;
+            let sealed = segments.list().await?;
             sealed.into_iter().find(|info| info.id == id).map(|info| info.extents).unwrap_or_default()
         } else {
-            let sealed = segments.seal(slots.clone(), batches.collect()).await;
-            sealed.map_err(|error| error.to_string())?.extents
+            segments.seal(slots.clone(), batches.collect()).await?.extents
         };
         let mut positions = BTreeMap::new();
         for extent in &extents {
-            let placed = segments.index(id, extent).await.map_err(|error| error.to_string())?;
+            let placed = segments.index(id, extent).await?;
             for ((slot, _), batch) in entries.iter().zip(placed) {
                 if let Segment { position, .. } = batch.place {
                     positions.insert(*slot, position);
@@ -291,9 +291,8 @@ impl SharedLog {
     }
 
     /// Deletes a file that stayed.
-    pub(crate) async fn delete(&self, file: Slot) -> Result<(), String> {
-        let deleted = self.store.segments.delete(SegmentId::sealed(file)).await;
-        deleted.map_err(|error| error.to_string())?;
+    pub(crate) async fn delete(&self, file: Slot) -> Result<(), LogError> {
+        self.store.segments.delete(SegmentId::sealed(file)).await?;
         self.end.lock().kept.remove(&file);
         Ok(())
     }
@@ -312,20 +311,20 @@ impl SharedLog {
     }
 
     /// Lets the log begin with the last file below which nothing is needed. Files before it go, but for those that stay.
-    pub(crate) async fn trim(&self, needed: Slot) -> Result<(), String> {
+    pub(crate) async fn trim(&self, needed: Slot) -> Result<(), LogError> {
         let mut below: Vec<_> = self.files().into_iter().map(|(slots, _)| slots).collect();
         below.retain(|slots| slots.end <= needed);
         let Some(start) = below.last().map(|slots| slots.end) else { return Ok(()) };
         let Some(Some((key, hash))) = self.end.lock().files.get(&start).copied() else { return Ok(()) };
         let mut durable = self.durable.clone();
         let written = durable.wait_for(|durable| *durable > key.slot).await.map(drop);
-        written.map_err(|_| "the log is closed".to_owned())?;
+        written.map_err(|_| closed())?;
         let head = Head { slot: key.slot, key_epoch: key.epoch, hash, checkpoint: Bytes::new() };
-        self.store.journal.trim(head).await.map_err(|error| error.to_string())?;
+        self.store.journal.trim(head).await?;
         for slots in below {
             if !self.end.lock().kept.contains_key(&slots.start) {
                 let id = SegmentId::sealed(slots.start);
-                self.store.segments.delete(id).await.map_err(|error| error.to_string())?;
+                self.store.segments.delete(id).await?;
             }
         }
         let mut end = self.end.lock();
@@ -346,139 +345,8 @@ impl Drop for SharedLog {
     }
 }
 
-impl Room<'_> {
-    /// Appends an entry, and gives its slot.
-    pub(crate) fn append(self, payload: Value, done: Done) -> Slot {
-        self.append_signalling(payload, Vec::new(), done)
-    }
-
-    /// As [`Self::append`], and signals `written` when the entry is written, before its sync.
-    pub(crate) fn append_signalling(self, payload: Value, written: Vec<Written>, done: Done) -> Slot {
-        let (log, [first, second]) = (self.log, self.jobs);
-        let payload_crc = crc32c(payload.iter().map(|piece| &piece[..]));
-        let payload_bytes = u32::try_from(value_bytes(&payload)).expect("entries are below 4 GiB");
-        let durable = *log.durable.borrow();
-        let mut end = log.end.lock();
-        let mut jobs = [first, second].into_iter();
-        let mut send = |job| jobs.next().expect("there is room for both").send(job);
-        if end.file_bytes >= log.file_bytes {
-            end.file_bytes = 0;
-            send(Job::Roll(end.next.slot));
-            let slot = end.next.slot;
-            end.files.insert(slot, None);
-        }
-        let header = Header {
-            kind: EntryKind::Records,
-            shard: log.shard,
-            key: end.next,
-            epoch: end.next.epoch,
-            writer: log.writer,
-            nonce: log.nonce,
-            previous: end.hash,
-            durable,
-            time_ms: 0,
-            payload_bytes,
-            payload_crc,
-        };
-        let (key, hash) = (header.key, header.hash());
-        if let Some(first @ None) = end.files.get_mut(&key.slot) {
-            *first = Some((key, hash));
-        }
-        end.hash = hash;
-        end.next.slot = key.slot.next();
-        end.file_bytes += u64::from(payload_bytes);
-        end.entries.insert(key.slot, (key.epoch, payload_bytes));
-        // Within the lock: jobs are in the order of the slots.
-        send(Job::Append(Entry { header, payload }, written, done));
-        key.slot
-    }
-}
-
-/// Writes what is appended. Ends when nobody can append any more.
-async fn write(store: ShardStore, mut jobs: mpsc::Receiver<Job>, durable: watch::Sender<Slot>) {
-    let mut under_way = FuturesOrdered::<BoxFuture<'static, Finished>>::new();
-    let mut is_closed = false;
-    while !(is_closed && under_way.is_empty()) {
-        let job = tokio::select! { biased;
-            Some(finished) = under_way.next(), if !under_way.is_empty() => {
-                match finished {
-                    Finished::Appended(slot, Ok(()), done) => {
-                        durable.send_replace(slot.next());
-                        done(Ok(()));
-                    }
-                    // Somebody else writes here. Nothing that follows would be found again.
-                    Finished::Appended(_, Err(error), done) => {
-                        done(Err(io::Error::other(error)));
-                        return;
-                    }
-                    // The file grows on, and the next roll finds space.
-                    Finished::Rolled(Err(error)) => tracing::warn!(%error, "the log of the replicas goes on in the same file"),
-                    Finished::Rolled(Ok(())) => {}
-                }
-                continue;
-            }
-            job = jobs.recv(), if !is_closed && under_way.len() < IN_FLIGHT_MAX => job,
-        };
-        let (journal, segments) = (store.journal.clone(), store.segments.clone());
-        match job {
-            Some(Job::Append(entry, mut written, done)) => {
-                let bytes = u64::from(entry.header.payload_bytes);
-                loop {
-                    if let Some(made) = segments.make_room(bytes) {
-                        made.await;
-                    }
-                    if segments.room() >= bytes {
-                        break;
-                    }
-                    sleep(FULL_RETRY).await;
-                }
-                let slot = entry.header.key.slot;
-                // On a full disk it is tried again. What follows is not told to be durable before it is.
-                let append = async move {
-                    let mut last = String::new();
-                    loop {
-                        match try_append(&*journal, entry.clone(), &mut written).await {
-                            Err(error @ (AppendError::Io(..) | AppendError::Unknown(..))) => {
-                                let error = error.to_string();
-                                if error != last {
-                                    tracing::warn!(%error, bytes, "can't write to the log of the replicas; trying again");
-                                    last = error;
-                                }
-                                sleep(FULL_RETRY).await;
-                            }
-                            result => return result,
-                        }
-                    }
-                };
-                under_way.push_back(append.map(move |result| Finished::Appended(slot, result, done)).boxed());
-            }
-            Some(Job::Roll(at)) => {
-                under_way.push_back(async move { Finished::Rolled(segments.roll(at).await) }.boxed());
-            }
-            None => is_closed = true,
-        }
-    }
-}
-
-/// Appends an entry, and signals the tokens when it is written. If the write fails, they stay for the next try.
-async fn try_append(
-    journal: &dyn klamm_store::Journal,
-    entry: Entry,
-    tokens: &mut Vec<Written>,
-) -> Result<(), AppendError> {
-    if tokens.is_empty() {
-        return journal.append(entry, Written::ignore()).await;
-    }
-    let (written, signal) = Written::channel();
-    let mut append = journal.append(entry, written);
-    tokio::select! { biased;
-        // The signal may come together with the sync, or not at all.
-        appended = &mut append => appended.map(|()| tokens.drain(..).for_each(Written::tell)),
-        Ok(()) = signal => {
-            tokens.drain(..).for_each(Written::tell);
-            append.await
-        }
-    }
+fn closed() -> io::Error {
+    io::Error::other("the log is closed")
 }
 
 /// What [`SharedLog::open`] needs to take the log over from the process before this one.

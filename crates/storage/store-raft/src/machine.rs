@@ -25,7 +25,7 @@ use crate::{
     piece_table::PieceTables,
     pieces::Place,
     state::State,
-    types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
+    types::{Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, Types},
 };
 
 /// What came of all entries up to one.
@@ -82,6 +82,31 @@ impl Machine {
         });
         Self { log, disk, applied: Arc::new(Mutex::new(applied)) }
     }
+
+    /// Applies a committed entry to the state. This is step 7 of the [append path](crate::append).
+    fn apply_entry(&self, entry: &Entry) -> Outcome {
+        let place = self.place_of_value(entry);
+        let mut applied = self.applied.lock();
+        applied.last = Some(entry.log_id);
+        match &entry.payload {
+            EntryPayload::Normal(command) => applied.state.apply(command, place),
+            EntryPayload::Membership(membership) => {
+                applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+                Outcome::Done
+            }
+            EntryPayload::Blank => Outcome::Done,
+        }
+    }
+
+    /// The position of a put's value in the shared log, where it stays. Other entries get a position that is never read.
+    fn place_of_value(&self, entry: &Entry) -> Place {
+        match &entry.payload {
+            EntryPayload::Normal(Command::Put { value, .. }) => {
+                self.log.index.lock().value_of(entry.log_id.index(), value_bytes(value))
+            }
+            _ => Place::Log { slot: Slot(0), at: 0 },
+        }
+    }
 }
 
 impl RaftStateMachine<Types> for Machine {
@@ -99,24 +124,8 @@ impl RaftStateMachine<Types> for Machine {
     {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            let place = match &entry.payload {
-                EntryPayload::Normal(Command::Put { value, .. }) => {
-                    self.log.index.lock().value_of(entry.log_id.index(), value_bytes(value))
-                }
-                _ => Place::Log { slot: Slot(0), at: 0 },
-            };
-            let outcome = {
-                let mut applied = self.applied.lock();
-                applied.last = Some(entry.log_id);
-                match &entry.payload {
-                    EntryPayload::Normal(command) => applied.state.apply(command, place),
-                    EntryPayload::Membership(membership) => {
-                        applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
-                        Outcome::Done
-                    }
-                    EntryPayload::Blank => Outcome::Done,
-                }
-            };
+            let outcome = self.apply_entry(&entry);
+            // On the leader, this completes the proposal.
             if let Some(responder) = responder {
                 responder.send(outcome);
             }

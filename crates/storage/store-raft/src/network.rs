@@ -7,11 +7,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use futures_util::Stream;
-use klamm_machine::{Corrupt, PayloadReader};
 use klamm_model::ShardId;
-use klamm_peer::{PeerError, PendingCall};
+use klamm_peer::{Call as PeerCall, PeerError, PendingCall};
 use openraft::{
     OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     base::{BoxFuture, BoxStream},
@@ -25,16 +23,18 @@ use openraft::{
 use parking_lot::Mutex;
 
 use crate::{
+    connections::Connections,
     error::ReplicaError,
     group_log::Index,
-    node::Node,
     pipeline::{AppendResult, Call, Transport, replicate},
     placement::NodeInfo,
-    rpc::{APPEND, PRE_VOTE, SNAPSHOT, TRANSFER, VOTE, at, group_body, group_body_in_pieces},
+    rpc::{
+        AppendEntries, GroupHeader, InstallSnapshot, Kind, PreVote, RequestVote, SnapshotRequest,
+        TransferLeader, at,
+    },
     state::State,
     timing::{APPEND_MAX, VOTE_MAX},
     types::{LogId, Snapshot, Types, Vote},
-    wire,
 };
 
 /// How long a new commit index waits for entries that carry it along. No response to a producer waits for it.
@@ -42,20 +42,26 @@ const COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// How long a replica may take to copy all values.
 const SNAPSHOT_MAX: Duration = Duration::from_secs(3600);
 
+/// The replicas that must get no entries, because their disks are full.
+pub(crate) trait PausedReplicas: Send + Sync {
+    fn contains(&self, group: u32, disk: u64) -> bool;
+}
+
 /// Makes [`RaftClient`]s.
 pub(crate) struct Network {
     pub(crate) group: u32,
-    pub(crate) node: Weak<Node>,
+    pub(crate) connections: Weak<Connections>,
+    pub(crate) paused: Weak<dyn PausedReplicas>,
     pub(crate) index: Arc<Mutex<Index>>,
 }
 
 /// The client for Raft's RPCs to another replica of a group.
 pub(crate) struct RaftClient {
-    group: u32,
-    node: Weak<Node>,
-    index: Arc<Mutex<Index>>,
-    to: u64,
+    to: GroupHeader,
     info: NodeInfo,
+    connections: Weak<Connections>,
+    paused: Weak<dyn PausedReplicas>,
+    index: Arc<Mutex<Index>>,
     /// Heartbeats use the control connection. All of a replication stream uses the bulk connection, which keeps its order.
     is_for_heartbeats: bool,
 }
@@ -65,11 +71,11 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, to: u64, info: &NodeInfo) -> RaftClient {
         RaftClient {
-            group: self.group,
-            node: self.node.clone(),
-            index: Arc::clone(&self.index),
-            to,
+            to: GroupHeader { group: self.group, disk: to },
             info: info.clone(),
+            connections: self.connections.clone(),
+            paused: self.paused.clone(),
+            index: Arc::clone(&self.index),
             is_for_heartbeats: false,
         }
     }
@@ -82,43 +88,33 @@ impl RaftNetworkFactory<Types> for Network {
 impl RaftClient {
     /// Raft backs off from a replica that is unreachable.
     fn check_not_paused(&self) -> Result<(), RPCError<Types>> {
-        if self.node.upgrade().is_some_and(|node| node.is_paused(self.group, self.to)) {
+        if self.paused.upgrade().is_some_and(|paused| paused.contains(self.to.group, self.to.disk)) {
             return Err(Unreachable::from_string("the replica's disk is full").into());
         }
         Ok(())
     }
 
-    async fn ask_for_vote(
-        &self,
-        kind: u16,
-        request: &VoteRequest<Types>,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+    /// A replica that was deleted does not stand for election until its log is as long as it was.
+    fn check_caught_up(&self, request: &VoteRequest<Types>) -> Result<(), RPCError<Types>> {
         if request.last_log_id < self.index.lock().forgotten_end {
             return Err(NetworkError::from_string(ReplicaError::BlankReplica).into());
         }
-        let body = group_body(self.group, self.to, |out| wire::write_vote_request(out, request));
-        self.call(kind, body, VOTE_MAX, wire::read_voted).await
+        Ok(())
     }
 
-    async fn call<T>(
+    async fn call<C: PeerCall<Service = Kind>>(
         &self,
-        kind: u16,
-        body: Bytes,
+        call: C,
+        request: &C::Request,
         within: Duration,
-        read: impl FnOnce(&mut PayloadReader) -> Result<T, Corrupt>,
-    ) -> Result<T, RPCError<Types>> {
-        let node = self.node.upgrade().ok_or_else(ended)?;
-        let response = node.call(self.to, Some(&self.info), kind, body, within).await.map_err(rpc_error)?;
-        read(&mut PayloadReader::new(response)).map_err(corrupt_response)
+    ) -> Result<C::Response, RPCError<Types>> {
+        let connections = self.connections.upgrade().ok_or_else(ended)?;
+        connections.call_group(call, self.to, Some(&self.info), request, within).await.map_err(rpc_error)
     }
 }
 
 fn ended() -> RPCError<Types> {
     Unreachable::from_string("this broker has ended").into()
-}
-
-fn corrupt_response(corrupt: Corrupt) -> RPCError<Types> {
-    NetworkError::from_string(corrupt).into()
 }
 
 fn rpc_error(error: PeerError) -> RPCError<Types> {
@@ -132,8 +128,8 @@ fn rpc_error(error: PeerError) -> RPCError<Types> {
 /// An AppendEntries request in flight.
 struct AppendCall {
     call: PendingCall,
-    node: Weak<Node>,
-    to: u64,
+    connections: Weak<Connections>,
+    disk: u64,
     address: String,
     /// Whether no other request may be in flight with it.
     is_alone: bool,
@@ -147,11 +143,10 @@ impl Call for AppendCall {
 
     async fn response(&mut self) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let response = self.call.response().await;
-        if let (Err(error), Some(node)) = (&response, self.node.upgrade()) {
-            node.call_failed(self.to, &self.address, error);
+        if let (Err(error), Some(connections)) = (&response, self.connections.upgrade()) {
+            connections.call_failed(self.disk, &self.address, error);
         }
-        let response = response.map_err(rpc_error)?;
-        wire::read_appended(&mut PayloadReader::new(response)).map_err(corrupt_response)
+        response.and_then(AppendEntries::decode_response).map_err(rpc_error)
     }
 }
 
@@ -162,21 +157,25 @@ impl Transport for RaftClient {
         request: &AppendEntriesRequest<Types>,
         within: Duration,
     ) -> Result<Box<dyn Call>, RPCError<Types>> {
-        let (node, to) = (self.node.upgrade().ok_or_else(ended)?, self.to);
-        let bytes_max = node.pressure_reports.message_bytes_max(node.env.clock.monotonic());
+        let (connections, disk) = (self.connections.upgrade().ok_or_else(ended)?, self.to.disk);
+
+        // While a disk is short of space, later requests are smaller and go one at a time, and a full disk gets no entries.
+        let bytes_max = connections.pressure_reports.message_bytes_max(connections.clock.monotonic());
         if !request.entries.is_empty() {
             self.index.lock().message_bytes_max = bytes_max;
             self.check_not_paused()?;
         }
-        let address = node.address(to, Some(&self.info)).map_err(rpc_error)?;
-        let body = group_body_in_pieces(self.group, to, |out| wire::write_append(out, request));
-        let peers = if self.is_for_heartbeats { &node.control } else { &node.bulk };
-        let sent = peers.send(&at(&address), APPEND, body, within).await;
-        let call = sent.inspect_err(|error| node.call_failed(to, &address, error)).map_err(rpc_error)?;
+
+        let address = connections.address(disk, Some(&self.info)).map_err(rpc_error)?;
+        let body = self.to.encode_with(AppendEntries, request);
+        let peers = if self.is_for_heartbeats { &connections.control } else { &connections.bulk };
+        let queued = peers.send(&at(&address), AppendEntries::KIND, body, within).await;
+        let call =
+            queued.inspect_err(|error| connections.call_failed(disk, &address, error)).map_err(rpc_error)?;
         let call: Box<dyn Call> = Box::new(AppendCall {
             call,
-            node: self.node.clone(),
-            to,
+            connections: self.connections.clone(),
+            disk,
             address,
             is_alone: bytes_max.is_some(),
         });
@@ -217,7 +216,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         // All brokers follow the metadata on their own replicas.
-        let commit_delay = if self.group == ShardId::CLUSTER.0 { Duration::ZERO } else { COMMIT_DELAY };
+        let commit_delay = if self.to.group == ShardId::CLUSTER.0 { Duration::ZERO } else { COMMIT_DELAY };
         let client: &'s RaftClient = self;
         Box::pin(std::future::ready(Ok(replicate(client, input, commit_delay))))
     }
@@ -227,7 +226,8 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(VOTE, &request).await
+        self.check_caught_up(&request)?;
+        self.call(RequestVote, &request, VOTE_MAX).await
     }
 
     async fn pre_vote(
@@ -238,7 +238,8 @@ impl RaftNetworkV2<Types> for RaftClient {
         if !self.index.lock().pace.may_stand() {
             return Err(NetworkError::from_string("the last election may not be over").into());
         }
-        self.ask_for_vote(PRE_VOTE, &request).await
+        self.check_caught_up(&request)?;
+        self.call(PreVote, &request, VOTE_MAX).await
     }
 
     async fn full_snapshot(
@@ -251,14 +252,10 @@ impl RaftNetworkV2<Types> for RaftClient {
         self.check_not_paused()?;
         let manifest =
             snapshot.snapshot.values.iter().map(|(name, stored)| (name.clone(), stored.bytes())).collect();
-        let body = group_body(self.group, self.to, |out| {
-            wire::write_vote(out, &vote);
-            wire::write_snapshot_meta(out, &snapshot.meta);
-            wire::write_manifest(out, &manifest);
-        });
+        let request = SnapshotRequest { vote, meta: snapshot.meta, manifest };
         tokio::select! { biased;
             closed = cancel => Err(closed.into()),
-            response = self.call(SNAPSHOT, body, SNAPSHOT_MAX, wire::read_vote) => Ok(SnapshotResponse::new(response?)),
+            response = self.call(InstallSnapshot, &request, SNAPSHOT_MAX) => Ok(response?),
         }
     }
 
@@ -267,7 +264,6 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let body = group_body(self.group, self.to, |out| wire::write_transfer(out, &request));
-        self.call(TRANSFER, body, VOTE_MAX, |_| Ok(Ok(()))).await
+        self.call(TransferLeader, &request, VOTE_MAX).await.map(Ok)
     }
 }

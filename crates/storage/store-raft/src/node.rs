@@ -1,19 +1,15 @@
-//! This broker's part in all groups: what they share, and how it calls the other brokers.
-
-pub(crate) mod server;
+//! This broker's replicas of all groups, and the state that they share.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
-    sync::{Arc, atomic::AtomicUsize},
+    sync::{Arc, Weak, atomic::AtomicUsize},
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_env::{Env, Throttle, watch};
 use klamm_model::{BrokerId, ShardId};
-use klamm_peer::{PeerError, Peers};
 use klamm_store_remote::Failure;
 use parking_lot::Mutex;
 use tokio::{
@@ -23,31 +19,20 @@ use tokio::{
 
 use crate::{
     Settings,
-    audit::ChangeRequests,
-    cluster::{Cluster, Identity, Introduction},
+    change_requests::ChangeRequests,
+    cluster::{Cluster, Identity, Introduction, JoinState},
+    connections::Connections,
+    error::closed,
     group::Group,
-    group_log::Index,
+    group_log::{GroupLog, Index},
     machine::Disk,
+    network::Network,
     placement::{NO_BROKER_ID, NodeInfo, place},
-    pressure::PressureReports,
-    rpc::{GET, PROPOSE, SNAPSHOT, VALUE, VALUES, at, member},
-    verification::Verifications,
+    verification_progress::Verifications,
 };
 
 /// How long a stop waits for other brokers to lead.
 const TRANSFER_MAX: Duration = Duration::from_secs(1);
-
-/// How far a broker has joined its cluster.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum JoinState {
-    /// It looks for the others.
-    Looking,
-    /// It was in the cluster before, and asks the others whether its disk is as they know it.
-    Returning(Arc<Cluster>),
-    Member(Arc<Cluster>),
-    /// It can't be in the cluster. The text says what to do.
-    Refused(String),
-}
 
 /// This broker's part.
 pub(crate) struct Node {
@@ -64,24 +49,20 @@ pub(crate) struct Node {
     pub(crate) known: Mutex<BTreeSet<String>>,
     /// The addresses that a seed makes this broker wait for, before it may begin a cluster.
     pub(crate) awaited: Mutex<Vec<String>>,
-    /// Where disks are, as they told themselves. The cluster learns of a new address only once it has a leader.
-    pub(crate) heard: Mutex<BTreeMap<u64, String>>,
     /// The disk whose cluster this broker is to join, and until when it keeps to that.
     pub(crate) promised: Mutex<Option<(u64, Duration)>>,
     /// See [`Identity::seen`].
     pub(crate) seen: Mutex<BTreeMap<u64, u64>>,
     /// The disks of groups with a single replica, as far as they were looked up. They never change.
     pub(crate) holders: Mutex<BTreeMap<u32, u64>>,
-    pub(crate) pressure_reports: PressureReports,
     /// While disks are short of space, this broker puts one large blob at a time.
     pub(crate) large_put: tokio::sync::Mutex<()>,
     /// Whoever holds a large value in memory, to copy or verify it, takes a permit.
     pub(crate) large_values: Semaphore,
     pub(crate) verifications: Verifications,
     pub(crate) change_requests: ChangeRequests,
-    /// Votes and heartbeats do not wait behind entries.
-    pub(crate) control: Peers,
-    pub(crate) bulk: Peers,
+    /// Groups hold weak references to it, so they send nothing once the node is dropped.
+    pub(crate) connections: Arc<Connections>,
     groups: Mutex<BTreeMap<u32, Arc<OnceCell<Arc<Group>>>>>,
     /// What the shared log has of each group.
     pub(crate) indexes: Mutex<BTreeMap<u32, Arc<Mutex<Index>>>>,
@@ -96,11 +77,11 @@ impl Node {
         storage: Disk,
         found: BTreeMap<u32, Index>,
     ) -> Arc<Self> {
-        let join_state = match identity.cluster {
+        let join_state = watch::Sender::new(match identity.cluster {
             Some(cluster) => JoinState::Returning(Arc::new(cluster)),
             None => JoinState::Looking,
-        };
-        let [control, bulk] = [(); 2].map(|()| Peers::new(env.clone(), member(&settings.secret)));
+        });
+        let connections = Arc::new(Connections::new(&env, &settings.secret, join_state.clone()));
         let indexes = found.into_iter().map(|(id, index)| (id, Arc::new(Mutex::new(index)))).collect();
         let throttle = Throttle::new(Arc::clone(&env.clock), settings.copy_rate);
         Arc::new(Self {
@@ -108,21 +89,18 @@ impl Node {
             folder,
             disk: identity.disk,
             storage,
-            join_state: watch::Sender::new(join_state),
+            join_state,
             expects: AtomicUsize::new(settings.expects),
             known: Mutex::new(settings.seeds.iter().cloned().collect()),
             awaited: Mutex::default(),
-            heard: Mutex::default(),
             promised: Mutex::default(),
             seen: Mutex::new(identity.seen),
             holders: Mutex::default(),
-            pressure_reports: PressureReports::default(),
             large_put: tokio::sync::Mutex::default(),
             large_values: Semaphore::new(settings.copies_max),
             verifications: Verifications::default(),
             change_requests: ChangeRequests::default(),
-            control,
-            bulk,
+            connections,
             groups: Mutex::default(),
             indexes: Mutex::new(indexes),
             throttle,
@@ -138,16 +116,13 @@ impl Node {
         match join_state.wait_for(is_known).await.as_deref() {
             Ok(JoinState::Member(cluster)) => Ok(Arc::clone(cluster)),
             Ok(JoinState::Refused(why)) => Err(Failure { text: why.clone(), refused: true }),
-            _ => Err(Failure { text: "the replicas are closed".to_owned(), refused: true }),
+            _ => Err(closed()),
         }
     }
 
     /// The cluster as far as this broker knows it.
     pub(crate) fn known_cluster(&self) -> Option<Arc<Cluster>> {
-        match &*self.join_state.borrow() {
-            JoinState::Returning(cluster) | JoinState::Member(cluster) => Some(Arc::clone(cluster)),
-            JoinState::Looking | JoinState::Refused(_) => None,
-        }
+        self.join_state.borrow().cluster()
     }
 
     /// This broker, as it introduces itself.
@@ -164,52 +139,6 @@ impl Node {
         let Settings { number, address, rack, .. } = &self.settings;
         let broker = broker.or(*number).unwrap_or(NO_BROKER_ID);
         NodeInfo { broker, address: address.clone(), rack: rack.clone(), is_leaving: false }
-    }
-
-    /// Calls the broker that has a disk. `info` is what the caller knows of it.
-    pub(crate) async fn call(
-        &self,
-        disk: u64,
-        info: Option<&NodeInfo>,
-        kind: u16,
-        body: Bytes,
-        within: Duration,
-    ) -> Result<Bytes, PeerError> {
-        let address = self.address(disk, info)?;
-        let response = self.call_at(&address, kind, body, within).await;
-        response.inspect_err(|error| self.call_failed(disk, &address, error))
-    }
-
-    /// Where the broker is that has a disk. `info` is what the caller knows of it.
-    pub(crate) fn address(&self, disk: u64, info: Option<&NodeInfo>) -> Result<String, PeerError> {
-        if let Some(address) = self.heard.lock().get(&disk) {
-            return Ok(address.clone());
-        }
-        let cluster = self.known_cluster();
-        let known = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&disk)).or(info);
-        let unknown = || PeerError::NotSent(format!("no broker has disk {disk:016x}"));
-        known.map(|info| info.address.clone()).ok_or_else(unknown)
-    }
-
-    /// Forgets an address at which a disk was not reached: it may be where the cluster knows it.
-    pub(crate) fn call_failed(&self, disk: u64, address: &str, error: &PeerError) {
-        let mut heard = self.heard.lock();
-        if matches!(error, PeerError::NotSent(_)) && heard.get(&disk).is_some_and(|heard| heard == address) {
-            heard.remove(&disk);
-        }
-    }
-
-    /// Calls the broker at an address.
-    pub(crate) async fn call_at(
-        &self,
-        address: &str,
-        kind: u16,
-        body: Bytes,
-        within: Duration,
-    ) -> Result<Bytes, PeerError> {
-        let is_large = matches!(kind, SNAPSHOT | PROPOSE | VALUE | VALUES | GET);
-        let peers = if is_large { &self.bulk } else { &self.control };
-        peers.call(&at(address), kind, body, within).await
     }
 
     /// This broker's replica of a group, if it has one that takes part. A group that nobody used yet begins.
@@ -229,7 +158,7 @@ impl Node {
             return Ok(None);
         }
         let group = self.replica(id).await?;
-        group.bootstrap(&cluster).await?;
+        group.bootstrap(self, &cluster).await?;
         Ok(group.is_member().then_some(group))
     }
 
@@ -254,9 +183,23 @@ impl Node {
         let start = async {
             // Shared: if this start is broken off, the next one must know what the replica had voted for and written.
             let index = Arc::clone(self.indexes.lock().entry(id).or_default());
-            Group::start(self, id, index).await
+            index.lock().is_forgotten = false;
+            index.lock().memory = Some(self.settings.entries_memory.lease());
+            let network = self.network(id, Arc::clone(&index));
+            Group::start(self.group_log(id, index), self.storage.clone(), network).await
         };
         cell.get_or_try_init(|| start).await.cloned()
+    }
+
+    /// The Raft log of a group, within this disk's shared log.
+    pub(crate) fn group_log(&self, id: u32, index: Arc<Mutex<Index>>) -> GroupLog {
+        let log = Arc::clone(&self.storage.log);
+        GroupLog { group: id, disk: self.disk, log, index, saving: Arc::default() }
+    }
+
+    fn network(self: &Arc<Self>, id: u32, index: Arc<Mutex<Index>>) -> Network {
+        let node: Weak<Self> = Arc::downgrade(self);
+        Network { group: id, connections: Arc::downgrade(&self.connections), paused: node, index }
     }
 
     pub(crate) fn started(&self) -> Vec<Arc<Group>> {
@@ -273,6 +216,6 @@ impl Node {
         let groups = self.started();
         let _ = timeout(TRANSFER_MAX, join_all(groups.iter().map(|group| group.transfer_leadership()))).await;
         join_all(groups.iter().map(|group| group.stop())).await;
-        self.join_state.send_replace(JoinState::Refused("the replicas are closed".to_owned()));
+        self.join_state.send_replace(JoinState::Refused(closed().text));
     }
 }

@@ -5,19 +5,17 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_env::Env;
-use klamm_machine::{Corrupt, PayloadReader};
+use klamm_machine::Corrupt;
 use klamm_model::BrokerId;
 use klamm_peer::{PeerError, Peers};
 
 use crate::{
     cluster::{Cluster, Introduction, NO_DISK, PeerStatus, newest},
     placement::NodeInfo,
-    rpc::{EXPECT, RETIRE, SETTLED, VERIFY, WHO, at, member},
-    verification::Verification,
-    wire::bytes,
+    rpc::{ClusterVersion, Expect, Retire, Settled, Verify, Who, at, member},
+    verification_progress::Verification,
 };
 
 const CALL_MAX: Duration = Duration::from_secs(2);
@@ -27,12 +25,38 @@ const CHANGE_MAX: Duration = Duration::from_secs(20);
 /// How long a step of a verification may take. It may have to repair a large value.
 const VERIFY_MAX: Duration = Duration::from_secs(120);
 
+/// Why an [`Operator`] could not read or change a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum OperatorError {
+    /// No broker responds at any of these seeds.
+    #[error("no broker answers at {}; is it there, and the secret right?", .0.join(", "))]
+    SeedsUnreachable(Vec<String>),
+    /// The broker at this address does not respond.
+    #[error("no broker answers at {0}")]
+    BrokerUnreachable(String),
+    /// The brokers have not formed a cluster.
+    #[error("there is no cluster yet; begin it with: klamm cluster init")]
+    NotInitialized,
+    /// The brokers have already formed a cluster of this size.
+    #[error("the cluster has begun already; it has {0} brokers")]
+    AlreadyInitialized(usize),
+    /// The broker at this address already belongs to a cluster.
+    #[error("the broker at {0} is in a cluster already")]
+    AlreadyMember(String),
+    /// The disk to retire is the cluster's only one.
+    #[error("it is the last of its cluster")]
+    LastDisk,
+    /// A call failed, or the broker refused it.
+    #[error(transparent)]
+    Call(#[from] PeerError),
+}
+
 /// Why the replicas were not verified.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
     /// No broker responds.
-    #[error("{0}")]
-    Unreachable(String),
+    #[error(transparent)]
+    Unreachable(OperatorError),
     /// A broker stopped responding.
     #[error("broker {0} did not finish verifying its replicas: {1}")]
     Call(BrokerId, PeerError),
@@ -83,13 +107,12 @@ impl Operator {
     }
 
     async fn who(&self, address: &str, known: Vec<String>) -> Option<PeerStatus> {
-        let body = bytes(|out| Introduction { known, ..Introduction::default() }.encode(out));
-        let response = self.peers.call(&at(address), WHO, body, CALL_MAX).await.ok()?;
-        PeerStatus::decode(response).ok()
+        let introduction = Introduction { known, ..Introduction::default() };
+        self.peers.request(Who, &at(address), &introduction, CALL_MAX).await.ok()
     }
 
     /// What all brokers say that can be found.
-    async fn ask_all(&self) -> Result<Vec<PeerStatus>, String> {
+    async fn ask_all(&self) -> Result<Vec<PeerStatus>, OperatorError> {
         let (mut asked, mut reported) = (BTreeSet::new(), Vec::<PeerStatus>::new());
         loop {
             let known = reported
@@ -112,37 +135,32 @@ impl Operator {
         reported.sort_by_key(|reported| reported.by.disk);
         reported.dedup_by_key(|reported| reported.by.disk);
         match reported.is_empty() {
-            true => Err(format!(
-                "no broker answers at {}; is it there, and the secret right?",
-                self.seeds.join(", ")
-            )),
+            true => Err(OperatorError::SeedsUnreachable(self.seeds.clone())),
             false => Ok(reported),
         }
     }
 
-    async fn cluster(&self) -> Result<Cluster, String> {
+    async fn cluster(&self) -> Result<Cluster, OperatorError> {
         let reported = self.ask_all().await?;
-        newest(&reported)
-            .cloned()
-            .ok_or_else(|| "there is no cluster yet; begin it with: klamm cluster init".to_owned())
+        newest(&reported).cloned().ok_or(OperatorError::NotInitialized)
     }
 
     /// Lets the brokers that are there begin a cluster, once there are so many. Gives their number; None if there are fewer.
     ///
     /// # Errors
     /// If there is a cluster, or no broker.
-    pub async fn init(&self, brokers_min: usize) -> Result<Option<usize>, String> {
+    pub async fn init(&self, brokers_min: usize) -> Result<Option<usize>, OperatorError> {
         let reported = self.ask_all().await?;
         if let Some(cluster) = newest(&reported) {
-            return Err(format!("the cluster has begun already; it has {} brokers", cluster.nodes.len()));
+            return Err(OperatorError::AlreadyInitialized(cluster.nodes.len()));
         }
         if reported.len() < brokers_min {
             return Ok(None);
         }
-        let body = bytes(|out| out.u32(reported.len() as u32));
+        let count = reported.len() as u32;
         for reported in &reported {
             let to = at(&reported.by.info.address);
-            self.peers.call(&to, EXPECT, body.clone(), CALL_MAX).await.map_err(|error| error.to_string())?;
+            self.peers.request(Expect, &to, &count, CALL_MAX).await?;
         }
         Ok(Some(reported.len()))
     }
@@ -151,13 +169,13 @@ impl Operator {
     ///
     /// # Errors
     /// If there is no cluster, or the broker does not answer or is in one.
-    pub async fn join(&self, broker: &str) -> Result<(), String> {
+    pub async fn join(&self, broker: &str) -> Result<(), OperatorError> {
         let cluster = self.cluster().await?;
         let known = cluster.nodes.values().map(|info| info.address.clone()).collect();
         match self.who(broker, known).await {
-            None => Err(format!("no broker answers at {broker}")),
+            None => Err(OperatorError::BrokerUnreachable(broker.to_owned())),
             Some(reported) if reported.cluster.is_some() => {
-                Err(format!("the broker at {broker} is in a cluster already"))
+                Err(OperatorError::AlreadyMember(broker.to_owned()))
             }
             Some(_) => Ok(()),
         }
@@ -182,16 +200,18 @@ impl Operator {
         let mut pending =
             Vec::from_iter(nodes.iter().filter(|(other, _)| is_due && **other != disk && responds(**other)));
         let (mut progress, mut unable) = (BTreeMap::<u64, Verification>::new(), Vec::new());
-        let (body, mut total) = (bytes(|out| out.u64(disk)), Verification::default());
+        let mut total = Verification::default();
         while !pending.is_empty() {
             let step = async |info: &NodeInfo| {
-                self.peers.call(&at(&info.address), VERIFY, body.clone(), VERIFY_MAX).await
+                self.peers.request(Verify, &at(&info.address), &disk, VERIFY_MAX).await
             };
             let responses = join_all(pending.iter().map(|(_, info)| step(info))).await;
             for ((other, info), response) in pending.iter().zip(responses) {
                 let verification = match response {
-                    Ok(response) => Verification::decode(response)
-                        .map_err(|corrupt| VerifyError::Malformed(info.broker, corrupt))?,
+                    Ok(verification) => verification,
+                    Err(PeerError::BadResponse(corrupt)) => {
+                        return Err(VerifyError::Malformed(info.broker, corrupt));
+                    }
                     Err(PeerError::Refused(_)) if !progress.contains_key(other) => {
                         unable.push(info.broker);
                         Verification::default()
@@ -215,27 +235,23 @@ impl Operator {
     ///
     /// # Errors
     /// If the cluster refuses. The text says why.
-    pub async fn retire(&self, disk: u64, is_lost: bool) -> Result<(), String> {
-        let body = bytes(|out| {
-            out.u64(disk);
-            out.u8(is_lost.into());
-        });
-        let mut last = String::new();
+    pub async fn retire(&self, disk: u64, is_lost: bool) -> Result<(), OperatorError> {
+        let mut last_error = OperatorError::LastDisk;
         for (_, info) in self.cluster().await?.nodes.iter().filter(|(other, _)| **other != disk) {
-            match self.peers.call(&at(&info.address), RETIRE, body.clone(), CHANGE_MAX).await {
-                Ok(Bytes { .. }) => return Ok(()),
-                Err(error @ PeerError::Refused(_)) => return Err(error.to_string()),
-                Err(error) => last = error.to_string(),
+            match self.peers.request(Retire, &at(&info.address), &(disk, is_lost), CHANGE_MAX).await {
+                Ok(()) => return Ok(()),
+                Err(error @ PeerError::Refused(_)) => return Err(error.into()),
+                Err(error) => last_error = error.into(),
             }
         }
-        Err(if last.is_empty() { "it is the last of its cluster".to_owned() } else { last })
+        Err(last_error)
     }
 
     /// Whether all shards have their copies where they should be: then another disk may be lost.
     ///
     /// # Errors
     /// If there is no cluster.
-    pub async fn is_settled(&self) -> Result<bool, String> {
+    pub async fn is_settled(&self) -> Result<bool, OperatorError> {
         Ok(self.settlement().await?.is_complete())
     }
 
@@ -243,23 +259,19 @@ impl Operator {
     ///
     /// # Errors
     /// If there is no cluster.
-    pub async fn settlement(&self) -> Result<Settlement, String> {
+    pub async fn settlement(&self) -> Result<Settlement, OperatorError> {
         let (cluster, mut silent_brokers) = (self.cluster().await?, Vec::new());
-        let (mut known, mut settled) = (BTreeSet::new(), BTreeSet::new());
+        let (mut known, mut settled) = (BTreeSet::<u32>::new(), BTreeSet::<u32>::new());
         // A leader may not have noticed the last change of the cluster yet.
-        let version = bytes(|out| out.u64(cluster.version));
+        let version = ClusterVersion(cluster.version);
         for info in cluster.nodes.values() {
-            let response = self.peers.call(&at(&info.address), SETTLED, version.clone(), CALL_MAX).await;
-            let Ok(response) = response else {
-                silent_brokers.push(info.broker);
-                continue;
-            };
-            let mut input = PayloadReader::new(response);
-            for all in [&mut known, &mut settled] {
-                let groups = input
-                    .count(4)
-                    .and_then(|count| (0..count).map(|_| input.u32()).collect::<Result<Vec<_>, _>>());
-                all.extend(groups.map_err(|corrupt| corrupt.to_string())?);
+            match self.peers.request(Settled, &at(&info.address), &version, CALL_MAX).await {
+                Ok([its_known, its_settled]) => {
+                    known.extend(its_known);
+                    settled.extend(its_settled);
+                }
+                Err(error @ PeerError::BadResponse(_)) => return Err(error.into()),
+                Err(_) => silent_brokers.push(info.broker),
             }
         }
         let pending_shards = known.difference(&settled).copied().collect();
@@ -270,7 +282,7 @@ impl Operator {
     ///
     /// # Errors
     /// If there is no cluster.
-    pub async fn disks(&self) -> Result<Vec<Seated>, String> {
+    pub async fn disks(&self) -> Result<Vec<Seated>, OperatorError> {
         let cluster = self.cluster().await?;
         let seated = |(disk, info): (&u64, &NodeInfo)| Seated {
             broker: info.broker,

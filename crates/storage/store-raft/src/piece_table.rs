@@ -66,7 +66,7 @@ fn encode(pieces: &[Piece]) -> Vec<u8> {
 fn decode_page(mut page: Bytes) -> Result<Stored, Corrupt> {
     let crc = page.split_off(page.len().saturating_sub(4));
     if crc[..] != crc32c([&page[..]]).to_be_bytes() {
-        return Err(Corrupt("a page of a piece table does not match its checksum"));
+        return Err(Corrupt::Malformed("a page of a piece table does not match its checksum"));
     }
     let mut input = PayloadReader::new(page);
     let stored = Stored::decode(&mut input)?;

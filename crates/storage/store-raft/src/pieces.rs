@@ -147,7 +147,7 @@ impl Stored {
                 FILE | INDIRECT_FILE => Place::File { number: of, at },
                 KEPT | INDIRECT_KEPT => Place::Kept { file: Slot(of), at },
                 TABLE => Place::Table { number: of, page: input.u32()?, at },
-                _ => return Err(Corrupt("an unknown kind of place")),
+                _ => return Err(Corrupt::Unknown("an unknown kind of place")),
             };
             let list =
                 if matches!(kind, INDIRECT_FILE | INDIRECT_KEPT) { &mut indirect } else { &mut pieces };

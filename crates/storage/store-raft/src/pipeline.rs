@@ -1,4 +1,4 @@
-//! Pipelined AppendEntries from a leader to one follower (`docs/adr/0028`).
+//! Pipelined AppendEntries from a leader to one follower (`docs/adr/0028`). This is step 5 of the [append path](crate::append).
 //!
 //! Invariants:
 //! - The window of requests in flight is bounded, and holds one request for a peer that may reorder them.
@@ -13,13 +13,11 @@ mod tests;
 use std::{collections::VecDeque, pin::pin, time::Duration};
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use futures_util::{
     Stream, StreamExt as _,
     stream::{Fuse, unfold},
 };
 use openraft::{
-    EntryPayload,
     base::BoxStream,
     errors::{NetworkError, RPCError},
     raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult},
@@ -28,7 +26,7 @@ use tokio::time::sleep;
 
 use crate::{
     timing::APPEND_MAX,
-    types::{Entry, LogId, Types},
+    types::{LogId, Types, value_bytes_of},
 };
 
 /// Requests in flight. Entries that come while the window is full share the next request, and the follower's next write.
@@ -70,6 +68,13 @@ struct InFlight {
     is_pipelined: bool,
 }
 
+enum Event {
+    /// The window has capacity for this request.
+    Request(Request),
+    /// The oldest request in flight has completed.
+    Response(Response),
+}
+
 struct Pipeline<'a, S> {
     transport: &'a dyn Transport,
     input: Fuse<S>,
@@ -90,41 +95,42 @@ where
 {
     let pipeline =
         Pipeline { transport, input: input.fuse(), commit_delay, window: VecDeque::new(), is_ended: false };
-    Box::pin(unfold(pipeline, Pipeline::step))
+    Box::pin(unfold(pipeline, Pipeline::next_result))
 }
 
 impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
-    async fn step(mut self) -> Option<(AppendResult, Self)> {
+    /// Sends requests and receives responses until there is a result for `openraft`.
+    async fn next_result(mut self) -> Option<(AppendResult, Self)> {
         while !self.is_ended {
-            let request = match self.window.back().map(|sent| sent.last) {
-                None => self.first_request().await?,
-                Some(last) => {
-                    let (is_open, transport) = (self.is_open(), self.transport);
-                    let input = &mut self.input;
-                    // A new commit index alone waits until the window is empty.
-                    let next = async move {
-                        transport.appended_after(last).await;
-                        input.next().await
-                    };
-                    let oldest = self.window.front_mut().expect("the window is not empty");
-                    let (mut response, mut request) = (None, None);
-                    tokio::select! { biased;
-                        came = oldest.call.response() => response = Some(came),
-                        Some(next) = next, if is_open => request = Some(next),
-                    }
-                    if let Some(result) = response.and_then(|response| self.complete(response)) {
-                        return Some((result, self));
-                    }
-                    let Some(request) = request else { continue };
-                    request
-                }
+            let event = self.next_event().await?;
+            let result = match event {
+                Event::Request(request) => self.send(request).await.err().map(|error| self.fail(error)),
+                Event::Response(response) => self.complete(response),
             };
-            if let Err(error) = self.send(request).await {
-                self.is_ended = true;
-                return Some((Err(error), self));
+            if let Some(result) = result {
+                return Some((result, self));
             }
         }
         None
+    }
+
+    /// Waits for the oldest response or, while the window is open, for a request. None if the input has ended and the window is empty.
+    async fn next_event(&mut self) -> Option<Event> {
+        let Some(last_sent) = self.window.back().map(|sent| sent.last) else {
+            return self.first_request().await.map(Event::Request);
+        };
+        let (is_open, transport) = (self.is_open(), self.transport);
+        let input = &mut self.input;
+        // Only new entries are pipelined. A new commit index alone waits until the window is empty.
+        let next_request = async move {
+            transport.appended_after(last_sent).await;
+            input.next().await
+        };
+        let oldest = self.window.front_mut().expect("the window is not empty");
+        tokio::select! { biased;
+            response = oldest.call.response() => Some(Event::Response(response)),
+            Some(request) = next_request, if is_open => Some(Event::Request(request)),
+        }
     }
 
     /// The next request for an empty window.
@@ -163,9 +169,15 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         let call = transport.send(&request, within).await?;
         let (prev, entries) = (request.prev_log_id, &request.entries);
         let last = entries.last().map(|entry| entry.log_id).or(prev);
-        let (bytes, is_pipelined) = (entries.iter().map(entry_bytes).sum(), !self.window.is_empty());
+        let (bytes, is_pipelined) = (entries.iter().map(value_bytes_of).sum(), !self.window.is_empty());
         self.window.push_back(InFlight { call, prev, last, bytes, is_pipelined });
         Ok(())
+    }
+
+    /// Ends the pipeline after a request could not be sent.
+    fn fail(&mut self, error: RPCError<Types>) -> AppendResult {
+        self.is_ended = true;
+        Err(error)
     }
 
     /// Takes the oldest request out of the window. None if its result is left to the next one.
@@ -182,12 +194,5 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
             Ok(response) => Ok(response.into_stream_result(sent.prev, sent.last)),
             Err(error) => Err(error),
         })
-    }
-}
-
-fn entry_bytes(entry: &Entry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(command) => command.value().iter().map(Bytes::len).sum(),
-        _ => 0,
     }
 }

@@ -7,8 +7,6 @@ use klamm_model::{BrokerId, ShardId};
 use openraft::ChangeMembers;
 use twox_hash::XxHash3_64;
 
-use crate::types::Membership;
-
 /// The id of a broker that has none yet.
 pub(crate) const NO_BROKER_ID: BrokerId = -1;
 
@@ -26,6 +24,9 @@ pub(crate) struct NodeInfo {
 
 /// Disks, by their random numbers.
 pub(crate) type Nodes = BTreeMap<u64, NodeInfo>;
+
+/// The voters and learners of a group.
+pub(crate) type Membership = openraft::Membership<u64, NodeInfo>;
 
 impl NodeInfo {
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {

@@ -3,18 +3,16 @@
 //! A group has the pressure of the worst disk that it needs for a quorum. So one full disk of three stops no producer, and two
 //! stop them while both still have space for deletions.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use klamm_machine::{Corrupt, PayloadReader};
 use klamm_store::SpacePressure;
-use parking_lot::Mutex;
 use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
 };
 
-use crate::{group_log::MESSAGE_BYTES, node::Node, placement::place, rpc::PRESSURE, wire::bytes};
+use crate::{node::Node, placement::place, rpc::ReportPressure};
 
 /// How often a pressure is reported. A change between full and not full is reported at once.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -22,43 +20,6 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 /// The pause between two looks at this disk while its log is written to.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
-/// A message to a replica takes at most this part of its disk's available space.
-const MESSAGE_PARTS: u64 = 32;
-/// Messages stay small for this long after a report. The disk's replicas catch up in that time.
-const SMALL_MESSAGES_TIME: Duration = Duration::from_secs(30);
-
-/// What the other disks have reported.
-#[derive(Default)]
-pub(crate) struct PressureReports {
-    /// The last report of each disk, and when it came.
-    by_disk: Mutex<BTreeMap<u64, (SpacePressure, Duration)>>,
-    /// The size of messages for the last disk that had no space for usual ones, and when it reported that.
-    small_messages: Mutex<Option<(usize, Duration)>>,
-}
-
-impl PressureReports {
-    /// Handles [`PRESSURE`].
-    pub(crate) fn receive(&self, input: &mut PayloadReader, now: Duration) -> Result<(), Corrupt> {
-        let disk = input.u64()?;
-        if input.remaining() == 0 {
-            self.by_disk.lock().remove(&disk);
-        } else {
-            let pressure = SpacePressure::new(input.u8()? != 0, input.u64()?);
-            self.by_disk.lock().insert(disk, (pressure, now));
-            if pressure.available_bytes / MESSAGE_PARTS < MESSAGE_BYTES as u64 {
-                *self.small_messages.lock() =
-                    Some(((pressure.available_bytes / MESSAGE_PARTS) as usize, now));
-            }
-        }
-        Ok(())
-    }
-
-    /// The size of messages with entries, if a disk has so little space that the usual ones in flight could take all of it.
-    pub(crate) fn message_bytes_max(&self, now: Duration) -> Option<usize> {
-        let (bytes, received) = (*self.small_messages.lock())?;
-        (now < received + SMALL_MESSAGES_TIME).then_some(bytes)
-    }
-}
 
 /// The pressure of the worst disk in the best quorum of `voters`. `disks` has those that are in sync.
 fn of_quorum(mut disks: Vec<Option<SpacePressure>>, voters: usize) -> Option<SpacePressure> {
@@ -72,14 +33,14 @@ impl Node {
         if disk == self.disk {
             return self.storage.log.pressure();
         }
-        let (pressure, received) = *self.pressure_reports.by_disk.lock().get(&disk)?;
+        let (pressure, received) = *self.connections.pressure_reports.by_disk.lock().get(&disk)?;
         (self.env.clock.monotonic() < received + REPORT_LIFETIME).then_some(pressure)
     }
 
     /// The pressure that a group's writes meet.
     pub(crate) fn pressure_of(&self, id: u32) -> Option<SpacePressure> {
         let own = self.storage.log.pressure();
-        let mut reports = self.pressure_reports.by_disk.lock();
+        let mut reports = self.connections.pressure_reports.by_disk.lock();
         reports.retain(|_, (_, received)| self.env.clock.monotonic() < *received + REPORT_LIFETIME);
         if own.is_none() && reports.is_empty() {
             return None;
@@ -136,18 +97,12 @@ impl Node {
 
     async fn broadcast(self: Arc<Self>, pressure: Option<SpacePressure>) {
         let Some(cluster) = self.known_cluster() else { return };
-        let body = bytes(|out| {
-            out.u64(self.disk);
-            if let Some(pressure) = pressure {
-                out.u8(pressure.is_full.into());
-                out.u64(pressure.available_bytes);
-            }
-        });
+        let report = (self.disk, pressure);
         let others = cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk);
         // A lost report is repeated or expires, and an earlier release refuses the call.
-        join_all(
-            others.map(|(disk, info)| self.call(*disk, Some(info), PRESSURE, body.clone(), REPORT_LIFETIME)),
-        )
+        join_all(others.map(|(disk, info)| {
+            self.connections.call(ReportPressure, *disk, info, &report, REPORT_LIFETIME)
+        }))
         .await;
     }
 }

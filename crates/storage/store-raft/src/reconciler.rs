@@ -9,13 +9,12 @@ use openraft::{ChangeMembers, async_runtime::WatchReceiver as _};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    cluster::{Cluster, free_broker_id},
+    cluster::{Cluster, JoinState, free_broker_id},
     error::{MembershipError, ReplicaError},
     group::Group,
-    node::{JoinState, Node},
-    placement::{NodeInfo, Nodes, next_change, place, place_metadata},
+    node::Node,
+    placement::{Membership, NodeInfo, Nodes, next_change, place, place_metadata},
     router::RemoteGroup,
-    types::Membership,
 };
 
 /// A change that takes longer is tried again in the next pass.
@@ -40,7 +39,7 @@ impl Node {
         let [found, _] = self.settled(0);
         for id in found {
             if let Err(failure) = self.replica(id).await {
-                self.replica_failed(&failure.text);
+                self.replica_failed(id, &failure.text);
             }
         }
         loop {
@@ -54,8 +53,9 @@ impl Node {
     }
 
     /// Ends the broker: it would look healthy while its shard has a copy less.
-    fn replica_failed(&self, error: &str) {
-        if klamm_model::is_newer(error) {
+    fn replica_failed(&self, id: u32, error: &str) {
+        let is_newer = self.indexes.lock().get(&id).is_some_and(|index| index.lock().has_newer_entry);
+        if is_newer {
             return (self.settings.ended)(error.to_owned());
         }
         (self.settings.ended)(format!(
@@ -127,7 +127,7 @@ impl Node {
 
     async fn reconcile_group(self: &Arc<Self>, group: &Arc<Group>, cluster: &Cluster) {
         if let Some(error) = group.fatal_error() {
-            return self.replica_failed(&format!("replica of shard {}: {error}", group.id));
+            return self.replica_failed(group.id, &format!("replica of shard {}: {error}", group.id));
         }
         if ShardId(group.id).is_single() {
             *group.settled_for.lock() = Some(cluster.version);

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, ops::Range};
 use bytes::{Bytes, BytesMut};
 use klamm_env::busy;
 use klamm_model::{Bug, ShardId, planted};
-use klamm_peer::PeerError;
+use klamm_peer::{PeerError, Raw};
 use klamm_store::{Entry, Head, Name, Value, flatten};
 use klamm_store_remote::{DEADLINE, Failure};
 
@@ -19,7 +19,7 @@ use crate::{
     node::Node,
     pieces::{Piece, Place, Stored},
     placement::place,
-    rpc::{PART_BYTES, VALUE, group_body},
+    rpc::{FetchValue, PART_BYTES, ValueRange},
 };
 
 /// No more is reserved for a value on the word of another broker.
@@ -131,13 +131,12 @@ impl Group {
     ) -> Result<Bytes, ReplicaError> {
         let mut value = BytesMut::with_capacity(bytes.min(RESERVED_BYTES_MAX) as usize);
         while (value.len() as u64) < bytes {
-            let at = value.len() as u64;
-            let body = group_body(self.id, disk, |out| {
-                name.encode(out);
-                out.u64(at);
-                out.u64((bytes - at).min(PART_BYTES));
-            });
-            let part = node.call(disk, None, VALUE, body, DEADLINE).await?;
+            let start = value.len() as u64;
+            let range = ValueRange { name: name.clone(), start, bytes: (bytes - start).min(PART_BYTES) };
+            let Raw(part) = node
+                .connections
+                .call_group(FetchValue, self.header_for(disk), None, &range, DEADLINE)
+                .await?;
             if part.is_empty() {
                 return Err(SnapshotError::Truncated.into());
             }
@@ -152,33 +151,38 @@ impl Group {
     /// of a range verifies that itself.
     pub(crate) async fn read_or_repair(
         &self,
+        node: &Node,
         name: &ValueName,
         range: Range<u64>,
     ) -> Result<Option<Value>, Failure> {
         match self.read(name, range.clone()).await {
             Ok(Some(value)) if range == (0..u64::MAX) => {
                 let whole = flatten(value);
-                if self.is_intact(&*self.node.get()?, name, &whole).await {
+                if self.is_intact(node, name, &whole).await {
                     return Ok(Some(vec![whole]));
                 }
-                Ok(self.read_repair(name, range).await.or(Some(vec![whole])))
+                Ok(self.read_repair(node, name, range).await.or(Some(vec![whole])))
             }
-            Err(failure) => self.read_repair(name, range).await.ok_or(failure).map(Some),
+            Err(failure) => self.read_repair(node, name, range).await.ok_or(failure).map(Some),
             read => read,
         }
     }
 
     /// Bytes of a value that this disk can't read, or has damaged, from another one. The value gets a new place here.
-    pub(crate) async fn read_repair(&self, name: &ValueName, range: Range<u64>) -> Option<Value> {
+    pub(crate) async fn read_repair(
+        &self,
+        node: &Node,
+        name: &ValueName,
+        range: Range<u64>,
+    ) -> Option<Value> {
         let before = self.find(name);
         let _turn = self.healing.lock().await;
         if self.find(name) != before {
             return self.read(name, range).await.ok()?; // somebody else needed it, too
         }
-        let (node, bytes) =
-            (self.node.get().ok()?, before.filter(|_| !ShardId(self.id).is_single())?.bytes());
-        let sources = self.sources(&node, None, self.members().voter_ids());
-        let whole = match self.fetch_intact(&node, &sources, name, bytes).await {
+        let bytes = before.filter(|_| !ShardId(self.id).is_single())?.bytes();
+        let sources = self.sources(node, None, self.members().voter_ids());
+        let whole = match self.fetch_intact(node, &sources, name, bytes).await {
             Ok(value) => value,
             Err(_) if self.read(name, 0..u64::MAX).await.is_ok() => return None,
             Err(failure) => failure.damaged?,

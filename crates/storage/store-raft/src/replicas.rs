@@ -3,8 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use klamm_machine::{PayloadReader, PayloadWriter};
+use klamm_env::Backoff;
 use klamm_model::Replica;
 use klamm_store::Replication;
 use klamm_store_remote::Failure;
@@ -16,7 +15,7 @@ use crate::{
     group::Group,
     node::Node,
     router::RemoteGroup,
-    rpc::{AWAIT_REPLICAS, Routed, redirect, write_routed},
+    rpc::{AwaitReplicas, Routed},
 };
 
 /// A copy that was silent for this time does not keep up.
@@ -27,8 +26,8 @@ const LAG_MAX: u64 = 1000;
 const LAG_BYTES_MAX: usize = 128 << 20;
 /// A leader waits this long for its followers; then the caller checks who leads.
 const WAIT_MAX: Duration = Duration::from_millis(500);
-/// The pause between two such waits.
-const RETRY: Duration = Duration::from_millis(10);
+/// The delay before the next such wait.
+const WAIT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(10));
 
 /// The copies of a shard.
 pub(crate) struct RaftReplication(pub(crate) Arc<Node>, pub(crate) u32);
@@ -42,11 +41,7 @@ impl RaftReplication {
     /// whether they have it.
     async fn call_leader(&self, index: Option<u64>, replicas: usize) -> Result<(u64, bool), Failure> {
         let remote = RemoteGroup::new(&self.0, self.1, self.0.cluster().await?);
-        let write = |out: &mut PayloadWriter| {
-            out.u64(index.unwrap_or_default());
-            out.u32(replicas as u32);
-        };
-        remote.call(AWAIT_REPLICAS, write, |input| Ok((input.u64()?, input.u8()? != 0))).await
+        remote.call(AwaitReplicas, &(index.unwrap_or_default(), replicas as u32)).await
     }
 }
 
@@ -82,7 +77,7 @@ impl Replication for RaftReplication {
             if is_reached {
                 return;
             }
-            sleep(RETRY).await;
+            sleep(WAIT_BACKOFF.initial()).await;
         }
     }
 }
@@ -141,14 +136,14 @@ impl Group {
         reached.await.is_ok()
     }
 
-    /// Answers [`AWAIT_REPLICAS`].
+    /// Handles [`AwaitReplicas`].
     pub(crate) async fn handle_await_replicas(
         &self,
-        input: &mut PayloadReader,
-    ) -> Result<Bytes, ReplicaError> {
-        let (index, replicas) = (input.u64()?, input.u32()?);
+        index: u64,
+        replicas: u32,
+    ) -> Result<Routed<(u64, bool)>, ReplicaError> {
         if !self.is_leader() {
-            return Ok(redirect(self.raft.current_leader().await));
+            return Ok(Routed::Redirect(self.raft.current_leader().await));
         }
         let index = match index {
             // A deposed leader's own index would lack the caller's write.
@@ -156,9 +151,6 @@ impl Group {
             index => index,
         };
         let is_reached = self.await_replicas(index, replicas as usize).await;
-        Ok(write_routed(Routed::Done(is_reached), |out, is_reached| {
-            out.u64(index);
-            out.u8(is_reached.into());
-        }))
+        Ok(Routed::Done((index, is_reached)))
     }
 }

@@ -2,23 +2,24 @@
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
-use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_store::Value;
+use klamm_env::Backoff;
+use klamm_peer::Call;
+use klamm_store::{Value, flatten};
 use klamm_store_remote::{DEADLINE, Failure};
 use tokio::time::{sleep, timeout};
 
 use crate::{
     cluster::Cluster,
-    command::{Command, Outcome, ValueName},
+    command::ValueName,
     error::MembershipError,
     group::Group,
     node::Node,
     placement::{NodeInfo, place},
-    rpc::{GET, LIST, MEMBERS, PART_BYTES, PROPOSE, Routed, SET_NODE, group_body, read_names, read_routed},
+    rpc::{Get, GroupHeader, Kind, List, Members, PART_BYTES, Routed, SetNode, ValueRange},
 };
 
-/// The pause after nobody answered.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The delay after a round in which no broker served the call.
+const ROUND_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
 
 /// A group, as this broker reaches it.
 pub(crate) enum Route {
@@ -47,14 +48,6 @@ impl Node {
 }
 
 impl Route {
-    /// Has the group agree on a command. A failure that is no refusal says that it may have, or may still.
-    pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, Failure> {
-        match self {
-            Self::Local(group) => group.propose(command).await,
-            Self::Remote(remote) => remote.propose(&command).await,
-        }
-    }
-
     /// Has what follows see all that was agreed on before the call.
     pub(crate) async fn ensure_linearizable(&self) -> Result<(), Failure> {
         match self {
@@ -65,9 +58,14 @@ impl Route {
     }
 
     /// These bytes of a value; None if there is no such value.
-    pub(crate) async fn read(&self, name: &ValueName, range: Range<u64>) -> Result<Option<Value>, Failure> {
+    pub(crate) async fn read(
+        &self,
+        node: &Node,
+        name: &ValueName,
+        range: Range<u64>,
+    ) -> Result<Option<Value>, Failure> {
         match self {
-            Self::Local(group) => group.read_or_repair(name, range).await,
+            Self::Local(group) => group.read_or_repair(node, name, range).await,
             Self::Remote(remote) => remote.read(name, range).await,
         }
     }
@@ -94,12 +92,10 @@ impl RemoteGroup {
     }
 
     /// Asks one broker after the other until one answers; those first that should have a replica.
-    pub(crate) async fn call<T>(
-        &self,
-        kind: u16,
-        write: impl Fn(&mut PayloadWriter),
-        read: impl Fn(&mut PayloadReader) -> Result<T, Corrupt>,
-    ) -> Result<T, Failure> {
+    pub(crate) async fn call<C, T>(&self, call: C, request: &C::Request) -> Result<T, Failure>
+    where
+        C: Call<Service = Kind, Response = Routed<T>>,
+    {
         let nodes = &self.cluster.nodes;
         let mut disks: Vec<u64> = place(nodes, self.id).into_iter().collect();
         disks.extend(nodes.keys().filter(|disk| !disks.contains(disk)).collect::<Vec<_>>());
@@ -107,26 +103,26 @@ impl RemoteGroup {
             return Err(Failure { text: "no other broker has replicas".to_owned(), refused: false });
         }
         let (mut next, mut last) = (0, String::new());
-        let call = async {
+        let attempts = async {
             let mut hint = None;
             loop {
                 let disk = hint.take().unwrap_or_else(|| {
                     next += 1;
                     disks[(next - 1) % disks.len()]
                 });
-                let body = group_body(self.id, disk, &write);
-                let response = self.node.call(disk, nodes.get(&disk), kind, body, DEADLINE / 4).await;
-                match read_routed(response, &read) {
+                let (to, info) = (GroupHeader { group: self.id, disk }, nodes.get(&disk));
+                let response = self.node.connections.call_group(call, to, info, request, DEADLINE / 4).await;
+                match response {
                     Ok(Routed::Done(response)) => return response,
                     Ok(Routed::Redirect(leader)) => hint = leader.filter(|leader| *leader != disk),
                     Err(error) => last = error.to_string(),
                 }
                 if hint.is_none() && next % disks.len() == 0 {
-                    sleep(PAUSE).await;
+                    sleep(ROUND_BACKOFF.initial()).await;
                 }
             }
         };
-        let response = timeout(DEADLINE, call).await;
+        let response = timeout(DEADLINE, attempts).await;
         response.map_err(|_| Failure {
             text: format!("the replicas of shard {} do not answer: {last}", self.id),
             refused: false,
@@ -139,28 +135,14 @@ impl RemoteGroup {
         self
     }
 
-    async fn propose(&self, command: &Command) -> Result<Outcome, Failure> {
-        let write = |out: &mut PayloadWriter| {
-            out.raw(&command.head());
-            command.value().iter().for_each(|piece| out.shared(piece));
-        };
-        self.call(PROPOSE, write, |input| Outcome::of_code(input.u8()?)).await
-    }
-
     pub(crate) async fn read(&self, name: &ValueName, range: Range<u64>) -> Result<Option<Value>, Failure> {
         let mut value = Value::new();
         let mut at = range.start;
         loop {
             let bytes = (range.end - at).min(PART_BYTES);
-            let write = |out: &mut PayloadWriter| {
-                name.encode(out);
-                out.u64(at);
-                out.u64(bytes);
-            };
-            let read = |input: &mut PayloadReader| {
-                Ok(if input.u8()? == 0 { None } else { Some(input.take(input.remaining())?) })
-            };
-            let Some(part) = self.call(GET, write, read).await? else { return Ok(None) };
+            let request = ValueRange { name: name.clone(), start: at, bytes };
+            let response: Option<Value> = self.call(Get, &request).await?;
+            let Some(part) = response.map(flatten) else { return Ok(None) };
             at += part.len() as u64;
             let is_last = (part.len() as u64) < bytes || at == range.end;
             value.push(part);
@@ -171,17 +153,12 @@ impl RemoteGroup {
     }
 
     pub(crate) async fn list(&self, range: Range<ValueName>) -> Result<Vec<(ValueName, u64)>, Failure> {
-        let write = |out: &mut PayloadWriter| {
-            range.start.encode(out);
-            range.end.encode(out);
-        };
-        self.call(LIST, write, read_names).await
+        self.call(List, &(range.start, range.end)).await
     }
 
     /// The disks that have replicas, or learn.
     pub(crate) async fn members(&self) -> Result<Vec<u64>, Failure> {
-        let read = |input: &mut PayloadReader| (0..input.count(8)?).map(|_| input.u64()).collect();
-        self.call(MEMBERS, |_| {}, read).await
+        self.call(Members, &()).await
     }
 
     /// Adds a disk to the cluster, or changes its [`NodeInfo`]. The inner error says why the cluster refuses.
@@ -190,14 +167,7 @@ impl RemoteGroup {
         disk: u64,
         info: NodeInfo,
     ) -> Result<Result<(), MembershipError>, Failure> {
-        let write = |out: &mut PayloadWriter| {
-            out.u64(disk);
-            info.encode(out);
-        };
-        let read = |input: &mut PayloadReader| {
-            let why = input.text()?;
-            Ok(if why.is_empty() { Ok(()) } else { Err(MembershipError::Refused(why)) })
-        };
-        self.call(SET_NODE, write, read).await
+        let refusal: String = self.call(SetNode, &(disk, info)).await?;
+        Ok(if refusal.is_empty() { Ok(()) } else { Err(MembershipError::Refused(refusal)) })
     }
 }

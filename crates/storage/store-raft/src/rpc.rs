@@ -1,60 +1,116 @@
-//! The calls between brokers' replicas: their kinds, the header of a call about a group, and responses that may redirect.
+//! The calls between brokers' replicas, and the encodings of their requests and responses.
+//!
+//! Calls below 16 are about the cluster. Each other call is about one group, and its body starts with a [`GroupHeader`].
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_peer::{Limits, Member, NOBODY, PeerAddress, PeerError, Secret};
-use klamm_store::{Value, flatten};
+use klamm_peer::{Call, Limits, Member, NOBODY, PeerAddress, Raw, Repeated, Secret, Wire};
+use klamm_store::{SpacePressure, Value};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
+};
 
-use crate::{command::ValueName, error::ReplicaError, wire::bytes};
+use crate::{
+    cluster::{Introduction, PeerStatus},
+    command::{Command, Outcome, ValueName},
+    placement::NodeInfo,
+    types::{SnapshotMeta, Types, Vote},
+    verification_progress::Verification,
+    wire::{self, Manifest},
+};
 
-/// Who are you? An introduction, answered by what the other one tells.
-pub(crate) const WHO: u16 = 0;
-/// Will you join the cluster that the caller founds, and no other?
-pub(crate) const PROMISE: u16 = 1;
-/// With how many brokers may the cluster begin?
-pub(crate) const EXPECT: u16 = 2;
-/// Let a disk go.
-pub(crate) const RETIRE: u16 = 3;
-/// Is a disk in one of your groups?
-pub(crate) const HOLDS: u16 = 4;
-/// Which groups do you know, and which do you lead that are where they should be?
-pub(crate) const SETTLED: u16 = 5;
-/// The caller's disk is short of space, or no longer is.
-pub(crate) const PRESSURE: u16 = 6;
-/// Verify the next values of the groups that you share with a disk. An earlier release refuses it.
-pub(crate) const VERIFY: u16 = 7;
+klamm_peer::calls! {
+    /// The calls that replicas, seeds and operators send.
+    pub(crate) enum Kind {
+        /// Introduces the caller, and returns the status of the callee.
+        Who = 0: Introduction => PeerStatus,
+        /// Asks the callee to join the cluster that this disk founds, and no other.
+        Promise = 1: u64 => (),
+        /// Sets the number of brokers with which the cluster may start.
+        Expect = 2: u32 => (),
+        /// Takes a disk out of the cluster. The flag says that the disk is lost.
+        Retire = 3: (u64, bool) => (),
+        /// Returns whether a disk is a member of one of the callee's groups.
+        Holds = 4: u64 => bool,
+        /// Returns the groups that the callee knows, and those that it leads and whose replicas are in place.
+        Settled = 5: ClusterVersion => [Vec<u32>; 2],
+        /// Reports that a disk is short of space or, with None, no longer is.
+        ReportPressure = 6: (u64, Option<SpacePressure>) => (),
+        /// Verifies the next values of the groups that the callee shares with a disk. An earlier release refuses it.
+        Verify = 7: u64 => Verification,
 
-/// Calls from here on are about a group, and for one disk. First come those that only replicas make.
-pub(crate) const APPEND: u16 = 16;
-pub(crate) const VOTE: u16 = 17;
-pub(crate) const PRE_VOTE: u16 = 18;
-pub(crate) const TRANSFER: u16 = 19;
-pub(crate) const SNAPSHOT: u16 = 20;
-/// Bytes of a value that a snapshot names.
-pub(crate) const VALUE: u16 = 21;
-/// The same for many small values.
-pub(crate) const VALUES: u16 = 22;
-/// To the leader: agree on a command. This and the following are for anybody.
-pub(crate) const PROPOSE: u16 = 32;
-/// To the leader: up to which entry must a reader have applied the log?
-pub(crate) const READ: u16 = 33;
-/// To the leader: let the caller lead.
-pub(crate) const REQUEST_LEADERSHIP: u16 = 34;
-/// To the leader: add a disk to the cluster, or change its `NodeInfo`.
-pub(crate) const SET_NODE: u16 = 35;
-/// Bytes of a value.
-pub(crate) const GET: u16 = 36;
-/// Names of values.
-pub(crate) const LIST: u16 = 37;
-/// To the leader: which disks have replicas?
-pub(crate) const MEMBERS: u16 = 38;
-/// To the leader: wait until so many voters have the log. An earlier release refuses it, and the caller's write times out.
-pub(crate) const AWAIT_REPLICAS: u16 = 48;
+        /// Raft's AppendEntries. Only replicas send this call and the others below `Propose`.
+        AppendEntries = 16: AppendEntriesRequest<Types> => AppendEntriesResponse<Types>,
+        /// Raft's RequestVote.
+        RequestVote = 17: VoteRequest<Types> => VoteResponse<Types>,
+        /// Raft's PreVote.
+        PreVote = 18: VoteRequest<Types> => VoteResponse<Types>,
+        /// Announces a transfer of leadership.
+        TransferLeader = 19: TransferLeaderRequest<Types> => (),
+        /// Raft's InstallSnapshot. The follower fetches the values that it lacks before it responds.
+        InstallSnapshot = 20: SnapshotRequest => SnapshotResponse<Types>,
+        /// Returns part of a value that a snapshot names.
+        FetchValue = 21: ValueRange => Raw,
+        /// Returns many small values that a snapshot names.
+        FetchValues = 22: Vec<ValueName> => Repeated<Bytes>,
+
+        /// Has the leader commit a command. Any broker may send this call and the following.
+        Propose = 32: Command => Routed<Outcome>,
+        /// Returns the index up to which a reader must have applied the log.
+        ReadIndex = 33: () => Routed<u64>,
+        /// Asks the leader to transfer leadership to a disk.
+        RequestLeadership = 34: u64 => (),
+        /// Adds a disk to the cluster, or changes its `NodeInfo`. The response is the text of a refusal, or empty.
+        SetNode = 35: (u64, NodeInfo) => Routed<String>,
+        /// Returns part of a value, if the value exists.
+        Get = 36: ValueRange => Routed<Option<Value>>,
+        /// Returns the names and sizes of the values in a half-open range of names.
+        List = 37: (ValueName, ValueName) => Routed<Manifest>,
+        /// Returns the disks of the group's voters and learners.
+        Members = 38: () => Routed<Vec<u64>>,
+        /// Waits until a number of voters have the log up to an index, where 0 means the commit index. Returns that index, and whether
+        /// they have it. An earlier release refuses the call, and the caller's write times out.
+        AwaitReplicas = 48: (u64, u32) => Routed<(u64, bool)>,
+    }
+}
 
 /// An entry with one large record is sent as a whole.
 const MESSAGE_BYTES_MAX: usize = 300 << 20;
 /// Values come in parts of this size.
 pub(crate) const PART_BYTES: u64 = 4 << 20;
+
+impl Kind {
+    /// Whether the call may be large, and so must not delay votes and heartbeats.
+    pub(crate) fn is_bulk(self) -> bool {
+        matches!(
+            self,
+            Self::InstallSnapshot | Self::Propose | Self::FetchValue | Self::FetchValues | Self::Get
+        )
+    }
+}
+
+/// Addresses a call to the replica of a group on one disk.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct GroupHeader {
+    pub(crate) group: u32,
+    pub(crate) disk: u64,
+}
+
+impl GroupHeader {
+    /// Encodes the body of a call about the group. Large pieces are shared, not copied.
+    pub(crate) fn encode_with<C: Call<Service = Kind>>(self, _call: C, request: &C::Request) -> Value {
+        let mut out = PayloadWriter::default();
+        out.u32(self.group);
+        out.u64(self.disk);
+        <C::Request as Wire<Kind>>::write_to(request, &mut out);
+        out.finish()
+    }
+
+    pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Ok(Self { group: input.u32()?, disk: input.u64()? })
+    }
+}
 
 /// The result of a call that only some replicas can serve.
 #[derive(Debug)]
@@ -62,6 +118,23 @@ pub(crate) enum Routed<T> {
     Done(T),
     /// Another disk has to be called: this one, or any.
     Redirect(Option<u64>),
+}
+
+/// The lowest version of the cluster that the callee must have seen.
+pub(crate) struct ClusterVersion(pub(crate) u64);
+
+/// A leader's snapshot, without the bytes of its values.
+pub(crate) struct SnapshotRequest {
+    pub(crate) vote: Vote,
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) manifest: Manifest,
+}
+
+/// Part of a value. The callee returns at most [`PART_BYTES`] of it.
+pub(crate) struct ValueRange {
+    pub(crate) name: ValueName,
+    pub(crate) start: u64,
+    pub(crate) bytes: u64,
 }
 
 /// How a broker's calls prove that they come from the cluster. Disks tell brokers apart, not their ids.
@@ -74,65 +147,186 @@ pub(crate) fn member(secret: &str) -> Member {
     Member { id: NOBODY, secret: Secret::of_text(secret), limits }
 }
 
-/// Where a call goes.
+/// The peer at an address.
 pub(crate) fn at(address: &str) -> PeerAddress {
     PeerAddress { id: NOBODY, address: address.to_owned() }
 }
 
-/// The body of a call about a group, for the broker that has this disk.
-pub(crate) fn group_body(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Bytes {
-    flatten(group_body_in_pieces(group, to, write))
+/// The response of a broker without a replica of the group. It is valid for every call with a [`Routed`] response.
+pub(crate) fn redirect_to_any() -> Bytes {
+    wire::bytes(|out| Routed::<()>::Redirect(None).write_to(out))
 }
 
-/// The same, with large pieces shared and not copied.
-pub(crate) fn group_body_in_pieces(group: u32, to: u64, write: impl FnOnce(&mut PayloadWriter)) -> Value {
-    let mut out = PayloadWriter::default();
-    out.u32(group);
-    out.u64(to);
-    write(&mut out);
-    out.finish()
-}
+impl<T: Wire<Kind>> Wire<Kind> for Routed<T> {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        match self {
+            Self::Done(response) => {
+                out.u8(0);
+                <T as Wire<Kind>>::write_to(response, out);
+            }
+            Self::Redirect(leader) => {
+                out.u8(1);
+                out.u64(leader.unwrap_or_default());
+            }
+        }
+    }
 
-/// Names with sizes, as they are sent.
-pub(crate) fn write_names(out: &mut PayloadWriter, names: &[(ValueName, u64)]) {
-    out.u32(names.len() as u32);
-    for (name, bytes) in names {
-        name.encode(out);
-        out.u64(*bytes);
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        match input.u8()? {
+            0 => <T as Wire<Kind>>::read_from(input).map(Self::Done),
+            _ => Ok(Self::Redirect(Some(input.u64()?).filter(|disk| *disk != 0))),
+        }
     }
 }
 
-pub(crate) fn read_names(input: &mut PayloadReader) -> Result<Vec<(ValueName, u64)>, Corrupt> {
-    (0..input.count(13)?).map(|_| Ok((ValueName::decode(input)?, input.u64()?))).collect()
+/// Implements [`Wire`] from an expression that writes a value and one that reads it.
+macro_rules! encodings {
+    ($($type:ty: |$value:ident, $out:ident| $write:expr, |$input:ident| $read:expr;)+) => {$(
+        impl Wire<Kind> for $type {
+            fn write_to(&self, $out: &mut PayloadWriter) {
+                let $value = self;
+                $write
+            }
+
+            fn read_from($input: &mut PayloadReader) -> Result<Self, Corrupt> {
+                $read
+            }
+        }
+    )+};
 }
 
-/// Encodes a response or a redirect.
-pub(crate) fn write_routed<T>(routed: Routed<T>, write: impl FnOnce(&mut PayloadWriter, T)) -> Bytes {
-    match routed {
-        Routed::Done(response) => bytes(|out| {
-            out.u8(0);
-            write(out, response);
-        }),
-        Routed::Redirect(leader) => redirect(leader),
+encodings! {
+    Introduction: |value, out| value.encode(out), |input| Self::decode(input);
+    PeerStatus: |value, out| value.encode(out), |input| Self::decode(input);
+    NodeInfo: |value, out| value.encode(out), |input| Self::decode(input);
+    ValueName: |value, out| value.encode(out), |input| Self::decode(input);
+    Outcome: |value, out| out.u8(value.code()), |input| Self::of_code(input.u8()?);
+    Manifest: |value, out| wire::write_manifest(out, value), |input| wire::read_manifest(input);
+    AppendEntriesRequest<Types>: |value, out| wire::write_append(out, value), |input| wire::read_append(input);
+    AppendEntriesResponse<Types>: |value, out| wire::write_appended(out, value), |input| wire::read_appended(input);
+    VoteRequest<Types>: |value, out| wire::write_vote_request(out, value), |input| wire::read_vote_request(input);
+    VoteResponse<Types>: |value, out| wire::write_voted(out, value), |input| wire::read_voted(input);
+    TransferLeaderRequest<Types>: |value, out| wire::write_transfer(out, value), |input| wire::read_transfer(input);
+    SnapshotResponse<Types>: |value, out| wire::write_vote(out, &value.vote), |input| wire::read_vote(input).map(Self::new);
+    Vec<u64>: |value, out| write_list(out, value), |input| read_list(input, 8);
+    Vec<ValueName>: |value, out| write_list(out, value), |input| read_list(input, 5);
+    [Vec<u32>; 2]: |value, out| value.iter().for_each(|list| write_list(out, list)),
+        |input| Ok([read_list(input, 4)?, read_list(input, 4)?]);
+    // Release d0f5763 sends no version, and ignores one.
+    ClusterVersion: |value, out| out.u64(value.0),
+        |input| Ok(Self(if input.remaining() == 0 { 0 } else { input.u64()? }));
+}
+
+fn write_list<T: Wire<Kind>>(out: &mut PayloadWriter, list: &[T]) {
+    out.u32(list.len() as u32);
+    list.iter().for_each(|item| <T as Wire<Kind>>::write_to(item, out));
+}
+
+fn read_list<T: Wire<Kind>>(input: &mut PayloadReader, item_bytes_min: usize) -> Result<Vec<T>, Corrupt> {
+    (0..input.count(item_bytes_min)?).map(|_| <T as Wire<Kind>>::read_from(input)).collect()
+}
+
+/// A command fills the rest of the body.
+impl Wire<Kind> for Command {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        out.raw(&self.head());
+        self.value().iter().for_each(|piece| out.shared(piece));
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Self::decode(input.take(input.remaining())?)
     }
 }
 
-/// Encodes a redirect.
-pub(crate) fn redirect(leader: Option<u64>) -> Bytes {
-    bytes(|out| {
-        out.u8(1);
-        out.u64(leader.unwrap_or_default());
-    })
+/// A value fills the rest of the body, after a flag that says whether it exists.
+impl Wire<Kind> for Option<Value> {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        out.u8(self.is_some().into());
+        self.iter().flatten().for_each(|piece| out.shared(piece));
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Ok(if input.u8()? == 0 { None } else { Some(vec![input.take(input.remaining())?]) })
+    }
 }
 
-pub(crate) fn read_routed<T>(
-    response: Result<Bytes, PeerError>,
-    read: impl FnOnce(&mut PayloadReader) -> Result<T, Corrupt>,
-) -> Result<Routed<T>, ReplicaError> {
-    let mut input = PayloadReader::new(response?);
-    let read = |input: &mut PayloadReader| match input.u8()? {
-        0 => read(input).map(Routed::Done),
-        _ => Ok(Routed::Redirect(Some(input.u64()?).filter(|disk| *disk != 0))),
-    };
-    read(&mut input).map_err(ReplicaError::BadResponse)
+/// None is encoded as the end of the body.
+impl Wire<Kind> for Option<SpacePressure> {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        if let Some(pressure) = self {
+            out.u8(pressure.is_full.into());
+            out.u64(pressure.available_bytes);
+        }
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        if input.remaining() == 0 {
+            return Ok(None);
+        }
+        Ok(Some(SpacePressure::new(input.u8()? != 0, input.u64()?)))
+    }
+}
+
+impl Wire<Kind> for Verification {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        out.u64(self.bytes);
+        out.u32(self.pending_replicas);
+        out.u32(self.damaged_shards.len() as u32);
+        self.damaged_shards.iter().for_each(|shard| out.u32(*shard));
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let (bytes, pending_replicas) = (input.u64()?, input.u32()?);
+        let damaged_shards = read_list::<u32>(input, 4)?.into_iter().collect();
+        Ok(Self { bytes, pending_replicas, damaged_shards })
+    }
+}
+
+impl Wire<Kind> for SnapshotRequest {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        wire::write_vote(out, &self.vote);
+        wire::write_snapshot_meta(out, &self.meta);
+        wire::write_manifest(out, &self.manifest);
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let (vote, meta) = (wire::read_vote(input)?, wire::read_snapshot_meta(input)?);
+        Ok(Self { vote, meta, manifest: wire::read_manifest(input)? })
+    }
+}
+
+impl Wire<Kind> for ValueRange {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        self.name.encode(out);
+        out.u64(self.start);
+        out.u64(self.bytes);
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        Ok(Self { name: ValueName::decode(input)?, start: input.u64()?, bytes: input.u64()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_encodings_do_not_change() {
+        let header = GroupHeader { group: 7, disk: 9 };
+        let body = header.encode_with(AwaitReplicas, &(5, 3)).concat();
+        assert_eq!(body, [0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 3]);
+        assert_eq!(redirect_to_any()[..], [1, 0, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(Propose::encode_response(&Routed::Done(Outcome::Exists))[..], [0, 1]);
+        assert_eq!(Get::encode_response(&Routed::Done(Some(vec!["ab".into()])))[..], *b"\0\x01ab");
+        assert_eq!(SetNode::encode_response(&Routed::Done("no".to_owned()))[..], *b"\0\0\0\0\x02no");
+        assert_eq!(Settled::encode_response(&[vec![4], vec![]])[..], [0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 0]);
+        assert_eq!(ReportPressure::encode_request(&(2, None))[..], [0, 0, 0, 0, 0, 0, 0, 2]);
+    }
+
+    #[test]
+    fn settled_request_may_lack_its_version() {
+        let version = Settled::decode_request(PayloadReader::new(Bytes::new()));
+        assert_eq!(version.map(|version| version.0), Ok(0));
+    }
 }

@@ -76,7 +76,7 @@ impl Node {
         if !self.is_damaged(group, name, bytes).await {
             return Scrubbed::Intact;
         }
-        group.read_repair(name, 0..0).await;
+        group.read_repair(self, name, 0..0).await;
         if !self.is_damaged(group, name, bytes).await {
             return Scrubbed::Repaired;
         }

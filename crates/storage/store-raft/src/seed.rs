@@ -15,13 +15,13 @@ use bytes::Bytes;
 use klamm_env::{Disk, Env, Listener};
 use klamm_machine::PayloadReader;
 use klamm_model::BrokerId;
-use klamm_peer::{PeerHandler, PeerServer};
+use klamm_peer::{Call as _, PeerHandler, PeerServer, Refusal};
 use tokio::sync::Mutex;
 
 use crate::{
     cluster::{Introduction, NO_DISK, PeerStatus},
     joining::KNOWN_MAX,
-    rpc::{WHO, member},
+    rpc::{Who, member},
 };
 
 /// The addresses of the brokers, one on each line.
@@ -90,16 +90,14 @@ impl Addresses {
 struct Handler(Arc<Addresses>);
 
 impl PeerHandler for Handler {
-    async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, String> {
-        if kind != WHO {
-            return Err("this is a seed, and no broker".to_owned());
+    async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
+        if kind != Who::KIND {
+            return Err(Refusal::new("this is a seed, and no broker"));
         }
-        let caller =
-            Introduction::decode(&mut PayloadReader::new(body)).map_err(|error| error.to_string())?;
-        // A task of its own, so that a caller who gives up leaves no write under way.
-        let added = tokio::spawn(Arc::clone(&self.0).add(caller.info.address)).await;
-        let known = added.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        let caller = Who::decode_request(PayloadReader::new(body))?;
+        // The write runs in its own task, so that it finishes even if the caller gives up.
+        let known = tokio::spawn(Arc::clone(&self.0).add(caller.info.address)).await??;
         let by = Introduction { disk: NO_DISK, known, ..Introduction::default() };
-        Ok(PeerStatus { by, cluster: None, refusal: String::new() }.encode())
+        Ok(Who::encode_response(&PeerStatus { by, cluster: None, refusal: String::new() }))
     }
 }

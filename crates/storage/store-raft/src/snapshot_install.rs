@@ -3,29 +3,25 @@
 //! The other replica goes on meanwhile, and deletes values that its snapshot names. Then the copy fails, and Raft begins again with a
 //! newer snapshot. What was copied stays for that, so that each try has less to copy.
 
-use std::{
-    sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
-};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use klamm_machine::PayloadReader;
-use klamm_model::{Bug, Slot, planted};
-use klamm_peer::PeerError;
+use klamm_machine::Corrupt;
+use klamm_model::{Bug, planted};
+use klamm_peer::{PeerError, Repeated};
 use klamm_store_remote::DEADLINE;
-use parking_lot::Mutex;
+use openraft::raft::SnapshotResponse;
 
 use crate::{
     command::ValueName,
     error::{ReplicaError, SnapshotError},
     group::Group,
+    node::Node,
     pieces::{Piece, Place, Stored},
     repair::NoIntactCopy,
-    rpc::{PART_BYTES, VALUES, group_body},
+    rpc::{FetchValues, PART_BYTES, SnapshotRequest},
     state::State,
-    types::Snapshot,
-    values::Usage,
-    wire::{self, bytes},
+    types::{Snapshot, Types},
 };
 
 /// So many values of at most so many bytes are copied together.
@@ -34,72 +30,14 @@ const SMALL_BYTES: u64 = 1 << 20;
 /// A replica waits so long for an intact copy of a value. The group may have no quorum meanwhile.
 const INTACT_COPY_WAIT: Duration = Duration::from_secs(15);
 
-/// What a replica copied for a snapshot that it does not have yet.
-#[derive(Debug, Default)]
-pub(crate) struct StagedSnapshot {
-    /// One snapshot is taken in at a time.
-    turn: tokio::sync::Mutex<()>,
-    state: Mutex<State>,
-    /// The last entry of the snapshot.
-    last: AtomicU64,
-    /// The value at which the last try failed, and when a try first did so, by the monotonic clock.
-    awaited: Mutex<Option<(ValueName, Duration)>>,
-}
-
-impl StagedSnapshot {
-    fn keep(&self, values: impl IntoIterator<Item = (ValueName, Stored)>) {
-        self.state.lock().values.extend(values);
-    }
-
-    /// Notes that a value has no intact copy. Returns for how long that has been so.
-    fn await_value(&self, name: &ValueName, now: Duration) -> Duration {
-        let mut awaited = self.awaited.lock();
-        awaited.take_if(|(other, _)| other != name);
-        now - awaited.get_or_insert_with(|| (name.clone(), now)).1
-    }
-
-    /// A value that was copied.
-    pub(crate) fn find(&self, name: &ValueName) -> Option<Stored> {
-        self.state.lock().values.get(name).cloned()
-    }
-
-    /// The names of the values that were copied.
-    pub(crate) fn names(&self) -> Vec<ValueName> {
-        self.state.lock().values.keys().cloned().collect()
-    }
-
-    /// Forgets values that were copied, unless a snapshot is being taken in.
-    pub(crate) fn discard<'a>(&self, names: impl Iterator<Item = &'a ValueName>) {
-        if let Ok(_turn) = self.turn.try_lock() {
-            let mut state = self.state.lock();
-            names.for_each(|name| state.values.remove(name));
-        }
-    }
-
-    /// The first slot of the shared log that it needs.
-    pub(crate) fn needs(&self) -> Option<Slot> {
-        self.state.lock().needs()
-    }
-
-    /// Looks at what it uses of the disk.
-    pub(crate) fn with_usage<T>(&self, look: impl FnOnce(&Usage) -> T) -> T {
-        look(self.state.lock().values.usage())
-    }
-
-    /// Forgets what was copied if the replica got so far in another way.
-    pub(crate) fn discard_if_obsolete(&self, applied: u64) {
-        if self.turn.try_lock().is_ok() && applied >= self.last.load(Ordering::Relaxed) {
-            self.state.lock().values.clear();
-        }
-    }
-}
-
 impl Group {
     /// Takes in a snapshot.
-    pub(crate) async fn install(&self, input: &mut PayloadReader) -> Result<Bytes, ReplicaError> {
-        let vote = wire::read_vote(input).map_err(SnapshotError::BadRequest)?;
-        let meta = wire::read_snapshot_meta(input).map_err(SnapshotError::BadRequest)?;
-        let manifest = wire::read_manifest(input).map_err(SnapshotError::BadRequest)?;
+    pub(crate) async fn install(
+        &self,
+        node: &Node,
+        request: SnapshotRequest,
+    ) -> Result<SnapshotResponse<Types>, ReplicaError> {
+        let SnapshotRequest { vote, meta, manifest } = request;
         let _turn = self.staged.turn.try_lock().map_err(|_| SnapshotError::InProgress)?;
         let last = meta.last_log_id.map(|last| last.index());
         self.staged.last.store(last.unwrap_or_default(), Ordering::Relaxed);
@@ -112,12 +50,11 @@ impl Group {
             "a replica that is far behind takes a snapshot in"
         );
         let members = meta.last_membership.membership().nodes().map(|(disk, _)| *disk);
-        let node = self.node.get()?;
-        let mut sources = self.sources(&node, Some(vote.leader_id.voted_for), members);
+        let mut sources = self.sources(node, Some(vote.leader_id.voted_for), members);
         // A value is verified against its index, so indexes are copied first.
         let (indexed, others) = missing.into_iter().partition(|(name, _)| node.index_name(name).is_some());
-        self.fetch_all(&mut sources, others).await?;
-        self.fetch_all(&mut sources, indexed).await?;
+        self.fetch_all(node, &mut sources, others).await?;
+        self.fetch_all(node, &mut sources, indexed).await?;
         *self.staged.awaited.lock() = None;
         let state = self.assemble(&manifest).await?;
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: state }).await;
@@ -128,7 +65,7 @@ impl Group {
             applied.map_err(ReplicaError::raft)?;
             self.staged.state.lock().values.clear();
         }
-        Ok(bytes(|out| wire::write_vote(out, &response.vote)))
+        Ok(response)
     }
 
     /// A value that this replica has, or has copied.
@@ -152,10 +89,10 @@ impl Group {
     /// Copies values from the leader, which is the first of `sources`. The others stand in for what it has lost or damaged.
     async fn fetch_all(
         &self,
+        node: &Node,
         sources: &mut Vec<u64>,
         values: Vec<&(ValueName, u64)>,
     ) -> Result<(), ReplicaError> {
-        let node = self.node.get()?;
         let (mut small, mut small_bytes) = (Vec::new(), 0);
         let mut missing_bytes: u64 = values.iter().map(|(_, bytes)| bytes).sum();
         for (name, bytes) in values {
@@ -168,53 +105,52 @@ impl Group {
             missing_bytes -= bytes;
             if *bytes > SMALL_BYTES {
                 let _permit = node.large_values.acquire().await;
-                let mut value = self.fetch(sources, name, *bytes).await?;
+                let mut value = self.fetch(node, sources, name, *bytes).await?;
                 if planted(Bug::LoseTail) {
                     let mut changed = value.to_vec();
                     changed[value.len() - value.len() / 4..].fill(0);
                     value = changed.into();
                 }
-                self.store(&value, vec![(name.clone(), 0, *bytes)]).await?;
+                self.store(node, &value, vec![(name.clone(), 0, *bytes)]).await?;
                 continue;
             }
             small.push((name.clone(), *bytes));
             small_bytes += bytes;
             if small_bytes > PART_BYTES || small.len() >= FETCHED_AT_ONCE {
-                self.fetch_small(sources, std::mem::take(&mut small)).await?;
+                self.fetch_small(node, sources, std::mem::take(&mut small)).await?;
                 small_bytes = 0;
             }
         }
-        if small.is_empty() { Ok(()) } else { self.fetch_small(sources, small).await }
+        if small.is_empty() { Ok(()) } else { self.fetch_small(node, sources, small).await }
     }
 
     /// Copies small values. They get a file together.
     async fn fetch_small(
         &self,
+        node: &Node,
         sources: &mut Vec<u64>,
         values: Vec<(ValueName, u64)>,
     ) -> Result<(), ReplicaError> {
-        let (node, leader) = (self.node.get()?, sources[0]);
-        let body = group_body(self.id, leader, |out| {
-            out.u32(values.len() as u32);
-            values.iter().for_each(|(name, _)| name.encode(out));
-        });
-        let mut response = match node.call(leader, None, VALUES, body, DEADLINE).await {
+        let names: Vec<ValueName> = values.iter().map(|(name, _)| name.clone()).collect();
+        let leader = self.header_for(sources[0]);
+        let batch = match node.connections.call_group(FetchValues, leader, None, &names, DEADLINE).await {
+            Ok(Repeated(batch)) => Some(batch),
             // The leader can't read one of them, so each is fetched alone.
             Err(PeerError::Refused(_)) => None,
-            response => Some(PayloadReader::new(response?)),
+            Err(error) => return Err(error.into()),
         };
-        node.throttle.pass(response.as_ref().map_or(0, PayloadReader::remaining)).await;
+        let response_bytes: usize = batch.iter().flatten().map(|value| size_of::<u32>() + value.len()).sum();
+        node.throttle.pass(response_bytes).await;
+        if batch.as_ref().is_some_and(|batch| batch.len() < values.len()) {
+            return Err(PeerError::BadResponse(Corrupt::Malformed("cut short")).into());
+        }
+        let mut batch = batch.unwrap_or_default().into_iter();
         let (mut gathered, mut copied) = (BytesMut::new(), Vec::new());
         for (name, bytes) in values {
-            let mut value = match response
-                .as_mut()
-                .map(PayloadReader::bytes)
-                .transpose()
-                .map_err(ReplicaError::BadResponse)?
-            {
+            let mut value = match batch.next() {
                 Some(value) if value.len() as u64 != bytes => return Err(SnapshotError::SizeMismatch.into()),
-                Some(value) if self.is_intact(&node, &name, &value).await => value,
-                _ => self.fetch(sources, &name, bytes).await?,
+                Some(value) if self.is_intact(node, &name, &value).await => value,
+                _ => self.fetch(node, sources, &name, bytes).await?,
             };
             if planted(Bug::LoseTail) {
                 value.truncate(value.len() / 2);
@@ -222,20 +158,20 @@ impl Group {
             copied.push((name, gathered.len() as u64, value.len() as u64));
             gathered.extend_from_slice(&value);
         }
-        self.store(&gathered, copied).await
+        self.store(node, &gathered, copied).await
     }
 
     /// The best copy of a value; zeros if no replica can read it. Waiting for good would leave the group with a replica less. A read
     /// or a scrub repairs the value once a disk with an intact copy is back. Sources that have been silent for too long are removed.
     async fn fetch(
         &self,
+        node: &Node,
         sources: &mut Vec<u64>,
         name: &ValueName,
         bytes: u64,
     ) -> Result<Bytes, ReplicaError> {
-        let node = self.node.get()?;
         let NoIntactCopy { damaged, silent, error } =
-            match self.fetch_intact(&node, sources, name, bytes).await {
+            match self.fetch_intact(node, sources, name, bytes).await {
                 Ok(value) => return Ok(value),
                 Err(failure) => failure,
             };
@@ -255,10 +191,15 @@ impl Group {
     }
 
     /// Writes values into a file; each has a position and a length there.
-    async fn store(&self, file: &[u8], values: Vec<(ValueName, u64, u64)>) -> Result<(), ReplicaError> {
+    async fn store(
+        &self,
+        node: &Node,
+        file: &[u8],
+        values: Vec<(ValueName, u64, u64)>,
+    ) -> Result<(), ReplicaError> {
         let _places = self.machine.disk.deleting.read().await;
         let number = self.machine.disk.files.put(file).await?;
-        (self.node.get()?.settings.on_copied)(file.len() as u64);
+        (node.settings.on_copied)(file.len() as u64);
         let stored =
             |(name, at, bytes)| (name, Stored::new([Piece { place: Place::File { number, at }, bytes }]));
         self.staged.keep(values.into_iter().map(stored));

@@ -26,7 +26,7 @@ use crate::{
     founding::FOUNDERS,
     group_log::{
         Index,
-        forced::{Replayed, snapshot_records, value_record},
+        forced::{LogFiles, Replayed, snapshot_records, value_record},
         group_of,
     },
     piece_table::PieceTables,
@@ -39,15 +39,6 @@ use crate::{
 
 /// How far the new logs begin above the old ones. Of two clusters, an empty broker joins the one whose membership has the higher index.
 const INDEX_MARGIN: u64 = 1 << 32;
-
-/// The files of the log that all groups share.
-#[async_trait]
-pub trait LogFiles: Send + Sync + 'static {
-    /// Bytes of the payload of an entry.
-    async fn payload(&self, slot: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
-    /// Bytes of the file that begins with a slot.
-    async fn file(&self, first: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
-}
 
 /// The Raft logs of a disk, while its shared log is read.
 #[derive(Debug, Default)]

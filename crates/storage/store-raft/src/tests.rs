@@ -22,7 +22,7 @@ use crate::{
     LOG_SHARD,
     files::Files,
     group_log::{GroupLog, Index, group_of},
-    log::{SharedLog, claim},
+    log::{LogError, SharedLog, claim},
     machine::{Disk, Machine},
     state::State,
     types::{Entry, LogId, SnapshotMeta, Types, Vote},
@@ -74,10 +74,7 @@ async fn group(
 ) -> (Arc<FileStore>, GroupLog) {
     let (Opened { store, files, .. }, index) = (log(folder).await, Arc::new(Mutex::new(Index::default())));
     let store = ShardStore { journal: over(Arc::clone(&store.journal)), ..store };
-    let replay = |slot, record| {
-        let (_, record) = group_of(record).map_err(|corrupt| corrupt.to_string())?;
-        index.lock().replay(slot, record).map_err(|corrupt| corrupt.to_string())
-    };
+    let replay = |slot, record| group_of(record).and_then(|(_, record)| index.lock().replay(slot, record));
     let log = SharedLog::open(store, claim(LOG_SHARD, 1, [start; 16], 0), FILE_BYTES, replay).await;
     let log = Arc::new(log.expect("it opens"));
     (files, GroupLog { group: 1, disk: 1, log, index, saving: Arc::default() })
@@ -101,6 +98,17 @@ async fn an_older_snapshot_does_not_replace_a_newer_one() {
     files.close().await;
     let (_files, log) = group(folder.path(), 2, |journal| journal).await;
     assert_eq!(kept(&log), log_id(3, 195));
+}
+
+/// The advice to replace the disk depends on this.
+#[tokio::test]
+async fn damage_is_recognized_by_the_type_of_the_error() {
+    let folder = TempDir::fast();
+    let opened = log(folder.path()).await;
+    let damaged = ReadError::Damaged { slot: Slot(1), what: "a bad checksum".to_owned() };
+    assert!(LogError::Acquire(damaged.clone().into()).is_damage(&opened.store));
+    assert!(LogError::Read(damaged).is_damage(&opened.store));
+    assert!(!LogError::Read(ReadError::Io("the cable is damaged".to_owned())).is_damage(&opened.store));
 }
 
 #[tokio::test]

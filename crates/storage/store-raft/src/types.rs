@@ -1,10 +1,10 @@
 //! The types of a group, as `openraft` wants to know them.
 
-use openraft::{impls::leader_id_std::LeaderId, type_config::alias};
+use bytes::Bytes;
+use openraft::{EntryPayload, impls::leader_id_std::LeaderId, type_config::alias};
 
 use crate::{
     command::{Command, Outcome},
-    machine::Machine,
     placement::NodeInfo,
     runtime::Runtime,
 };
@@ -20,11 +20,17 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-pub(crate) type Raft = openraft::Raft<Types, Machine>;
 pub(crate) type LogId = alias::LogIdOf<Types>;
 pub(crate) type Vote = alias::VoteOf<Types>;
 pub(crate) type Entry = alias::EntryOf<Types>;
-pub(crate) type Membership = openraft::Membership<u64, NodeInfo>;
 pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = alias::SnapshotOf<Types, crate::state::State>;
+
+/// The size of the value that an entry puts, or 0 for any other entry.
+pub(crate) fn value_bytes_of(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(command) => command.value().iter().map(Bytes::len).sum(),
+        _ => 0,
+    }
+}

@@ -74,6 +74,7 @@ impl<T: OptionalSend + OptionalSync> WatchReceiver<Watching, T> for Receiver<T> 
     }
 }
 
+#[cfg(test)]
 #[test]
 fn it_is_as_openraft_wants_it() {
     openraft_rt::testing::Suite::<crate::runtime::Runtime>::test_all();

@@ -11,8 +11,8 @@ use openraft::{
 
 use crate::{
     command::{Command, ValueName},
-    placement::{decode_nodes, encode_nodes},
-    types::{Entry, LogId, Membership, SnapshotMeta, StoredMembership, Types, Vote},
+    placement::{Membership, decode_nodes, encode_nodes},
+    types::{Entry, LogId, SnapshotMeta, StoredMembership, Types, Vote},
 };
 
 /// The least that an entry takes.
@@ -65,7 +65,7 @@ fn read_membership(input: &mut PayloadReader) -> Read<Membership> {
     if configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
-    Membership::new(configs, nodes).map_err(|_| Corrupt("members that make no sense"))
+    Membership::new(configs, nodes).map_err(|_| Corrupt::Malformed("members that make no sense"))
 }
 
 /// Writes an entry. A put's value is its end.
@@ -102,7 +102,7 @@ pub(crate) fn read_entry(input: &mut PayloadReader) -> Read<Entry> {
         0 => EntryPayload::Blank,
         1 => EntryPayload::Normal(Command::decode(body)?),
         2 => EntryPayload::Membership(read_membership(&mut PayloadReader::new(body))?),
-        _ => return Err(Corrupt("an unknown kind of entry")),
+        _ => return Err(Corrupt::Unknown("an unknown kind of entry")),
     };
     Ok(Entry { log_id, payload })
 }
@@ -158,7 +158,7 @@ pub(crate) fn read_appended(input: &mut PayloadReader) -> Read<AppendEntriesResp
         1 => AppendEntriesResponse::PartialSuccess(read_log_id(input)?),
         2 => AppendEntriesResponse::Conflict,
         3 => AppendEntriesResponse::HigherVote(read_vote(input)?),
-        _ => return Err(Corrupt("an unknown answer to an append")),
+        _ => return Err(Corrupt::Unknown("an unknown answer to an append")),
     })
 }
 

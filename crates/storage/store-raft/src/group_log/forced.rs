@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, io};
 
+use async_trait::async_trait;
+use bytes::Bytes;
 use klamm_machine::PayloadReader;
 use klamm_model::Slot;
 use klamm_store::{Value, value_bytes};
@@ -10,12 +12,20 @@ use openraft::EntryPayload;
 use super::{Index, RECORD_BYTES, SNAPSHOT, SNAPSHOT_END, SNAPSHOT_PART, VALUES, record};
 use crate::{
     pieces::{Piece, Place, Stored},
-    placement::{NodeInfo, Nodes},
+    placement::{Membership, NodeInfo, Nodes},
     state::State,
-    survivor::LogFiles,
-    types::{LogId, Membership, SnapshotMeta, StoredMembership, Vote},
+    types::{LogId, SnapshotMeta, StoredMembership, Vote},
     wire,
 };
+
+/// The files of the log that all groups share.
+#[async_trait]
+pub trait LogFiles: Send + Sync + 'static {
+    /// Bytes of the payload of an entry.
+    async fn payload(&self, slot: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
+    /// Bytes of the file that begins with a slot.
+    async fn file(&self, first: Slot, at: u64, bytes: u64) -> io::Result<Bytes>;
+}
 
 /// A group after the last entry that this disk has.
 #[derive(Debug, Default)]

@@ -36,7 +36,7 @@ async fn a_change_is_retried_while_the_leader_lacks_its_lease() {
     sleep(Duration::from_secs(2)).await;
 
     let operator = Operator::new(Env::os(), vec![three.addresses[leader].clone()], "a secret");
-    let error = operator.retire(disk, true).await.expect_err("one of three is no quorum");
+    let error = operator.retire(disk, true).await.expect_err("one of three is no quorum").to_string();
     assert!(error.starts_with("the replicas of shard 0 do not answer"), "{error}");
     three.restart(away).await;
     retried(|| operator.retire(disk, true)).await;
@@ -52,11 +52,15 @@ async fn a_cluster_is_not_settled_by_what_held_before_a_change() {
     let operator = &Operator::new(Env::os(), three.addresses.clone(), "a secret");
     let settled_with = |count: usize| async move {
         let is_listed = || async move {
-            (operator.disks().await?.len() == count).then_some(()).ok_or("other disks".to_owned())
+            let disks = operator.disks().await.map_err(|error| error.to_string())?;
+            (disks.len() == count).then_some(()).ok_or("other disks".to_owned())
         };
         retried(is_listed).await;
-        retried(|| async { operator.is_settled().await?.then_some(()).ok_or("not settled".to_owned()) })
-            .await;
+        let is_settled = || async move {
+            let is_settled = operator.is_settled().await.map_err(|error| error.to_string())?;
+            is_settled.then_some(()).ok_or("not settled".to_owned())
+        };
+        retried(is_settled).await;
     };
     settled_with(3).await;
     let disk = disk_of(&three, 2).await;

@@ -1,0 +1,115 @@
+//! Sends calls to the other brokers, which are addressed by their disks. The node and all of its groups share these connections.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use klamm_env::{Clock, Env, watch};
+use klamm_peer::{Call, PeerError, Peers, Unreachable};
+use klamm_store::flatten;
+use parking_lot::Mutex;
+
+use crate::{
+    cluster::JoinState,
+    placement::NodeInfo,
+    pressure_reports::PressureReports,
+    rpc::{GroupHeader, Kind, at, member},
+};
+
+/// The connections to the other brokers, and the addresses and free space that those have reported.
+pub(crate) struct Connections {
+    pub(crate) clock: Arc<dyn Clock>,
+    /// Carries votes, heartbeats and other small calls, so that they do not wait behind entries.
+    pub(crate) control: Peers,
+    /// Carries entries and values.
+    pub(crate) bulk: Peers,
+    /// The address of each disk, as its broker has reported it. The cluster learns of a new address only once it has a leader.
+    pub(crate) reported_addresses: Mutex<BTreeMap<u64, String>>,
+    pub(crate) pressure_reports: PressureReports,
+    /// The node's state, which has the addresses that the cluster knows.
+    join_state: watch::Sender<JoinState>,
+}
+
+impl Connections {
+    pub(crate) fn new(env: &Env, secret: &str, join_state: watch::Sender<JoinState>) -> Self {
+        let [control, bulk] = [(); 2].map(|()| Peers::new(env.clone(), member(secret)));
+        Self {
+            clock: Arc::clone(&env.clock),
+            control,
+            bulk,
+            reported_addresses: Mutex::default(),
+            pressure_reports: PressureReports::default(),
+            join_state,
+        }
+    }
+
+    /// Sends a call about the cluster to the broker at an address.
+    pub(crate) async fn call_at<C: Call<Service = Kind>>(
+        &self,
+        call: C,
+        address: &str,
+        request: &C::Request,
+        within: Duration,
+    ) -> Result<C::Response, PeerError> {
+        self.control.request(call, &at(address), request, within).await
+    }
+
+    /// Sends a call about the cluster to the broker that has a disk.
+    pub(crate) async fn call<C: Call<Service = Kind>>(
+        &self,
+        _call: C,
+        disk: u64,
+        info: &NodeInfo,
+        request: &C::Request,
+        within: Duration,
+    ) -> Result<C::Response, PeerError> {
+        let body = C::encode_request(request);
+        C::decode_response(self.exchange(disk, Some(info), C::KIND, body, within).await?)
+    }
+
+    /// Sends a call about a group to one of its replicas.
+    pub(crate) async fn call_group<C: Call<Service = Kind>>(
+        &self,
+        call: C,
+        to: GroupHeader,
+        info: Option<&NodeInfo>,
+        request: &C::Request,
+        within: Duration,
+    ) -> Result<C::Response, PeerError> {
+        let body = flatten(to.encode_with(call, request));
+        C::decode_response(self.exchange(to.disk, info, C::KIND, body, within).await?)
+    }
+
+    async fn exchange(
+        &self,
+        disk: u64,
+        info: Option<&NodeInfo>,
+        kind: u16,
+        body: Bytes,
+        within: Duration,
+    ) -> Result<Bytes, PeerError> {
+        let address = self.address(disk, info)?;
+        let peers =
+            if Kind::from_number(kind).is_some_and(Kind::is_bulk) { &self.bulk } else { &self.control };
+        let response = peers.call(&at(&address), kind, body, within).await;
+        response.inspect_err(|error| self.call_failed(disk, &address, error))
+    }
+
+    /// The address of the broker that has a disk. The caller's `info` is used if neither that broker nor the cluster has given one.
+    pub(crate) fn address(&self, disk: u64, info: Option<&NodeInfo>) -> Result<String, PeerError> {
+        if let Some(address) = self.reported_addresses.lock().get(&disk) {
+            return Ok(address.clone());
+        }
+        let cluster = self.join_state.borrow().cluster();
+        let known = cluster.as_ref().and_then(|cluster| cluster.nodes.get(&disk)).or(info);
+        known.map(|info| info.address.clone()).ok_or(PeerError::NotSent(Unreachable::UnknownDisk(disk)))
+    }
+
+    /// Forgets a reported address at which a disk was not reached, so that the next call uses the address that the cluster knows.
+    pub(crate) fn call_failed(&self, disk: u64, address: &str, error: &PeerError) {
+        let mut reported = self.reported_addresses.lock();
+        if matches!(error, PeerError::NotSent(_)) && reported.get(&disk).is_some_and(|known| known == address)
+        {
+            reported.remove(&disk);
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! The task that writes the shared log. This is the second half of step 4 of the [append path](crate::append).
+//!
+//! Invariant: many writes are in flight, but they are reported as durable in the order of their slots.
+
+use std::{io, ops::ControlFlow, sync::Arc, time::Duration};
+
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
+use klamm_env::{Backoff, watch};
+use klamm_model::Slot;
+use klamm_store::{AppendError, Entry, Journal, SegmentError, ShardStore, Written};
+use tokio::{sync::mpsc, time::sleep};
+
+use super::Done;
+
+/// The most jobs that the disk works on at a time.
+const IN_FLIGHT_MAX: usize = 64;
+/// The delay before a write to a full or failing disk is retried.
+const DISK_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
+
+pub(super) enum Job {
+    /// Writes an entry. `written` is signalled after the write, and `done` is called after the sync.
+    Append { entry: Entry, written: Vec<Written>, done: Done },
+    /// Starts a new file at this slot.
+    Roll(Slot),
+}
+
+enum Completion {
+    Appended(Slot, Result<(), AppendError>, Done),
+    Rolled(Result<(), SegmentError>),
+}
+
+/// Runs jobs until the queue is closed, or until the log is fenced. All slots below `durable` are synced.
+pub(super) async fn run(store: ShardStore, mut jobs: mpsc::Receiver<Job>, durable: watch::Sender<Slot>) {
+    let mut in_flight = FuturesOrdered::<BoxFuture<'static, Completion>>::new();
+    let mut is_closed = false;
+    while !(is_closed && in_flight.is_empty()) {
+        let job = tokio::select! { biased;
+            Some(completion) = in_flight.next(), if !in_flight.is_empty() => {
+                match report(completion, &durable) {
+                    ControlFlow::Continue(()) => continue,
+                    ControlFlow::Break(()) => return,
+                }
+            }
+            job = jobs.recv(), if !is_closed && in_flight.len() < IN_FLIGHT_MAX => job,
+        };
+        match job {
+            Some(Job::Append { entry, written, done }) => {
+                wait_for_space(&store, u64::from(entry.header.payload_bytes)).await;
+                in_flight
+                    .push_back(write_with_retries(Arc::clone(&store.journal), entry, written, done).boxed());
+            }
+            Some(Job::Roll(slot)) => {
+                let segments = Arc::clone(&store.segments);
+                in_flight.push_back(async move { Completion::Rolled(segments.roll(slot).await) }.boxed());
+            }
+            None => is_closed = true,
+        }
+    }
+}
+
+async fn wait_for_space(store: &ShardStore, bytes: u64) {
+    loop {
+        if let Some(freed) = store.segments.make_room(bytes) {
+            freed.await;
+        }
+        if store.segments.room() >= bytes {
+            return;
+        }
+        sleep(DISK_BACKOFF.initial()).await;
+    }
+}
+
+/// Writes and syncs an entry. A disk error, such as a full disk, is retried without a limit; later entries wait for their report.
+async fn write_with_retries(
+    journal: Arc<dyn Journal>,
+    entry: Entry,
+    mut written: Vec<Written>,
+    done: Done,
+) -> Completion {
+    let mut logged_error = None;
+    loop {
+        match write(&*journal, entry.clone(), &mut written).await {
+            Err(error @ (AppendError::Io(..) | AppendError::Unknown(..))) => {
+                if logged_error.as_ref() != Some(&error) {
+                    let bytes = u64::from(entry.header.payload_bytes);
+                    tracing::warn!(%error, bytes, "can't write to the log of the replicas; trying again");
+                    logged_error = Some(error);
+                }
+            }
+            result => return Completion::Appended(entry.header.key.slot, result, done),
+        }
+        sleep(DISK_BACKOFF.initial()).await;
+    }
+}
+
+/// Makes one attempt, and signals the tokens between the write and the sync. If the write fails, they stay for the retry.
+async fn write(journal: &dyn Journal, entry: Entry, tokens: &mut Vec<Written>) -> Result<(), AppendError> {
+    if tokens.is_empty() {
+        return journal.append(entry, Written::ignore()).await;
+    }
+    let (written, signal) = Written::channel();
+    let mut append = journal.append(entry, written);
+    tokio::select! { biased;
+        // The signal may come together with the sync, or not at all.
+        appended = &mut append => appended.map(|()| tokens.drain(..).for_each(Written::tell)),
+        Ok(()) = signal => {
+            tokens.drain(..).for_each(Written::tell);
+            append.await
+        }
+    }
+}
+
+/// Reports the oldest job's result. Breaks if the log can't go on.
+fn report(completion: Completion, durable: &watch::Sender<Slot>) -> ControlFlow<()> {
+    match completion {
+        Completion::Appended(slot, Ok(()), done) => {
+            durable.send_replace(slot.next());
+            done(Ok(()));
+        }
+        // Another process has taken the log over, so no later entry would be found again.
+        Completion::Appended(_, Err(error), done) => {
+            done(Err(io::Error::other(error)));
+            return ControlFlow::Break(());
+        }
+        // The current file keeps growing until the next roll.
+        Completion::Rolled(Err(error)) => {
+            tracing::warn!(%error, "the log of the replicas goes on in the same file");
+        }
+        Completion::Rolled(Ok(())) => {}
+    }
+    ControlFlow::Continue(())
+}

@@ -1,0 +1,44 @@
+//! Gets a command to its group's leader, and waits for the commit. This is step 2 of the [append path](crate::append).
+
+use klamm_store_remote::{DEADLINE, Failure};
+use openraft::errors::{ClientWriteError, RaftError};
+
+use crate::{
+    command::{Command, Outcome},
+    error::ReplicaError,
+    group::Group,
+    router::Route,
+    rpc::{Propose, Routed},
+};
+
+impl Route {
+    /// Commits a command, and returns its outcome. After a failure that is not a refusal, the command may be committed all the same.
+    pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, Failure> {
+        match self {
+            Self::Local(group) => group.propose(command).await,
+            Self::Remote(remote) => remote.call(Propose, &command).await,
+        }
+    }
+}
+
+impl Group {
+    /// Commits a command through this replica if it leads, and otherwise through the leader that it knows.
+    async fn propose(&self, command: Command) -> Result<Outcome, Failure> {
+        let connections = self.connections()?;
+        let commit_here = || self.commit_if_leader(command.clone());
+        let forward =
+            |leader| connections.call_group(Propose, self.header_for(leader), None, &command, DEADLINE);
+        self.with_leader(commit_here, forward).await
+    }
+
+    /// Hands a command to Raft, which logs, replicates and applies it. A replica that does not lead returns a redirect.
+    pub(crate) async fn commit_if_leader(&self, command: Command) -> Result<Routed<Outcome>, ReplicaError> {
+        match self.raft.client_write(command).await {
+            Ok(applied) => Ok(Routed::Done(applied.data)),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
+                Ok(Routed::Redirect(to.leader_id))
+            }
+            Err(error) => Err(ReplicaError::raft(error)),
+        }
+    }
+}

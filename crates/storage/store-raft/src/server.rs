@@ -1,0 +1,110 @@
+//! The server side of the calls between brokers. It handles the calls about the cluster, and passes the others to their group.
+
+mod group;
+
+use std::sync::{Arc, Weak, atomic::Ordering};
+
+use bytes::Bytes;
+use klamm_machine::PayloadReader;
+use klamm_model::BrokerId;
+use klamm_peer::{Call as _, PeerHandler, Refusal, Response};
+
+use crate::{
+    audit,
+    cluster::JoinState,
+    error::ReplicaError,
+    node::Node,
+    rpc::{
+        AppendEntries, ClusterVersion, Expect, GroupHeader, Holds, Kind, Promise, Propose, ReportPressure,
+        Retire, Settled, Verify, Who, redirect_to_any,
+    },
+};
+
+/// Handles the calls of other brokers.
+pub(crate) struct RpcHandler(pub(crate) Weak<Node>);
+
+impl PeerHandler for RpcHandler {
+    fn audit(&self, address: &str, kind: u16, body: &Bytes) {
+        audit::operator_call(&self.0, address, kind, body);
+    }
+
+    /// Takes AppendEntries for a running replica, in the order of the connection. All else, errors included, is left to `handle`.
+    fn submit(&self, kind: u16, body: &Bytes) -> Option<Response> {
+        if kind != AppendEntries::KIND {
+            return None;
+        }
+        let node = self.0.upgrade()?;
+        let mut input = PayloadReader::new(body.clone());
+        let to = GroupHeader::decode(&mut input).ok()?;
+        let is_member = matches!(*node.join_state.borrow(), JoinState::Member(_));
+        let group = node.running(to.group).filter(|_| is_member && to.disk == node.disk)?;
+        Some(group.submit(AppendEntries::decode_request(input).ok()?))
+    }
+
+    async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
+        // Boxed: in a release build, the nested futures exceed the compiler's depth limit.
+        Box::pin(self.dispatch(kind, body)).await.map_err(Refusal::from)
+    }
+}
+
+impl RpcHandler {
+    async fn dispatch(&self, kind: u16, body: Bytes) -> Result<Bytes, ReplicaError> {
+        let node = self.0.upgrade().ok_or(ReplicaError::Stopped)?;
+        let input = PayloadReader::new(body);
+        match Kind::from_number(kind) {
+            Some(Kind::Who) => {
+                let caller = Who::decode_request(input)?;
+                Ok(Who::encode_response(&node.introduced(caller).await))
+            }
+            Some(Kind::Promise) => {
+                node.promise(Promise::decode_request(input)?)?;
+                Ok(Promise::encode_response(&()))
+            }
+            Some(Kind::Expect) => {
+                node.expects.store(Expect::decode_request(input)? as usize, Ordering::Relaxed);
+                Ok(Expect::encode_response(&()))
+            }
+            Some(Kind::Retire) => {
+                let (disk, is_lost) = Retire::decode_request(input)?;
+                node.retire(disk, is_lost).await?;
+                Ok(Retire::encode_response(&()))
+            }
+            Some(Kind::Holds) => Ok(Holds::encode_response(&node.holds(Holds::decode_request(input)?))),
+            Some(Kind::Settled) => {
+                let ClusterVersion(version) = Settled::decode_request(input)?;
+                Ok(Settled::encode_response(&node.settled(version)))
+            }
+            Some(Kind::ReportPressure) => {
+                let (disk, pressure) = ReportPressure::decode_request(input)?;
+                node.connections.pressure_reports.receive(disk, pressure, node.env.clock.monotonic());
+                Ok(ReportPressure::encode_response(&()))
+            }
+            Some(Kind::Verify) => {
+                let leaving = Verify::decode_request(input)?;
+                Ok(Verify::encode_response(&node.verify_step(leaving).await?))
+            }
+            _ => pass_to_group(&node, kind, input).await,
+        }
+    }
+}
+
+/// Finds the replica that a call is addressed to, and lets it respond.
+async fn pass_to_group(node: &Arc<Node>, kind: u16, mut input: PayloadReader) -> Result<Bytes, ReplicaError> {
+    // A candidate may know of the new cluster before its voters do.
+    node.cluster().await?;
+    let to = GroupHeader::decode(&mut input)?;
+    if to.disk != node.disk {
+        return Err(ReplicaError::WrongDisk);
+    }
+    // A call from another replica starts the local one, wherever this broker thinks that the group belongs.
+    let is_from_replica = kind < Propose::KIND;
+    let replica = if is_from_replica {
+        Some(node.replica(to.group).await?)
+    } else {
+        node.local_group(to.group).await?
+    };
+    let Some(replica) = replica else { return Ok(redirect_to_any()) };
+    // The task goes on if the connection is lost, because Raft may have a snapshot already. And a call that is dropped while it waits
+    // for a Raft that stops leaves `openraft` in a state in which the next such call panics.
+    tokio::spawn(group::dispatch(Arc::downgrade(node), replica, kind, input)).await?
+}

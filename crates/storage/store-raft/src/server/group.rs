@@ -1,0 +1,178 @@
+//! The server side of the calls about one group: Raft's RPCs, forwarded proposals and reads, and the values of snapshots.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+use bytes::Bytes;
+use klamm_machine::PayloadReader;
+use klamm_peer::{Call as _, Raw, Repeated, UnknownKind, serve};
+use klamm_store::{Value, flatten};
+use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
+
+use crate::{
+    command::ValueName,
+    error::{ReplicaError, SnapshotError, closed},
+    group::Group,
+    node::Node,
+    placement::NodeInfo,
+    rpc::{
+        AppendEntries, AwaitReplicas, FetchValue, FetchValues, Get, InstallSnapshot, Kind, List, Members,
+        PART_BYTES, PreVote, Propose, ReadIndex, RequestLeadership, RequestVote, Routed, SetNode,
+        TransferLeader, ValueRange,
+    },
+    types::Types,
+    wire::Manifest,
+};
+
+type Handled<T> = Result<T, ReplicaError>;
+
+/// Responds to a call whose group header has been read.
+pub(super) async fn dispatch(
+    node: Weak<Node>,
+    group: Arc<Group>,
+    number: u16,
+    input: PayloadReader,
+) -> Handled<Bytes> {
+    let (node, group) = (&node, &group);
+    let kind = Kind::from_number(number).ok_or(UnknownKind(number))?;
+    if matches!(kind, Kind::RequestVote | Kind::TransferLeader) {
+        group.resume_ticks();
+    }
+    match kind {
+        Kind::AppendEntries => serve(AppendEntries, input, |request| group.append(request)).await,
+        Kind::RequestVote => serve(RequestVote, input, |request| vote(group, request)).await,
+        Kind::PreVote => serve(PreVote, input, |request| pre_vote(group, request)).await,
+        Kind::TransferLeader => serve(TransferLeader, input, |request| transfer_leader(group, request)).await,
+        Kind::InstallSnapshot => install_snapshot(node, group, input).await,
+        Kind::FetchValue => serve(FetchValue, input, |range| fetch_value(group, range)).await,
+        Kind::FetchValues => serve(FetchValues, input, |names| fetch_values(group, names)).await,
+        Kind::Propose => serve(Propose, input, |command| group.commit_if_leader(command)).await,
+        Kind::ReadIndex => serve(ReadIndex, input, |()| group.read_index()).await,
+        Kind::RequestLeadership => {
+            serve(RequestLeadership, input, |disk| grant_leadership(group, disk)).await
+        }
+        Kind::SetNode => serve(SetNode, input, |(disk, info)| set_node(group, disk, info)).await,
+        Kind::Get => serve(Get, input, |range| get(node, group, range)).await,
+        Kind::List => serve(List, input, |(start, end)| list(group, start, end)).await,
+        Kind::Members => serve(Members, input, |()| members(group)).await,
+        Kind::AwaitReplicas => {
+            serve(AwaitReplicas, input, |(index, count)| group.handle_await_replicas(index, count)).await
+        }
+        _ => Err(UnknownKind(number).into()),
+    }
+}
+
+async fn vote(group: &Group, request: VoteRequest<Types>) -> Handled<VoteResponse<Types>> {
+    check_may_vote(group, &request)?;
+    group.raft.vote(request).await.map_err(ReplicaError::raft)
+}
+
+async fn pre_vote(group: &Group, request: VoteRequest<Types>) -> Handled<VoteResponse<Types>> {
+    check_may_vote(group, &request)?;
+    let mut response = group.raft.pre_vote(request).await.map_err(ReplicaError::raft)?;
+    response.vote_granted &= group.machine.log.index.lock().pace.may_grant();
+    Ok(response)
+}
+
+/// A replica that was deleted votes only after it has received entries again, and only for a log as long as the one that it had.
+fn check_may_vote(group: &Group, request: &VoteRequest<Types>) -> Handled<()> {
+    let index = group.machine.log.index.lock();
+    if index.is_blank || request.last_log_id < index.forgotten_end {
+        return Err(ReplicaError::BlankReplica);
+    }
+    Ok(())
+}
+
+async fn transfer_leader(group: &Group, request: TransferLeaderRequest<Types>) -> Handled<()> {
+    let response = group.raft.handle_transfer_leader(request).await;
+    response.map_err(ReplicaError::raft)?.map_err(ReplicaError::raft)
+}
+
+async fn install_snapshot(node: &Weak<Node>, group: &Group, input: PayloadReader) -> Handled<Bytes> {
+    let request = InstallSnapshot::decode_request(input).map_err(SnapshotError::BadRequest)?;
+    let node = node.upgrade().ok_or_else(closed)?;
+    Ok(InstallSnapshot::encode_response(&group.install(&node, request).await?))
+}
+
+async fn fetch_value(group: &Group, request: ValueRange) -> Handled<Raw> {
+    let ValueRange { name, start, bytes } = request;
+    let range = start..start + bytes.min(PART_BYTES);
+    if let Some(value) = group.read(&name, range.clone()).await? {
+        return Ok(Raw(flatten(value)));
+    }
+    // The value was deleted after the snapshot was taken.
+    let saved = group.machine.log.index.lock().saved.clone();
+    let stored = saved.and_then(|saved| saved.state.values.get(&name).cloned());
+    let stored = stored.ok_or(ReplicaError::ValueGone)?.slice(range);
+    Ok(Raw(flatten(group.machine.disk.read(&stored).await?)))
+}
+
+async fn fetch_values(group: &Group, names: Vec<ValueName>) -> Handled<Repeated<Bytes>> {
+    let saved = group.machine.log.index.lock().saved.clone();
+    let (mut values, mut payloads) = (Vec::with_capacity(names.len()), BTreeMap::new());
+    for name in names {
+        let in_snapshot = || saved.as_ref().and_then(|saved| saved.state.values.get(&name).cloned());
+        let stored = group.find(&name).or_else(in_snapshot).ok_or(ReplicaError::BatchValueGone)?;
+        let read = group.machine.disk.read_with(&stored, &mut payloads).await;
+        let value = match read {
+            Ok(value) => value,
+            // The value may have been relocated meanwhile.
+            Err(_) => group.read(&name, 0..u64::MAX).await?.ok_or(ReplicaError::BatchValueGone)?,
+        };
+        values.push(flatten(value));
+        // The next value is in the same payload, or in the next one.
+        while payloads.len() > 2 {
+            payloads.pop_first();
+        }
+    }
+    Ok(Repeated(values))
+}
+
+/// Transfers leadership to a disk, unless it lags: a group takes no writes until its new leader has caught up.
+async fn grant_leadership(group: &Group, to: u64) -> Handled<()> {
+    let lags = group.voters().into_iter().flatten().any(|(disk, replica)| disk == to && !replica.is_in_sync);
+    if !lags {
+        group.raft.trigger().transfer_leader(to).await.map_err(ReplicaError::raft)?;
+    }
+    Ok(())
+}
+
+async fn set_node(group: &Arc<Group>, disk: u64, info: NodeInfo) -> Handled<Routed<String>> {
+    if !group.is_leader() {
+        return Ok(Routed::Redirect(group.raft.current_leader().await));
+    }
+    // The change runs in its own task, because one that is interrupted would be finished only later.
+    let group = Arc::clone(group);
+    let result = tokio::spawn(async move { group.set_node(disk, info).await }).await?;
+    // Only a refusal is final. After any other error, such as a lost lease, the caller retries.
+    match result {
+        Ok(()) => Ok(Routed::Done(String::new())),
+        Err(ReplicaError::Membership(refusal)) => Ok(Routed::Done(refusal.to_string())),
+        Err(error) => Err(error),
+    }
+}
+
+async fn get(node: &Weak<Node>, group: &Group, request: ValueRange) -> Handled<Routed<Option<Value>>> {
+    let ValueRange { name, start, bytes } = request;
+    group.ensure_linearizable().await?;
+    let end = start.saturating_add(bytes.min(PART_BYTES));
+    // Only a value that is read as a whole is verified.
+    let is_whole = start == 0 && group.find(&name).is_some_and(|stored| stored.bytes() <= end);
+    let range = if is_whole { 0..u64::MAX } else { start..end };
+    let node = node.upgrade().ok_or_else(closed)?;
+    Ok(Routed::Done(group.read_or_repair(&node, &name, range).await?))
+}
+
+async fn list(group: &Group, start: ValueName, end: ValueName) -> Handled<Routed<Manifest>> {
+    group.ensure_linearizable().await?;
+    Ok(Routed::Done(group.list(start..end)))
+}
+
+async fn members(group: &Group) -> Handled<Routed<Vec<u64>>> {
+    if !group.is_leader() {
+        return Ok(Routed::Redirect(group.raft.current_leader().await));
+    }
+    Ok(Routed::Done(group.members().nodes().map(|(disk, _)| *disk).collect()))
+}
