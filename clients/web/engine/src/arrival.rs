@@ -82,7 +82,7 @@ impl Engine {
         for field in schema.fields() {
             let remarks = inference
                 .field(field.name())
-                .map(|known| known.remarks(&format!("the column {} of {table}", field.name())));
+                .map(|known| known.text_fallback_warnings(&format!("the column {} of {table}", field.name())));
             remarks.iter().flatten().for_each(|remark| self.warnings.note(remark));
         }
         Ok(Write { inference: serde_json::to_string(&inference).ok(), ..rows.write(table, true)? })

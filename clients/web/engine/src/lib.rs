@@ -122,7 +122,7 @@ impl Engine {
 
     /// Runs one statement.
     pub fn execute(&self, statement: &str, form: &str) -> Result<Outcome, Failure> {
-        self.widening.open();
+        self.widening.allow_retry();
         let (result, write) = match self.runtime.block_on(self.run(statement)) {
             Err(error) if self.widening.widens_after(&error) => {
                 self.warnings.clear();

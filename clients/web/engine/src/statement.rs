@@ -29,7 +29,7 @@ impl Engine {
         let mut plan = names::plan(&state, parsed).await?;
         if matches!(plan, LogicalPlan::Dml(_)) {
             // The table's columns would not hold wider values.
-            self.widening.close();
+            self.widening.forbid_retry();
             plan = exact::analyze(&state, plan)?;
         }
         let write = match plan {

@@ -128,7 +128,7 @@ impl Engine {
         while let Some(rows) = with_progress(session, answer.next()).await.map_err(failed)? {
             out.write_all(&renderer.push(&rows).map_err(failed)?)?;
         }
-        out.write_all(&renderer.finish_with(answer.warnings()))?;
+        out.write_all(&renderer.finish_with_warnings(answer.warnings()))?;
         Ok(answer.warnings().to_vec())
     }
 }

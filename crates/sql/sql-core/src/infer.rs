@@ -1,7 +1,8 @@
-//! Learns the type of a column from its values: JSON, or the cells of CSV.
+//! Infers the type of a column from its JSON values or CSV cells.
 //!
-//! Contract: each value that was observed fits the type without loss. Further values only widen it: from whole numbers to doubles to decimals,
-//! and from anything to text. Its size is bounded, whatever it observes. Views store it, so new fields need defaults, and flags keep their bits.
+//! Contract: each observed value fits the inferred type without loss. Further values only widen the type: from integers to doubles to
+//! decimals, and from any type to text. The size of an inference is bounded, whatever it observes. Views store inferences, so new fields
+//! need defaults, and flags must keep their bits.
 
 mod types;
 
@@ -16,19 +17,19 @@ use crate::{
     time::{Time, date},
 };
 
-/// A nested object with more names is used as a map: it stays JSON text.
+/// A nested object with this many distinct keys is assumed to be a map, and stays JSON text.
 const FIELDS_MAX: usize = 256;
-/// So many names are known of the values themselves, and of all that is nested in them.
+/// The maximum number of top-level fields that an inference tracks. `NESTED_FIELDS_MAX` limits the total of all nested fields.
 const COLUMNS_MAX: usize = 4096;
-const NESTED_MAX: usize = 8192;
-/// What is nested deeper stays JSON text.
+const NESTED_FIELDS_MAX: usize = 8192;
+/// Values that are nested deeper than this stay JSON text.
 const DEPTH_MAX: usize = 8;
 
-/// What was seen.
+/// The bits of `Inference::flags`, which record the kinds of values that were observed.
 mod flag {
     pub(super) const BOOLEAN: u32 = 1;
     pub(super) const NUMBER: u32 = 1 << 1;
-    /// A JSON string with a number in it. Beside numbers it is a number, and otherwise text.
+    /// A JSON string that contains a number. It counts as a number if the column also has unquoted numbers, and otherwise as text.
     pub(super) const QUOTED_NUMBER: u32 = 1 << 2;
     pub(super) const TEXT: u32 = 1 << 3;
     pub(super) const ZONED_TIME: u32 = 1 << 4;
@@ -36,46 +37,46 @@ mod flag {
     pub(super) const DATE: u32 = 1 << 6;
     pub(super) const LIST: u32 = 1 << 7;
     pub(super) const OBJECT: u32 = 1 << 8;
-    /// All of the above. The rest says more about them.
+    /// The mask of all the kinds above. The flags below add details about those kinds.
     pub(super) const KINDS: u32 = (1 << 9) - 1;
     pub(super) const FRACTION: u32 = 1 << 9;
     pub(super) const BEYOND_I64: u32 = 1 << 10;
     pub(super) const BEYOND_DOUBLE: u32 = 1 << 11;
     pub(super) const NOT_FINITE: u32 = 1 << 12;
     pub(super) const NANOSECONDS: u32 = 1 << 13;
-    /// A time that 64 bits of nanoseconds can't count.
+    /// A timestamp outside the range of 64-bit nanoseconds.
     pub(super) const FAR_TIME: u32 = 1 << 14;
-    /// Digits with a leading zero or plus: text, for a good reason.
+    /// A number with a leading zero or plus sign, such as a postal code. It is deliberately read as text, without a warning.
     pub(super) const CODE: u32 = 1 << 15;
-    /// Too wide or too deep to be taken apart.
+    /// A value that has too many fields, or is nested too deeply, to be split into columns.
     pub(super) const OVERFLOW: u32 = 1 << 16;
     pub(super) const TIMES_AS_TEXT: u32 = 1 << 17;
-    /// The values are cells of CSV, which has no types to mix.
+    /// The values are CSV cells. They have no JSON types, so a mix of kinds is not unusual.
     pub(super) const CELL: u32 = 1 << 18;
 }
 
-/// What is known of the values of a column, or of whole records.
+/// A summary of the observed values of one column or of entire records, from which their type is inferred.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Inference {
     flags: u32,
-    /// The values that are not NULL, and those of them that are plain text.
+    /// `count` is the number of values that are not NULL, and `texts` is the number of those that are plain text.
     count: u64,
     texts: u64,
-    /// How many fields were known before this one.
+    /// The order of first appearance: the number of sibling fields that were known before this one.
     rank: usize,
-    /// The most digits before and after the point.
+    /// The largest numbers of digits that were observed before and after the decimal point.
     digits: (u32, u32),
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     fields: BTreeMap<String, Inference>,
     #[serde(skip_serializing_if = "Option::is_none")]
     item: Option<Box<Inference>>,
-    /// Only of whole records: how many nested fields were added.
+    /// The total number of nested fields that were added. It is set only in the inference of entire records.
     nested: usize,
 }
 
 impl Inference {
-    /// Observes a record. False if it is no JSON object; then nothing changes.
+    /// Updates the inference with a JSON record. Returns false, and changes nothing, if the record is not a JSON object.
     pub fn observe_json(&mut self, record: &[u8]) -> bool {
         let mut json = crate::json_syntax::parser(record);
         if !matches!(json.peek(), Ok(Peek::Object)) || json.next_skip().and_then(|()| json.finish()).is_err()
@@ -88,7 +89,7 @@ impl Inference {
         observed.is_ok()
     }
 
-    /// Observes a cell of CSV that is not NULL.
+    /// Updates the inference with a CSV cell that is not NULL.
     pub fn observe_cell(&mut self, cell: &str) {
         let text = cell.trim_ascii();
         self.count += 1;
@@ -104,27 +105,27 @@ impl Inference {
         }
     }
 
-    /// What is known of a field of the records.
+    /// Returns the inference of one field of the records.
     pub fn field(&self, name: &str) -> Option<&Self> {
         self.fields.get(name)
     }
 
-    /// The same, and the field is added if it is new. For records that are no JSON.
+    /// Returns the inference of one field, and adds the field if it is new. This is for records that are not JSON.
     pub fn field_mut(&mut self, name: &str) -> &mut Self {
         self.fields.entry(name.to_owned()).or_default()
     }
 
-    /// Whether all values so far were NULL.
+    /// Returns whether all observed values were NULL.
     pub fn is_unknown(&self) -> bool {
         self.class() == Class::Unknown
     }
 
-    /// How many fields are known.
+    /// Returns the number of known fields.
     pub fn field_count(&self) -> usize {
         self.fields.len()
     }
 
-    /// Leaves times the texts that they are, also those that come later.
+    /// Makes this inference and all nested ones treat timestamps as text, including those that are observed later.
     pub fn keep_times_as_text(&mut self) {
         self.flags |= flag::TIMES_AS_TEXT;
         self.fields.values_mut().chain(self.item.as_deref_mut()).for_each(Self::keep_times_as_text);
@@ -183,11 +184,11 @@ impl Inference {
         let mut key = json.known_object()?;
         while let Some(name) = key {
             if !self.fields.contains_key(name) {
-                let has_room = match depth {
+                let is_below_limit = match depth {
                     0 => self.fields.len() < COLUMNS_MAX,
-                    _ => self.fields.len() + 1 < FIELDS_MAX && *nested < NESTED_MAX,
+                    _ => self.fields.len() + 1 < FIELDS_MAX && *nested < NESTED_FIELDS_MAX,
                 };
-                if has_room {
+                if is_below_limit {
                     *nested += usize::from(depth > 0);
                     self.fields.insert(name.to_owned(), self.child());
                 } else {
@@ -195,11 +196,12 @@ impl Inference {
                 }
             }
             match self.fields.get_mut(name) {
-                // A decoder that skips this field does not see that it is no UTF-8, and needs the others.
+                // Parse each top-level field separately, and ignore its error. A decoder that skips this field won't notice its invalid
+                // UTF-8, and needs the other fields to be inferred.
                 Some(field) if depth == 0 => {
-                    let (next, begin) = (json.peek()?, json.current_index());
+                    let (next, start) = (json.peek()?, json.current_index());
                     json.known_skip(next)?;
-                    let mut value = crate::json_syntax::parser(json.slice_to_current(begin));
+                    let mut value = crate::json_syntax::parser(json.slice_to_current(start));
                     let _ = value.peek().and_then(|next| field.observe(&mut value, next, 1, nested));
                 }
                 Some(field) => json.peek().and_then(|next| field.observe(json, next, depth + 1, nested))?,
@@ -213,16 +215,16 @@ impl Inference {
         Ok(())
     }
 
-    /// A number in it counts as the kind `number`.
-    fn observe_text(&mut self, text: &str, number: u32) {
+    /// Updates the inference with a string. If the string contains a number, it is recorded with the flag `number_kind`.
+    fn observe_text(&mut self, text: &str, number_kind: u32) {
         self.flags |= match (Number::parse(text), Time::rfc3339(text)) {
-            (Some(code), _) if code.is_code() => flag::TEXT | flag::CODE,
-            (Some(value), _) => self.measure(&value) | number,
-            _ if NOT_FINITE.contains(&text) => number | flag::FRACTION | flag::NOT_FINITE,
+            (Some(code), _) if code.looks_like_code() => flag::TEXT | flag::CODE,
+            (Some(value), _) => self.record_digits(&value) | number_kind,
+            _ if NOT_FINITE.contains(&text) => number_kind | flag::FRACTION | flag::NOT_FINITE,
             (_, Some(time)) if time.is_exact => {
                 let zone = if time.has_zone { flag::ZONED_TIME } else { flag::LOCAL_TIME };
-                zone | when(time.nanos % 1000 != 0, flag::NANOSECONDS)
-                    | when(i64::try_from(time.nanos).is_err(), flag::FAR_TIME)
+                zone | flag_if(time.nanos % 1000 != 0, flag::NANOSECONDS)
+                    | flag_if(i64::try_from(time.nanos).is_err(), flag::FAR_TIME)
             }
             _ => {
                 self.texts += 1;
@@ -234,24 +236,24 @@ impl Inference {
     fn observe_number(&mut self, text: &str) {
         self.flags |= flag::NUMBER
             | match Number::parse(text) {
-                Some(number) => self.measure(&number),
+                Some(number) => self.record_digits(&number),
                 None if not_finite(text).is_some() => flag::FRACTION | flag::NOT_FINITE,
                 None => flag::FRACTION | flag::NOT_FINITE | flag::BEYOND_DOUBLE,
             };
     }
 
-    fn measure(&mut self, number: &Number<'_>) -> u32 {
+    fn record_digits(&mut self, number: &Number<'_>) -> u32 {
         self.digits = (self.digits.0.max(number.whole_digits()), self.digits.1.max(number.scale()));
         let is_integer = number.is_integer_literal();
         if is_integer && number.whole_digits() <= 15 {
             return 0;
         }
-        when(!is_integer, flag::FRACTION)
-            | when(is_integer && number.to_i64().is_none(), flag::BEYOND_I64)
-            | when(number.to_exact_f64().is_none(), flag::BEYOND_DOUBLE)
+        flag_if(!is_integer, flag::FRACTION)
+            | flag_if(is_integer && number.to_i64().is_none(), flag::BEYOND_I64)
+            | flag_if(number.to_exact_f64().is_none(), flag::BEYOND_DOUBLE)
     }
 }
 
-fn when(condition: bool, flag: u32) -> u32 {
+fn flag_if(condition: bool, flag: u32) -> u32 {
     if condition { flag } else { 0 }
 }

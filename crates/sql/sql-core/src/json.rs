@@ -1,7 +1,7 @@
-//! Makes columns of JSON objects, in one pass and without a tree. Fields that nobody wants are skipped.
+//! Decodes JSON objects into columns in one pass, without building a tree. Fields that the query does not need are skipped.
 //!
-//! Contract: each value gives one row. A value that is no JSON object gives a row of NULLs. A field that does not fit its column is NULL, and
-//! the other fields stay. Both are reported. A declared text column takes any JSON.
+//! Contract: each value produces one row. A value that is not a JSON object produces a row of NULLs. A field that does not fit its column
+//! becomes NULL, and the other fields are unaffected. Both cases are reported. A declared text column accepts any JSON.
 
 use std::sync::Arc;
 
@@ -19,38 +19,38 @@ use serde_json::Value;
 pub use crate::render::json::{lines, values};
 use crate::{Fault, FaultKind, column::Object, infer::Inference, json_syntax::parser};
 
-/// Columns, and what is wrong with some rows.
+/// The decoded columns, with the errors and faults of their rows.
 #[derive(Debug, Default)]
 pub struct Decoded {
-    /// One for each wanted field.
+    /// One array for each field in `Reader::wanted`.
     pub columns: Vec<ArrayRef>,
-    /// The rows that could not be read at all, each with a reason.
+    /// The rows that could not be decoded at all, each with the reason.
     pub errors: Vec<(usize, String)>,
-    /// The values that their columns don't hold as they are. With inferred columns, each proves the inference wrong.
+    /// The values that could not be stored exactly. If the columns are inferred, each of them contradicts the inference.
     pub faults: Vec<Fault>,
 }
 
-/// Decodes values into some of their columns.
+/// Decodes JSON objects into a subset of their columns.
 #[derive(Debug, Clone, Copy)]
 pub struct Reader<'a> {
-    /// The columns that the values have.
+    /// All columns of the table. A field that matches none of them is a new field.
     pub all: &'a Fields,
-    /// Those of them that are decoded.
+    /// The subset of `all` to decode.
     pub wanted: &'a Fields,
-    /// What the columns were inferred from. None if they are declared.
+    /// The inference that produced the columns, or `None` if they are declared.
     pub inference: Option<&'a Inference>,
 }
 
 impl<'a> Reader<'a> {
-    /// For all of these declared columns.
+    /// Creates a reader that decodes all of these declared columns.
     pub fn declared(fields: &'a Fields) -> Self {
         Self { all: fields, wanted: fields, inference: None }
     }
 
-    /// An absent value gives NULLs, and is no error.
+    /// Decodes one row from each value. An absent value produces a row of NULLs without an error.
     ///
     /// # Errors
-    /// If a field has a type that can't be made of JSON.
+    /// If a column has a type to which JSON can't be converted.
     pub fn decode<'v>(&self, values: impl ExactSizeIterator<Item = Option<&'v [u8]>>) -> Result<Decoded> {
         let rows = values.len();
         let (mut object, mut errors) = (Object::new(self.all, self.wanted, self.inference, rows), Vec::new());
@@ -64,9 +64,9 @@ impl<'a> Reader<'a> {
                     .map_err(|error| format!("not JSON: {error}")),
                 _ => Err("not a JSON object".to_owned()),
             };
-            if let Err(why) = read {
+            if let Err(reason) = read {
                 object.resize(row);
-                errors.push((row, why));
+                errors.push((row, reason));
             }
         }
         let (columns, mut faults) = object.finish(rows)?;
@@ -75,10 +75,10 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Rows for a table. As in `INSERT`, numbers and times are rounded to the scale of their columns.
+/// Converts JSON objects to rows of a table. As in `INSERT`, numbers and timestamps are rounded to the scale of their columns.
 ///
 /// # Errors
-/// If a row is no object, has a field that the table lacks, or has a value that does not fit.
+/// If a row is not an object, has a field that the table lacks, or has a value that does not fit its column.
 pub fn rows(schema: &SchemaRef, rows: &[Value]) -> Result<RecordBatch> {
     let is_column = |name: &str| schema.fields().iter().any(|field| field.name().eq_ignore_ascii_case(name));
     for (row, value) in rows.iter().enumerate() {
@@ -91,7 +91,7 @@ pub fn rows(schema: &SchemaRef, rows: &[Value]) -> Result<RecordBatch> {
     let decoded = Reader::declared(schema.fields()).decode(texts.iter().map(|text| Some(text.as_bytes())))?;
     let misfits = decoded.faults.iter().filter(|fault| matches!(fault.kind, FaultKind::Misfit(_)));
     match misfits.map(|fault| (fault.row, fault.reason())).chain(decoded.errors).min() {
-        Some((row, why)) => exec_err!("row {row}: {why}"),
+        Some((row, reason)) => exec_err!("row {row}: {reason}"),
         None => Ok(RecordBatch::try_new(Arc::clone(schema), decoded.columns)?),
     }
 }
@@ -102,7 +102,8 @@ mod tests {
 
     use super::*;
 
-    /// Each value, and what column `a` has then; `!` stands for an error.
+    /// Decodes each case's record, and compares column `a` with the expected text. A trailing `!` means that an error or a fault is
+    /// expected.
     fn check(data_type: &str, cases: &[(&str, &str)]) {
         let fields = vec![Field::new("a", data_type.parse().unwrap(), true)].into();
         let decoded =
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_value_spoils_no_other() {
+    fn invalid_record_does_not_affect_other_rows() {
         check(
             "Int64",
             &[
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_cut_off() {
+    fn values_are_never_truncated() {
         check(
             "Int64",
             &[
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn declared_columns_take_ordinary_spellings() {
+    fn declared_columns_accept_common_spellings() {
         check("Int32", &[(r#"{"a":" 025"}"#, "25"), (r#"{"A":1}"#, "1"), (r#"{"a":1,"A":2}"#, "1")]);
         check("Float64", &[(r#"{"a":"25"}"#, "25.0"), (r#"{"a":NaN}"#, "NaN"), (r#"{"a":1e400}"#, "!")]);
         check("Float32", &[(r#"{"a":1e39}"#, "!")]);
@@ -204,9 +205,9 @@ mod tests {
         check("Binary", &[(r#"{"a":"\\x00ff"}"#, "00ff")]);
     }
 
-    /// The second of two records alike is read by a template.
+    /// The first record creates a template, which then reads the second record.
     #[test]
-    fn templates_read_as_the_parser_does() {
+    fn template_fast_path_matches_parser() {
         let values = [
             "0",
             "-0",
@@ -276,9 +277,9 @@ mod tests {
         }
     }
 
-    /// Otherwise a statement would widen a column again and again, or miss that it has to.
+    /// Otherwise a statement would be retried for the same column forever, or would miss that the column must be widened.
     #[test]
-    fn a_value_fits_once_it_is_observed() {
+    fn observed_values_fit_the_inferred_type() {
         let values = [
             "null",
             "true",
@@ -316,7 +317,7 @@ mod tests {
         let records = values.map(|value| format!(r#"{{"a":{value}}}"#));
         for pair in records.iter().flat_map(|first| records.iter().map(move |second| [first, second])) {
             let mut inference = Inference::default();
-            // A number that no parser takes is no record.
+            // A record with a number that the parser rejects is not observed, so it is not decoded either.
             let pair: Vec<_> =
                 pair.into_iter().filter(|record| inference.observe_json(record.as_bytes())).collect();
             let fields = inference.fields(10);

@@ -1,11 +1,16 @@
-//! The part of SQL that the broker and the browser share. It has no I/O.
+//! The part of the SQL engine that the broker and the browser share. It does no I/O.
 //!
-//! Code map: [`functions`] adds geography and machine learning to DataFusion. [`infer`] learns types from values. [`json`] and [`cells`] make
-//! columns of JSON and of CSV, by the rules in `column`, with [`number`], `time` and [`bytes`]. What is lost on the way ends in [`Warnings`].
-//! [`text_files`] reads whole files of both. `json_syntax` has the JSON parser that they share.
-//! [`windows`] translates `TUMBLE`, `HOP` and `SESSION` to plain SQL, and [`names`] finds columns with capitals. [`Statement`] is the text of
-//! one statement, [`TableSchema`] a table that a program describes, and [`Change`] an `UPDATE` or a `DELETE`. [`Renderer`] writes rows as text
-//! or as Arrow. [`exact`] keeps literals, arithmetic and sums from changing values. `quantified` gives `ANY` its NULLs.
+//! Code map:
+//! - [`functions`] adds functions for geography and machine learning to DataFusion.
+//! - [`infer`] infers types from values. [`json`] and [`cells`] build columns from JSON and CSV, with the rules in `column`, [`number`],
+//!   `time` and [`bytes`]. `json_syntax` has the JSON parser that they share. Data that is lost in conversion is reported in [`Warnings`].
+//! - [`text_files`] reads entire CSV and JSON files.
+//! - [`windows`] translates `TUMBLE`, `HOP` and `SESSION` to plain SQL, and [`names`] resolves unquoted names to columns with upper-case
+//!   letters.
+//! - [`Statement`] is the text of one statement, [`TableSchema`] is a table definition that a program builds, and [`Change`] is an `UPDATE`
+//!   or a `DELETE`.
+//! - [`Renderer`] writes rows as text or as Arrow.
+//! - [`exact`] prevents literals, arithmetic and sums from changing values. `quantified` implements SQL's NULL rules for `ANY`.
 
 pub mod bytes;
 pub mod cells;
@@ -31,7 +36,7 @@ pub mod windows;
 pub use change::Change;
 pub use column::{Fault, FaultKind};
 pub use quantified::EQUALS_ANY;
-pub use render::{Form, Renderer, UnknownForm, as_text, terminal};
+pub use render::{Form, Renderer, UnknownOutputFormat, as_text, terminal};
 pub use schema::{ColumnSchema, TableSchema, quoted};
 pub use statement::{Statement, join_constraint, spelled, visit};
 pub use warnings::{Warnings, excerpt};

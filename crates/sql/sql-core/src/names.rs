@@ -1,7 +1,7 @@
-//! Lets a name without quotes find a column whose name has capitals.
+//! Resolves unquoted identifiers to columns whose names contain upper-case letters.
 //!
-//! Contract: SQL folds such a name to lower case, and a statement that can be planned so keeps its meaning. Only a name that then finds nothing
-//! takes the spelling of the one column that differs from it in case alone.
+//! Contract: SQL folds an unquoted identifier to lower case, and a statement that can be planned that way keeps its meaning. Only an
+//! identifier that then matches no column is changed, to the name of the one column that differs from it in case alone.
 
 use std::ops::ControlFlow;
 
@@ -21,47 +21,47 @@ use datafusion::{
 
 use crate::{join_constraint, spelled, visit};
 
-/// Plans a statement.
+/// Plans a statement, and retries with corrected case if an unquoted identifier matches no column.
 ///
 /// # Errors
-/// If it is wrong.
+/// If the statement is invalid.
 pub async fn plan(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
     loop {
         match state.statement_to_plan(statement.clone()).await {
-            // Each round quotes a name, so they come to an end.
-            Err(error) if respell(&mut statement, &error) => {}
+            // Each iteration quotes at least one identifier, so the loop terminates.
+            Err(error) if fix_identifier_case(&mut statement, &error) => {}
             planned => return planned,
         }
     }
 }
 
-/// Quotes the names that the error is about. False if that would not help.
-fn respell(statement: &mut Statement, error: &DataFusionError) -> bool {
+/// Quotes the identifiers that the error is about, in the case of their column. Returns false if that would not help.
+fn fix_identifier_case(statement: &mut Statement, error: &DataFusionError) -> bool {
     let mut change = |rule: &dyn Fn(Option<&Ident>, &Ident) -> Option<String>| {
-        let mut respelling = Respelling { rule, has_changed: false };
-        let _ = visit(statement, &mut respelling);
-        respelling.has_changed
+        let mut fixer = CaseFixer { rule, has_changed: false };
+        let _ = visit(statement, &mut fixer);
+        fixer.has_changed
     };
     match error.find_root() {
         DataFusionError::SchemaError(error, _) => {
             let SchemaError::FieldNotFound { field, valid_fields } = &**error else { return false };
             let table = field.relation.as_ref().map(|relation| relation.table());
-            // What looks like a table may be a column with nested fields.
+            // The qualifier may be a struct column rather than a table, so also try it as a column name.
             [(table, Some(&*field.name)), (None, table)].into_iter().any(|(table, name)| {
                 let Some(name) = name else { return false };
-                let spellings = spellings(valid_fields, table, name);
-                let is_meant = |before: Option<&Ident>, ident: &Ident| {
-                    spelled(ident) == name.to_lowercase() && (table.is_none() || before.map(spelled).as_deref() == table)
+                let spellings = case_variants(valid_fields, table, name);
+                let is_match = |qualifier: Option<&Ident>, ident: &Ident| {
+                    spelled(ident) == name.to_lowercase() && (table.is_none() || qualifier.map(spelled).as_deref() == table)
                 };
-                // Those that are written as the column first: others may mean another table's column.
-                change(&|before, ident| {
-                    (is_meant(before, ident) && spellings.contains(&&*ident.value)).then(|| ident.value.clone())
-                }) || matches!(spellings[..], [only] if change(&|before, ident| is_meant(before, ident).then(|| only.to_owned())))
+                // First fix the identifiers that are written exactly like the column. The others may refer to a column of another table.
+                change(&|qualifier, ident| {
+                    (is_match(qualifier, ident) && spellings.contains(&&*ident.value)).then(|| ident.value.clone())
+                }) || matches!(spellings[..], [only] if change(&|qualifier, ident| is_match(qualifier, ident).then(|| only.to_owned())))
             })
         }
         other => missing_struct_field(other).is_some_and(|name| {
-            change(&|before, ident| {
-                (before.is_some() && ident.value != name && spelled(ident) == name)
+            change(&|qualifier, ident| {
+                (qualifier.is_some() && ident.value != name && spelled(ident) == name)
                     .then(|| ident.value.clone())
             })
         }),
@@ -73,11 +73,11 @@ fn missing_struct_field(error: &DataFusionError) -> Option<String> {
     Some(error.message().strip_prefix("Field ")?.strip_suffix(" not found in struct")?.to_owned())
 }
 
-fn spellings<'a>(columns: &'a [Column], table: Option<&str>, name: &str) -> Vec<&'a str> {
+fn case_variants<'a>(columns: &'a [Column], table: Option<&str>, name: &str) -> Vec<&'a str> {
     let lower = name.to_lowercase();
     let of_table = columns
         .iter()
-        .filter(|column| table.is_none() || column.relation.as_ref().map(|own| own.table()) == table);
+        .filter(|column| table.is_none() || column.relation.as_ref().map(|relation| relation.table()) == table);
     let mut found: Vec<_> = of_table
         .map(|column| &*column.name)
         .filter(|other| *other != name && other.to_lowercase() == lower)
@@ -87,15 +87,16 @@ fn spellings<'a>(columns: &'a [Column], table: Option<&str>, name: &str) -> Vec<
     found
 }
 
-/// Visits the names of columns. `rule` gets each one that has no quotes, after the name before its dot.
-struct Respelling<'a> {
+/// Visits the column identifiers of a statement, and quotes those for which `rule` returns a name. `rule` receives the qualifier before the
+/// dot, if any, and the unquoted identifier.
+struct CaseFixer<'a> {
     rule: &'a dyn Fn(Option<&Ident>, &Ident) -> Option<String>,
     has_changed: bool,
 }
 
-impl Respelling<'_> {
-    fn name(&mut self, before: Option<&Ident>, ident: &mut Ident) {
-        if let Some(spelling) = ident.quote_style.is_none().then(|| (self.rule)(before, ident)).flatten() {
+impl CaseFixer<'_> {
+    fn name(&mut self, qualifier: Option<&Ident>, ident: &mut Ident) {
+        if let Some(spelling) = ident.quote_style.is_none().then(|| (self.rule)(qualifier, ident)).flatten() {
             (ident.value, ident.quote_style, self.has_changed) = (spelling, Some('"'), true);
         }
     }
@@ -109,7 +110,7 @@ impl Respelling<'_> {
     }
 }
 
-impl VisitorMut for Respelling<'_> {
+impl VisitorMut for CaseFixer<'_> {
     type Break = ();
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
@@ -117,17 +118,17 @@ impl VisitorMut for Respelling<'_> {
             Expr::Identifier(ident) => self.name(None, ident),
             Expr::CompoundIdentifier(parts) => {
                 for at in 0..parts.len() {
-                    let (before, rest) = parts.split_at_mut(at);
-                    self.name(before.last(), &mut rest[0]);
+                    let (qualifier, rest) = parts.split_at_mut(at);
+                    self.name(qualifier.last(), &mut rest[0]);
                 }
             }
             Expr::CompoundFieldAccess { root, access_chain } => {
-                let mut before =
+                let mut qualifier =
                     if let Expr::Identifier(root) = &**root { root.clone() } else { Ident::new("") };
                 for access in access_chain {
                     if let AccessExpr::Dot(Expr::Identifier(ident)) = access {
-                        self.name(Some(&before), ident);
-                        before = ident.clone();
+                        self.name(Some(&qualifier), ident);
+                        qualifier = ident.clone();
                     }
                 }
             }

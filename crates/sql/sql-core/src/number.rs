@@ -1,30 +1,30 @@
-//! Numbers in decimal notation, and which types hold them without loss.
+//! Parses numbers in decimal notation, and determines which types hold them without loss.
 //!
-//! Contract: nothing here goes through a floating-point number, except to see whether one keeps the value.
+//! Contract: no value is converted through a floating-point number, except to check whether a double preserves it.
 
 use datafusion::arrow::datatypes::{DataType, i256};
 
-/// The most digits of Arrow's two widths of decimals.
+/// The maximum precisions of Arrow's `Decimal128` and `Decimal256`.
 const DECIMAL_DIGITS: [u32; 2] = [38, 76];
-/// A double keeps any number with so many digits.
+/// The number of significant digits that a double always preserves.
 const DOUBLE_DIGITS: usize = 15;
 
-/// The strings that stand in JSON for the doubles that have no digits.
+/// The JSON strings that represent non-finite doubles.
 pub(crate) const NOT_FINITE: [&str; 3] = ["NaN", "Infinity", "-Infinity"];
 
-/// A number as it was written.
+/// A decimal number that is parsed from text without loss of digits.
 #[derive(Debug, Clone, Copy)]
 pub struct Number<'a> {
     text: &'a str,
     is_negative: bool,
-    /// The significant digits are these two parts in a row: without zeros at the start and at the end.
+    /// The significant digits, without leading and trailing zeros, are the concatenation of these two slices.
     digits: [&'a str; 2],
-    /// How many of those digits, or of the zeros after them, stand before the point. It may be negative.
+    /// The position of the decimal point relative to the first significant digit. It may be negative or beyond the last digit.
     point: i64,
 }
 
 impl<'a> Number<'a> {
-    /// Reads `-12`, `+007`, `.5`, `5.` or `1.5E-1`.
+    /// Parses a number such as `-12`, `+007`, `.5`, `5.` or `1.5E-1`.
     pub fn parse(text: &'a str) -> Option<Self> {
         let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
         let (mantissa, exponent) = match unsigned.bytes().position(|byte| byte | 0x20 == b'e') {
@@ -47,49 +47,50 @@ impl<'a> Number<'a> {
         Some(Self { text, is_negative: text.starts_with('-'), digits, point: point + i64::from(exponent) })
     }
 
-    /// Whether it begins like a code, such as a postcode or a phone number: with `+`, or with a zero that says nothing.
-    pub fn is_code(&self) -> bool {
+    /// Returns whether the number looks like a code, such as a postal code or a phone number: it starts with `+` or with a redundant zero.
+    pub fn looks_like_code(&self) -> bool {
         matches!(self.text.trim_start_matches('-').as_bytes(), [b'+', ..] | [b'0', b'0'..=b'9', ..])
     }
 
-    /// Whether it is written without a point and without an exponent.
+    /// Returns whether the number is written without a decimal point and without an exponent.
     pub fn is_integer_literal(&self) -> bool {
         !self.text.contains(['.', 'e', 'E'])
     }
 
-    /// How many digits it needs before the point.
+    /// Returns the number of digits needed before the decimal point.
     pub fn whole_digits(&self) -> u32 {
         self.point.clamp(0, u32::MAX.into()) as u32
     }
 
-    /// How many digits it needs after the point.
+    /// Returns the number of digits needed after the decimal point.
     pub fn scale(&self) -> u32 {
-        (self.count() as i64 - self.point).clamp(0, u32::MAX.into()) as u32
+        (self.significant_count() as i64 - self.point).clamp(0, u32::MAX.into()) as u32
     }
 
-    /// Its value, if that is whole and in range. `1.0` and `1e3` are whole, too.
+    /// Returns the value if it is an integer in the range of `i64`. `1.0` and `1e3` count as integers.
     pub fn to_i64(&self) -> Option<i64> {
         let (value, true) = self.scaled(0)? else { return None };
         value.to_i128()?.try_into().ok()
     }
 
-    /// The double that it stands for. None if that would have other digits.
+    /// Returns the number as a double, or `None` if the double would have different digits.
     pub fn to_exact_f64(&self) -> Option<f64> {
-        let value = self.text.parse::<f64>().ok().filter(|value| value.is_normal() || self.count() == 0)?;
-        let is_same = |text: &str| Number::parse(text).is_some_and(|other| self.has_value_of(&other));
-        // Some programs print more digits of a double than it takes to tell it from its neighbours.
+        let value = self.text.parse::<f64>().ok().filter(|value| value.is_normal() || self.significant_count() == 0)?;
+        let is_same = |text: &str| Number::parse(text).is_some_and(|other| self.has_same_digits(&other));
+        // Some programs print more digits of a double than are needed to distinguish it from its neighbors.
         let is_printed_long = || {
             (self.point < 10 || self.text.contains(['e', 'E']))
-                && self.count() <= 24
-                && is_same(&format!("{value:.*e}", self.count() - 1))
+                && self.significant_count() <= 24
+                && is_same(&format!("{value:.*e}", self.significant_count() - 1))
         };
-        (self.count() <= DOUBLE_DIGITS || is_same(zmij::Buffer::new().format(value)) || is_printed_long())
+        (self.significant_count() <= DOUBLE_DIGITS || is_same(zmij::Buffer::new().format(value)) || is_printed_long())
             .then_some(value)
     }
 
-    /// Its value times 10 to the power of `scale`, and whether that is whole. Halves round away from zero. None beyond 76 digits.
+    /// Returns the value times 10 to the power of `scale`, rounded to an integer, and whether it is exact. Halves round away from zero.
+    /// Returns `None` beyond 76 digits.
     pub fn scaled(&self, scale: i8) -> Option<(i256, bool)> {
-        let kept = if self.count() == 0 { 0 } else { self.point + i64::from(scale) };
+        let kept = if self.significant_count() == 0 { 0 } else { self.point + i64::from(scale) };
         if kept > DECIMAL_DIGITS[1].into() {
             return None;
         }
@@ -99,10 +100,10 @@ impl<'a> Number<'a> {
         if kept >= 0 && digits.next() >= Some(5) {
             value += i256::ONE;
         }
-        Some((if self.is_negative { -value } else { value }, kept >= self.count() as i64))
+        Some((if self.is_negative { -value } else { value }, kept >= self.significant_count() as i64))
     }
 
-    fn count(&self) -> usize {
+    fn significant_count(&self) -> usize {
         self.digits[0].len() + self.digits[1].len()
     }
 
@@ -110,12 +111,13 @@ impl<'a> Number<'a> {
         self.digits[0].bytes().chain(self.digits[1].bytes()).map(|byte| byte - b'0')
     }
 
-    pub(crate) fn has_value_of(&self, other: &Number<'_>) -> bool {
+    pub(crate) fn has_same_digits(&self, other: &Number<'_>) -> bool {
         self.point == other.point && self.significant().eq(other.significant())
     }
 }
 
-/// The widest decimal of the smaller size that has so many digits before and after the point. None beyond 76 digits.
+/// Returns `Decimal128` or else `Decimal256`, at its maximum precision, for numbers with these digits before and after the point. Returns
+/// `None` beyond 76 digits.
 pub fn decimal_type(whole_digits: u32, scale: u32) -> Option<DataType> {
     match whole_digits.saturating_add(scale) {
         digits if digits <= DECIMAL_DIGITS[0] => Some(DataType::Decimal128(38, scale as i8)),
@@ -124,7 +126,7 @@ pub fn decimal_type(whole_digits: u32, scale: u32) -> Option<DataType> {
     }
 }
 
-/// The doubles that have no digits, as JSON's dialects and CSV spell them.
+/// Parses NaN and the infinities, as JSON dialects and CSV files spell them.
 pub fn not_finite(text: &str) -> Option<f64> {
     let is_word = text.trim_start_matches(['-', '+']).starts_with(['n', 'N', 'i', 'I']);
     is_word.then(|| text.parse().ok()).flatten()
@@ -139,12 +141,12 @@ mod tests {
     }
 
     #[test]
-    fn only_numbers_parse() {
+    fn rejects_non_numbers_and_detects_codes() {
         for text in ["", "-", ".", "1e", "1.2.3", "1,5", " 1", "0x10", "NaN", "e5", "--1", "1e99999999999"] {
             assert!(Number::parse(text).is_none(), "{text}");
         }
         assert_eq!(
-            ["01067", "+49", "0.5", "-0", "10"].map(|text| number(text).is_code()),
+            ["01067", "+49", "0.5", "-0", "10"].map(|text| number(text).looks_like_code()),
             [true, true, false, false, false]
         );
     }
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_keep_their_digits() {
+    fn exact_f64_requires_preserved_digits() {
         for text in
             ["0", "0.1", "985.6906946328695", "0.10000000000000001", "1.000000000000000056e-01", "1e300"]
         {

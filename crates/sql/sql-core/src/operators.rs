@@ -1,6 +1,7 @@
-//! Parses PostgreSQL's JSON operators and casts, and turns them into the functions of `functions::json`.
+//! Parses PostgreSQL's JSON operators and casts, and rewrites them to calls of the functions in `functions::json`.
 //!
-//! The parser's generic dialect binds `->` more loosely than `=`. So `a -> b` is parsed as `a % "->" % b`, which binds as `||` does.
+//! The parser's generic dialect gives `->` a lower precedence than `=`. So `a -> b` is rewritten to `a % "->" % b` before parsing, which
+//! has the precedence of `||`.
 
 use std::{mem::replace, ops::ControlFlow};
 
@@ -20,42 +21,43 @@ const FUNCTIONS: [(&str, &str); 5] = [
     ("::", "as_json"),
 ];
 
-/// The text to parse. `tokens` are those of `text`, each with its first byte.
-pub(crate) fn disguised(text: &str, tokens: &[(usize, Token)]) -> String {
-    let (mut result, mut done) = (String::new(), 0);
+/// Returns `text` with each JSON operator replaced by its `%` form, ready for parsing. `tokens` are the tokens of `text` with their byte
+/// offsets.
+pub(crate) fn mask_json_operators(text: &str, tokens: &[(usize, Token)]) -> String {
+    let (mut result, mut copied) = (String::new(), 0);
     for (at, token) in tokens {
-        let (at, sign) = match token {
+        let (at, symbol) = match token {
             Token::Arrow | Token::LongArrow | Token::HashArrow | Token::HashLongArrow => {
                 (*at, token.to_string())
             }
-            // The `#` has become the end of a name.
+            // The tokenizer has taken the `#` as the last character of an identifier.
             Token::Gt | Token::ShiftRight if text[..*at].ends_with('#') => (at - 1, format!("#{token}")),
             _ => continue,
         };
-        result.extend([&text[done..at], " % `", &sign, "` % "]);
-        done = at + sign.len();
+        result.extend([&text[copied..at], " % `", &symbol, "` % "]);
+        copied = at + symbol.len();
     }
-    result + &text[done..]
+    result + &text[copied..]
 }
 
-/// Whether it is a call of one of the functions, which see all fields of an object.
+/// Returns whether the expression calls one of the JSON functions, which read all fields of an object.
 pub fn is_json_call(expr: &Expr) -> bool {
     matches!(expr, Expr::Function(call) if FUNCTIONS.iter().any(|(_, name)| call.name.to_string() == *name))
 }
 
-/// Writes the calls.
-pub(crate) struct Calls;
+/// Rewrites the parsed `%` forms of the JSON operators, and casts to `json`, to function calls.
+pub(crate) struct JsonOperatorRewriter;
 
-impl VisitorMut for Calls {
+impl VisitorMut for JsonOperatorRewriter {
     type Break = ();
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         let take = |expr: &mut Expr| replace(expr, Expr::value(Value::Null));
-        let (sign, arguments) = match expr {
+        let (symbol, arguments) = match expr {
             Expr::BinaryOp { left, op: BinaryOperator::Modulo, right: key } => {
                 if let Expr::BinaryOp { left: json, op: BinaryOperator::Modulo, right } = &mut **left
                     && let Expr::Identifier(Ident { value, quote_style: Some('`'), .. }) = &**right
-                    && FUNCTIONS.iter().any(|(sign, _)| sign == value)
+                    && FUNCTIONS.iter().any(|(symbol, _)| symbol == value)
                 {
                     (value.clone(), vec![take(json), take(key)])
                 } else {
@@ -70,13 +72,13 @@ impl VisitorMut for Calls {
             } => ("::".to_owned(), vec![take(value)]),
             _ => return ControlFlow::Continue(()),
         };
-        let (_, name) = FUNCTIONS.iter().find(|(known, _)| *known == sign).expect("it was found above");
+        let (_, name) = FUNCTIONS.iter().find(|(known, _)| *known == symbol).expect("it was found above");
         *expr = call(name, arguments);
         ControlFlow::Continue(())
     }
 }
 
-/// The call of a function.
+/// Builds the syntax tree of a function call.
 pub(crate) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
     let args = arguments.into_iter().map(|argument| FunctionArg::Unnamed(argument.into())).collect();
     Expr::Function(Function {

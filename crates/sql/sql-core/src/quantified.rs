@@ -1,7 +1,8 @@
-//! `x op ANY(list)` with SQL's three values. DataFusion has them for `ALL` only.
+//! Implements `x op ANY(list)` with SQL's three-valued logic, which DataFusion has only for `ALL`.
 //!
-//! Contract: it is true if the comparison is true for an item, and else NULL if it is NULL for one, or the list is NULL. So it is false for an
-//! empty list, whatever `x` is. `= ANY` of a constant list becomes `IN`, which indexes and filters serve.
+//! Contract: the result is true if the comparison is true for any item. Otherwise it is NULL if the comparison is NULL for any item, or if
+//! the list is NULL. So it is false for an empty list, whatever `x` is. `= ANY` of a constant list becomes `IN`, which can use indexes and
+//! filters.
 
 use std::{
     mem::{replace, take},
@@ -27,13 +28,13 @@ use datafusion::{
 
 use crate::operators::call;
 
-/// The function that `x = ANY(list)` is planned as. It takes the list first.
+/// The name of the function that `x = ANY(list)` is planned as. Its first argument is the list.
 pub const EQUALS_ANY: &str = "equals_any";
 
-/// Rewrites `ANY` of a list. That of a subquery stays.
-pub(crate) struct Rewriter;
+/// Rewrites `ANY` over a list to `equals_any` or to a negated `ALL`. `ANY` over a subquery is unchanged.
+pub(crate) struct AnyRewriter;
 
-impl VisitorMut for Rewriter {
+impl VisitorMut for AnyRewriter {
     type Break = ();
 
     fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
@@ -66,12 +67,13 @@ impl VisitorMut for Rewriter {
     }
 }
 
-/// `IN`, with the NULLs set apart. DataFusion merges the lists of one column as sets, in which it takes NULL for a value.
-pub(crate) fn in_list(sought: Expr, mut items: Vec<Expr>, is_negated: bool) -> Expr {
+/// Builds an `IN` test with the NULL items moved out of the list. DataFusion merges the lists of one column as sets, and would treat NULL
+/// as an ordinary value.
+pub(crate) fn in_list(needle: Expr, mut items: Vec<Expr>, is_negated: bool) -> Expr {
     let count = items.len();
     items.retain(|item| !is_null(item));
     let has_null = items.len() < count;
-    let test = if items.is_empty() { lit(is_negated) } else { sought.in_list(items, is_negated) };
+    let test = if items.is_empty() { lit(is_negated) } else { needle.in_list(items, is_negated) };
     let unknown = lit(ScalarValue::Boolean(None));
     match (has_null, is_negated) {
         (false, _) => test,
@@ -80,10 +82,10 @@ pub(crate) fn in_list(sought: Expr, mut items: Vec<Expr>, is_negated: bool) -> E
     }
 }
 
-/// Puts a neutral operand between two lists of one `x` in an `AND` or an `OR`, and returns whether it did. DataFusion would intersect them,
-/// and take an empty result for true or false even where `x` is NULL.
+/// Inserts a neutral operand between two list tests of the same `x` in an `AND` or an `OR`, and returns whether it did. DataFusion would
+/// intersect the lists, and simplify an empty result to true or false even where `x` is NULL.
 pub(crate) fn keep_lists_apart(BinaryExpr { left, op, right }: &mut BinaryExpr) -> bool {
-    let (Some((sought, is_negated)), Some((other, is_other_negated))) = (list_test(left), list_test(right))
+    let (Some((needle, is_negated)), Some((other, is_other_negated))) = (list_test(left), list_test(right))
     else {
         return false;
     };
@@ -92,18 +94,18 @@ pub(crate) fn keep_lists_apart(BinaryExpr { left, op, right }: &mut BinaryExpr) 
         Operator::Or if is_negated || is_other_negated => Operator::IsDistinctFrom,
         _ => return false,
     };
-    // Copies of nested conditions would multiply.
+    // The neutral operand copies `x`, so an `x` with nested conditions is skipped: its copies would multiply.
     let is_condition =
         |expr: &Expr| Ok(matches!(expr, Expr::BinaryExpr(both) if both.op.is_logic_operator()));
-    if sought != other || sought.is_volatile() || sought.exists(is_condition).unwrap_or(true) {
+    if needle != other || needle.is_volatile() || needle.exists(is_condition).unwrap_or(true) {
         return false;
     }
-    let neutral = binary_expr(sought.clone(), neutral, sought.clone());
+    let neutral = binary_expr(needle.clone(), neutral, needle.clone());
     **left = binary_expr(take(&mut **left), *op, neutral);
     true
 }
 
-/// If the optimizer may make an `IN` of it: what that seeks, and whether it is negated.
+/// If the optimizer may turn the test into an `IN` list, returns the tested expression and whether the test is negated.
 fn list_test(mut test: &Expr) -> Option<(&Expr, bool)> {
     let (mut is_negated, mut is_in_or) = (false, false);
     loop {
@@ -124,7 +126,7 @@ fn list_test(mut test: &Expr) -> Option<(&Expr, bool)> {
     }
 }
 
-/// Whether it is a NULL of any type, as a literal or a bound parameter.
+/// Returns whether the expression is a NULL of any type, as a literal or a bound parameter.
 pub(crate) fn is_null(expr: &Expr) -> bool {
     match expr {
         Expr::Alias(alias) => is_null(&alias.expr),
@@ -145,7 +147,7 @@ impl ScalarUDFImpl for EqualsAny {
         EQUALS_ANY
     }
 
-    /// A column without an alias has DataFusion's name, which stored views rely on.
+    /// Returns DataFusion's name for `= ANY`, because stored views rely on it for columns without an alias.
     fn schema_name(&self, args: &[Expr]) -> Result<String> {
         let names: Vec<_> = args.iter().map(|arg| arg.schema_name().to_string()).collect();
         Ok(format!("array_has({})", names.join(",")))
@@ -160,7 +162,7 @@ impl ScalarUDFImpl for EqualsAny {
     }
 
     fn simplify(&self, args: Vec<Expr>, _: &SimplifyContext) -> Result<ExprSimplifyResult> {
-        let [list, sought] = take_function_args(EQUALS_ANY, args)?;
+        let [list, needle] = take_function_args(EQUALS_ANY, args)?;
         let items = match list {
             Expr::Literal(list, _) if list.is_null() => {
                 return Ok(ExprSimplifyResult::Simplified(lit(ScalarValue::Boolean(None))));
@@ -172,19 +174,19 @@ impl ScalarUDFImpl for EqualsAny {
                     .collect::<Result<_>>()?
             }
             Expr::ScalarFunction(list) if list.name() == "make_array" => list.args,
-            list => return Ok(ExprSimplifyResult::Original(vec![list, sought])),
+            list => return Ok(ExprSimplifyResult::Original(vec![list, needle])),
         };
-        Ok(ExprSimplifyResult::Simplified(in_list(sought, items, false)))
+        Ok(ExprSimplifyResult::Simplified(in_list(needle, items, false)))
     }
 
     fn invoke_with_args(&self, call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [lists, sought] = take_function_args(EQUALS_ANY, call.args)?;
-        let sought = sought.into_array(call.number_rows)?;
-        // A constant list is not repeated for each row.
-        let lists = cast(&lists.into_array(1)?, &DataType::new_large_list(sought.data_type().clone(), true))?;
+        let [lists, needle] = take_function_args(EQUALS_ANY, call.args)?;
+        let needle = needle.into_array(call.number_rows)?;
+        // Convert a constant list to one row, instead of repeating it for each row.
+        let lists = cast(&lists.into_array(1)?, &DataType::new_large_list(needle.data_type().clone(), true))?;
         let lists = lists.as_list::<i64>();
-        let compare = make_comparator(lists.values(), &sought, SortOptions::default())?;
-        let (null_items, null_sought) = (lists.values().logical_nulls(), sought.logical_nulls());
+        let compare = make_comparator(lists.values(), &needle, SortOptions::default())?;
+        let (null_items, null_needles) = (lists.values().logical_nulls(), needle.logical_nulls());
         let result = |row: usize| {
             let list = row % lists.len();
             if lists.is_null(list) {
@@ -192,7 +194,7 @@ impl ScalarUDFImpl for EqualsAny {
             }
             let mut result = Some(false);
             for item in lists.value_offsets()[list] as usize..lists.value_offsets()[list + 1] as usize {
-                if null_sought.as_ref().is_some_and(|nulls| nulls.is_null(row))
+                if null_needles.as_ref().is_some_and(|nulls| nulls.is_null(row))
                     || null_items.as_ref().is_some_and(|nulls| nulls.is_null(item))
                 {
                     result = None;
@@ -202,6 +204,6 @@ impl ScalarUDFImpl for EqualsAny {
             }
             result
         };
-        Ok(ColumnarValue::Array(Arc::new((0..sought.len()).map(result).collect::<BooleanArray>())))
+        Ok(ColumnarValue::Array(Arc::new((0..needle.len()).map(result).collect::<BooleanArray>())))
     }
 }

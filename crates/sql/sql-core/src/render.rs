@@ -1,7 +1,8 @@
-//! Writes rows as text or as Arrow, as they come.
+//! Streams result rows as text or as Arrow.
 //!
-//! Contract: each value is written in full, or the answer fails and names the column. The forms for people, in `frame` and `markdown`, have no
-//! control characters, as [`terminal`] defines them. `csv` and `json` are exact. `text` makes the text of a value for all of them.
+//! Contract: each value is written in full, or rendering fails with an error that names the column. The human-readable formats, in `frame`
+//! and `markdown`, contain no control characters as [`terminal`] defines them. `csv` and `json` are exact. `text` converts values to text
+//! for all of them.
 
 mod csv;
 mod frame;
@@ -23,24 +24,24 @@ use serde_json::json;
 pub use self::text::as_text;
 use self::{csv::Csv, frame::Frame, text::cells};
 
-/// How rows are written.
+/// The output format of a query's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// Aligned columns in an ASCII frame.
+    /// Aligned columns with ASCII borders.
     Table,
-    /// Aligned columns in a frame of lines.
+    /// Aligned columns with Unicode box-drawing borders.
     Box,
-    /// CSV with the names of the columns.
+    /// CSV with a header row.
     Csv,
-    /// CSV for spreadsheets: no text in it is taken for a formula.
+    /// CSV for spreadsheets, in which no text can be interpreted as a formula.
     SafeCsv,
     /// One JSON object with `columns`, `rows`, and `warnings` if there are any.
     Json,
-    /// A line with a JSON object for each row.
+    /// One JSON object for each row, each on its own line.
     Ndjson,
-    /// A table for Markdown.
+    /// A Markdown table.
     Markdown,
-    /// Arrow's IPC stream.
+    /// Arrow's IPC stream format.
     Arrow,
 }
 
@@ -56,12 +57,12 @@ impl Form {
         Self::Arrow,
     ];
 
-    /// Its name, which [`FromStr`] reads.
+    /// Returns the name of the format, which [`FromStr`] parses.
     pub fn name(self) -> String {
         if self == Self::SafeCsv { "safe-csv".to_owned() } else { format!("{self:?}").to_lowercase() }
     }
 
-    /// Its `Content-Type`.
+    /// Returns the `Content-Type` of the format.
     pub fn media_type(self) -> &'static str {
         match self {
             Self::Table | Self::Box | Self::Markdown => "text/plain; charset=utf-8",
@@ -73,27 +74,27 @@ impl Form {
     }
 }
 
-/// A text is not the name of a [`Form`].
+/// The error for a string that is not the name of a [`Form`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected one of {}", Form::ALL.map(Form::name).join(", "))]
-pub struct UnknownForm;
+pub struct UnknownOutputFormat;
 
 impl FromStr for Form {
-    type Err = UnknownForm;
+    type Err = UnknownOutputFormat;
 
-    fn from_str(name: &str) -> Result<Self, UnknownForm> {
-        Self::ALL.into_iter().find(|form| form.name() == name).ok_or(UnknownForm)
+    fn from_str(name: &str) -> Result<Self, UnknownOutputFormat> {
+        Self::ALL.into_iter().find(|form| form.name() == name).ok_or(UnknownOutputFormat)
     }
 }
 
-/// Writes the rows of one answer.
+/// Renders the rows of one result, batch by batch.
 pub struct Renderer {
-    written: Vec<u8>,
-    writer: Writer,
+    buffer: Vec<u8>,
+    writer: FormatWriter,
 }
 
-enum Writer {
-    /// The answer has no columns.
+enum FormatWriter {
+    /// The result has no columns, so nothing is written.
     Nothing,
     Frame(Frame),
     Csv(Csv),
@@ -106,52 +107,52 @@ enum Writer {
 }
 
 impl Renderer {
-    /// For rows with these columns.
+    /// Creates a renderer for rows with this schema.
     ///
     /// # Errors
-    /// If the form can't have such columns.
+    /// If the format does not support the schema.
     pub fn new(form: Form, schema: &SchemaRef) -> Result<Self> {
         let names: Vec<_> = schema.fields().iter().map(|field| field.name().clone()).collect();
-        let (writer, written) = match form {
-            Form::Arrow => (Writer::Arrow(Box::new(StreamWriter::try_new(Vec::new(), schema)?)), Vec::new()),
+        let (writer, buffer) = match form {
+            Form::Arrow => (FormatWriter::Arrow(Box::new(StreamWriter::try_new(Vec::new(), schema)?)), Vec::new()),
             Form::Json => {
                 let columns = json::keys(schema.fields())
                     .into_iter()
                     .zip(schema.fields())
                     .map(|(key, field)| json!({"name": key, "type": field.data_type().to_string()}));
                 let head = format!("{{\"columns\":{},\"rows\":[", json!(columns.collect::<Vec<_>>()));
-                (Writer::Json { has_rows: false }, head.into())
+                (FormatWriter::Json { has_rows: false }, head.into())
             }
-            _ if names.is_empty() => (Writer::Nothing, Vec::new()),
-            Form::Table => (Writer::Frame(Frame::new("-|++++++++++", names)), Vec::new()),
-            Form::Box => (Writer::Frame(Frame::new("─│┌┬┐├┼┤└┴┘↵", names)), Vec::new()),
-            Form::Csv => (Writer::Csv(Csv::Exact), Csv::Exact.head(&names).into()),
-            Form::SafeCsv => (Writer::Csv(Csv::Safe), Csv::Safe.head(&names).into()),
-            Form::Ndjson => (Writer::Ndjson, Vec::new()),
-            Form::Markdown => (Writer::Markdown, markdown::head(&names).into()),
+            _ if names.is_empty() => (FormatWriter::Nothing, Vec::new()),
+            Form::Table => (FormatWriter::Frame(Frame::new("-|++++++++++", names)), Vec::new()),
+            Form::Box => (FormatWriter::Frame(Frame::new("─│┌┬┐├┼┤└┴┘↵", names)), Vec::new()),
+            Form::Csv => (FormatWriter::Csv(Csv::Exact), Csv::Exact.head(&names).into()),
+            Form::SafeCsv => (FormatWriter::Csv(Csv::Safe), Csv::Safe.head(&names).into()),
+            Form::Ndjson => (FormatWriter::Ndjson, Vec::new()),
+            Form::Markdown => (FormatWriter::Markdown, markdown::head(&names).into()),
         };
-        Ok(Self { written, writer })
+        Ok(Self { buffer, writer })
     }
 
-    /// Adds rows, and returns what can be sent by now.
+    /// Adds a batch of rows, and returns the output that is ready to be sent.
     ///
     /// # Errors
-    /// If a value can't be written in this form.
+    /// If a value can't be written in this format.
     pub fn push(&mut self, rows: &RecordBatch) -> Result<Vec<u8>> {
-        let out = &mut self.written;
+        let out = &mut self.buffer;
         match &mut self.writer {
-            Writer::Nothing => {}
-            Writer::Frame(frame) => out.extend(frame.push(cells(rows)?).bytes()),
-            Writer::Csv(csv) => out.extend(csv.rows(rows)?.bytes()),
-            Writer::Ndjson => out.append(&mut json::lines(rows)?),
-            Writer::Markdown => cells(rows)?.iter().for_each(|row| out.extend(markdown::row(row).bytes())),
-            Writer::Json { has_rows } => {
+            FormatWriter::Nothing => {}
+            FormatWriter::Frame(frame) => out.extend(frame.push(cells(rows)?).bytes()),
+            FormatWriter::Csv(csv) => out.extend(csv.rows(rows)?.bytes()),
+            FormatWriter::Ndjson => out.append(&mut json::lines(rows)?),
+            FormatWriter::Markdown => cells(rows)?.iter().for_each(|row| out.extend(markdown::row(row).bytes())),
+            FormatWriter::Json { has_rows } => {
                 for line in json::lines(rows)?.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
                     out.extend(std::mem::replace(has_rows, true).then_some(b','));
                     out.extend_from_slice(line);
                 }
             }
-            Writer::Arrow(writer) => {
+            FormatWriter::Arrow(writer) => {
                 writer.write(rows)?;
                 out.append(writer.get_mut());
             }
@@ -159,36 +160,37 @@ impl Renderer {
         Ok(take(out))
     }
 
-    /// The rest, after the last rows.
+    /// Returns the remaining output, after the last batch.
     pub fn finish(self) -> Vec<u8> {
-        self.finish_with(&[])
+        self.finish_with_warnings(&[])
     }
 
-    /// The same for an answer with warnings. Only [`Form::Json`] has a place for them.
-    pub fn finish_with(mut self, warnings: &[String]) -> Vec<u8> {
+    /// Returns the remaining output of a result that has warnings. Only [`Form::Json`] includes them.
+    pub fn finish_with_warnings(mut self, warnings: &[String]) -> Vec<u8> {
         match self.writer {
-            Writer::Frame(frame) => self.written.extend(frame.finish().bytes()),
-            Writer::Json { .. } if warnings.is_empty() => self.written.extend(b"]}\n"),
-            Writer::Json { .. } => {
-                self.written.extend(format!("],\"warnings\":{}}}\n", json!(warnings)).bytes())
+            FormatWriter::Frame(frame) => self.buffer.extend(frame.finish().bytes()),
+            FormatWriter::Json { .. } if warnings.is_empty() => self.buffer.extend(b"]}\n"),
+            FormatWriter::Json { .. } => {
+                self.buffer.extend(format!("],\"warnings\":{}}}\n", json!(warnings)).bytes())
             }
-            Writer::Arrow(writer) => {
-                self.written.extend(writer.into_inner().expect("memory takes the end of the stream"))
+            FormatWriter::Arrow(writer) => {
+                self.buffer.extend(writer.into_inner().expect("memory takes the end of the stream"))
             }
-            Writer::Nothing | Writer::Csv(_) | Writer::Ndjson | Writer::Markdown => {}
+            FormatWriter::Nothing | FormatWriter::Csv(_) | FormatWriter::Ndjson | FormatWriter::Markdown => {}
         }
-        self.written
+        self.buffer
     }
 
-    /// The rest of an answer that failed after some rows. It has the reason, and can't be taken for a whole answer.
-    pub fn fail(mut self, why: &str) -> Vec<u8> {
+    /// Returns the remaining output of a result that failed after some rows. It contains the reason, and can't be mistaken for a complete
+    /// result.
+    pub fn fail(mut self, reason: &str) -> Vec<u8> {
         let end = match self.writer {
-            Writer::Json { .. } => format!("],\"error\":{}}}\n", json!(why)),
-            Writer::Ndjson => format!("{}\n", json!({"error": why})),
-            Writer::Csv(Csv::Safe) => Csv::Safe.line_of(&[format!("error: {why}")]),
-            _ => format!("error: {}\n", terminal::escaped(why)),
+            FormatWriter::Json { .. } => format!("],\"error\":{}}}\n", json!(reason)),
+            FormatWriter::Ndjson => format!("{}\n", json!({"error": reason})),
+            FormatWriter::Csv(Csv::Safe) => Csv::Safe.line_of(&[format!("error: {reason}")]),
+            _ => format!("error: {}\n", terminal::escaped(reason)),
         };
-        self.written.extend(end.bytes());
-        self.written
+        self.buffer.extend(end.bytes());
+        self.buffer
     }
 }

@@ -134,11 +134,11 @@ impl Statement {
             }
         }
         if text.contains("->") || text.contains("#>") {
-            text = operators::disguised(&text, &tokens(&text)?);
+            text = operators::mask_json_operators(&text, &tokens(&text)?);
         }
         let parsed = DFParser::parse_sql_with_dialect(&text, &GenericDialect {})?.pop_front();
         let mut parsed = parsed.ok_or_else(|| plan_datafusion_err!("there is no statement"))?;
-        let _ = visit(&mut parsed, &mut operators::Calls);
+        let _ = visit(&mut parsed, &mut operators::JsonOperatorRewriter);
         let _ = visit(&mut parsed, &mut Printable);
         Ok(parsed)
     }

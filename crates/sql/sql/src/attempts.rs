@@ -25,7 +25,7 @@ impl Scope {
     ) -> Result<T> {
         let (guesses, mut error_with_times) = (&self.progress.guesses, None);
         guesses.reset();
-        guesses.widening().open();
+        guesses.widening().allow_retry();
         for number in 1.. {
             self.begin();
             guesses.start_attempt(number < ATTEMPTS_MAX);

@@ -168,7 +168,7 @@ impl TopicTable {
     pub(crate) fn text_reasons(&self) -> Vec<String> {
         let Some(inference) = &self.layout.inference else { return Vec::new() };
         let is_mixed =
-            |name: &&String| inference.field(name).is_some_and(|field| !field.remarks(name).is_empty());
+            |name: &&String| inference.field(name).is_some_and(|field| !field.text_fallback_warnings(name).is_empty());
         let reason =
             |name: &String| match self.learner.as_ref().and_then(|learner| learner.contradiction(name)) {
                 Some(contradiction) => format!("{contradiction}, so it is text"),

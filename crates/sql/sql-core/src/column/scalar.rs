@@ -197,7 +197,7 @@ impl Scalars {
             }
             _ if self.is_inferred
                 && Number::parse(trimmed)
-                    .map_or(!is_cell && !NOT_FINITE.contains(&trimmed), |number| number.is_code()) =>
+                    .map_or(!is_cell && !NOT_FINITE.contains(&trimmed), |number| number.looks_like_code()) =>
             {
                 Fit::Rejected
             }

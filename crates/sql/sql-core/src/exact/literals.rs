@@ -51,7 +51,7 @@ impl TypePlanner for FloatTypePlanner {
 /// # Errors
 /// If no type can preserve a numeric literal.
 pub fn rewrite(statement: &mut Statement) -> Result<()> {
-    let _ = visit(statement, &mut quantified::Rewriter);
+    let _ = visit(statement, &mut quantified::AnyRewriter);
     let mut literals = LiteralRewriter::default();
     let mut pass = |literals: &mut LiteralRewriter| visit(statement, literals).break_value().map_or(Ok(()), Err);
     pass(&mut literals)?;
@@ -87,7 +87,7 @@ pub fn floats_as_reals(statement: &mut Statement) -> bool {
 /// If the expression is invalid.
 pub fn plan_constant(state: &SessionState, sql: &str) -> Result<logical_expr::Expr> {
     let mut parsed = state.sql_to_expr_with_alias(sql, &state.config_options().sql_parser.dialect)?;
-    let _ = parsed.expr.visit(&mut quantified::Rewriter);
+    let _ = parsed.expr.visit(&mut quantified::AnyRewriter);
     parsed.expr.visit(&mut LiteralRewriter::default()).break_value().map_or(Ok(()), Err)?;
     state.create_logical_expr_from_sql_expr(parsed, &DFSchema::empty())
 }

@@ -42,12 +42,12 @@ pub struct Widening(Arc<AtomicU8>);
 
 impl Widening {
     /// Allows one retry with wider types for the statement that is starting.
-    pub fn open(&self) {
+    pub fn allow_retry(&self) {
         self.0.store(MAY_RETRY, Relaxed);
     }
 
     /// Forbids a retry of the current statement, because it writes or has started to return rows.
-    pub fn close(&self) {
+    pub fn forbid_retry(&self) {
         self.0.store(NO_RETRY, Relaxed);
     }
 

@@ -1,7 +1,8 @@
-//! Simple machine learning, by `smartcore`. An aggregate trains a model, and a scalar function applies it.
+//! Simple machine learning with `smartcore`. An aggregate function trains a model, and a scalar function applies it.
 //!
-//! Contract: a model is a list of numbers, so a table can keep it. A regression has its intercept, then a weight for each feature. K-means has
-//! the features of each centre in turn, and the centres are sorted. Rows with a NULL are left out. Rows that determine no model give NULL.
+//! Contract: a model is a list of numbers, so a table can store it. A regression model is its intercept followed by one weight for each
+//! feature. A k-means model is the features of each center in turn, with the centers sorted. Rows with a NULL are skipped. If the rows
+//! don't determine a model, the result is NULL.
 
 use std::sync::Arc;
 
@@ -25,9 +26,9 @@ use smartcore::{
 
 use super::{Call, function, map_numbers};
 
-/// Training can't be interrupted, so its input is limited: rows times arguments.
-const NUMBERS_MAX: usize = 5_000_000;
-const CENTRES_MAX: f64 = 1000.0;
+/// The limit on the training input, as rows times arguments. It is needed because training can't be interrupted.
+const TRAINING_VALUES_MAX: usize = 5_000_000;
+const CENTERS_MAX: f64 = 1000.0;
 
 pub(super) fn trainers() -> [AggregateUDF; 3] {
     [Method::Linear, Method::Logistic, Method::KMeans]
@@ -35,17 +36,17 @@ pub(super) fn trainers() -> [AggregateUDF; 3] {
 }
 
 pub(super) fn predictors() -> [ScalarUDF; 3] {
-    let takes = [model_type(), DataType::Float64];
+    let parameter_types = [model_type(), DataType::Float64];
     let logistic = |model: &[f64], row: &[f64]| linear(model, row).map(|sum| 1.0 / (1.0 + (-sum).exp()));
     [
-        function("linear_predict(model, x, …)", &takes, DataType::Float64, |call| {
+        function("linear_predict(model, x, …)", &parameter_types, DataType::Float64, |call| {
             Ok(Arc::new(Float64Array::from(predict(call, linear)?)))
         }),
-        function("logistic_predict(model, x, …)", &takes, DataType::Float64, move |call| {
+        function("logistic_predict(model, x, …)", &parameter_types, DataType::Float64, move |call| {
             Ok(Arc::new(Float64Array::from(predict(call, logistic)?)))
         }),
-        function("kmeans_predict(model, x, …)", &takes, DataType::Int64, |call| {
-            Ok(Arc::new(Int64Array::from(predict(call, nearest)?)))
+        function("kmeans_predict(model, x, …)", &parameter_types, DataType::Int64, |call| {
+            Ok(Arc::new(Int64Array::from(predict(call, nearest_center)?)))
         }),
     ]
 }
@@ -57,12 +58,12 @@ fn model_type() -> DataType {
 fn predict<T>(call: &Call, apply: fn(&[f64], &[f64]) -> Option<T>) -> Result<Vec<Option<T>>> {
     let models = call.unexpanded(0)?;
     let models = models.as_list::<i32>();
-    let (ends, numbers) = (models.value_offsets(), models.values().as_primitive::<Float64Type>().values());
+    let (offsets, numbers) = (models.value_offsets(), models.values().as_primitive::<Float64Type>().values());
     call.map_numbers(1, |row, features| {
         let row = row % models.len();
         match models
             .is_valid(row)
-            .then(|| apply(&numbers[ends[row] as usize..ends[row + 1] as usize], features))
+            .then(|| apply(&numbers[offsets[row] as usize..offsets[row + 1] as usize], features))
         {
             Some(None) => exec_err!("the model was not trained with {} features", features.len()),
             predicted => Ok(predicted.flatten()),
@@ -75,9 +76,9 @@ fn linear(model: &[f64], features: &[f64]) -> Option<f64> {
     Some(intercept + weights.iter().zip(features).map(|(weight, feature)| weight * feature).sum::<f64>())
 }
 
-/// The number of the nearest centre, from 1.
-fn nearest(model: &[f64], features: &[f64]) -> Option<i64> {
-    let distance = |centre: &[f64]| centre.iter().zip(features).map(|(a, b)| (a - b).powi(2)).sum::<f64>();
+/// Returns the 1-based number of the k-means center that is nearest to the features.
+fn nearest_center(model: &[f64], features: &[f64]) -> Option<i64> {
+    let distance = |center: &[f64]| center.iter().zip(features).map(|(a, b)| (a - b).powi(2)).sum::<f64>();
     let nearest = model.chunks(features.len()).map(distance).zip(1..).min_by(|a, b| a.0.total_cmp(&b.0));
     nearest.filter(|_| model.len().is_multiple_of(features.len())).map(|(_, number)| number)
 }
@@ -131,24 +132,24 @@ impl AggregateUDFImpl for Trainer {
         if arguments.is_distinct {
             return plan_err!("{} takes no DISTINCT", self.name());
         }
-        Ok(Box::new(Training { method: self.method, width: arguments.exprs.len(), numbers: Vec::new() }))
+        Ok(Box::new(TrainingAccumulator { method: self.method, width: arguments.exprs.len(), numbers: Vec::new() }))
     }
 }
 
-/// The arguments, row after row.
+/// The accumulator of a training aggregate. It buffers the arguments of all rows in row-major order.
 #[derive(Debug)]
-struct Training {
+struct TrainingAccumulator {
     method: Method,
     width: usize,
     numbers: Vec<f64>,
 }
 
-impl Training {
+impl TrainingAccumulator {
     fn add(&mut self, numbers: &[f64]) -> Result<()> {
-        if self.numbers.len() + numbers.len() > NUMBERS_MAX {
+        if self.numbers.len() + numbers.len() > TRAINING_VALUES_MAX {
             return exec_err!(
                 "this model learns from at most {} rows; take a sample, such as WHERE random() < 0.1",
-                NUMBERS_MAX / self.width
+                TRAINING_VALUES_MAX / self.width
             );
         }
         self.numbers.extend(numbers);
@@ -156,7 +157,7 @@ impl Training {
     }
 
     fn train(&self) -> Option<Vec<f64>> {
-        // Rows come in any order. The model should not depend on that.
+        // Rows arrive in any order, so sort them to make the model deterministic.
         let mut rows: Vec<_> = self.numbers.chunks(self.width).collect();
         rows.sort_unstable_by(|a, b| a.partial_cmp(b).expect("the numbers are finite"));
         let features = rows.iter().flat_map(|row| &row[1..]).copied().collect();
@@ -165,7 +166,7 @@ impl Training {
             [intercept].into_iter().chain(weights.iterator(0)).copied().collect()
         };
         match self.method {
-            Method::KMeans => centres(&rows, &features),
+            Method::KMeans => kmeans_centers(&rows, &features),
             _ if rows.len() < self.width => None,
             Method::Linear => {
                 let targets: Vec<_> = rows.iter().map(|row| row[0]).collect();
@@ -181,8 +182,9 @@ impl Training {
     }
 }
 
-/// The library keeps its centres to itself. They are the means of its clusters.
-fn centres(rows: &[&[f64]], features: &DenseMatrix<f64>) -> Option<Vec<f64>> {
+/// Runs k-means and returns the sorted centers. `smartcore` does not expose its centers, so they are recomputed as the means of its
+/// clusters.
+fn kmeans_centers(rows: &[&[f64]], features: &DenseMatrix<f64>) -> Option<Vec<f64>> {
     let k = Some(rows.first()?[0] as usize).filter(|k| *k <= rows.chunk_by(|a, b| a == b).count())?;
     let mut parameters = KMeansParameters::default().with_k(k);
     parameters.seed = Some(1);
@@ -194,10 +196,10 @@ fn centres(rows: &[&[f64]], features: &DenseMatrix<f64>) -> Option<Vec<f64>> {
         sum.iter_mut().zip(&row[1..]).for_each(|(sum, feature)| *sum += feature);
     }
     let used = sums.into_iter().filter(|(count, _)| *count > 0.0);
-    let mut centres: Vec<Vec<f64>> =
+    let mut centers: Vec<Vec<f64>> =
         used.map(|(count, sum)| sum.iter().map(|sum| sum / count).collect()).collect();
-    centres.sort_by(|a, b| a[0].total_cmp(&b[0]));
-    Some(centres.concat())
+    centers.sort_by(|a, b| a[0].total_cmp(&b[0]));
+    Some(centers.concat())
 }
 
 fn list(numbers: Option<&[f64]>) -> ScalarValue {
@@ -205,14 +207,14 @@ fn list(numbers: Option<&[f64]>) -> ScalarValue {
     ScalarValue::List(Arc::new(ListArray::from_iter_primitive::<Float64Type, _, _>([numbers])))
 }
 
-impl Accumulator for Training {
+impl Accumulator for TrainingAccumulator {
     fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
         let add = |_, row: &[f64]| match self.method {
             Method::Logistic if row[0] != 0.0 && row[0] != 1.0 => {
                 exec_err!("logistic_regression learns true and false, or 1 and 0, and got {}", row[0])
             }
-            Method::KMeans if !(2.0..=CENTRES_MAX).contains(&row[0]) => {
-                exec_err!("kmeans finds 2 to {CENTRES_MAX} centres, not {}", row[0])
+            Method::KMeans if !(2.0..=CENTERS_MAX).contains(&row[0]) => {
+                exec_err!("kmeans finds 2 to {CENTERS_MAX} centres, not {}", row[0])
             }
             _ => self.add(row).map(Some),
         };

@@ -1,6 +1,7 @@
-//! Scores rows with an ONNX model, by `tract`.
+//! Scores rows with an ONNX model, using `tract`.
 //!
-//! Contract: the model has one input of 32-bit floats, with the shape (rows, features). The result is its first output, as a list for each row.
+//! Contract: the model has one input of 32-bit floats, with the shape (rows, features). The result is the model's first output, as one list
+//! for each row.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -17,33 +18,33 @@ use tract_onnx::prelude::*;
 
 use super::{Call, function};
 
-/// The model that was used last.
-struct Loaded {
+/// The most recently used model, which is cached between calls.
+struct CachedModel {
     file: String,
     features: usize,
     model: Arc<TypedRunnableModel>,
 }
 
-/// The function `onnx_predict`. It calls `read` for the bytes of a file.
+/// Creates the function `onnx_predict`. It calls `read` to get the bytes of a model file.
 pub fn predictor(read: impl Fn(&str) -> Result<Vec<u8>> + Send + Sync + 'static) -> ScalarUDF {
-    let last = Mutex::new(None::<Loaded>);
+    let last = Mutex::new(None::<CachedModel>);
     let body = move |call: &Call| {
         let ColumnarValue::Scalar(ScalarValue::Utf8(Some(file))) = &call.0.args[0] else {
             return exec_err!("onnx_predict needs the name of the model's file as a constant");
         };
         let features = call.0.args.len() - 1;
         let lock = || last.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = lock()
+        let cached = lock()
             .as_ref()
             .filter(|last| last.file == *file && last.features == features)
             .map(|last| Arc::clone(&last.model));
-        let model = match known {
+        let model = match cached {
             Some(model) => model,
             None => load(&read(file)?, features).map_err(|error| {
                 exec_datafusion_err!("{file} is not an ONNX model for {features} features: {error:#}")
             })?,
         };
-        *lock() = Some(Loaded { file: file.clone(), features, model: Arc::clone(&model) });
+        *lock() = Some(CachedModel { file: file.clone(), features, model: Arc::clone(&model) });
         let scores = call.map_numbers(1, |_, row| {
             score(&model, row).map(Some).map_err(|error| exec_datafusion_err!("{file}: {error:#}"))
         })?;

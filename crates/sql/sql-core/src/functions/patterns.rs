@@ -1,6 +1,7 @@
-//! `to_char`, `to_date` and `to_timestamp` with PostgreSQL's patterns (chapter 9.8 of its manual).
+//! `to_char`, `to_date` and `to_timestamp` with PostgreSQL's template patterns (chapter 9.8 of its manual).
 //!
-//! Contract: a pattern for times that has a `%` is left to DataFusion. A letter outside of quotes that is no known field is an error.
+//! Contract: a date or time pattern that contains `%` is passed to DataFusion's function. An unquoted letter that is not part of a known
+//! field is an error.
 
 mod numbers;
 mod times;
@@ -29,37 +30,37 @@ pub(super) fn all(context: &SessionContext) -> Vec<ScalarUDF> {
             "to_char" => Signature::user_defined(Volatility::Immutable),
             _ => inner.signature().clone(),
         };
-        Some(WithPatterns { inner, signature }.into())
+        Some(PatternFunction { inner, signature }.into())
     };
     ["to_char", "to_date", "to_timestamp"].into_iter().filter_map(wrapped).collect()
 }
 
-/// A part of a pattern.
+/// One token of a template pattern.
 #[derive(Clone, Copy, PartialEq)]
-enum Part<'a> {
-    /// Its name in capitals, and as it was written.
+enum PatternToken<'a> {
+    /// A field such as `YYYY`: its name in upper case, and its spelling in the pattern.
     Field(&'static str, &'a str),
     Literal(char),
 }
 
-/// `fields` has each name before those that it begins with.
-fn parts<'a>(pattern: &'a str, fields: &[&'static str]) -> Result<Vec<Part<'a>>> {
+/// Splits a pattern into tokens. In `fields`, each name must come before any name that is its prefix, since the first match wins.
+fn parse_pattern<'a>(pattern: &'a str, fields: &[&'static str]) -> Result<Vec<PatternToken<'a>>> {
     let (mut parts, mut rest, mut is_quoted) = (Vec::new(), pattern, false);
     while let Some(first) = rest.chars().next() {
-        let begins =
-            |name: &&&str| rest.get(..name.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(name));
+        let is_prefix =
+            |name: &&&str| rest.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
         let mut length = first.len_utf8();
-        match fields.iter().find(begins) {
+        match fields.iter().find(is_prefix) {
             _ if first == '"' => is_quoted = !is_quoted,
             _ if first == '\\' && rest[1..].starts_with(['"', '\\']) => {
-                parts.push(Part::Literal(rest.as_bytes()[1].into()));
+                parts.push(PatternToken::Literal(rest.as_bytes()[1].into()));
                 length = 2;
             }
             Some(name) if !is_quoted => {
                 length = name.len();
-                parts.push(Part::Field(name, &rest[..length]));
+                parts.push(PatternToken::Field(name, &rest[..length]));
             }
-            _ if is_quoted || !first.is_ascii_alphabetic() => parts.push(Part::Literal(first)),
+            _ if is_quoted || !first.is_ascii_alphabetic() => parts.push(PatternToken::Literal(first)),
             _ => {
                 return exec_err!(
                     "the pattern '{pattern}' is not supported at '{rest}'; put plain text in double quotes"
@@ -75,14 +76,14 @@ fn cast(column: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     Ok(cast_with_options(column, to, &CastOptions { safe: false, ..CastOptions::default() })?)
 }
 
-/// Calls `each` for the rows that have a value and a pattern.
-fn map<T>(
+/// Calls `each` with the value and the parsed pattern of each row. A row in which either is NULL gives NULL.
+fn map_with_patterns<T>(
     values: impl Iterator<Item = Option<T>>,
     patterns: &StringArray,
     fields: &[&'static str],
-    each: impl Fn(T, &[Part<'_>]) -> Result<String>,
+    each: impl Fn(T, &[PatternToken<'_>]) -> Result<String>,
 ) -> Result<ArrayRef> {
-    let parsed = patterns.iter().map(|pattern| pattern.map(|pattern| parts(pattern, fields)).transpose());
+    let parsed = patterns.iter().map(|pattern| pattern.map(|pattern| parse_pattern(pattern, fields)).transpose());
     let parsed = parsed.collect::<Result<Vec<_>>>()?;
     let texts = values.zip(parsed.iter().cycle()).map(|(value, parts)| {
         value.zip(parts.as_deref()).map(|(value, parts)| each(value, parts)).transpose()
@@ -90,8 +91,8 @@ fn map<T>(
     Ok(Arc::new(texts.collect::<Result<StringArray>>()?))
 }
 
-/// Each in the zone of the column. A time of day is one of 1970-01-01.
-fn instants(column: &ArrayRef) -> Result<Vec<Option<DateTime<FixedOffset>>>> {
+/// Converts a temporal column to date-times in the column's time zone. A time of day gets the date 1970-01-01.
+fn to_date_times(column: &ArrayRef) -> Result<Vec<Option<DateTime<FixedOffset>>>> {
     let (column, unit, zone) = match column.data_type() {
         DataType::Timestamp(unit, zone) => (Arc::clone(column), *unit, zone.as_deref()),
         DataType::Time32(_) | DataType::Time64(_) => {
@@ -115,12 +116,12 @@ fn instants(column: &ArrayRef) -> Result<Vec<Option<DateTime<FixedOffset>>>> {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct WithPatterns {
+struct PatternFunction {
     inner: Arc<ScalarUDF>,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for WithPatterns {
+impl ScalarUDFImpl for PatternFunction {
     fn name(&self) -> &str {
         self.inner.name()
     }
@@ -155,33 +156,33 @@ impl ScalarUDFImpl for WithPatterns {
 
     fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let [value, pattern] = &call.args[..] else { return self.inner.invoke_with_args(call) };
-        let (given, patterns) = (value.data_type(), cast(&pattern.to_array(1)?, &DataType::Utf8)?);
-        let (patterns, formats) = (patterns.as_string::<i32>(), self.name() == "to_char");
+        let (value_type, patterns) = (value.data_type(), cast(&pattern.to_array(1)?, &DataType::Utf8)?);
+        let (patterns, is_to_char) = (patterns.as_string::<i32>(), self.name() == "to_char");
         let values = value.to_array(call.number_rows)?;
-        if formats && given.is_numeric() {
+        if is_to_char && value_type.is_numeric() {
             let texts = cast(&values, &DataType::Utf8)?;
-            return map(texts.as_string::<i32>().iter(), patterns, numbers::FIELDS, numbers::format)
+            return map_with_patterns(texts.as_string::<i32>().iter(), patterns, numbers::FIELDS, numbers::format)
                 .map(Into::into);
         }
         let has_percent = |pattern: &str| pattern.contains('%');
         if patterns.iter().flatten().all(has_percent)
-            || matches!(given, DataType::Duration(_))
-            || !formats && !given.is_string()
+            || matches!(value_type, DataType::Duration(_))
+            || !is_to_char && !value_type.is_string()
         {
             return self.inner.invoke_with_args(call);
         }
         if patterns.iter().flatten().any(has_percent) {
             return exec_err!("{}: some patterns have a %, and some have none; use one kind", self.name());
         }
-        if formats {
-            return map(instants(&values)?.into_iter(), patterns, times::FIELDS, times::format)
+        if is_to_char {
+            return map_with_patterns(to_date_times(&values)?.into_iter(), patterns, times::FIELDS, times::format)
                 .map(Into::into);
         }
         let (texts, is_date) = (cast(&values, &DataType::Utf8)?, self.name() == "to_date");
-        let standard = map(texts.as_string::<i32>().iter(), patterns, times::FIELDS, |text, parts| {
+        let iso_texts = map_with_patterns(texts.as_string::<i32>().iter(), patterns, times::FIELDS, |text, parts| {
             times::parse(text, parts, is_date)
         })?;
-        call.args = vec![standard.into()];
+        call.args = vec![iso_texts.into()];
         call.arg_fields = vec![FieldRef::new(Field::new("text", DataType::Utf8, true))];
         self.inner.invoke_with_args(call)
     }

@@ -1,79 +1,81 @@
-//! The types that follow from what was observed.
+//! Derives Arrow types from the values that an inference has observed.
 
 use datafusion::arrow::datatypes::{DataType, Field, Fields, TimeUnit};
 
 use super::{Inference, flag};
 use crate::number::decimal_type;
 
-/// Even an empty object takes room in each of its columns. So wider items of lists stay JSON text.
+/// List items with more leaf columns than this stay JSON text, because even an empty object uses memory in each of its columns.
 const ITEM_LEAVES_MAX: usize = 32;
 
-/// What a column takes.
+/// The category of values that an inferred column accepts.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Class {
-    /// Only NULL so far.
+    /// Only NULL has been observed.
     Unknown,
-    /// Values of this type.
+    /// Scalar values of this type.
     Scalar(DataType),
-    /// Strings.
+    /// JSON strings only.
     Text,
-    /// Anything, as its text.
+    /// Any value, which is stored as its JSON text.
     Any,
     List,
     Object,
 }
 
 impl Inference {
-    /// The columns of the records, sorted by name: at most so many, those that were seen first. All together have about twice as many leaves at most.
+    /// Returns the columns of the records, sorted by name. They are the first `count_max` fields that were observed. Their leaf columns
+    /// total at most about twice `count_max`; a nested field beyond that budget stays text.
     pub fn fields(&self, count_max: usize) -> Fields {
         let mut named: Vec<_> = self.fields.iter().collect();
         named.sort_by_key(|(_, field)| field.rank);
         named.truncate(count_max);
         named.sort_by_key(|(name, _)| *name);
-        let mut left = 2 * count_max;
+        let mut leaves_left = 2 * count_max;
         let field = |(name, field): (&String, &Self)| {
             let data_type = Some(field.data_type())
-                .filter(|found| leaves(found) <= left.max(1))
+                .filter(|found| leaf_count(found) <= leaves_left.max(1))
                 .unwrap_or(DataType::Utf8);
-            left = left.saturating_sub(leaves(&data_type));
+            leaves_left = leaves_left.saturating_sub(leaf_count(&data_type));
             Field::new(name, data_type, true)
         };
         named.into_iter().map(field).collect()
     }
 
-    /// The type of the values. Text if they don't fit together, or if nothing is known.
+    /// Returns the inferred type. It is text if the values have no common type, or if only NULL was observed.
     pub fn data_type(&self) -> DataType {
         match self.class() {
             Class::Scalar(data_type) => data_type,
             Class::Unknown | Class::Text | Class::Any => DataType::Utf8,
             Class::List => {
-                let item = self.item().map(Self::data_type).filter(|item| leaves(item) <= ITEM_LEAVES_MAX);
+                let item = self.item().map(Self::data_type).filter(|item| leaf_count(item) <= ITEM_LEAVES_MAX);
                 DataType::new_list(item.unwrap_or(DataType::Utf8), true)
             }
             Class::Object => DataType::Struct(self.fields(super::FIELDS_MAX)),
         }
     }
 
-    /// Whether it, or something in it, is read as a timestamp.
+    /// Returns whether this column or any nested field is inferred as a timestamp.
     pub fn has_times(&self) -> bool {
         matches!(self.class(), Class::Scalar(DataType::Timestamp(..)))
             || self.fields.values().chain(self.item()).any(Self::has_times)
     }
 
-    /// The warnings for a column of this name that is text although its values are not, or mostly not: it sorts and compares as text.
-    pub fn remarks(&self, name: &str) -> Vec<String> {
+    /// Returns warnings for the column `name` if it is read as text although all or most of its values are not text. Such a column sorts
+    /// and compares as text.
+    pub fn text_fallback_warnings(&self, name: &str) -> Vec<String> {
         let is_mostly_typed = self.texts * 2 < self.count && !self.has(flag::CODE | flag::TIMES_AS_TEXT);
         let is_mixed = (self.flags & flag::KINDS).count_ones() > 1;
-        let as_text = |why: &str| {
-            vec![format!("{name} {why}, and is read as text; use CAST or try_cast to compare or add it")]
+        let as_text = |reason: &str| {
+            vec![format!("{name} {reason}, and is read as text; use CAST or try_cast to compare or add it")]
         };
         match self.class() {
             Class::Object => self
                 .fields
                 .iter()
-                .flat_map(|(inner, field)| field.remarks(&format!("{name}.{inner}")))
+                .flat_map(|(inner, field)| field.text_fallback_warnings(&format!("{name}.{inner}")))
                 .collect(),
-            Class::List => self.item().map(|item| item.remarks(&format!("{name}[]"))).unwrap_or_default(),
+            Class::List => self.item().map(|item| item.text_fallback_warnings(&format!("{name}[]"))).unwrap_or_default(),
             Class::Any if self.flags & flag::KINDS == flag::NUMBER => {
                 as_text("has numbers that no type holds together")
             }
@@ -90,7 +92,7 @@ impl Inference {
     pub(crate) fn class(&self) -> Class {
         const STRINGS: u32 = flag::TEXT | flag::QUOTED_NUMBER | flag::ZONED_TIME | flag::LOCAL_TIME;
         let kinds = self.flags & flag::KINDS;
-        let only = |these: u32| kinds & !these == 0;
+        let only = |allowed: u32| kinds & !allowed == 0;
         match kinds {
             0 => Class::Unknown,
             _ if self.has(flag::OVERFLOW) => Class::Any,
@@ -130,10 +132,10 @@ impl Inference {
     }
 }
 
-fn leaves(data_type: &DataType) -> usize {
+fn leaf_count(data_type: &DataType) -> usize {
     match data_type {
-        DataType::List(item) => leaves(item.data_type()),
-        DataType::Struct(fields) => fields.iter().map(|field| leaves(field.data_type())).sum(),
+        DataType::List(item) => leaf_count(item.data_type()),
+        DataType::Struct(fields) => fields.iter().map(|field| leaf_count(field.data_type())).sum(),
         _ => 1,
     }
 }
@@ -144,7 +146,7 @@ mod tests {
 
     #[test]
     fn json_values_widen_their_column() {
-        for (values, expected, remarks) in [
+        for (values, expected, warning_count) in [
             (&["null"][..], "Utf8", 0),
             (&["1", "null"], "Int64", 0),
             (&["9", "\"25\""], "Int64", 0),
@@ -168,8 +170,8 @@ mod tests {
                 .for_each(|value| assert!(inference.observe_json(format!("{{\"a\":{value}}}").as_bytes())));
             let field = inference.field("a").unwrap();
             assert_eq!(
-                (&*field.data_type().to_string(), field.remarks("a").len()),
-                (expected, remarks),
+                (&*field.data_type().to_string(), field.text_fallback_warnings("a").len()),
+                (expected, warning_count),
                 "{values:?}"
             );
         }
@@ -177,7 +179,7 @@ mod tests {
 
     #[test]
     fn cells_keep_their_leading_zeros() {
-        for (cells, expected, remarks) in [
+        for (cells, expected, warning_count) in [
             (&["1", " 2"][..], "Int64", 0),
             (&["10115", "20095", "01067"], "Utf8", 0),
             (&["1", "2", "n/a"], "Utf8", 1),
@@ -188,15 +190,15 @@ mod tests {
             let mut inference = Inference::default();
             cells.iter().for_each(|cell| inference.observe_cell(cell));
             assert_eq!(
-                (&*inference.data_type().to_string(), inference.remarks("a").len()),
-                (expected, remarks),
+                (&*inference.data_type().to_string(), inference.text_fallback_warnings("a").len()),
+                (expected, warning_count),
                 "{cells:?}"
             );
         }
     }
 
     #[test]
-    fn maps_stay_text_and_small() {
+    fn map_like_objects_stay_text_and_field_count_is_bounded() {
         let mut inference = Inference::default();
         for key in 0..10_000 {
             inference.observe_json(format!("{{\"map\":{{\"{key}\":1}},\"{key}\":1}}").as_bytes());

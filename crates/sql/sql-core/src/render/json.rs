@@ -138,7 +138,7 @@ impl Encoders {
 /// Whether a [`Value`] that is read from this number prints the same number.
 fn fits_value(text: &str) -> bool {
     let printed = text.parse::<serde_json::Number>().map(|number| number.to_string()).unwrap_or_default();
-    Number::parse(text).zip(Number::parse(&printed)).is_some_and(|(given, kept)| given.has_value_of(&kept))
+    Number::parse(text).zip(Number::parse(&printed)).is_some_and(|(given, kept)| given.has_same_digits(&kept))
 }
 
 /// The members of objects: each key with its colon, and its values.

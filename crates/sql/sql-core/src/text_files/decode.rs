@@ -95,7 +95,7 @@ impl Decoder {
             let name = format!("the column {} of {table}", excerpt(field.name().as_bytes()));
             let reading = self.columns.reading(field.name(), context);
             remarks.extend(reading.remark.map(|remark| format!("{name} {remark}")));
-            remarks.extend(reading.inference.into_iter().flat_map(|inference| inference.remarks(&name)));
+            remarks.extend(reading.inference.into_iter().flat_map(|inference| inference.text_fallback_warnings(&name)));
         }
         remarks
     }

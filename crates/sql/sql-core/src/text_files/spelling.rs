@@ -303,7 +303,7 @@ impl Observed {
             ([.., Some(_)], ..) => spelled(Spelling::MonthFirst),
             _ if !self.has_words
                 && self.plain.data_type().is_string()
-                && self.plain.remarks("").is_empty() =>
+                && self.plain.text_fallback_warnings("").is_empty() =>
             {
                 let remark = "has numbers with units, or years of two digits, and is read as text";
                 Reading { remark: Some(remark.to_owned()), ..plain }

@@ -100,7 +100,7 @@ impl Decoder {
             .map(|field| field.name())
             .filter(|name| self.all.find(name).is_some());
         names
-            .filter_map(|name| Some(inference.field(name)?.remarks(&format!("the column {name} of {topic}"))))
+            .filter_map(|name| Some(inference.field(name)?.text_fallback_warnings(&format!("the column {name} of {topic}"))))
             .flatten()
             .collect()
     }

@@ -99,7 +99,7 @@ impl Source {
         let work =
             move || match next.and_then(|rows| Ok(rows.map(|rows| renderer.push(&rows)).transpose()?)) {
                 Ok(Some(bytes)) => (bytes, Ok(renderer)),
-                Ok(None) => (renderer.finish_with(&warnings), Err(Rest::Warnings(warnings))),
+                Ok(None) => (renderer.finish_with_warnings(&warnings), Err(Rest::Warnings(warnings))),
                 Err(error) => (renderer.fail(&error.message), Err(Rest::Failure(error))),
             };
         match self.answer.aside(work).await {

@@ -1,15 +1,16 @@
-//! Writes numbers by PostgreSQL's patterns. Halves round away from zero, and a number that is too long becomes `#`s. Pure.
+//! Formats numbers with PostgreSQL's template patterns, as pure functions. Halves round away from zero, and a number with too many digits
+//! is written as `#` characters.
 
 use datafusion::{common::exec_err, error::Result};
 
-use super::Part;
+use super::PatternToken;
 use crate::number::Number;
 
 pub(super) const FIELDS: &[&str] = &["FM", "9", "0", ".", "D", ",", "G", "MI", "S"];
 
-pub(super) fn format(number: &str, parts: &[Part<'_>]) -> Result<String> {
+pub(super) fn format(number: &str, parts: &[PatternToken<'_>]) -> Result<String> {
     let fields =
-        || parts.iter().filter_map(|part| if let Part::Field(field, _) = part { Some(*field) } else { None });
+        || parts.iter().filter_map(|part| if let PatternToken::Field(field, _) = part { Some(*field) } else { None });
     let has = |name| fields().any(|field| field == name);
     let places: Vec<_> = fields().filter(|field| matches!(*field, "9" | "0" | "." | "D")).collect();
     let sides: Vec<_> = places.split(|place| matches!(*place, "." | "D")).collect();
@@ -26,15 +27,15 @@ pub(super) fn format(number: &str, parts: &[Part<'_>]) -> Result<String> {
     let Some((scaled, _)) = scaled.and_then(|(number, scale)| number.scaled(scale)) else {
         return exec_err!("to_char: {number} has no digits, or more than 76; cast it to text");
     };
-    let all = scaled.to_string();
-    let (is_negative, significant) = (all.starts_with('-'), all.trim_start_matches(['-', '0']));
+    let scaled_text = scaled.to_string();
+    let (is_negative, significant) = (scaled_text.starts_with('-'), scaled_text.trim_start_matches(['-', '0']));
     let (width, is_padded) = (before.len() + after.len(), !has("FM"));
     let digits = match significant.len() > width {
         true => "#".repeat(width),
         false => format!("{significant:0>width$}"),
     };
     let digits = digits.as_bytes();
-    // The digits from `first` to `end` are shown.
+    // Only the digits in `first..end` are written. The others are leading or trailing zeros that the pattern does not require.
     let is_needed = |at: &usize| {
         digits[*at] != b'0' || *before.get(*at).unwrap_or_else(|| &after[at - before.len()]) == "0"
     };
@@ -44,8 +45,8 @@ pub(super) fn format(number: &str, parts: &[Part<'_>]) -> Result<String> {
 
     let blank = if is_padded { " " } else { "" };
     let (minus, plus_minus) = if is_negative { ("-", "-") } else { (blank, "+") };
-    let leads = fields().find(|field| *field != "FM") == Some("S");
-    let mut sign = if leads {
+    let has_leading_sign = fields().find(|field| *field != "FM") == Some("S");
+    let mut sign = if has_leading_sign {
         plus_minus
     } else if has("S") || has("MI") {
         ""
@@ -55,8 +56,8 @@ pub(super) fn format(number: &str, parts: &[Part<'_>]) -> Result<String> {
     let (mut text, mut at) = (String::new(), 0);
     for part in parts {
         match *part {
-            Part::Literal(literal) => text.push(literal),
-            Part::Field("9" | "0", _) => {
+            PatternToken::Literal(literal) => text.push(literal),
+            PatternToken::Field("9" | "0", _) => {
                 if at < first {
                     text += blank;
                 } else if at < end {
@@ -65,11 +66,11 @@ pub(super) fn format(number: &str, parts: &[Part<'_>]) -> Result<String> {
                 }
                 at += 1;
             }
-            Part::Field("." | "D", _) => text.extend([std::mem::take(&mut sign), "."]),
-            Part::Field("," | "G", _) => text += if at > first { "," } else { blank },
-            Part::Field("MI", _) => text += minus,
-            Part::Field("S", _) if !leads => text += plus_minus,
-            Part::Field(..) => {}
+            PatternToken::Field("." | "D", _) => text.extend([std::mem::take(&mut sign), "."]),
+            PatternToken::Field("," | "G", _) => text += if at > first { "," } else { blank },
+            PatternToken::Field("MI", _) => text += minus,
+            PatternToken::Field("S", _) if !has_leading_sign => text += plus_minus,
+            PatternToken::Field(..) => {}
         }
     }
     Ok(text)

@@ -1,4 +1,4 @@
-//! Writes and reads times by PostgreSQL's patterns. Names are English. Pure.
+//! Formats and parses dates and times with PostgreSQL's template patterns, as pure functions. Month and day names are in English.
 
 use chrono::{DateTime, Datelike as _, FixedOffset, NaiveDate, Timelike as _};
 use datafusion::{
@@ -6,7 +6,7 @@ use datafusion::{
     error::Result,
 };
 
-use super::Part;
+use super::PatternToken;
 use crate::excerpt;
 
 #[rustfmt::skip]
@@ -30,10 +30,10 @@ const MONTHS: [&str; 12] = [
     "December",
 ];
 const DAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
-/// The Julian day of the day before 0001-01-01.
-const JULIAN_DAYS: u32 = 1_721_425;
+/// The Julian day number of the day before 0001-01-01.
+const JULIAN_DAY_OFFSET: u32 = 1_721_425;
 
-/// How many digits of a second the field has.
+/// Returns the number of fractional-second digits of a field such as `MS` or `FF3`, or `None` for any other field.
 fn fraction_digits(field: &str) -> Option<u32> {
     match field {
         "MS" => Some(3),
@@ -42,20 +42,20 @@ fn fraction_digits(field: &str) -> Option<u32> {
     }
 }
 
-pub(super) fn format(time: DateTime<FixedOffset>, parts: &[Part<'_>]) -> Result<String> {
+pub(super) fn format(time: DateTime<FixedOffset>, parts: &[PatternToken<'_>]) -> Result<String> {
     if time.year() < 1 {
         return exec_err!("to_char takes no time before the year 1, such as {time}");
     }
     let (year, week, weekday) = (time.year().unsigned_abs(), time.iso_week(), time.weekday());
     let (month, day) = (MONTHS[time.month0() as usize], DAYS[weekday.num_days_from_monday() as usize]);
-    let east = time.offset().local_minus_utc() / 60;
+    let offset_minutes = time.offset().local_minus_utc() / 60;
     let (sign, hours, minutes) =
-        (if east < 0 { '-' } else { '+' }, east.abs() / 60, east.unsigned_abs() % 60);
+        (if offset_minutes < 0 { '-' } else { '+' }, offset_minutes.abs() / 60, offset_minutes.unsigned_abs() % 60);
     let (mut text, mut is_padded) = (String::new(), true);
     for part in parts {
         let (field, written) = match *part {
-            Part::Field(field, written) => (field, written),
-            Part::Literal(literal) => {
+            PatternToken::Field(field, written) => (field, written),
+            PatternToken::Literal(literal) => {
                 text.push(literal);
                 continue;
             }
@@ -96,10 +96,10 @@ pub(super) fn format(time: DateTime<FixedOffset>, parts: &[Part<'_>]) -> Result<
             "WW" => number(time.ordinal0() / 7 + 1, 2),
             "W" => number(time.day0() / 7 + 1, 1),
             "CC" => number(year.div_ceil(100), 2),
-            "J" => number(time.num_days_from_ce().unsigned_abs() + JULIAN_DAYS, 0),
+            "J" => number(time.num_days_from_ce().unsigned_abs() + JULIAN_DAY_OFFSET, 0),
             "Q" => number(time.month0() / 3 + 1, 1),
             "TZM" => format!("{minutes:02}"),
-            "TZ" if east == 0 => name("UTC", 0),
+            "TZ" if offset_minutes == 0 => name("UTC", 0),
             "TZ" | "OF" if minutes > 0 => format!("{sign}{hours:02}:{minutes:02}"),
             "TZ" | "OF" | "TZH" => format!("{sign}{hours:02}"),
             fraction => {
@@ -112,22 +112,23 @@ pub(super) fn format(time: DateTime<FixedOffset>, parts: &[Part<'_>]) -> Result<
     Ok(text)
 }
 
-/// The time in RFC 3339, or its date. As in PostgreSQL, any separator stands for any other, and fields at the end may be missing.
-pub(super) fn parse(text: &str, parts: &[Part<'_>], is_date: bool) -> Result<String> {
-    let wrong =
-        |what: &str| exec_datafusion_err!("{} does not fit its pattern: {what}", excerpt(text.as_bytes()));
+/// Parses `text` with a pattern, and returns the timestamp in RFC 3339, or only its date. As in PostgreSQL, any separator matches any
+/// other, and trailing fields may be missing.
+pub(super) fn parse(text: &str, parts: &[PatternToken<'_>], is_date: bool) -> Result<String> {
+    let mismatch =
+        |reason: &str| exec_datafusion_err!("{} does not fit its pattern: {reason}", excerpt(text.as_bytes()));
     let (mut year, mut month, mut day, mut ordinal) = (1, 1, 1, None);
     let (mut hour, mut minute, mut second, mut nanos) = (0, 0, 0, 0);
-    let (mut has_half_days, mut is_afternoon, mut zone, mut zone_minutes) = (false, false, None, 0);
+    let (mut is_12_hour_clock, mut is_afternoon, mut zone, mut zone_minutes) = (false, false, None, 0);
     let mut rest = text.trim();
     for (at, part) in parts.iter().enumerate() {
         let field = match *part {
             _ if rest.is_empty() => break,
-            Part::Field(field, _) => field,
-            Part::Literal(literal) => {
+            PatternToken::Field(field, _) => field,
+            PatternToken::Literal(literal) => {
                 let is_sign = |first| {
                     matches!(first, '+' | '-')
-                        && matches!(parts.get(at + 1), Some(Part::Field("TZH" | "OF", _)))
+                        && matches!(parts.get(at + 1), Some(PatternToken::Field("TZH" | "OF", _)))
                 };
                 let fits = |first: char| first == literal || !first.is_alphanumeric() && !is_sign(first);
                 rest = rest.strip_prefix(fits).unwrap_or(rest);
@@ -135,15 +136,15 @@ pub(super) fn parse(text: &str, parts: &[Part<'_>], is_date: bool) -> Result<Str
             }
         };
         rest = rest.trim_start();
-        let expected = || wrong(&format!("expected {field}"));
+        let expected = || mismatch(&format!("expected {field}"));
         let number =
-            |rest: &mut &str, width| digits(rest, width).map(|(value, _)| value).ok_or_else(expected);
+            |rest: &mut &str, width| take_digits(rest, width).map(|(value, _)| value).ok_or_else(expected);
         let name = |rest: &mut &str, names: &[&str], length: usize| {
             let names = names.iter().map(|name| &name[..length.min(name.len())]);
             let (index, name) = (0_u32..)
                 .zip(names)
                 .find(|(_, name)| {
-                    rest.get(..name.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(name))
+                    rest.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name))
                 })
                 .ok_or_else(expected)?;
             *rest = &rest[name.len()..];
@@ -160,7 +161,7 @@ pub(super) fn parse(text: &str, parts: &[Part<'_>], is_date: bool) -> Result<Str
             "DY" => _ = name(&mut rest, &DAYS, 3)?,
             "DD" => day = number(&mut rest, 2)?,
             "DDD" => ordinal = Some(number(&mut rest, 3)?),
-            "HH24" | "HH12" | "HH" => (hour, has_half_days) = (number(&mut rest, 2)?, field != "HH24"),
+            "HH24" | "HH12" | "HH" => (hour, is_12_hour_clock) = (number(&mut rest, 2)?, field != "HH24"),
             "MI" => minute = number(&mut rest, 2)?,
             "SS" => second = number(&mut rest, 2)?,
             "AM" | "PM" => is_afternoon = name(&mut rest, &["AM", "PM"], 2)? == 1,
@@ -176,18 +177,18 @@ pub(super) fn parse(text: &str, parts: &[Part<'_>], is_date: bool) -> Result<Str
                 let Some(width) = fraction_digits(field) else {
                     return exec_err!("to_date and to_timestamp do not support the field {field}");
                 };
-                let (value, count) = digits(&mut rest, width as usize).ok_or_else(expected)?;
+                let (value, count) = take_digits(&mut rest, width as usize).ok_or_else(expected)?;
                 nanos = value * 10_u32.pow(9 - count);
             }
         }
     }
     if !rest.is_empty() {
-        return Err(wrong(&format!("{} is left over", excerpt(rest.as_bytes()))));
+        return Err(mismatch(&format!("{} is left over", excerpt(rest.as_bytes()))));
     }
-    if has_half_days && !(1..=12).contains(&hour) {
-        return Err(wrong("HH and HH12 are hours from 1 to 12; use HH24"));
+    if is_12_hour_clock && !(1..=12).contains(&hour) {
+        return Err(mismatch("HH and HH12 are hours from 1 to 12; use HH24"));
     }
-    if has_half_days || is_afternoon {
+    if is_12_hour_clock || is_afternoon {
         hour = hour % 12 + if is_afternoon { 12 } else { 0 };
     }
     let date = match ordinal {
@@ -195,13 +196,13 @@ pub(super) fn parse(text: &str, parts: &[Part<'_>], is_date: bool) -> Result<Str
         None => NaiveDate::from_ymd_opt(year as i32, month, day),
     };
     let time = date.and_then(|date| date.and_hms_nano_opt(hour, minute, second, nanos));
-    let time = time.ok_or_else(|| wrong("there is no such day or time"))?;
+    let time = time.ok_or_else(|| mismatch("there is no such day or time"))?;
     let zone = zone.map_or(String::new(), |(sign, hours)| format!("{sign}{hours:02}:{zone_minutes:02}"));
     Ok(if is_date { time.date().to_string() } else { format!("{time:?}{zone}") })
 }
 
-/// Takes up to `width` digits, and counts them.
-fn digits(rest: &mut &str, width: usize) -> Option<(u32, u32)> {
+/// Consumes up to `width` digits, and returns their value and their count.
+fn take_digits(rest: &mut &str, width: usize) -> Option<(u32, u32)> {
     let (taken, after) = rest.split_at(rest.bytes().take(width).take_while(u8::is_ascii_digit).count());
     *rest = after;
     Some((taken.parse().ok()?, taken.len() as u32))
