@@ -18,7 +18,7 @@ use crate::{
     rights::Permissions,
     subject::{context_prefix, escaped},
     transport::Transport,
-    wire::{Definition, ListedSchema, Registered, SubjectVersion, Verdict},
+    wire::{Definition, ListedSchema, Registered, SubjectVersion, CompatibilityResponse},
 };
 
 const IN_FLIGHT_MAX: usize = 8;
@@ -268,16 +268,16 @@ impl Api {
             Some(_) => None,
             None => none_if_missing_or_unsupported(self.post(&all_versions_target, json!(definition)).await)?,
         };
-        let verdict: Verdict = match verdict {
+        let verdict: CompatibilityResponse = match verdict {
             Some(verdict) => verdict,
             None => self.post(&one_version_target, json!(definition)).await?,
         };
         Ok(match verdict {
-            Verdict { is_compatible: true, .. } => Vec::new(),
-            Verdict { messages, .. } if messages.is_empty() => {
+            CompatibilityResponse { is_compatible: true, .. } => Vec::new(),
+            CompatibilityResponse { messages, .. } if messages.is_empty() => {
                 vec!["the registry gives no reason".to_owned()]
             }
-            Verdict { messages, .. } => messages,
+            CompatibilityResponse { messages, .. } => messages,
         })
     }
 

@@ -85,15 +85,15 @@ impl Transport {
                 Error::Unavailable(format!("{self} does not respond as a schema registry does: {error}"))
             });
         }
-        let refusal = serde_json::from_slice::<ErrorBody>(body).ok();
-        let code = refusal.as_ref().map_or(status.into(), |refusal| refusal.error_code);
-        let responded = |more: &str| format!("{self} responded with status {status}: {more}");
-        let message = match (status, refusal) {
+        let error_body = serde_json::from_slice::<ErrorBody>(body).ok();
+        let code = error_body.as_ref().map_or(status.into(), |error_body| error_body.error_code);
+        let responded = |detail: &str| format!("{self} responded with status {status}: {detail}");
+        let message = match (status, error_body) {
             (401, _) => responded("it needs a valid login, as in https://USER:PASSWORD@HOST"),
             (300..=399, _) => responded("it redirects; name the final URL"),
-            (408 | 429 | 500.., Some(refusal)) => responded(&refusal.message),
+            (408 | 429 | 500.., Some(error_body)) => responded(&error_body.message),
             (408 | 429 | 500.., None) => responded("try again later"),
-            (_, Some(refusal)) if code != 404 => refusal.message,
+            (_, Some(error_body)) if code != 404 => error_body.message,
             _ => responded("check its URL"),
         };
         Err(match status {

@@ -78,7 +78,7 @@ pub struct Registered {
 
 /// The registry's response to a compatibility check.
 #[derive(Deserialize)]
-pub(crate) struct Verdict {
+pub(crate) struct CompatibilityResponse {
     pub(crate) is_compatible: bool,
     #[serde(default, deserialize_with = "or_default")]
     pub(crate) messages: Vec<String>,

@@ -20,13 +20,13 @@ mod tree;
 mod types;
 mod wire;
 
-use self::{print::Style, tidy::Tidier, types::Table};
+use self::{print::Style, tidy::Tidier, types::TypeTable};
 use crate::{InvalidSchema, Mismatch, Shape};
 
 pub(crate) struct AvroSchema {
     text: Box<str>,
     normalized: Box<str>,
-    table: Table,
+    table: TypeTable,
     /// The total size of the schema's text and the texts of its imports.
     closure_bytes: usize,
 }

@@ -1,4 +1,4 @@
-//! All that a schema refers to, directly or not, within the limits on their number and size.
+//! Computes the transitive closure of a schema's references, and enforces the limits on their number and total size.
 
 use std::collections::HashMap;
 
@@ -7,24 +7,24 @@ use crate::{
     limits::{CLOSURE_BYTES_MAX, IMPORTS_MAX},
 };
 
-/// A reference to a schema, as far as the closure needs it.
+/// The parts of a schema reference that are needed to compute the closure.
 pub(crate) trait Reference: Sized {
     fn name(&self) -> &str;
     fn text(&self) -> &str;
     fn references(&self) -> &[Self];
 }
 
-/// Each import is listed once, behind those that it refers to.
+/// All schemas that a schema refers to, directly or indirectly. Each is listed once, after the schemas that it refers to.
 #[derive(Default)]
 pub(crate) struct Closure<'a> {
-    /// Names and texts.
+    /// The name and text of each import.
     pub(crate) imports: Vec<(&'a str, &'a str)>,
-    /// For each import, the indexes of those that it refers to directly.
+    /// For each import, the indexes of the imports that it refers to directly.
     pub(crate) edges: Vec<Vec<usize>>,
-    /// The same for the schema itself.
+    /// The indexes of the imports that the root schema refers to directly.
     pub(crate) direct: Vec<usize>,
     bytes: usize,
-    /// The text of a schema that many refer to is found by its address, and not hashed for each of them.
+    /// Import indexes by name and text address, so that the text of a widely shared schema is not hashed once for each referrer.
     by_address: HashMap<(&'a str, *const str), usize>,
     by_text: HashMap<(&'a str, &'a str), usize>,
 }
@@ -51,7 +51,7 @@ impl<'a> Closure<'a> {
         if let Some(index) = self.by_address.get(&(name, text)) {
             return Ok(*index);
         }
-        // Also if the text is known: another version of it may refer to other schemas.
+        // Visit the references even if the text is already known, because another version with the same text may refer to other schemas.
         let edges = self.add_all(reference.references())?;
         let index = *self.by_text.entry((name, text)).or_insert_with(|| {
             self.bytes += text.len();

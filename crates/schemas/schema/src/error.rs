@@ -1,35 +1,35 @@
-//! Why a schema or a record is refused.
+//! The errors for an invalid schema, and for a record that does not match its schema.
 
 use std::fmt;
 
-/// A text is no schema, or exceeds a limit. The message names the place and the cause.
+/// A text is not a valid schema, or exceeds a limit. The message gives the location and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidSchema(pub String);
 
-/// A record does not fit its schema.
+/// A record does not match its schema.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct Mismatch {
-    /// The field, such as `items[2].price`; empty for the record as a whole.
+    /// The path of the field, such as `items[2].price`. It is empty if the error concerns the whole record.
     pub field: String,
-    /// What is wrong with it.
+    /// A description of the problem with the field.
     pub reason: String,
 }
 
 impl Mismatch {
-    /// A mismatch of the value at hand.
+    /// Creates a mismatch with an empty field path.
     pub fn new(why: impl Into<String>) -> Self {
         Self { field: String::new(), reason: why.into() }
     }
 
-    /// The same, seen from the record or map that has the value under `name`.
+    /// Prepends the record field or map key `name` to the path.
     #[must_use]
     pub fn in_field(self, name: &str) -> Self {
         let dot = if self.field.is_empty() || self.field.starts_with('[') { "" } else { "." };
         Self { field: format!("{name:.200}{dot}{}", self.field), ..self }
     }
 
-    /// The same, seen from the list that has the value at `index`.
+    /// Prepends the list index `index` to the path.
     #[must_use]
     pub fn in_item(self, index: usize) -> Self {
         self.in_field(&format!("[{index}]"))

@@ -1,7 +1,7 @@
-//! Confluent's wire format: how a record names its schema.
+//! Confluent's wire format, in which a record identifies its schema.
 //!
-//! The name is a byte 0 and an id of four bytes, or a byte 1 and a GUID. It is in a header of the record, or else in front of the payload.
-//! For Protobuf, the indexes of the message follow the name.
+//! The identifier is the byte 0 and a four-byte id, or the byte 1 and a GUID. It is either in a record header or at the start of the
+//! payload. For Protobuf, the message indexes follow the identifier.
 
 use std::{borrow::Cow, fmt, str::FromStr};
 
@@ -9,7 +9,7 @@ use prost::encoding::decode_varint;
 
 use crate::Mismatch;
 
-/// A record's key or its value.
+/// Selects a record's key or its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Side {
     /// The key.
@@ -19,7 +19,7 @@ pub enum Side {
 }
 
 impl Side {
-    /// `key` or `value`.
+    /// Returns `key` or `value`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Key => "key",
@@ -27,7 +27,7 @@ impl Side {
         }
     }
 
-    /// The header that may name this side's schema.
+    /// Returns the name of the record header that may carry the schema id for the key or value.
     pub fn header(self) -> &'static str {
         match self {
             Self::Key => "__key_schema_id",
@@ -35,13 +35,13 @@ impl Side {
         }
     }
 
-    /// The subject of this side of a topic, by Confluent's default strategy.
+    /// Returns the subject for a topic's keys or values under Confluent's default subject name strategy.
     pub fn subject(self, topic: &str) -> String {
         format!("{topic}-{}", self.name())
     }
 }
 
-/// A schema's globally unique id. Its text is that of a UUID.
+/// A schema's globally unique id. It is formatted like a UUID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Guid(pub [u8; 16]);
 
@@ -54,7 +54,7 @@ impl fmt::Display for Guid {
     }
 }
 
-/// A text is not a GUID.
+/// A text is not a valid GUID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a GUID has 32 hexadecimal digits, in groups of 8-4-4-4-12")]
 pub struct InvalidGuid;
@@ -72,12 +72,12 @@ impl FromStr for Guid {
     }
 }
 
-/// How a record names its schema.
+/// The identifier with which a record refers to its schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum SchemaId {
-    /// By the id in a context of one registry.
+    /// A numeric id, which is unique within one context of one registry.
     Id(i32),
-    /// By the GUID.
+    /// A globally unique id.
     Guid(Guid),
 }
 
@@ -90,30 +90,31 @@ impl fmt::Display for SchemaId {
     }
 }
 
-/// A key or value, taken apart.
+/// A record's key or value, split into its schema id and its payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Framed<'a> {
-    /// Its schema.
+    /// The id of the writer's schema.
     pub id: SchemaId,
-    /// What follows the id in the header, if the id is there.
+    /// The header bytes after the id (Protobuf's message indexes). `None` if the id is in the payload.
     indexes: Option<&'a [u8]>,
     payload: &'a [u8],
 }
 
 impl<'a> Framed<'a> {
-    /// Reads the schema's id from `header`, the value of the record's last [`Side::header`], or else from the payload.
+    /// Reads the schema id from `header`, which is the value of the record's last [`Side::header`], or from the payload if there is no
+    /// header.
     ///
     /// # Errors
-    /// If there is no id.
+    /// If there is no valid id.
     pub fn parse(payload: &'a [u8], header: Option<&'a [u8]>) -> Result<Self, Mismatch> {
-        let named = match header.unwrap_or(payload) {
+        let id_and_rest = match header.unwrap_or(payload) {
             [0, rest @ ..] => {
                 rest.split_first_chunk().map(|(id, rest)| (SchemaId::Id(i32::from_be_bytes(*id)), rest))
             }
             [1, rest @ ..] => rest.split_first_chunk().map(|(id, rest)| (SchemaId::Guid(Guid(*id)), rest)),
             _ => None,
         };
-        match (named, header) {
+        match (id_and_rest, header) {
             (Some((id, indexes)), Some(_)) => Ok(Self { id, indexes: Some(indexes), payload }),
             (Some((id, payload)), None) => Ok(Self { id, indexes: None, payload }),
             (None, Some(_)) => Err(Mismatch::new("its header for the schema has neither an id nor a GUID")),
@@ -121,7 +122,7 @@ impl<'a> Framed<'a> {
         }
     }
 
-    /// What [`crate::Schema`] reads: the encoded record, for Protobuf behind the indexes of its message.
+    /// Returns the bytes that [`crate::Schema`] validates and decodes: the encoded record, preceded for Protobuf by the message indexes.
     pub fn body(&self) -> Cow<'a, [u8]> {
         match self.indexes.unwrap_or_default() {
             [] => Cow::Borrowed(self.payload),
@@ -129,15 +130,15 @@ impl<'a> Framed<'a> {
         }
     }
 
-    /// Checks that a header has the id, the message's indexes if the schema `has_indexes`, and no more. Otherwise other readers see
-    /// another record than [`Self::body`].
+    /// Checks that the header, if there is one, contains exactly the id and, if `has_indexes` is set, the message indexes. Otherwise other
+    /// consumers would decode a different record from [`Self::body`].
     ///
     /// # Errors
-    /// If it has more or less.
+    /// If the header lacks the indexes, or has extra bytes.
     pub fn check_header(&self, has_indexes: bool) -> Result<(), Mismatch> {
         let Some(mut rest) = self.indexes else { return Ok(()) };
         if has_indexes {
-            // The count is a zigzag number.
+            // The number of indexes is a zigzag varint.
             let count = decode_varint(&mut rest).map(|bits| bits / 2);
             if !count.is_ok_and(|count| (0..count).all(|_| decode_varint(&mut rest).is_ok())) {
                 return Err(Mismatch::new("its header for the schema lacks the indexes of the message"));
@@ -150,7 +151,7 @@ impl<'a> Framed<'a> {
     }
 }
 
-/// A payload: the id, and what [`crate::Schema::encode`] gave.
+/// Builds a payload in Confluent's wire format from a schema id and the output of [`crate::Schema::encode`].
 pub fn frame(id: i32, body: &[u8]) -> Vec<u8> {
     [&[0][..], &id.to_be_bytes(), body].concat()
 }

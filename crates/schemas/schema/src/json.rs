@@ -1,7 +1,8 @@
-//! JSON Schema, drafts 4 to 2020-12. A schema that names none of them in `$schema` is of draft 7.
+//! JSON Schema, drafts 4 to 2020-12. A schema whose `$schema` names none of these drafts is treated as draft 7.
 //!
-//! Parsing reads the texts (`syntax`, `documents`), resolves each `$ref` (`subschemas`), and refuses what would cost too much (`guard`).
-//! Records are checked by the crate `jsonschema` (`validation`). Shapes and compatibility come from a smaller model (`model`).
+//! Parsing reads the texts (`syntax`, `documents`), resolves each `$ref` (`subschemas`), and rejects schemas that would be too expensive
+//! (`guard`). The `jsonschema` crate validates records (`validation`). Shapes and compatibility are computed from a simplified model
+//! (`model`).
 
 mod compatibility;
 mod constraints;
@@ -32,15 +33,15 @@ use subschemas::Subschemas;
 use syntax::Tree;
 use validation::Validator;
 
-pub(crate) struct Parsed {
+pub(crate) struct JsonSchema {
     text: String,
     title: Option<String>,
     model: Model,
     validator: Validator,
 }
 
-impl Parsed {
-    /// `imports` are all schemas that `root` refers to, directly or not.
+impl JsonSchema {
+    /// Parses the schema `root`. `imports` holds all schemas that it refers to, directly or indirectly.
     pub(crate) fn new(root: &Source, imports: &[Source], origin: Origin) -> Result<Self, InvalidSchema> {
         let documents = Documents::read(root, imports)?;
         let registry = documents.registry()?;
@@ -79,12 +80,13 @@ impl Parsed {
     }
 
     pub(crate) fn validate(&self, body: &[u8]) -> Result<(), Mismatch> {
-        self.validator.check(&record(body)?.1, body.len())
+        self.validator.check(&parse_record(body)?.1, body.len())
     }
 
-    /// JSON needs no schema to be read, and Confluent's serializers for Java don't validate by default: any well-formed record passes.
+    /// Returns the record as compact JSON. Any well-formed record is accepted, because JSON can be read without its schema, and Confluent's
+    /// Java serializers don't validate by default.
     pub(crate) fn decode(&self, body: &[u8]) -> Result<String, Mismatch> {
-        Ok(syntax::compact(record(body)?.0))
+        Ok(syntax::compact(parse_record(body)?.0))
     }
 
     pub(crate) fn encode(&self, json: &str) -> Result<Vec<u8>, Mismatch> {
@@ -101,8 +103,8 @@ impl Parsed {
     }
 }
 
-/// A record's text and value.
-fn record(body: &[u8]) -> Result<(&str, serde_json::Value), Mismatch> {
+/// Parses a record, and returns its text and its JSON value.
+fn parse_record(body: &[u8]) -> Result<(&str, serde_json::Value), Mismatch> {
     if body.len() > JSON_BYTES_MAX {
         return Err(Mismatch::new(format!("it has {} bytes, and the limit is {JSON_BYTES_MAX}", body.len())));
     }

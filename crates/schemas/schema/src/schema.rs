@@ -55,9 +55,9 @@ pub struct Import {
 }
 
 enum Parsed {
-    Avro(avro::Parsed),
+    Avro(avro::AvroSchema),
     Protobuf(Box<protobuf::Parsed>),
-    Json(json::Parsed),
+    Json(json::JsonSchema),
 }
 
 /// A schema with all that it refers to.
@@ -122,7 +122,7 @@ impl Schema {
         let closure = Closure::of(text, &imports)?;
         let text = text.trim_start_matches('\u{feff}');
         let parsed = match kind {
-            SchemaType::Avro => Parsed::Avro(avro::Parsed::new(text, &closure.imports)?),
+            SchemaType::Avro => Parsed::Avro(avro::AvroSchema::new(text, &closure.imports)?),
             SchemaType::Protobuf => {
                 // Of two versions of a file, the one that the schema itself refers to counts.
                 let mut files = closure.imports.clone();
@@ -133,7 +133,7 @@ impl Schema {
                 let sources = closure.imports.iter().zip(&closure.edges);
                 let sources: Vec<_> =
                     sources.map(|((name, text), imports)| Source { name, text, imports }).collect();
-                Parsed::Json(json::Parsed::new(
+                Parsed::Json(json::JsonSchema::new(
                     &Source { name: "", text, imports: &closure.direct },
                     &sources,
                     origin,

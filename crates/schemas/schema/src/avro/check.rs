@@ -3,7 +3,7 @@
 
 use super::{
     logical, time,
-    types::{Hollow, Kind, Logical, Record, Table, Type, TypeId},
+    types::{ZeroSizeValues, Kind, LogicalType, Record, TypeTable, Type, TypeId},
     wire::Cursor,
 };
 use crate::{Mismatch, limits::DEPTH_MAX};
@@ -12,27 +12,27 @@ use crate::{Mismatch, limits::DEPTH_MAX};
 const ZERO_SIZE_VALUES_MAX: u64 = 1 << 20;
 
 /// Checks that `body` is correctly encoded, and that the values of logical types are valid.
-pub(super) fn validate(table: &Table, body: &[u8]) -> Result<(), Mismatch> {
+pub(super) fn validate(table: &TypeTable, body: &[u8]) -> Result<(), Mismatch> {
     check_body(table, body, true)
 }
 
 /// Checks that `body` is correctly encoded, and ignores logical types.
-pub(super) fn check_encoding(table: &Table, body: &[u8]) -> Result<(), Mismatch> {
+pub(super) fn check_encoding(table: &TypeTable, body: &[u8]) -> Result<(), Mismatch> {
     check_body(table, body, false)
 }
 
 /// Advances `input` past one value of type `id`. The record must already be known to be well-formed.
-pub(super) fn skip(table: &Table, id: TypeId, input: &mut Cursor<'_>) -> Result<(), Mismatch> {
-    Checker { table, checks_logical: false, zero_size_values_left: u64::MAX }.value(id, input, 0)
+pub(super) fn skip(table: &TypeTable, id: TypeId, input: &mut Cursor<'_>) -> Result<(), Mismatch> {
+    Checker { table, checks_logical: false, zero_size_values_left: u64::MAX }.check_value(id, input, 0)
 }
 
-fn check_body(table: &Table, body: &[u8], checks_logical: bool) -> Result<(), Mismatch> {
+fn check_body(table: &TypeTable, body: &[u8], checks_logical: bool) -> Result<(), Mismatch> {
     let mut checker = Checker { table, checks_logical, zero_size_values_left: ZERO_SIZE_VALUES_MAX + body.len() as u64 };
-    if table.is_raw() {
+    if table.is_raw_bytes() {
         return checker.check_bytes(&table[table.root], body);
     }
     let mut input = Cursor(body);
-    checker.value(table.root, &mut input, 0)?;
+    checker.check_value(table.root, &mut input, 0)?;
     input.finish()
 }
 
@@ -46,13 +46,13 @@ fn too_deep() -> Mismatch {
 }
 
 struct Checker<'a> {
-    table: &'a Table,
+    table: &'a TypeTable,
     checks_logical: bool,
     zero_size_values_left: u64,
 }
 
 impl Checker<'_> {
-    fn value(&mut self, id: TypeId, input: &mut Cursor<'_>, depth: usize) -> Result<(), Mismatch> {
+    fn check_value(&mut self, id: TypeId, input: &mut Cursor<'_>, depth: usize) -> Result<(), Mismatch> {
         let table = self.table;
         let value_type = &table[id];
         match &value_type.kind {
@@ -65,11 +65,11 @@ impl Checker<'_> {
             Kind::Bytes => self.check_bytes(value_type, input.bytes()?),
             Kind::String => self.check_bytes(value_type, input.string()?.as_bytes()),
             Kind::Fixed(_, size) => self.check_bytes(value_type, input.take(*size)?),
-            Kind::Enum(enumeration) => input.choice(&enumeration.symbols.list, "symbol").map(drop),
+            Kind::Enum(enumeration) => input.select_by_index(&enumeration.symbols.list, "symbol").map(drop),
             Kind::Union(branches) => {
-                let branch = *input.choice(branches, "branch")?;
+                let branch = *input.select_by_index(branches, "branch")?;
                 let is_tagged = !table[branch].is_null() && table.is_tagged(branches);
-                self.value(branch, input, if is_tagged { nested_depth(depth)? } else { depth })
+                self.check_value(branch, input, if is_tagged { nested_depth(depth)? } else { depth })
             }
             Kind::Array(items) => self.check_blocks(*items, false, input, nested_depth(depth)?),
             Kind::Map(values) => self.check_blocks(*values, true, input, nested_depth(depth)?),
@@ -79,7 +79,7 @@ impl Checker<'_> {
 
     fn check_number(&self, value_type: &Type, number: i64) -> Result<(), Mismatch> {
         match value_type.logical {
-            Some(Logical::Time(unit)) if self.checks_logical => time::check_time(number, unit),
+            Some(LogicalType::Time(unit)) if self.checks_logical => time::check_time(number, unit),
             _ => Ok(()),
         }
     }
@@ -91,7 +91,7 @@ impl Checker<'_> {
         }
     }
 
-    fn count_zero_size(&mut self, zero_size: Hollow, count: u64, depth: usize) -> Result<(), Mismatch> {
+    fn count_zero_size(&mut self, zero_size: ZeroSizeValues, count: u64, depth: usize) -> Result<(), Mismatch> {
         self.zero_size_values_left =
             self.zero_size_values_left.checked_sub(zero_size.values.saturating_mul(count)).ok_or_else(|| {
                 Mismatch::new(format!(
@@ -102,12 +102,12 @@ impl Checker<'_> {
     }
 
     fn check_record(&mut self, record: &Record, input: &mut Cursor<'_>, depth: usize) -> Result<(), Mismatch> {
-        if let Some(zero_size) = record.hollow {
+        if let Some(zero_size) = record.zero_size_values {
             self.count_zero_size(zero_size, 1, depth)?;
         }
         let depth = nested_depth(depth)?;
-        for &position in &record.sized {
-            self.value(record.fields[position].of, input, depth)
+        for &position in &record.sized_fields {
+            self.check_value(record.fields[position].type_id, input, depth)
                 .map_err(|error| error.in_field(&record.field_names.list[position]))?;
         }
         Ok(())
@@ -121,21 +121,21 @@ impl Checker<'_> {
         depth: usize,
     ) -> Result<(), Mismatch> {
         let mut index = 0;
-        while let Some(block) = input.block()? {
-            if let Some(zero_size) = self.table[item_type].hollow().filter(|_| !has_keys) {
+        while let Some(block) = input.block_header()? {
+            if let Some(zero_size) = self.table[item_type].zero_size_values().filter(|_| !has_keys) {
                 self.count_zero_size(zero_size, block.count, depth)?;
             } else {
                 for _ in 0..block.count {
                     if has_keys {
                         let key = input.string()?;
-                        self.value(item_type, input, depth).map_err(|error| error.in_field(key))?;
+                        self.check_value(item_type, input, depth).map_err(|error| error.in_field(key))?;
                     } else {
-                        self.value(item_type, input, depth).map_err(|error| error.in_item(index))?;
+                        self.check_value(item_type, input, depth).map_err(|error| error.in_item(index))?;
                     }
                     index += 1;
                 }
             }
-            if block.rest_bytes.is_some_and(|rest_bytes| rest_bytes != input.0.len()) {
+            if block.remaining_bytes.is_some_and(|rest_bytes| rest_bytes != input.0.len()) {
                 return Err(Mismatch::new("a block has another size than it states"));
             }
         }

@@ -8,7 +8,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::{
     names::split,
-    types::{Enum, Kind, Record, Table, Type, TypeId},
+    types::{Enum, Kind, Record, TypeTable, Type, TypeId},
 };
 use crate::{Mismatch, limits::REASONS_MAX};
 
@@ -19,7 +19,7 @@ const LINKS_MAX: usize = 1 << 20;
 /// The maximum number of path steps in a reported incompatibility. A longer path is truncated at its start.
 const PATH_STEPS_MAX: usize = 50;
 
-pub(super) fn reasons(reader: &Table, writer: &Table) -> Vec<String> {
+pub(super) fn reasons(reader: &TypeTable, writer: &TypeTable) -> Vec<String> {
     let (pairs, pair_indexes, union_branches) = Default::default();
     let mut graph = PairGraph { reader, writer, pairs, pair_indexes, union_branches, steps: 0, links: 0 };
     graph.intern_pair(reader.root, writer.root);
@@ -46,7 +46,7 @@ enum PathStep<'a> {
 struct TypePair<'a> {
     reader: TypeId,
     writer: TypeId,
-    faults: Vec<Mismatch>,
+    mismatches: Vec<Mismatch>,
     children: Vec<(PathStep<'a>, usize)>,
     /// The indexes of the pairs that have this pair as a child.
     parents: Vec<usize>,
@@ -56,8 +56,8 @@ struct TypePair<'a> {
 }
 
 struct PairGraph<'a> {
-    reader: &'a Table,
-    writer: &'a Table,
+    reader: &'a TypeTable,
+    writer: &'a TypeTable,
     pairs: Vec<TypePair<'a>>,
     pair_indexes: HashMap<(TypeId, TypeId), usize>,
     /// For each union of the reader, its branches indexed by simple name and alias. Unnamed branches are under the empty string.
@@ -69,11 +69,11 @@ struct PairGraph<'a> {
 impl<'a> PairGraph<'a> {
     fn intern_pair(&mut self, reader: TypeId, writer: TypeId) -> usize {
         *self.pair_indexes.entry((reader, writer)).or_insert_with(|| {
-            let (faults, children, parents) = Default::default();
+            let (mismatches, children, parents) = Default::default();
             self.pairs.push(TypePair {
                 reader,
                 writer,
-                faults,
+                mismatches,
                 children,
                 parents,
                 tolerated_failures: 0,
@@ -91,7 +91,7 @@ impl<'a> PairGraph<'a> {
     }
 
     fn add_mismatch(&mut self, pair_index: usize, mismatch: Mismatch) {
-        self.pairs[pair_index].faults.push(mismatch);
+        self.pairs[pair_index].mismatches.push(mismatch);
         self.links += 1;
     }
 
@@ -129,7 +129,7 @@ impl<'a> PairGraph<'a> {
                 self.steps += branches.len();
                 for &branch in branches
                     .iter()
-                    .filter(|id| matches_in_java(&reader_table[**id], writer) || reader_table[**id].promotes(writer))
+                    .filter(|id| matches_in_java(&reader_table[**id], writer) || reader_table[**id].is_promotion_of(writer))
                 {
                     self.add_child(pair_index, PathStep::Branch, branch, writer_id);
                 }
@@ -155,7 +155,7 @@ impl<'a> PairGraph<'a> {
             (Kind::Fixed(_, size), Kind::Fixed(_, written)) if size != written => {
                 reason = Some(format!("the reader's {reader} has {size} bytes, and the writer's has {written}"));
             }
-            _ if reader.matches(writer) || reader.promotes(writer) => {}
+            _ if reader.matches(writer) || reader.is_promotion_of(writer) => {}
             _ => reason = Some(format!("the reader's {reader} can't read the writer's {writer}")),
         }
         if let Some(reason) = reason {
@@ -166,7 +166,7 @@ impl<'a> PairGraph<'a> {
     fn compare_fields(&mut self, pair_index: usize, reader: &'a Record, writer: &Record) {
         for (name, field) in reader.named_fields() {
             self.steps += 1 + field.aliases.len();
-            match writer.source(name, field) {
+            match writer.resolve_field(name, field) {
                 Ok(Some(_))
                     if field.aliases.iter().any(|alias| **alias == *name)
                         && writer.field_names.position(name).is_some() =>
@@ -175,7 +175,7 @@ impl<'a> PairGraph<'a> {
                         "the reader has the field's own name as an alias, which Java takes for two matches";
                     self.add_mismatch(pair_index, Mismatch::new(reason).in_field(name));
                 }
-                Ok(Some(source)) => self.add_child(pair_index, PathStep::Field(name), field.of, writer.fields[source].of),
+                Ok(Some(source)) => self.add_child(pair_index, PathStep::Field(name), field.type_id, writer.fields[source].type_id),
                 Ok(None) if field.default.is_some() => {}
                 Ok(None) => {
                     self.add_mismatch(
@@ -210,7 +210,7 @@ impl<'a> PairGraph<'a> {
 
     fn propagate_failures(&mut self) {
         let mut failed: Vec<_> =
-            (0..self.pairs.len()).filter(|pair_index| !self.pairs[*pair_index].faults.is_empty()).collect();
+            (0..self.pairs.len()).filter(|pair_index| !self.pairs[*pair_index].mismatches.is_empty()).collect();
         while let Some(pair_index) = failed.pop() {
             self.pairs[pair_index].has_failed = true;
             for parent in std::mem::take(&mut self.pairs[pair_index].parents) {
@@ -241,7 +241,7 @@ impl<'a> PairGraph<'a> {
                 continue;
             }
             reasons.extend(
-                pair.faults.iter().take(REASONS_MAX).map(|fault| format_with_path(fault.clone(), &visits, visit)),
+                pair.mismatches.iter().take(REASONS_MAX).map(|mismatch| format_with_path(mismatch.clone(), &visits, visit)),
             );
             for &(step, child) in pair.children.iter().filter(|(_, child)| self.pairs[*child].has_failed) {
                 queue.push_back(visits.len());
@@ -265,19 +265,19 @@ fn matches_in_java(reader: &Type, writer: &Type) -> bool {
     }
 }
 
-fn format_with_path(mut fault: Mismatch, visits: &[(usize, PathStep<'_>, usize)], mut visit: usize) -> String {
+fn format_with_path(mut mismatch: Mismatch, visits: &[(usize, PathStep<'_>, usize)], mut visit: usize) -> String {
     for _ in 0..PATH_STEPS_MAX {
         let (_, step, parent) = visits[visit];
-        fault = match step {
-            PathStep::Field(name) => fault.in_field(name),
-            PathStep::Items => fault.in_field("[]"),
-            PathStep::Branch => fault,
+        mismatch = match step {
+            PathStep::Field(name) => mismatch.in_field(name),
+            PathStep::Items => mismatch.in_field("[]"),
+            PathStep::Branch => mismatch,
         };
         visit = parent;
     }
-    match (visit, fault.field.is_empty()) {
-        (0, true) => format!("at the top level: {fault}"),
-        (0, false) => fault.to_string(),
-        _ => fault.in_field("…").to_string(),
+    match (visit, mismatch.field.is_empty()) {
+        (0, true) => format!("at the top level: {mismatch}"),
+        (0, false) => mismatch.to_string(),
+        _ => mismatch.in_field("…").to_string(),
     }
 }

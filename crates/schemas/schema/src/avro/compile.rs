@@ -11,11 +11,11 @@ use serde_json::{Value, json};
 use super::{
     logical, names,
     tree::Json,
-    types::{Enum, Field, Hollow, Kind, Name, Names, Record, Table, Type, TypeId},
+    types::{Enum, Field, ZeroSizeValues, Kind, TypeName, NameList, Record, TypeTable, Type, TypeId},
 };
 use crate::InvalidSchema;
 
-pub(super) fn compile(imports: &[Json], root_schema: &Json) -> Result<Table, InvalidSchema> {
+pub(super) fn compile(imports: &[Json], root_schema: &Json) -> Result<TypeTable, InvalidSchema> {
     names::accept_java_names();
     // The library can import only named types. Wrapping all schemas as fields of one record lets schemas of any type use each other's
     // names.
@@ -31,7 +31,7 @@ pub(super) fn compile(imports: &[Json], root_schema: &Json) -> Result<Table, Inv
         root = compiler.compile_type(&field.schema, json)?;
     }
     compiler.types.shrink_to_fit();
-    Ok(Table { types: compiler.types, root })
+    Ok(TypeTable { types: compiler.types, root })
 }
 
 fn strip_to_structure(json: &Json) -> Value {
@@ -99,7 +99,7 @@ impl Compiler {
             Schema::Fixed(fixed) => Kind::Fixed(Box::new(name(fixed.name.as_ref(), json)), fixed.size),
             Schema::Enum(parsed) => Kind::Enum(Box::new(Enum {
                 name: name(parsed.name.as_ref(), json),
-                symbols: Names::new(parsed.symbols.iter()),
+                symbols: NameList::new(parsed.symbols.iter()),
                 default: parsed.default.as_deref().map(Box::from),
             })),
             _ => return Err(unsupported_type(json)),
@@ -126,10 +126,10 @@ impl Compiler {
     fn compile_record(&mut self, parsed: &RecordSchema, json: &Json) -> Result<TypeId, InvalidSchema> {
         let mut record = Box::new(Record {
             name: name(parsed.name.as_ref(), json),
-            field_names: Names::default(),
+            field_names: NameList::default(),
             fields: Box::default(),
-            sized: Box::default(),
-            hollow: None,
+            sized_fields: Box::default(),
+            zero_size_values: None,
         });
         let as_type = |record| Type { kind: Kind::Record(record), logical: None };
         // Reserve the record's id before its fields are compiled, because they may refer to the record.
@@ -138,31 +138,31 @@ impl Compiler {
         } else {
             Some(self.intern(as_type(record.clone()))?)
         };
-        let (mut fields, mut sized, mut zero_size) = (Vec::new(), Vec::new(), Hollow { values: 0, depth: 1 });
+        let (mut fields, mut sized, mut zero_size) = (Vec::new(), Vec::new(), ZeroSizeValues { values: 0, depth: 1 });
         for (field, json) in parsed.fields.iter().zip(json.list("fields")) {
             let type_id = self.compile_type(&field.schema, json.get("type").ok_or_else(|| unsupported_type(json))?)?;
-            match self.types[type_id].hollow() {
-                Some(Hollow { values, depth }) => {
-                    zero_size = Hollow {
+            match self.types[type_id].zero_size_values() {
+                Some(ZeroSizeValues { values, depth }) => {
+                    zero_size = ZeroSizeValues {
                         values: zero_size.values.saturating_add(values),
                         depth: zero_size.depth.max(depth + 1),
                     };
                 }
                 None => sized.push(fields.len()),
             }
-            fields.push(Field { of: type_id, default: json.get("default").cloned(), aliases: aliases(json) });
+            fields.push(Field { type_id, default: json.get("default").cloned(), aliases: aliases(json) });
         }
         zero_size.values = zero_size.values.saturating_add(sized.is_empty().into());
-        record.field_names = Names::new(parsed.fields.iter().map(|field| &field.name));
-        (record.fields, record.sized, record.hollow) = (fields.into(), sized.into(), Some(zero_size));
+        record.field_names = NameList::new(parsed.fields.iter().map(|field| &field.name));
+        (record.fields, record.sized_fields, record.zero_size_values) = (fields.into(), sized.into(), Some(zero_size));
         let Some(id) = reserved else { return self.intern(as_type(record)) };
         self.types[id] = as_type(record);
         Ok(id)
     }
 }
 
-fn name(full: &str, json: &Json) -> Name {
-    Name { full: full.into(), aliases: aliases(json) }
+fn name(full: &str, json: &Json) -> TypeName {
+    TypeName { full: full.into(), aliases: aliases(json) }
 }
 
 fn aliases(json: &Json) -> Box<[Box<str>]> {

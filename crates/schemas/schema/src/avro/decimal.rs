@@ -39,7 +39,7 @@ impl Decimal {
     pub(super) fn from_bytes(bytes: &[u8], scale: i64) -> Result<Self, Mismatch> {
         let number = match trim_sign_extension(bytes) {
             bytes if bytes.len() > BYTES_MAX => return Err(too_many_digits()),
-            bytes => small(bytes)
+            bytes => to_i128(bytes)
                 .map_or_else(|| BigInt::from_signed_bytes_be(bytes).to_string(), |small| small.to_string()),
         };
         Ok(Self { scale, ..Self::parse(&number)? })

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::{
     check::{self, nested_depth},
     encode, logical,
-    types::{Enum, Field, Kind, Record, Table, Type, TypeId},
+    types::{Enum, Field, Kind, Record, TypeTable, Type, TypeId},
     wire::{self, Cursor},
 };
 use crate::{Mismatch, limits::JSON_BYTES_MAX};
@@ -15,28 +15,28 @@ use crate::{Mismatch, limits::JSON_BYTES_MAX};
 /// The maximum number of aliases and union branches that are compared while one record is resolved.
 const COMPARISONS_MAX: usize = 1 << 26;
 
-pub(super) fn decode(writer: &Table, reader: &Table, body: &[u8]) -> Result<String, Mismatch> {
+pub(super) fn decode(writer: &TypeTable, reader: &TypeTable, body: &[u8]) -> Result<String, Mismatch> {
     check::check_encoding(writer, body)?;
     let mut framed = Vec::new();
-    if writer.is_raw() {
+    if writer.is_raw_bytes() {
         wire::put_bytes(&mut framed, body);
     }
-    let mut input = Cursor(if writer.is_raw() { &framed } else { body });
+    let mut input = Cursor(if writer.is_raw_bytes() { &framed } else { body });
     let mut decoder =
         Decoder { writer, reader, out: Vec::with_capacity(body.len() * 2 + 64), comparisons: 0 };
-    decoder.value(writer.root, reader.root, &mut input, 0)?;
+    decoder.decode_value(writer.root, reader.root, &mut input, 0)?;
     String::from_utf8(decoder.out).map_err(|error| Mismatch::new(error.to_string()))
 }
 
 struct Decoder<'a> {
-    writer: &'a Table,
-    reader: &'a Table,
+    writer: &'a TypeTable,
+    reader: &'a TypeTable,
     out: Vec<u8>,
     comparisons: usize,
 }
 
 impl Decoder<'_> {
-    fn value(
+    fn decode_value(
         &mut self,
         mut from: TypeId,
         to: TypeId,
@@ -45,13 +45,13 @@ impl Decoder<'_> {
     ) -> Result<(), Mismatch> {
         let (writer, reader) = (self.writer, self.reader);
         if let Kind::Union(branches) = &writer[from].kind {
-            from = *input.choice(branches, "branch")?;
+            from = *input.select_by_index(branches, "branch")?;
         }
         match (&writer[from].kind, &reader[to].kind) {
             (_, Kind::Union(branches)) => self.decode_union(from, branches, input, depth),
             _ if !self.is_same(from, to)
                 && !reader[to].matches(&writer[from])
-                && !reader[to].promotes(&writer[from]) =>
+                && !reader[to].is_promotion_of(&writer[from]) =>
             {
                 Err(type_mismatch(&writer[from], &reader[to]))
             }
@@ -59,7 +59,7 @@ impl Decoder<'_> {
             (Kind::Array(from), Kind::Array(to)) => self.decode_blocks(*from, *to, false, input, nested_depth(depth)?),
             (Kind::Map(from), Kind::Map(to)) => self.decode_blocks(*from, *to, true, input, nested_depth(depth)?),
             (Kind::Enum(from), Kind::Enum(to)) => self.decode_symbol(from, to, input),
-            _ => self.scalar(&writer[from], &reader[to], input),
+            _ => self.decode_scalar(&writer[from], &reader[to], input),
         }?;
         if self.out.len() > JSON_BYTES_MAX {
             return Err(Mismatch::new(format!("the record has more than {JSON_BYTES_MAX} bytes as JSON")));
@@ -106,17 +106,17 @@ impl Decoder<'_> {
             self.comparisons += branches.len();
             find(&|branch| branch.label() == written.label() && branch.matches(written))
                 .or_else(|| find(&|branch| branch.matches(written)))
-                .or_else(|| find(&|branch| branch.promotes(written)))
+                .or_else(|| find(&|branch| branch.is_promotion_of(written)))
         };
         let to = to.ok_or_else(|| {
             Mismatch::new(format!("the reader's union has no branch for the writer's {written}"))
         })?;
         if written.is_null() || !reader.is_tagged(branches) {
-            return self.value(from, to, input, depth);
+            return self.decode_value(from, to, input, depth);
         }
         self.out.push(b'{');
         self.put_key(reader[to].label())?;
-        self.value(from, to, input, nested_depth(depth)?)?;
+        self.decode_value(from, to, input, nested_depth(depth)?)?;
         self.put_json("}")
     }
 
@@ -135,9 +135,9 @@ impl Decoder<'_> {
             self.out.extend((position > 0).then_some(b','));
             self.put_key(name)?;
             let result = if is_same {
-                self.value(field.of, field.of, input, depth)
+                self.decode_value(field.type_id, field.type_id, input, depth)
             } else {
-                self.field(from, (name, field), &mut starts, input, depth)
+                self.decode_field(from, (name, field), &mut starts, input, depth)
             };
             result.map_err(|error| error.in_field(name))?;
         }
@@ -147,7 +147,7 @@ impl Decoder<'_> {
         self.put_json("}")
     }
 
-    fn field<'b>(
+    fn decode_field<'b>(
         &mut self,
         from: &Record,
         (name, to): (&str, &Field),
@@ -156,15 +156,15 @@ impl Decoder<'_> {
         depth: usize,
     ) -> Result<(), Mismatch> {
         self.comparisons += to.aliases.len();
-        let Some(source) = from.source(name, to).map_err(|error| Mismatch::new(error.to_string()))? else {
+        let Some(source) = from.resolve_field(name, to).map_err(|error| Mismatch::new(error.to_string()))? else {
             return self.decode_default(to, depth);
         };
         if let Some(mut earlier_input) = starts.get(source).copied() {
-            return self.value(from.fields[source].of, to.of, &mut earlier_input, depth);
+            return self.decode_value(from.fields[source].type_id, to.type_id, &mut earlier_input, depth);
         }
         self.skip_to_field(from, source, starts, input)?;
         starts.push(*input);
-        self.value(from.fields[source].of, to.of, input, depth)
+        self.decode_value(from.fields[source].type_id, to.type_id, input, depth)
     }
 
     fn skip_to_field<'b>(
@@ -176,7 +176,7 @@ impl Decoder<'_> {
     ) -> Result<(), Mismatch> {
         for field in &from.fields[starts.len()..position] {
             starts.push(*input);
-            check::skip(self.writer, field.of, input)?;
+            check::skip(self.writer, field.type_id, input)?;
         }
         Ok(())
     }
@@ -185,10 +185,10 @@ impl Decoder<'_> {
         let Some(default) = &field.default else {
             return Err(Mismatch::new("the writer lacks the field, and the reader has no default for it"));
         };
-        let (encoded, steps) = encode::encode_default(self.reader, field.of, default)?;
+        let (encoded, steps) = encode::encode_default(self.reader, field.type_id, default)?;
         self.comparisons += steps;
         let writer = std::mem::replace(&mut self.writer, self.reader);
-        let result = self.value(field.of, field.of, &mut Cursor(&encoded), depth);
+        let result = self.decode_value(field.type_id, field.type_id, &mut Cursor(&encoded), depth);
         self.writer = writer;
         result
     }
@@ -203,15 +203,15 @@ impl Decoder<'_> {
     ) -> Result<(), Mismatch> {
         self.out.push(if has_keys { b'{' } else { b'[' });
         let mut index = 0;
-        while let Some(block) = input.block()? {
+        while let Some(block) = input.block_header()? {
             for _ in 0..block.count {
                 self.out.extend((index > 0).then_some(b','));
                 if has_keys {
                     let key = input.string()?;
                     self.put_key(key)?;
-                    self.value(from, to, input, depth).map_err(|error| error.in_field(key))?;
+                    self.decode_value(from, to, input, depth).map_err(|error| error.in_field(key))?;
                 } else {
-                    self.value(from, to, input, depth).map_err(|error| error.in_item(index))?;
+                    self.decode_value(from, to, input, depth).map_err(|error| error.in_item(index))?;
                 }
                 index += 1;
             }
@@ -220,7 +220,7 @@ impl Decoder<'_> {
     }
 
     fn decode_symbol(&mut self, from: &Enum, to: &Enum, input: &mut Cursor<'_>) -> Result<(), Mismatch> {
-        let symbol = input.choice(&from.symbols.list, "symbol")?;
+        let symbol = input.select_by_index(&from.symbols.list, "symbol")?;
         match to.symbols.position(symbol).map(|_| symbol).or(to.default.as_ref()) {
             Some(symbol) => self.put(symbol),
             None => Err(Mismatch::new(format!(
@@ -229,7 +229,7 @@ impl Decoder<'_> {
         }
     }
 
-    fn scalar(&mut self, from: &Type, to: &Type, input: &mut Cursor<'_>) -> Result<(), Mismatch> {
+    fn decode_scalar(&mut self, from: &Type, to: &Type, input: &mut Cursor<'_>) -> Result<(), Mismatch> {
         match (&from.kind, &to.kind) {
             (Kind::Null, _) => self.put_json("null"),
             (Kind::Boolean, _) => self.put(&input.boolean()?),

@@ -3,25 +3,25 @@
 
 use super::{
     tree::Json,
-    types::{Kind, Table, TypeId},
+    types::{Kind, TypeTable, TypeId},
 };
 use crate::InvalidSchema;
 
 /// The budget of validation steps for each byte of the schema. With unions of records, the same value is tried many times.
 const STEPS_PER_BYTE: usize = 64;
 
-pub(super) fn check(table: &Table, schema_bytes: usize) -> Result<(), InvalidSchema> {
+pub(super) fn check(table: &TypeTable, schema_bytes: usize) -> Result<(), InvalidSchema> {
     let mut checker = DefaultChecker { table, steps_left: schema_bytes * STEPS_PER_BYTE };
     for record_type in &table.types {
         let Kind::Record(record) = &record_type.kind else { continue };
         for (name, field) in record.named_fields() {
-            let Some(default) = field.default.as_ref().filter(|default| !checker.fits(field.of, default))
+            let Some(default) = field.default.as_ref().filter(|default| !checker.fits(field.type_id, default))
             else {
                 continue;
             };
             let reason = match checker.steps_left {
                 0 => "takes too many steps to check".to_owned(),
-                _ => format!("does not fit the type {}", table[field.of]),
+                _ => format!("does not fit the type {}", table[field.type_id]),
             };
             return Err(InvalidSchema(format!(
                 "field {name:.200} of {record_type}: the default, {}, {reason}",
@@ -33,7 +33,7 @@ pub(super) fn check(table: &Table, schema_bytes: usize) -> Result<(), InvalidSch
 }
 
 struct DefaultChecker<'a> {
-    table: &'a Table,
+    table: &'a TypeTable,
     steps_left: usize,
 }
 
@@ -65,8 +65,8 @@ impl DefaultChecker<'_> {
             }
             (Kind::Record(record), Json::Object(members)) => {
                 self.spend(record.fields.len() + members.len())
-                    && record.fields.iter().zip(record.arrange(members)).all(|(field, value)| match value {
-                        Some(value) => self.fits(field.of, value),
+                    && record.fields.iter().zip(record.values_by_field(members)).all(|(field, value)| match value {
+                        Some(value) => self.fits(field.type_id, value),
                         None => field.default.is_some(),
                     })
             }

@@ -9,7 +9,7 @@ use super::{
     logical::{self, expected},
     time,
     tree::{Dialect, Json},
-    types::{Kind, Logical, Record, Table, Type, TypeId},
+    types::{Kind, LogicalType, Record, TypeTable, Type, TypeId},
     wire::{Cursor, put_bytes, put_count, put_long},
 };
 use crate::{Mismatch, limits::JSON_BYTES_MAX};
@@ -19,20 +19,20 @@ use crate::{Mismatch, limits::JSON_BYTES_MAX};
 const STEPS_MAX: usize = 1 << 20;
 const STEPS_PER_BYTE: usize = 64;
 
-pub(super) fn encode(table: &Table, json: &str) -> Result<Vec<u8>, Mismatch> {
+pub(super) fn encode(table: &TypeTable, json: &str) -> Result<Vec<u8>, Mismatch> {
     if json.len() > JSON_BYTES_MAX {
         return Err(Mismatch::new(format!("the record has more than {JSON_BYTES_MAX} bytes as JSON")));
     }
     let value = Json::parse(json, Dialect::Strict).map_err(|error| Mismatch::new(error.to_string()))?;
     let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEPS_MAX + json.len() * STEPS_PER_BYTE };
-    encoder.value(table.root, &value, JsonForm::Input, 0)?;
-    if table.is_raw() { Ok(Cursor(&encoder.out).bytes()?.to_vec()) } else { Ok(encoder.out) }
+    encoder.encode_value(table.root, &value, JsonForm::Input, 0)?;
+    if table.is_raw_bytes() { Ok(Cursor(&encoder.out).bytes()?.to_vec()) } else { Ok(encoder.out) }
 }
 
 /// Encodes a field's default value. Returns the encoded bytes and the number of steps used.
-pub(super) fn encode_default(table: &Table, id: TypeId, default: &Json) -> Result<(Vec<u8>, usize), Mismatch> {
+pub(super) fn encode_default(table: &TypeTable, id: TypeId, default: &Json) -> Result<(Vec<u8>, usize), Mismatch> {
     let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEPS_MAX };
-    encoder.value(id, default, JsonForm::Default, 0).map_err(unusable_default)?;
+    encoder.encode_value(id, default, JsonForm::Default, 0).map_err(unusable_default)?;
     Ok((encoder.out, STEPS_MAX - encoder.steps_left))
 }
 
@@ -45,7 +45,7 @@ enum JsonForm {
 }
 
 struct Encoder<'a> {
-    table: &'a Table,
+    table: &'a TypeTable,
     out: Vec<u8>,
     steps_left: usize,
 }
@@ -64,7 +64,7 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn value(&mut self, id: TypeId, json: &Json, form: JsonForm, depth: usize) -> Result<(), Mismatch> {
+    fn encode_value(&mut self, id: TypeId, json: &Json, form: JsonForm, depth: usize) -> Result<(), Mismatch> {
         self.spend(if let Json::String(text) | Json::Number(text) = json { 1 + text.len() / 16 } else { 1 })?;
         let value_type = &self.table[id];
         match (&value_type.kind, json) {
@@ -76,7 +76,7 @@ impl Encoder<'_> {
                 let depth = nested_depth(depth)?;
                 put_count(&mut self.out, items.len());
                 for (index, item) in items.iter().enumerate() {
-                    self.value(*item_type, item, form, depth).map_err(|error| error.in_item(index))?;
+                    self.encode_value(*item_type, item, form, depth).map_err(|error| error.in_item(index))?;
                 }
                 self.out.extend((!items.is_empty()).then_some(0));
             }
@@ -86,7 +86,7 @@ impl Encoder<'_> {
                 for (key, value) in members {
                     self.spend(key.len() / 16)?;
                     put_bytes(&mut self.out, key.as_bytes());
-                    self.value(*entry_type, value, form, depth).map_err(|error| error.in_field(key))?;
+                    self.encode_value(*entry_type, value, form, depth).map_err(|error| error.in_field(key))?;
                 }
                 self.out.extend((!members.is_empty()).then_some(0));
             }
@@ -103,7 +103,7 @@ impl Encoder<'_> {
         depth: usize,
     ) -> Result<(), Mismatch> {
         self.spend(members.len() + record.fields.len() / 16)?;
-        let values = record.arrange(members);
+        let values = record.values_by_field(members);
         if form == JsonForm::Input
             && values.iter().flatten().count() < members.len()
             && let Some((name, _)) =
@@ -115,11 +115,11 @@ impl Encoder<'_> {
         }
         for ((name, field), value) in record.named_fields().zip(values) {
             let result = match (value, &field.default) {
-                (Some(value), _) => self.value(field.of, value, form, depth),
+                (Some(value), _) => self.encode_value(field.type_id, value, form, depth),
                 // An error mentions the default only once, at the outermost level.
-                (None, Some(default)) if form == JsonForm::Default => self.value(field.of, default, form, depth),
+                (None, Some(default)) if form == JsonForm::Default => self.encode_value(field.type_id, default, form, depth),
                 (None, Some(default)) => {
-                    self.value(field.of, default, JsonForm::Default, depth).map_err(unusable_default)
+                    self.encode_value(field.type_id, default, JsonForm::Default, depth).map_err(unusable_default)
                 }
                 (None, None) => Err(Mismatch::new("it is missing, and has no default")),
             };
@@ -138,7 +138,7 @@ impl Encoder<'_> {
     ) -> Result<(), Mismatch> {
         let start = self.out.len();
         put_count(&mut self.out, index);
-        self.value(id, json, form, depth).inspect_err(|_| self.out.truncate(start))
+        self.encode_value(id, json, form, depth).inspect_err(|_| self.out.truncate(start))
     }
 
     fn encode_union(&mut self, branches: &[TypeId], json: &Json, form: JsonForm, depth: usize) -> Result<(), Mismatch> {
@@ -213,7 +213,7 @@ fn encode_scalar(out: &mut Vec<u8>, value_type: &Type, json: &Json, form: JsonFo
     Ok(())
 }
 
-fn parse_integer(value_type: &Type, logical: Option<Logical>, json: &Json) -> Result<i64, Mismatch> {
+fn parse_integer(value_type: &Type, logical: Option<LogicalType>, json: &Json) -> Result<i64, Mismatch> {
     let number = match (json, logical) {
         (Json::Number(digits), _) => digits
             .parse()
@@ -225,7 +225,7 @@ fn parse_integer(value_type: &Type, logical: Option<Logical>, json: &Json) -> Re
     let number = number
         .filter(|number| value_type.kind == Kind::Long || i32::try_from(*number).is_ok())
         .ok_or_else(|| expected(value_type, json))?;
-    if let Some(Logical::Time(unit)) = logical {
+    if let Some(LogicalType::Time(unit)) = logical {
         time::check_time(number, unit)?;
     }
     Ok(number)
@@ -257,7 +257,7 @@ where
     if is_representable { Ok(number) } else { Err(Mismatch::new(format!("a {value_type} can't hold {text:.50}"))) }
 }
 
-fn parse_bytes(value_type: &Type, logical: Option<Logical>, json: &Json, form: JsonForm) -> Result<Vec<u8>, Mismatch> {
+fn parse_bytes(value_type: &Type, logical: Option<LogicalType>, json: &Json, form: JsonForm) -> Result<Vec<u8>, Mismatch> {
     match (logical, json, form) {
         (Some(logical), ..) => logical::bytes_from_json(json, &value_type.kind, logical),
         (_, Json::String(text), _) if value_type.kind == Kind::String => Ok(text.as_bytes().to_vec()),
@@ -273,7 +273,7 @@ fn parse_bytes(value_type: &Type, logical: Option<Logical>, json: &Json, form: J
     }
 }
 
-fn no_matching_branch(table: &Table, branches: &[TypeId], json: &Json) -> Mismatch {
+fn no_matching_branch(table: &TypeTable, branches: &[TypeId], json: &Json) -> Mismatch {
     let labels: Vec<_> = branches.iter().take(10).map(|id| table[*id].label()).collect();
     let more = if branches.len() > labels.len() { ", …" } else { "" };
     Mismatch::new(format!("{} fits no branch of the union [{}{more}]", json.brief(), labels.join(", ")))

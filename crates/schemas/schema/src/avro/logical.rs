@@ -7,7 +7,7 @@ use super::{
     decimal::{self, Decimal},
     time,
     tree::Json,
-    types::{Kind, Logical},
+    types::{Kind, LogicalType},
     wire::{self, Cursor},
 };
 use crate::{Guid, Mismatch, TimeUnit};
@@ -16,31 +16,31 @@ use crate::{Guid, Mismatch, TimeUnit};
 pub(super) const DURATION_PARTS: [&str; 3] = ["months", "days", "milliseconds"];
 
 /// Returns the logical type that `schema` declares, if it is valid for the base type.
-pub(super) fn from_schema(base: &Kind, schema: &Json) -> Option<Logical> {
+pub(super) fn from_schema(base: &Kind, schema: &Json) -> Option<LogicalType> {
     Some(match (schema.text("logicalType")?, base) {
         ("decimal", Kind::Bytes) => decimal_from_schema(schema, f64::INFINITY)?,
         ("decimal", Kind::Fixed(_, size)) => decimal_from_schema(schema, decimal::digit_capacity(*size))?,
-        ("big-decimal", Kind::Bytes) => Logical::BigDecimal,
-        ("uuid", Kind::String | Kind::Fixed(_, 16)) => Logical::Uuid,
-        ("date", Kind::Int) => Logical::Date,
-        ("time-millis", Kind::Int) => Logical::Time(TimeUnit::Millis),
-        ("time-micros", Kind::Long) => Logical::Time(TimeUnit::Micros),
-        ("timestamp-millis", Kind::Long) => Logical::Timestamp(TimeUnit::Millis),
-        ("timestamp-micros", Kind::Long) => Logical::Timestamp(TimeUnit::Micros),
-        ("timestamp-nanos", Kind::Long) => Logical::Timestamp(TimeUnit::Nanos),
-        ("local-timestamp-millis", Kind::Long) => Logical::LocalTimestamp(TimeUnit::Millis),
-        ("local-timestamp-micros", Kind::Long) => Logical::LocalTimestamp(TimeUnit::Micros),
-        ("local-timestamp-nanos", Kind::Long) => Logical::LocalTimestamp(TimeUnit::Nanos),
-        ("duration", Kind::Fixed(_, 12)) => Logical::Duration,
+        ("big-decimal", Kind::Bytes) => LogicalType::BigDecimal,
+        ("uuid", Kind::String | Kind::Fixed(_, 16)) => LogicalType::Uuid,
+        ("date", Kind::Int) => LogicalType::Date,
+        ("time-millis", Kind::Int) => LogicalType::Time(TimeUnit::Millis),
+        ("time-micros", Kind::Long) => LogicalType::Time(TimeUnit::Micros),
+        ("timestamp-millis", Kind::Long) => LogicalType::Timestamp(TimeUnit::Millis),
+        ("timestamp-micros", Kind::Long) => LogicalType::Timestamp(TimeUnit::Micros),
+        ("timestamp-nanos", Kind::Long) => LogicalType::Timestamp(TimeUnit::Nanos),
+        ("local-timestamp-millis", Kind::Long) => LogicalType::LocalTimestamp(TimeUnit::Millis),
+        ("local-timestamp-micros", Kind::Long) => LogicalType::LocalTimestamp(TimeUnit::Micros),
+        ("local-timestamp-nanos", Kind::Long) => LogicalType::LocalTimestamp(TimeUnit::Nanos),
+        ("duration", Kind::Fixed(_, 12)) => LogicalType::Duration,
         _ => return None,
     })
 }
 
-fn decimal_from_schema(schema: &Json, precision_max: f64) -> Option<Logical> {
+fn decimal_from_schema(schema: &Json, precision_max: f64) -> Option<LogicalType> {
     let precision = as_u32(schema.get("precision")?)?;
     let scale = schema.get("scale").map_or(Some(0), as_u32)?;
     (precision > 0 && f64::from(precision) <= precision_max && scale <= precision)
-        .then_some(Logical::Decimal { precision, scale })
+        .then_some(LogicalType::Decimal { precision, scale })
 }
 
 fn as_u32(json: &Json) -> Option<u32> {
@@ -49,8 +49,8 @@ fn as_u32(json: &Json) -> Option<u32> {
 
 /// Returns the logical type with which to interpret a written value. Java's compatibility check ignores logical types, so the reader may
 /// have a different unit or scale, which must not be applied to the writer's number.
-pub(super) fn effective_type(writer: Option<Logical>, reader: Logical) -> Result<Logical, Mismatch> {
-    use Logical::{BigDecimal, Decimal, LocalTimestamp, Timestamp};
+pub(super) fn effective_type(writer: Option<LogicalType>, reader: LogicalType) -> Result<LogicalType, Mismatch> {
+    use LogicalType::{BigDecimal, Decimal, LocalTimestamp, Timestamp};
     match (writer.unwrap_or(reader), reader) {
         (writer @ (Decimal { .. } | BigDecimal), Decimal { .. } | BigDecimal)
         | (writer @ (Timestamp(_) | LocalTimestamp(_)), Timestamp(_) | LocalTimestamp(_)) => Ok(writer),
@@ -60,35 +60,35 @@ pub(super) fn effective_type(writer: Option<Logical>, reader: Logical) -> Result
 }
 
 /// Converts an `int` or `long` with a logical type to JSON. `writer` is the result of [`effective_type`].
-pub(super) fn number_to_json(number: i64, writer: Logical, reader: Logical) -> Result<String, Mismatch> {
+pub(super) fn number_to_json(number: i64, writer: LogicalType, reader: LogicalType) -> Result<String, Mismatch> {
     let (
-        Logical::Time(from) | Logical::Timestamp(from) | Logical::LocalTimestamp(from),
-        Logical::Time(to) | Logical::Timestamp(to) | Logical::LocalTimestamp(to),
+        LogicalType::Time(from) | LogicalType::Timestamp(from) | LogicalType::LocalTimestamp(from),
+        LogicalType::Time(to) | LogicalType::Timestamp(to) | LogicalType::LocalTimestamp(to),
     ) = (writer, reader)
     else {
-        return Ok(format!("\"{}\"", time::date(number)));
+        return Ok(format!("\"{}\"", time::format_date(number)));
     };
     let nanos = time::to_nanos(number, from);
     if from != to {
         time::from_nanos(nanos, to)?;
     }
     Ok(match reader {
-        Logical::Time(_) => time::check_time(number, from).map(|()| format!("\"{}\"", time::time(nanos)))?,
-        Logical::Timestamp(_) => format!("\"{}Z\"", time::timestamp(nanos)),
-        _ => format!("\"{}\"", time::timestamp(nanos)),
+        LogicalType::Time(_) => time::check_time(number, from).map(|()| format!("\"{}\"", time::format_time(nanos)))?,
+        LogicalType::Timestamp(_) => format!("\"{}Z\"", time::format_timestamp(nanos)),
+        _ => format!("\"{}\"", time::format_timestamp(nanos)),
     })
 }
 
 /// Converts a `bytes` or `fixed` value with a logical type to JSON. `writer` is the result of [`effective_type`].
-pub(super) fn bytes_to_json(bytes: &[u8], writer: Logical, reader: Logical) -> Result<String, Mismatch> {
+pub(super) fn bytes_to_json(bytes: &[u8], writer: LogicalType, reader: LogicalType) -> Result<String, Mismatch> {
     let mut cursor = Cursor(bytes);
     let number = match writer {
-        Logical::Decimal { scale, .. } => Decimal::from_bytes(bytes, scale.into())?,
-        Logical::BigDecimal => {
+        LogicalType::Decimal { scale, .. } => Decimal::from_bytes(bytes, scale.into())?,
+        LogicalType::BigDecimal => {
             let (digits, scale) = split_big_decimal(bytes)?;
             Decimal::from_bytes(digits, scale.into())?
         }
-        Logical::Uuid => return Ok(format!("\"{}\"", Guid(cursor.array()?))),
+        LogicalType::Uuid => return Ok(format!("\"{}\"", Guid(cursor.array()?))),
         _ => {
             let mut members = Vec::new();
             for part in DURATION_PARTS {
@@ -99,7 +99,7 @@ pub(super) fn bytes_to_json(bytes: &[u8], writer: Logical, reader: Logical) -> R
         }
     };
     Ok(match reader {
-        Logical::Decimal { precision, scale } if reader != writer => {
+        LogicalType::Decimal { precision, scale } if reader != writer => {
             number.rescaled(scale)?.check_precision(precision)?.to_string()
         }
         _ => number.to_string(),
@@ -114,11 +114,11 @@ fn split_big_decimal(bytes: &[u8]) -> Result<(&[u8], i32), Mismatch> {
 }
 
 /// Checks that a `bytes`, `fixed` or `string` value is valid for its logical type.
-pub(super) fn check_bytes(bytes: &[u8], base: &Kind, logical: Logical) -> Result<(), Mismatch> {
+pub(super) fn check_bytes(bytes: &[u8], base: &Kind, logical: LogicalType) -> Result<(), Mismatch> {
     match (logical, base) {
-        (Logical::Decimal { precision, .. }, _) => decimal::check(bytes, precision),
-        (Logical::BigDecimal, _) => decimal::check(split_big_decimal(bytes)?.0, u32::MAX),
-        (Logical::Uuid, Kind::String) if !is_uuid(bytes) => Err(Mismatch::new("the string is no UUID")),
+        (LogicalType::Decimal { precision, .. }, _) => decimal::check(bytes, precision),
+        (LogicalType::BigDecimal, _) => decimal::check(split_big_decimal(bytes)?.0, u32::MAX),
+        (LogicalType::Uuid, Kind::String) if !is_uuid(bytes) => Err(Mismatch::new("the string is no UUID")),
         _ => Ok(()),
     }
 }
@@ -132,13 +132,13 @@ fn is_uuid(text: &[u8]) -> bool {
 }
 
 /// Parses a date, time or timestamp into the `int` or `long` that encodes it.
-pub(super) fn number_from_text(text: &str, logical: Logical) -> Result<i64, Mismatch> {
+pub(super) fn number_from_text(text: &str, logical: LogicalType) -> Result<i64, Mismatch> {
     let (nanos, unit, form) = match logical {
-        Logical::Time(unit) => (time::parse_time(text), unit, "a time such as 23:59:59.5"),
-        Logical::Timestamp(unit) => {
+        LogicalType::Time(unit) => (time::parse_time(text), unit, "a time such as 23:59:59.5"),
+        LogicalType::Timestamp(unit) => {
             (time::parse_timestamp(text, false), unit, "a timestamp such as 2026-01-31T23:59:59Z")
         }
-        Logical::LocalTimestamp(unit) => {
+        LogicalType::LocalTimestamp(unit) => {
             (time::parse_timestamp(text, true), unit, "a timestamp such as 2026-01-31T23:59:59")
         }
         _ => {
@@ -149,9 +149,9 @@ pub(super) fn number_from_text(text: &str, logical: Logical) -> Result<i64, Mism
 }
 
 /// Converts the JSON value of a logical type to the content of its `bytes`, `fixed` or `string` base type.
-pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: Logical) -> Result<Vec<u8>, Mismatch> {
+pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: LogicalType) -> Result<Vec<u8>, Mismatch> {
     match (logical, json) {
-        (Logical::Decimal { precision, scale }, Json::Number(digits)) => {
+        (LogicalType::Decimal { precision, scale }, Json::Number(digits)) => {
             let mut bytes = Decimal::parse(digits)?.rescaled(scale)?.check_precision(precision)?.to_bytes();
             if let Kind::Fixed(_, size) = base {
                 let sign = if matches!(bytes[..], [0x80..=0xff, ..]) { 0xff } else { 0 };
@@ -159,7 +159,7 @@ pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: Logical) -> Res
             }
             Ok(bytes)
         }
-        (Logical::BigDecimal, Json::Number(digits)) => {
+        (LogicalType::BigDecimal, Json::Number(digits)) => {
             let (number, mut bytes) = (Decimal::parse(digits)?, Vec::new());
             let scale =
                 i32::try_from(number.scale).map_err(|_| Mismatch::new("the exponent is out of range"))?;
@@ -167,12 +167,12 @@ pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: Logical) -> Res
             wire::put_long(&mut bytes, scale.into());
             Ok(bytes)
         }
-        (Logical::Uuid, Json::String(text)) if is_uuid(text.as_bytes()) => match base {
+        (LogicalType::Uuid, Json::String(text)) if is_uuid(text.as_bytes()) => match base {
             Kind::String => Ok(text.as_bytes().to_vec()),
             _ => Ok(text.parse::<Guid>().map_err(|error| Mismatch::new(error.to_string()))?.0.to_vec()),
         },
-        (Logical::Uuid, _) => Err(expected("a UUID", json)),
-        (Logical::Duration, _) => {
+        (LogicalType::Uuid, _) => Err(expected("a UUID", json)),
+        (LogicalType::Duration, _) => {
             let parts: Vec<_> = DURATION_PARTS.iter().filter_map(|part| as_u32(json.get(part)?)).collect();
             if parts.len() != DURATION_PARTS.len() || json.members().len() != parts.len() {
                 return Err(Mismatch::new(

@@ -1,4 +1,4 @@
-//! A tidy schema as compact text. A type that is defined twice is printed once, and then by its name.
+//! Prints a tidied schema (see `tidy`) as compact JSON. A type that is defined twice is printed in full once, and by its name after that.
 
 use std::collections::HashSet;
 
@@ -9,18 +9,19 @@ use super::{
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Style {
-    /// As Java prints it: names are relative to the enclosing namespace, and properties keep their order.
+    /// The form that Java prints: names are relative to the enclosing namespace, and properties keep their order.
     Java,
-    /// Full names, sorted properties and aliases, one spelling for each fraction, and only the name of a type that an import defines.
+    /// The normalized form: names are fully qualified, properties and aliases are sorted, each fractional number has one spelling, and a
+    /// type that an import defines is printed by name only.
     Normalized,
 }
 
-/// The members that come first in the normalized form, in their order.
-const LEADING: [&str; 8] = ["name", "type", "namespace", "fields", "symbols", "items", "values", "size"];
+/// The keys that come first in an object of the normalized form, in this order.
+const LEADING_KEYS: [&str; 8] = ["name", "type", "namespace", "fields", "symbols", "items", "values", "size"];
 
-/// `imported` has the names of the types that imports define.
+/// Prints `print_schema` in the given style. `imported` holds the names of the types that its imports define.
 pub(super) fn print(schema: &Json, imported: &HashSet<String>, style: Style) -> String {
-    Printer { imported, printed: HashSet::new(), style }.schema(schema, "").to_string()
+    Printer { imported, printed: HashSet::new(), style }.print_schema(schema, "").to_string()
 }
 
 struct Printer<'a> {
@@ -30,17 +31,17 @@ struct Printer<'a> {
 }
 
 impl<'a> Printer<'a> {
-    fn schema(&mut self, json: &'a Json, outer: &str) -> Json {
+    fn print_schema(&mut self, json: &'a Json, outer_namespace: &str) -> Json {
         match (json, json.text("name")) {
-            (Json::String(name), _) => self.reference(name, outer),
+            (Json::String(name), _) => self.print_reference(name, outer_namespace),
             (Json::Array(branches), _) => {
-                Json::Array(branches.iter().map(|each| self.schema(each, outer)).collect())
+                Json::Array(branches.iter().map(|each| self.print_schema(each, outer_namespace)).collect())
             }
             (_, Some(name)) if self.style == Style::Normalized && self.imported.contains(name) => {
-                self.reference(name, outer)
+                self.print_reference(name, outer_namespace)
             }
-            (_, Some(name)) if !self.printed.insert(name) => self.reference(name, outer),
-            (_, name) => self.definition(json, name, outer),
+            (_, Some(name)) if !self.printed.insert(name) => self.print_reference(name, outer_namespace),
+            (_, name) => self.print_definition(json, name, outer_namespace),
         }
     }
 
@@ -48,48 +49,48 @@ impl<'a> Printer<'a> {
         self.imported.contains(name) || self.printed.contains(name)
     }
 
-    fn reference(&self, name: &str, outer: &str) -> Json {
-        let (space, simple) = split(name);
-        let is_short = match space {
+    fn print_reference(&self, name: &str, outer_namespace: &str) -> Json {
+        let (namespace, simple) = split(name);
+        let is_short = match namespace {
             "" => {
-                outer.is_empty() || PRIMITIVES.contains(&name) || !self.is_known(&format!("{outer}.{simple}"))
+                outer_namespace.is_empty() || PRIMITIVES.contains(&name) || !self.is_known(&format!("{outer_namespace}.{simple}"))
             }
-            _ => self.style == Style::Java && space == outer && !PRIMITIVES.contains(&simple),
+            _ => self.style == Style::Java && namespace == outer_namespace && !PRIMITIVES.contains(&simple),
         };
         Json::from(if is_short { simple } else { name })
     }
 
-    fn definition(&mut self, json: &'a Json, name: Option<&str>, outer: &str) -> Json {
-        let (space, simple) = name.map_or((outer, ""), split);
+    fn print_definition(&mut self, json: &'a Json, name: Option<&str>, outer_namespace: &str) -> Json {
+        let (namespace, simple) = name.map_or((outer_namespace, ""), split);
         let mut members = Vec::new();
         for (key, value) in json.members() {
             let value = match key.as_str() {
-                "name" if self.style == Style::Java || space.is_empty() => {
+                "name" if self.style == Style::Java || namespace.is_empty() => {
                     members.push((key.clone(), simple.into()));
-                    members.extend((space != outer).then(|| ("namespace".to_owned(), space.into())));
+                    members.extend((namespace != outer_namespace).then(|| ("namespace".to_owned(), namespace.into())));
                     continue;
                 }
-                "items" | "values" => self.schema(value, space),
-                "fields" => Json::Array(value.items().iter().map(|field| self.field(field, space)).collect()),
-                _ => self.member(key, value),
+                "items" | "values" => self.print_schema(value, namespace),
+                "fields" => Json::Array(value.items().iter().map(|field| self.print_field(field, namespace)).collect()),
+                _ => self.print_member(key, value),
             };
             members.push((key.clone(), value));
         }
-        self.object(members)
+        self.print_object(members)
     }
 
-    fn field(&mut self, json: &'a Json, space: &str) -> Json {
+    fn print_field(&mut self, json: &'a Json, namespace: &str) -> Json {
         let mut members = Vec::new();
         for (key, value) in json.members() {
             members.push((
                 key.clone(),
-                if key == "type" { self.schema(value, space) } else { self.member(key, value) },
+                if key == "type" { self.print_schema(value, namespace) } else { self.print_member(key, value) },
             ));
         }
-        self.object(members)
+        self.print_object(members)
     }
 
-    fn member(&self, key: &str, value: &Json) -> Json {
+    fn print_member(&self, key: &str, value: &Json) -> Json {
         let mut value = value.clone();
         match (self.style, &mut value) {
             (Style::Java, _) => {}
@@ -101,16 +102,17 @@ impl<'a> Printer<'a> {
         value
     }
 
-    fn object(&self, mut members: Vec<(String, Json)>) -> Json {
+    fn print_object(&self, mut members: Vec<(String, Json)>) -> Json {
         if self.style == Style::Normalized {
-            let rank = |key: &str| LEADING.iter().position(|each| *each == key).unwrap_or(LEADING.len());
+            let rank = |key: &str| LEADING_KEYS.iter().position(|each| *each == key).unwrap_or(LEADING_KEYS.len());
             members.sort_by(|(a, _), (b, _)| (rank(a), a).cmp(&(rank(b), b)));
         }
         Json::Object(members)
     }
 }
 
-/// Clients read a fraction as a double, and print it in their own way.
+/// Sorts object keys, and rewrites fractional numbers in one spelling, because clients parse them as doubles and each prints them
+/// differently.
 fn normalize(json: &mut Json) {
     match json {
         Json::Number(digits) if digits.contains(['.', 'e', 'E']) => {

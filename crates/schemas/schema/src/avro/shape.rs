@@ -1,31 +1,32 @@
-//! A schema's [`Shape`]. A shape is a tree, so a shared type is repeated in it: past a budget, what remains is [`Shape::Json`].
+//! Computes the [`Shape`] of an Avro schema. A shape is a tree, so a shared type is repeated at each use. Once a memory budget is
+//! exhausted, the remaining nested types become [`Shape::Json`].
 
 use super::{
     logical::DURATION_PARTS,
-    types::{Kind, Logical, Table, TypeId},
+    types::{Kind, LogicalType, TypeTable, TypeId},
 };
 use crate::{Field, Shape, limits::DEPTH_MAX};
 
-/// About the memory that a shape may take.
+/// The approximate memory budget of one shape.
 const SHAPE_BYTES_MAX: usize = 4 << 20;
 
-pub(super) fn shape(table: &Table) -> Shape {
-    Shaper { table, open: Vec::new(), bytes: 0 }.shape(table.root)
+pub(super) fn shape(table: &TypeTable) -> Shape {
+    ShapeBuilder { table, enclosing: Vec::new(), bytes: 0 }.shape(table.root)
 }
 
-struct Shaper<'a> {
-    table: &'a Table,
-    /// The types that enclose the one at hand.
-    open: Vec<TypeId>,
+struct ShapeBuilder<'a> {
+    table: &'a TypeTable,
+    /// The types that enclose the current one, outermost first.
+    enclosing: Vec<TypeId>,
     bytes: usize,
 }
 
-impl<'a> Shaper<'a> {
+impl<'a> ShapeBuilder<'a> {
     fn shape(&mut self, id: TypeId) -> Shape {
         let table = self.table;
         self.bytes += size_of::<Field>();
         if let Some(logical) = table[id].logical {
-            return of_logical(logical);
+            return logical_shape(logical);
         }
         match &table[id].kind {
             Kind::Null => Shape::Null,
@@ -40,14 +41,14 @@ impl<'a> Shaper<'a> {
                 .iter()
                 .find(|branch| !table[**branch].is_null())
                 .map_or(Shape::Null, |branch| self.shape(*branch)),
-            Kind::Record(_) if self.open.contains(&id) => Shape::Json,
-            _ if self.open.len() >= DEPTH_MAX || self.bytes > SHAPE_BYTES_MAX => Shape::Json,
-            Kind::Array(items) => Shape::List(Box::new(self.inside(id, *items))),
-            Kind::Map(values) => Shape::Map(Box::new(self.inside(id, *values))),
+            Kind::Record(_) if self.enclosing.contains(&id) => Shape::Json,
+            _ if self.enclosing.len() >= DEPTH_MAX || self.bytes > SHAPE_BYTES_MAX => Shape::Json,
+            Kind::Array(items) => Shape::List(Box::new(self.nested_shape(id, *items))),
+            Kind::Map(values) => Shape::Map(Box::new(self.nested_shape(id, *values))),
             Kind::Record(record) => {
-                self.record(id, record.named_fields().map(|(name, field)| (name, field.of)))
+                self.record_shape(id, record.named_fields().map(|(name, field)| (name, field.type_id)))
             }
-            Kind::Union(branches) => self.record(
+            Kind::Union(branches) => self.record_shape(
                 id,
                 branches
                     .iter()
@@ -57,34 +58,34 @@ impl<'a> Shaper<'a> {
         }
     }
 
-    fn inside(&mut self, outer: TypeId, id: TypeId) -> Shape {
-        self.open.push(outer);
+    fn nested_shape(&mut self, outer: TypeId, id: TypeId) -> Shape {
+        self.enclosing.push(outer);
         let shape = self.shape(id);
-        self.open.pop();
+        self.enclosing.pop();
         shape
     }
 
-    fn record(&mut self, outer: TypeId, members: impl Iterator<Item = (&'a str, TypeId)>) -> Shape {
+    fn record_shape(&mut self, outer: TypeId, members: impl Iterator<Item = (&'a str, TypeId)>) -> Shape {
         let mut fields = Vec::new();
         for (name, id) in members {
             self.bytes += name.len();
-            fields.push(Field { name: name.to_owned(), shape: self.inside(outer, id) });
+            fields.push(Field { name: name.to_owned(), shape: self.nested_shape(outer, id) });
         }
         Shape::Record(fields)
     }
 }
 
-fn of_logical(logical: Logical) -> Shape {
+fn logical_shape(logical: LogicalType) -> Shape {
     match logical {
-        Logical::Decimal { precision, scale } => Shape::Decimal { precision, scale },
-        // Each value has a scale of its own.
-        Logical::BigDecimal => Shape::Json,
-        Logical::Uuid => Shape::Text,
-        Logical::Date => Shape::Date,
-        Logical::Time(unit) => Shape::Time(unit),
-        Logical::Timestamp(unit) => Shape::Timestamp(unit),
-        Logical::LocalTimestamp(unit) => Shape::LocalTimestamp(unit),
-        Logical::Duration => Shape::Record(
+        LogicalType::Decimal { precision, scale } => Shape::Decimal { precision, scale },
+        // Each `big-decimal` value has its own scale, so no fixed decimal shape fits.
+        LogicalType::BigDecimal => Shape::Json,
+        LogicalType::Uuid => Shape::Text,
+        LogicalType::Date => Shape::Date,
+        LogicalType::Time(unit) => Shape::Time(unit),
+        LogicalType::Timestamp(unit) => Shape::Timestamp(unit),
+        LogicalType::LocalTimestamp(unit) => Shape::LocalTimestamp(unit),
+        LogicalType::Duration => Shape::Record(
             DURATION_PARTS.map(|name| Field { name: name.to_owned(), shape: Shape::UInt32 }).into(),
         ),
     }

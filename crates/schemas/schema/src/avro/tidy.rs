@@ -1,7 +1,9 @@
-//! Brings a schema's JSON into one form: the members that Java keeps, in the order in which it prints them, with every name resolved.
+//! Rewrites a schema's JSON in a uniform "tidied" form: only the members that Java retains, in the order in which Java prints them, with
+//! every name resolved.
 //!
-//! In that form a type's name and each reference to it is `namespace.name`, also if the namespace is empty, and there is no member `namespace`.
-//! An alias has a dot only if it is in another namespace than its type. A primitive without properties is a string.
+//! In that form, a type's name and every reference to it are written as `namespace.name`, even if the namespace is empty, and there is no
+//! `namespace` member. An alias contains a dot only if its namespace differs from its type's. A primitive without properties is a plain
+//! string.
 
 use std::collections::HashSet;
 
@@ -11,14 +13,14 @@ use super::{
 };
 use crate::Mismatch;
 
-/// Members that are no custom properties. Java drops them where they mean nothing, so its clients look the schema up without them.
-const RESERVED: [&str; 10] =
+/// The keys that are not custom properties. Java drops them where they have no meaning, so Java clients look a schema up without them.
+const RESERVED_KEYS: [&str; 10] =
     ["type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"];
-const RESERVED_IN_FIELDS: [&str; 6] = ["name", "type", "doc", "default", "order", "aliases"];
+const RESERVED_FIELD_KEYS: [&str; 6] = ["name", "type", "doc", "default", "order", "aliases"];
 
 type Members = Vec<(String, Json)>;
 
-/// Tidies schemas that may refer to the types of earlier ones.
+/// Converts schemas to the tidied form, one after another. Each schema may refer to the types that earlier ones define.
 #[derive(Default)]
 pub(super) struct Tidier {
     defined: HashSet<String>,
@@ -26,7 +28,7 @@ pub(super) struct Tidier {
 
 impl Tidier {
     pub(super) fn tidy(&mut self, text: &str) -> Result<Json, Mismatch> {
-        self.schema(
+        self.tidy_schema(
             &Json::parse(text, Dialect::Schema).map_err(|error| Mismatch::new(error.to_string()))?,
             "",
         )
@@ -36,20 +38,20 @@ impl Tidier {
         &self.defined
     }
 
-    fn schema(&mut self, json: &Json, space: &str) -> Result<Json, Mismatch> {
+    fn tidy_schema(&mut self, json: &Json, namespace: &str) -> Result<Json, Mismatch> {
         match json {
-            Json::String(name) => self.reference(name, space),
-            Json::Array(branches) => self.union(branches, space),
-            Json::Object(_) => self.object(json, space),
+            Json::String(name) => self.resolve_reference(name, namespace),
+            Json::Array(branches) => self.tidy_union(branches, namespace),
+            Json::Object(_) => self.tidy_object(json, namespace),
             other => Err(Mismatch::new(format!("{} is no type", other.brief()))),
         }
     }
 
-    fn reference(&self, name: &str, space: &str) -> Result<Json, Mismatch> {
+    fn resolve_reference(&self, name: &str, namespace: &str) -> Result<Json, Mismatch> {
         if PRIMITIVES.contains(&name) {
             return Ok(name.into());
         }
-        let known = [qualified(name, space), qualified(name, "")]
+        let known = [qualified(name, namespace), qualified(name, "")]
             .into_iter()
             .find(|full| self.defined.contains(full));
         known.map(Json::String).ok_or_else(|| {
@@ -59,10 +61,10 @@ impl Tidier {
         })
     }
 
-    fn union(&mut self, branches: &[Json], space: &str) -> Result<Json, Mismatch> {
+    fn tidy_union(&mut self, branches: &[Json], namespace: &str) -> Result<Json, Mismatch> {
         let (mut tidy, mut labels) = (Vec::new(), HashSet::new());
         for branch in branches {
-            let branch = self.schema(branch, space)?;
+            let branch = self.tidy_schema(branch, namespace)?;
             let Some(label) = branch.as_str().or(branch.text("name")).or(branch.text("type")) else {
                 return Err(Mismatch::new("a union has a union as a branch"));
             };
@@ -74,31 +76,31 @@ impl Tidier {
         Ok(Json::Array(tidy))
     }
 
-    fn object(&mut self, json: &Json, space: &str) -> Result<Json, Mismatch> {
+    fn tidy_object(&mut self, json: &Json, namespace: &str) -> Result<Json, Mismatch> {
         let kind = required_text(json, "type", "a type")?;
         let mut members = vec![member("type", kind.into())];
         match kind {
-            "record" | "error" | "enum" | "fixed" => return self.named(json, kind, space),
+            "record" | "error" | "enum" | "fixed" => return self.tidy_named_type(json, kind, namespace),
             "array" | "map" => {
                 let key = if kind == "array" { "items" } else { "values" };
-                members.push(member(key, self.schema(required(json, key, kind)?, space)?));
+                members.push(member(key, self.tidy_schema(required(json, key, kind)?, namespace)?));
             }
             _ if PRIMITIVES.contains(&kind) => {}
-            _ => return self.reference(kind, space),
+            _ => return self.resolve_reference(kind, namespace),
         }
-        members.extend(properties(json, &RESERVED));
+        members.extend(properties(json, &RESERVED_KEYS));
         Ok(if members.len() == 1 { kind.into() } else { Json::Object(members) })
     }
 
-    fn named(&mut self, json: &Json, kind: &str, space: &str) -> Result<Json, Mismatch> {
-        let full = qualified(required_text(json, "name", kind)?, json.text("namespace").unwrap_or(space));
-        let (space, simple) = split(&full);
+    fn tidy_named_type(&mut self, json: &Json, kind: &str, namespace: &str) -> Result<Json, Mismatch> {
+        let full = qualified(required_text(json, "name", kind)?, json.text("namespace").unwrap_or(namespace));
+        let (namespace, simple) = split(&full);
         if full.len() > NAME_BYTES_MAX {
             return Err(Mismatch::new(format!(
                 "the full name of {simple:.50} has more than {NAME_BYTES_MAX} bytes"
             )));
         }
-        if space.is_empty() && PRIMITIVES.contains(&simple) {
+        if namespace.is_empty() && PRIMITIVES.contains(&simple) {
             return Err(Mismatch::new(format!("the name {simple} belongs to a primitive type")));
         }
         self.defined.insert(full.clone());
@@ -116,30 +118,30 @@ impl Tidier {
                 let mut fields = Vec::new();
                 for field in required_list(json, "fields", &owner)? {
                     let name = required_text(field, "name", "a field")?;
-                    fields.push(self.field(field, name, space).map_err(|why| why.in_field(name))?);
+                    fields.push(self.tidy_field(field, name, namespace).map_err(|error| error.in_field(name))?);
                 }
                 members.push(member("fields", Json::Array(fields)));
             }
         }
-        members.extend(properties(json, &RESERVED).filter(|(key, _)| kind != "enum" || key != "default"));
-        members.extend(aliases(json, Some(space))?);
+        members.extend(properties(json, &RESERVED_KEYS).filter(|(key, _)| kind != "enum" || key != "default"));
+        members.extend(aliases(json, Some(namespace))?);
         Ok(Json::Object(members))
     }
 
-    fn field(&mut self, json: &Json, name: &str, space: &str) -> Result<Json, Mismatch> {
-        let schema = self.schema(required(json, "type", "it")?, space)?;
+    fn tidy_field(&mut self, json: &Json, name: &str, namespace: &str) -> Result<Json, Mismatch> {
+        let schema = self.tidy_schema(required(json, "type", "it")?, namespace)?;
         let mut members: Members = vec![member("name", name.into()), member("type", schema)];
         members.extend(doc(json));
         members.extend(json.get("default").map(|default| member("default", default.clone())));
         members.extend(order(json)?);
         members.extend(aliases(json, None)?);
-        members.extend(properties(json, &RESERVED_IN_FIELDS));
+        members.extend(properties(json, &RESERVED_FIELD_KEYS));
         Ok(Json::Object(members))
     }
 }
 
-fn qualified(name: &str, space: &str) -> String {
-    if name.contains('.') { name.to_owned() } else { format!("{space}.{name}") }
+fn qualified(name: &str, namespace: &str) -> String {
+    if name.contains('.') { name.to_owned() } else { format!("{namespace}.{name}") }
 }
 
 fn member(key: &str, value: Json) -> (String, Json) {
@@ -195,16 +197,16 @@ fn order(json: &Json) -> Result<Option<(String, Json)>, Mismatch> {
     }
 }
 
-/// The aliases of a type in `space`, or of a field.
-fn aliases(json: &Json, space: Option<&str>) -> Result<Option<(String, Json)>, Mismatch> {
+/// Returns the tidied `aliases` member of a type in `namespace`, or of a field if `namespace` is `None`.
+fn aliases(json: &Json, namespace: Option<&str>) -> Result<Option<(String, Json)>, Mismatch> {
     if json.get("aliases").is_none() {
         return Ok(None);
     }
     let (mut tidy, mut seen) = (Vec::new(), HashSet::new());
     for alias in required_list(json, "aliases", required_text(json, "name", "it")?)? {
         let alias = alias.as_str().ok_or_else(|| Mismatch::new(format!("{} is no alias", alias.brief())))?;
-        let (alias_space, simple) = split(alias);
-        let alias = if space == Some(alias_space) { simple } else { alias };
+        let (alias_namespace, simple) = split(alias);
+        let alias = if namespace == Some(alias_namespace) { simple } else { alias };
         if seen.insert(alias) {
             tidy.push(alias.into());
         }

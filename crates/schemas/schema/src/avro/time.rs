@@ -1,4 +1,5 @@
-//! Dates, times and timestamps as text. Every `long` has a text: a year before 0 or after 9999 has a sign, as in ISO 8601.
+//! Formats and parses dates, times and timestamps. Every `long` can be formatted: a year before 0 or after 9999 gets a sign, as in ISO
+//! 8601.
 
 use chrono::{DateTime, Datelike, NaiveDate, NaiveDateTime, NaiveTime, Timelike};
 
@@ -6,7 +7,7 @@ use crate::{Mismatch, TimeUnit};
 
 const SECOND_NANOS: i128 = 1_000_000_000;
 const DAY_NANOS: i128 = 86_400 * SECOND_NANOS;
-/// The calendar repeats after 400 years, which brings any date into the range of `chrono`.
+/// The days in 400 years, after which the Gregorian calendar repeats. Shifting by whole cycles brings any date into the range of `chrono`.
 const CYCLE_DAYS: i64 = 146_097;
 
 pub(super) fn to_nanos(count: i64, unit: TimeUnit) -> i128 {
@@ -32,7 +33,7 @@ pub(super) fn from_nanos(nanos: i128, unit: TimeUnit) -> Result<i64, Mismatch> {
         .map_err(|_| Mismatch::new(format!("the time is out of range for {name}")))
 }
 
-/// The end of the day counts: PostgreSQL has the time 24:00:00, and Kafka Connect passes it on.
+/// Checks that `count` is a valid time of day. 24:00:00 is valid, because PostgreSQL has that time and Kafka Connect passes it on.
 pub(super) fn check_time(count: i64, unit: TimeUnit) -> Result<(), Mismatch> {
     if (0..=DAY_NANOS).contains(&to_nanos(count, unit)) {
         return Ok(());
@@ -40,7 +41,7 @@ pub(super) fn check_time(count: i64, unit: TimeUnit) -> Result<(), Mismatch> {
     Err(Mismatch::new(format!("{count} is out of range for a time of day")))
 }
 
-pub(super) fn date(days: i64) -> String {
+pub(super) fn format_date(days: i64) -> String {
     let date = NaiveDate::from_epoch_days(days.rem_euclid(CYCLE_DAYS) as i32).unwrap_or_default();
     match (i64::from(date.year()) + 400 * days.div_euclid(CYCLE_DAYS), date.month(), date.day()) {
         (year @ 0..=9999, month, day) => format!("{year:04}-{month:02}-{day:02}"),
@@ -48,7 +49,7 @@ pub(super) fn date(days: i64) -> String {
     }
 }
 
-pub(super) fn time(nanos: i128) -> String {
+pub(super) fn format_time(nanos: i128) -> String {
     let (seconds, fraction) = ((nanos / SECOND_NANOS) as u32, (nanos % SECOND_NANOS) as u32);
     let mut text =
         format!("{:02}:{:02}:{:02}.{fraction:09}", seconds / 3600, seconds / 60 % 60, seconds % 60);
@@ -56,18 +57,18 @@ pub(super) fn time(nanos: i128) -> String {
     text
 }
 
-/// Without a time zone.
-pub(super) fn timestamp(nanos: i128) -> String {
-    format!("{}T{}", date(nanos.div_euclid(DAY_NANOS) as i64), time(nanos.rem_euclid(DAY_NANOS)))
+/// Formats nanoseconds since the Unix epoch as a timestamp without a time zone.
+pub(super) fn format_timestamp(nanos: i128) -> String {
+    format!("{}T{}", format_date(nanos.div_euclid(DAY_NANOS) as i64), format_time(nanos.rem_euclid(DAY_NANOS)))
 }
 
-/// Days since 1970.
+/// Parses a date into days since the Unix epoch.
 pub(super) fn parse_date(text: &str) -> Option<i64> {
-    let (text, days) = into_cycle(text)?;
+    let (text, days) = shift_into_cycle(text)?;
     Some(i64::from(NaiveDate::parse_from_str(&text, "%Y-%m-%d").ok()?.to_epoch_days()) + days)
 }
 
-/// Nanoseconds since midnight.
+/// Parses a time of day into nanoseconds since midnight.
 pub(super) fn parse_time(text: &str) -> Option<i128> {
     if text == "24:00:00" {
         return Some(DAY_NANOS);
@@ -75,9 +76,9 @@ pub(super) fn parse_time(text: &str) -> Option<i128> {
     nanos_of_day(NaiveTime::parse_from_str(text, "%H:%M:%S%.f").ok()?, text)
 }
 
-/// Nanoseconds since 1970. The text has an offset from UTC unless it is local.
+/// Parses a timestamp into nanoseconds since the Unix epoch. The text must have a UTC offset unless `is_local` is set.
 pub(super) fn parse_timestamp(text: &str, is_local: bool) -> Option<i128> {
-    let (text, days) = into_cycle(text)?;
+    let (text, days) = shift_into_cycle(text)?;
     let parsed = if is_local {
         NaiveDateTime::parse_from_str(&text.replacen(' ', "T", 1), "%Y-%m-%dT%H:%M:%S%.f").ok()?
     } else {
@@ -89,7 +90,8 @@ pub(super) fn parse_timestamp(text: &str, is_local: bool) -> Option<i128> {
     )
 }
 
-/// `None` for a leap second, and if `chrono` has dropped digits of `text`.
+/// Returns `time` as nanoseconds since midnight. Returns `None` for a leap second, or if `chrono` dropped nonzero fractional digits of
+/// `text`.
 fn nanos_of_day(time: NaiveTime, text: &str) -> Option<i128> {
     let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
     let is_exact = fraction.bytes().take_while(u8::is_ascii_digit).skip(9).all(|digit| digit == b'0');
@@ -98,8 +100,9 @@ fn nanos_of_day(time: NaiveTime, text: &str) -> Option<i128> {
         .then(|| i128::from(time.num_seconds_from_midnight()) * SECOND_NANOS + nanos)
 }
 
-/// The text with a year from 2000 to 2399, and the days to add to it.
-fn into_cycle(text: &str) -> Option<(String, i64)> {
+/// Shifts the year in `text` into the range 2000 to 2399 by whole 400-year cycles. Returns the shifted text and the days that undo the
+/// shift.
+fn shift_into_cycle(text: &str) -> Option<(String, i64)> {
     let (year, rest) = text.split_at(text.get(1..)?.find('-')? + 1);
     let year = i64::from(year.parse::<i32>().ok().filter(|_| year.len() >= 4)?);
     Some((format!("{}{rest}", 2000 + year.rem_euclid(400)), (year.div_euclid(400) - 5) * CYCLE_DAYS))

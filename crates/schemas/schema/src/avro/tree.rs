@@ -1,4 +1,4 @@
-//! JSON as a tree that keeps the order of members and all digits of numbers. It nests at most `DEPTH_MAX` deep.
+//! A JSON tree that preserves the order of object members and all digits of numbers. Nesting is limited to `DEPTH_MAX` levels.
 
 use std::{collections::HashMap, fmt};
 
@@ -20,7 +20,7 @@ pub(super) enum Json {
 pub(super) enum Dialect {
     /// A repeated key is an error.
     Strict,
-    /// As Java reads a schema: there may be comments, and the last of a repeated key counts.
+    /// The JSON that Java accepts for a schema: comments are allowed, and the last value of a repeated key wins.
     Schema,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct JsonError {
     cause: SyntaxError,
 }
 
-/// Why a text is not valid JSON.
+/// The kinds of JSON syntax error.
 #[derive(Debug, thiserror::Error)]
 enum SyntaxError {
     #[error("expected ',' or '{0}'")]
@@ -59,7 +59,7 @@ enum SyntaxError {
 impl Json {
     pub(super) fn parse(text: &str, dialect: Dialect) -> Result<Self, JsonError> {
         let mut parser = Parser { text, at: 0, dialect };
-        let parsed = parser.value(0).and_then(|value| match parser.peek() {
+        let parsed = parser.parse_value(0).and_then(|value| match parser.peek() {
             None => Ok(value),
             Some(_) => Err(SyntaxError::TrailingText),
         });
@@ -79,12 +79,12 @@ impl Json {
         if let Self::String(text) = self { Some(text) } else { None }
     }
 
-    /// The member `key`, if it is a string.
+    /// Returns the value of the member `key`, if it is a string.
     pub(super) fn text(&self, key: &str) -> Option<&str> {
         self.get(key)?.as_str()
     }
 
-    /// The items of the member `key`, if it is an array.
+    /// Returns the items of the member `key`, or an empty slice if it is missing or not an array.
     pub(super) fn list(&self, key: &str) -> &[Self] {
         self.get(key).map_or(&[], Self::items)
     }
@@ -97,7 +97,7 @@ impl Json {
         if let Self::Object(members) = self { members } else { &[] }
     }
 
-    /// The value, short enough for a message.
+    /// Returns a short description of the value for an error message.
     pub(super) fn brief(&self) -> String {
         match self {
             Self::Array(_) => "an array".into(),
@@ -142,7 +142,7 @@ impl fmt::Display for Json {
     }
 }
 
-/// Finds the brackets, and leaves strings and numbers to `serde_json`.
+/// A recursive-descent JSON parser. It handles the structure itself, and delegates strings and numbers to `serde_json`.
 struct Parser<'a> {
     text: &'a str,
     at: usize,
@@ -150,7 +150,7 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    /// The next byte that is no layout.
+    /// Skips white space and, in a schema, comments. Returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
         loop {
             let rest = self.text[self.at..].trim_start_matches([' ', '\t', '\r', '\n']);
@@ -172,17 +172,17 @@ impl Parser<'_> {
         found
     }
 
-    fn value(&mut self, depth: usize) -> Result<Json, SyntaxError> {
+    fn parse_value(&mut self, depth: usize) -> Result<Json, SyntaxError> {
         match self.peek() {
             Some(b'[' | b'{') if depth >= DEPTH_MAX => Err(SyntaxError::TooDeep),
-            Some(b'[') => self.array(depth + 1),
-            Some(b'{') => self.object(depth + 1),
-            Some(b'"') => self.string().map(Json::String),
-            _ => self.word(),
+            Some(b'[') => self.parse_array(depth + 1),
+            Some(b'{') => self.parse_object(depth + 1),
+            Some(b'"') => self.parse_string().map(Json::String),
+            _ => self.parse_literal(),
         }
     }
 
-    /// Whether another item comes before the bracket `close`.
+    /// Consumes a comma or the closing bracket `close`, and returns whether another item follows.
     fn has_next(&mut self, is_first: bool, close: u8) -> Result<bool, SyntaxError> {
         if self.eat(close) {
             Ok(false)
@@ -193,24 +193,24 @@ impl Parser<'_> {
         }
     }
 
-    fn array(&mut self, depth: usize) -> Result<Json, SyntaxError> {
+    fn parse_array(&mut self, depth: usize) -> Result<Json, SyntaxError> {
         self.at += 1;
         let mut items = Vec::new();
         while self.has_next(items.is_empty(), b']')? {
-            items.push(self.value(depth)?);
+            items.push(self.parse_value(depth)?);
         }
         Ok(Json::Array(items))
     }
 
-    fn object(&mut self, depth: usize) -> Result<Json, SyntaxError> {
+    fn parse_object(&mut self, depth: usize) -> Result<Json, SyntaxError> {
         self.at += 1;
         let (mut members, mut positions) = (Vec::new(), HashMap::new());
         while self.has_next(members.is_empty(), b'}')? {
-            let key = self.string()?;
+            let key = self.parse_string()?;
             if !self.eat(b':') {
                 return Err(SyntaxError::ExpectedColon);
             }
-            let value = self.value(depth)?;
+            let value = self.parse_value(depth)?;
             match *positions.entry(key.clone()).or_insert(members.len()) {
                 position if position == members.len() => members.push((key, value)),
                 position if self.dialect == Dialect::Schema => members[position] = (key, value),
@@ -220,7 +220,7 @@ impl Parser<'_> {
         Ok(Json::Object(members))
     }
 
-    fn string(&mut self) -> Result<String, SyntaxError> {
+    fn parse_string(&mut self) -> Result<String, SyntaxError> {
         if self.peek() != Some(b'"') {
             return Err(SyntaxError::ExpectedString);
         }
@@ -238,7 +238,7 @@ impl Parser<'_> {
         Ok(text)
     }
 
-    fn word(&mut self) -> Result<Json, SyntaxError> {
+    fn parse_literal(&mut self) -> Result<Json, SyntaxError> {
         let rest = &self.text[self.at..];
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
         let word = &rest[..rest.bytes().take_while(is_part).count()];

@@ -1,4 +1,5 @@
-//! A schema as a table of types that refer to each other by index. Equal types have one entry, so it is no larger than the schema's text.
+//! A compiled Avro schema: a table of types that refer to each other by index. Equal types share one entry, so the table is no larger than
+//! the schema's text.
 
 use std::{fmt, ops::Index};
 
@@ -7,12 +8,12 @@ use crate::TimeUnit;
 
 pub(super) type TypeId = usize;
 
-pub(super) struct Table {
+pub(super) struct TypeTable {
     pub(super) types: Vec<Type>,
     pub(super) root: TypeId,
 }
 
-impl Index<TypeId> for Table {
+impl Index<TypeId> for TypeTable {
     type Output = Type;
 
     fn index(&self, id: TypeId) -> &Type {
@@ -20,13 +21,14 @@ impl Index<TypeId> for Table {
     }
 }
 
-impl Table {
-    /// Confluent's serializers write a record of the type `bytes` without its length.
-    pub(super) fn is_raw(&self) -> bool {
+impl TypeTable {
+    /// Returns whether the root type is `bytes`. Confluent's serializers write such a record without a length prefix.
+    pub(super) fn is_raw_bytes(&self) -> bool {
         matches!(self[self.root].kind, Kind::Bytes)
     }
 
-    /// Whether JSON names a union's branch, which it does if there are several besides null.
+    /// Returns whether a value of this union is wrapped in its branch's name in JSON. That is the case if it has several branches besides
+    /// null.
     pub(super) fn is_tagged(&self, branches: &[TypeId]) -> bool {
         match branches {
             [] | [_] => false,
@@ -39,7 +41,7 @@ impl Table {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Type {
     pub(super) kind: Kind,
-    pub(super) logical: Option<Logical>,
+    pub(super) logical: Option<LogicalType>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -55,14 +57,14 @@ pub(super) enum Kind {
     Array(TypeId),
     Map(TypeId),
     Union(Box<[TypeId]>),
-    Fixed(Box<Name>, usize),
+    Fixed(Box<TypeName>, usize),
     Enum(Box<Enum>),
     Record(Box<Record>),
 }
 
 /// A logical type that is valid on its base type.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Logical {
+pub(super) enum LogicalType {
     Decimal { precision: u32, scale: u32 },
     BigDecimal,
     Uuid,
@@ -78,7 +80,7 @@ impl Type {
         matches!(self.kind, Kind::Null)
     }
 
-    pub(super) fn name(&self) -> Option<&Name> {
+    pub(super) fn name(&self) -> Option<&TypeName> {
         match &self.kind {
             Kind::Fixed(name, _) => Some(name),
             Kind::Enum(symbols) => Some(&symbols.name),
@@ -106,28 +108,29 @@ impl Type {
         }
     }
 
-    /// What Avro's JSON calls it as a branch of a union.
+    /// Returns the name that identifies this type as a union branch in Avro's JSON encoding.
     pub(super) fn label(&self) -> &str {
         self.name().map_or(self.keyword(), |name| &name.full)
     }
 
-    /// If its values take no bytes, what one of them consists of.
-    pub(super) fn hollow(&self) -> Option<Hollow> {
+    /// If values of this type encode to zero bytes, returns the number and depth of the values that one of them contains.
+    pub(super) fn zero_size_values(&self) -> Option<ZeroSizeValues> {
         match &self.kind {
-            Kind::Null | Kind::Fixed(_, 0) => Some(Hollow { values: 1, depth: 0 }),
-            Kind::Record(record) if record.sized.is_empty() => record.hollow,
+            Kind::Null | Kind::Fixed(_, 0) => Some(ZeroSizeValues { values: 1, depth: 0 }),
+            Kind::Record(record) if record.sized_fields.is_empty() => record.zero_size_values,
             _ => None,
         }
     }
 
-    /// Whether it is the writer's kind of type, under a name that fits. What they contain is not compared.
+    /// Returns whether this reader type is of the same kind as the writer's, and has a matching name or alias. Nested types are not
+    /// compared.
     pub(super) fn matches(&self, writer: &Self) -> bool {
         std::mem::discriminant(&self.kind) == std::mem::discriminant(&writer.kind)
-            && self.name().zip(writer.name()).is_none_or(|(reader, writer)| reader.reads(writer))
+            && self.name().zip(writer.name()).is_none_or(|(reader, writer)| reader.accepts(writer))
     }
 
     /// Whether the specification promotes the writer's type to this one.
-    pub(super) fn promotes(&self, writer: &Self) -> bool {
+    pub(super) fn is_promotion_of(&self, writer: &Self) -> bool {
         matches!(
             (&writer.kind, &self.kind),
             (Kind::Int, Kind::Long)
@@ -146,44 +149,44 @@ impl fmt::Display for Type {
     }
 }
 
-/// Values that take no bytes: nulls, and records of such values.
+/// A summary of values that encode to zero bytes: nulls, empty fixeds, and records of such values.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Hollow {
+pub(super) struct ZeroSizeValues {
     pub(super) values: u64,
-    /// How deep the records among them nest.
+    /// The nesting depth of the records among these values.
     pub(super) depth: usize,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct Name {
+pub(super) struct TypeName {
     pub(super) full: Box<str>,
-    /// Sorted, and spelled as in a tidy schema.
+    /// The aliases, sorted, and in the form that `tidy` produces.
     pub(super) aliases: Box<[Box<str>]>,
 }
 
-impl Name {
-    /// Namespaces count only in aliases.
-    fn reads(&self, writer: &Self) -> bool {
-        let ((space, simple), (writer_space, writer_simple)) = (split(&self.full), split(&writer.full));
-        let has = |name: &str| self.aliases.binary_search_by(|alias| (**alias).cmp(name)).is_ok();
+impl TypeName {
+    /// Returns whether this reader name or one of its aliases matches the writer's name. Namespaces are compared only for aliases.
+    fn accepts(&self, writer: &Self) -> bool {
+        let ((namespace, simple), (writer_namespace, writer_simple)) = (split(&self.full), split(&writer.full));
+        let has_alias = |name: &str| self.aliases.binary_search_by(|alias| (**alias).cmp(name)).is_ok();
         simple == writer_simple
             || !self.aliases.is_empty()
-                && if space == writer_space {
-                    has(writer_simple)
+                && if namespace == writer_namespace {
+                    has_alias(writer_simple)
                 } else {
-                    has(&format!("{writer_space}.{writer_simple}"))
+                    has_alias(&format!("{writer_namespace}.{writer_simple}"))
                 }
     }
 }
 
-/// Names that are found by their position, and positions that are found by name.
+/// A list of names that supports lookup by position and by name.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct Names {
+pub(super) struct NameList {
     pub(super) list: Box<[Box<str>]>,
     sorted: Box<[usize]>,
 }
 
-impl Names {
+impl NameList {
     pub(super) fn new<'a>(names: impl Iterator<Item = &'a String>) -> Self {
         let list: Box<[Box<str>]> = names.map(|name| name.as_str().into()).collect();
         let mut sorted: Box<[usize]> = (0..list.len()).collect();
@@ -199,21 +202,21 @@ impl Names {
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Enum {
-    pub(super) name: Name,
-    pub(super) symbols: Names,
-    /// What it reads in place of a symbol that it lacks.
+    pub(super) name: TypeName,
+    pub(super) symbols: NameList,
+    /// The symbol that a reader substitutes for a written symbol that it lacks.
     pub(super) default: Option<Box<str>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Record {
-    pub(super) name: Name,
-    pub(super) field_names: Names,
+    pub(super) name: TypeName,
+    pub(super) field_names: NameList,
     pub(super) fields: Box<[Field]>,
-    /// The positions of the fields that take bytes.
-    pub(super) sized: Box<[usize]>,
-    /// The record itself with its other fields. `None` while the record is being compiled.
-    pub(super) hollow: Option<Hollow>,
+    /// The positions of the fields whose encoding is not always empty.
+    pub(super) sized_fields: Box<[usize]>,
+    /// The zero-size values in the fields that are not in `sized_fields`, or the record itself. `None` while the record is being compiled.
+    pub(super) zero_size_values: Option<ZeroSizeValues>,
 }
 
 impl Record {
@@ -221,8 +224,8 @@ impl Record {
         self.field_names.list.iter().map(|name| &**name).zip(&self.fields)
     }
 
-    /// For each field, the member of its name.
-    pub(super) fn arrange<'a>(&self, members: &'a [(String, Json)]) -> Vec<Option<&'a Json>> {
+    /// Returns, for each field in order, the value of the JSON member with the field's name.
+    pub(super) fn values_by_field<'a>(&self, members: &'a [(String, Json)]) -> Vec<Option<&'a Json>> {
         let mut values = vec![None; self.fields.len()];
         for (name, value) in members {
             if let Some(position) = self.field_names.position(name) {
@@ -232,8 +235,8 @@ impl Record {
         values
     }
 
-    /// The position of the field that a reader's field reads.
-    pub(super) fn source(&self, name: &str, reader: &Field) -> Result<Option<usize>, AmbiguousField<'_>> {
+    /// Returns the position of the field in this writer record that matches a reader field's name or aliases.
+    pub(super) fn resolve_field(&self, name: &str, reader: &Field) -> Result<Option<usize>, AmbiguousField<'_>> {
         let names = std::iter::once(name).chain(reader.aliases.iter().map(|alias| &**alias));
         let mut found = names.filter_map(|name| self.field_names.position(name));
         let first = found.next();
@@ -256,7 +259,7 @@ pub(super) struct AmbiguousField<'a> {
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Field {
-    pub(super) of: TypeId,
+    pub(super) type_id: TypeId,
     pub(super) default: Option<Json>,
     pub(super) aliases: Box<[Box<str>]>,
 }

@@ -1,16 +1,16 @@
-//! Avro's binary encoding of single values. Reading never allocates, and never trusts a length.
+//! Reads and writes single values in Avro's binary encoding. Reading never allocates, and checks every length against the remaining input.
 
 use crate::Mismatch;
 
-/// The bytes that are still to be read.
+/// A reader of Avro values. It holds the unread input.
 #[derive(Clone, Copy)]
 pub(super) struct Cursor<'a>(pub(super) &'a [u8]);
 
-/// The head of a block of an array or a map.
-pub(super) struct Block {
+/// The header of one block of an array or map.
+pub(super) struct BlockHeader {
     pub(super) count: u64,
-    /// If the block states its size, the bytes that are left behind it.
-    pub(super) rest_bytes: Option<usize>,
+    /// The number of input bytes that must remain after the block, if the block declares its size.
+    pub(super) remaining_bytes: Option<usize>,
 }
 
 impl<'a> Cursor<'a> {
@@ -62,7 +62,7 @@ impl<'a> Cursor<'a> {
 
     fn length(&mut self) -> Result<usize, Mismatch> {
         let length = self.long()?;
-        length.try_into().map_err(|_| Mismatch::new(format!("{length} is no length")))
+        length.try_into().map_err(|_| Mismatch::new(format!("{length} is not a valid length")))
     }
 
     pub(super) fn bytes(&mut self) -> Result<&'a [u8], Mismatch> {
@@ -74,28 +74,28 @@ impl<'a> Cursor<'a> {
         utf8(self.bytes()?)
     }
 
-    /// The branch of a union, or the symbol of an enum.
-    pub(super) fn choice<'b, T>(&mut self, choices: &'b [T], what: &str) -> Result<&'b T, Mismatch> {
+    /// Reads the index of a union branch or enum symbol, and returns that element of `choices`. `noun` names the element in an error.
+    pub(super) fn select_by_index<'b, T>(&mut self, choices: &'b [T], noun: &str) -> Result<&'b T, Mismatch> {
         let index = self.long()?;
         usize::try_from(index).ok().and_then(|index| choices.get(index)).ok_or_else(|| {
             Mismatch::new(format!(
-                "there is no {what} with the index {index}: the schema has {}",
+                "there is no {noun} with the index {index}: the schema has {}",
                 choices.len()
             ))
         })
     }
 
-    /// `None` behind the last block.
-    pub(super) fn block(&mut self) -> Result<Option<Block>, Mismatch> {
+    /// Reads the next block header of an array or map. Returns `None` after the last block.
+    pub(super) fn block_header(&mut self) -> Result<Option<BlockHeader>, Mismatch> {
         let count = self.long()?;
-        let mut rest_bytes = None;
+        let mut remaining_bytes = None;
         if count < 0 {
-            let mut behind = *self;
-            behind.bytes()?;
+            let mut after_block = *self;
+            after_block.bytes()?;
             self.length()?;
-            rest_bytes = Some(behind.0.len());
+            remaining_bytes = Some(after_block.0.len());
         }
-        Ok((count != 0).then_some(Block { count: count.unsigned_abs(), rest_bytes }))
+        Ok((count != 0).then_some(BlockHeader { count: count.unsigned_abs(), remaining_bytes }))
     }
 
     pub(super) fn finish(self) -> Result<(), Mismatch> {
@@ -108,7 +108,7 @@ impl<'a> Cursor<'a> {
 
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, Mismatch> {
     str::from_utf8(bytes)
-        .map_err(|why| Mismatch::new(format!("a string is not UTF-8 at byte {}", why.valid_up_to())))
+        .map_err(|error| Mismatch::new(format!("a string is not UTF-8 at byte {}", error.valid_up_to())))
 }
 
 pub(super) fn put_long(out: &mut Vec<u8>, number: i64) {

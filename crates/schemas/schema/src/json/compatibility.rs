@@ -1,7 +1,8 @@
-//! Decides whether a reader accepts what a writer writes, and says why not.
+//! Checks whether a reader's JSON Schema accepts all values of a writer's, and reports the reasons if it does not.
 //!
-//! A goal holds until it is refuted, which is what recursive schemas need. A refutation spreads to the goals that wait on it, and a choice
-//! then tries its next alternative. So each pair of terms is examined once, without recursion, and the work has a limit.
+//! Each `Goal` is assumed to hold until it is refuted, which makes recursive schemas work. A refutation propagates to the goals that depend
+//! on the refuted one, and a goal with alternatives then tries its next one. Each pair of terms is therefore examined once, without
+//! recursion, and the total work is bounded.
 
 use std::collections::{HashMap, HashSet};
 
@@ -12,10 +13,10 @@ use super::{
 };
 use crate::limits::{JSON_COMPARISON_STEPS_MAX, REASONS_MAX};
 
-/// The steps that it costs to take up a goal.
+/// The cost of creating a new goal, in comparison steps.
 const GOAL_STEPS: usize = 10;
 
-/// Each reason begins with a JSON pointer into the reader.
+/// Returns the incompatibilities between two schemas. Each starts with a JSON pointer into the reader's schema.
 pub(super) fn reasons(reader: &Model, writer: &Model, policy: Policy) -> Vec<String> {
     if reader == writer {
         return Vec::new();
@@ -33,35 +34,36 @@ pub(super) fn reasons(reader: &Model, writer: &Model, policy: Policy) -> Vec<Str
 }
 
 #[derive(Default)]
-struct State {
+struct GoalState {
     is_refuted: bool,
-    /// The goals that hold only as long as this one does.
-    waiting: Vec<Goal>,
-    /// The alternatives that are still untried.
+    /// The goals that depend on this one, and must be retried if it is refuted.
+    dependents: Vec<Goal>,
+    /// The alternatives of this goal that have not been tried yet.
     untried: std::vec::IntoIter<Goal>,
 }
 
-enum Task {
-    /// Applies the rule of a new goal.
+enum SolverTask {
+    /// Apply the compatibility rule to a new goal.
     Examine(Goal),
-    /// What the goal relied on is refuted: it needs another alternative.
+    /// A goal that this goal depended on was refuted. Try the next alternative, or refute this goal if none remains.
     Retry(Goal),
 }
 
 struct Solver<'a> {
     comparison: Comparison<'a>,
-    states: HashMap<Goal, State>,
-    tasks: Vec<Task>,
+    states: HashMap<Goal, GoalState>,
+    tasks: Vec<SolverTask>,
 }
 
 impl Solver<'_> {
     fn explain(&mut self, root: Goal) -> Vec<String> {
         let mut reasons = Vec::new();
-        let (mut seen, mut said) = (HashSet::new(), HashSet::new());
+        let (mut seen, mut reported) = (HashSet::new(), HashSet::new());
         let mut goals = vec![root];
-        // Alternatives that were passed over. They are needed if the closest ones only lead back to goals that are being explained.
-        let mut others = Vec::new();
-        while let Some(goal) = goals.pop().or_else(|| others.pop().filter(|_| reasons.is_empty())) {
+        // The alternatives that were skipped in favor of the closest one. They are explained only if the closest ones yield no reason,
+        // because they lead back to goals that were already visited.
+        let mut skipped = Vec::new();
+        while let Some(goal) = goals.pop().or_else(|| skipped.pop().filter(|_| reasons.is_empty())) {
             if reasons.len() >= REASONS_MAX || self.comparison.is_exhausted() {
                 break;
             }
@@ -69,20 +71,20 @@ impl Solver<'_> {
                 continue;
             }
             let faults = match self.comparison.rule(goal) {
-                Rule::All { faults, goals: more } => {
-                    goals.extend(more.into_iter().rev());
+                Rule::All { faults, goals: subgoals } => {
+                    goals.extend(subgoals.into_iter().rev());
                     faults
                 }
                 Rule::Any(alternatives) => match self.comparison.blame(goal, &alternatives) {
                     Blame::Alternative(closest) => {
                         goals.push(closest);
-                        others.extend(alternatives);
+                        skipped.extend(alternatives);
                         continue;
                     }
                     Blame::Reason(reason) => vec![reason],
                 },
             };
-            reasons.extend(faults.into_iter().filter(|fault| said.insert(fault.clone())));
+            reasons.extend(faults.into_iter().filter(|fault| reported.insert(fault.clone())));
         }
         reasons
     }
@@ -91,25 +93,25 @@ impl Solver<'_> {
         self.state(goal);
         while let Some(task) = self.tasks.pop().filter(|_| !self.comparison.is_exhausted()) {
             match task {
-                Task::Examine(goal) => self.examine(goal),
-                Task::Retry(goal) => self.retry(goal),
+                SolverTask::Examine(goal) => self.examine(goal),
+                SolverTask::Retry(goal) => self.retry(goal),
             }
         }
         self.state(goal).is_refuted
     }
 
-    fn state(&mut self, goal: Goal) -> &mut State {
+    fn state(&mut self, goal: Goal) -> &mut GoalState {
         self.states.entry(goal).or_insert_with(|| {
             self.comparison.steps += GOAL_STEPS;
-            self.tasks.push(Task::Examine(goal));
-            State::default()
+            self.tasks.push(SolverTask::Examine(goal));
+            GoalState::default()
         })
     }
 
     fn examine(&mut self, goal: Goal) {
         match self.comparison.rule(goal) {
             Rule::All { faults, goals } if faults.is_empty() => {
-                goals.into_iter().for_each(|needed| self.rely(goal, needed));
+                goals.into_iter().for_each(|needed| self.depend_on(goal, needed));
             }
             Rule::All { .. } => self.retry(goal),
             Rule::Any(alternatives) => {
@@ -119,19 +121,19 @@ impl Solver<'_> {
         }
     }
 
-    fn rely(&mut self, goal: Goal, needed: Goal) {
+    fn depend_on(&mut self, goal: Goal, needed: Goal) {
         match self.state(needed) {
-            State { is_refuted: true, .. } => self.tasks.push(Task::Retry(goal)),
-            State { waiting, .. } => waiting.push(goal),
+            GoalState { is_refuted: true, .. } => self.tasks.push(SolverTask::Retry(goal)),
+            GoalState { dependents, .. } => dependents.push(goal),
         }
     }
 
     fn retry(&mut self, goal: Goal) {
         let state = self.state(goal);
         if let Some(next) = state.untried.next() {
-            return self.rely(goal, next);
+            return self.depend_on(goal, next);
         }
-        let refuted = std::mem::replace(state, State { is_refuted: true, ..State::default() });
-        self.tasks.extend(refuted.waiting.into_iter().map(Task::Retry));
+        let refuted = std::mem::replace(state, GoalState { is_refuted: true, ..GoalState::default() });
+        self.tasks.extend(refuted.dependents.into_iter().map(SolverTask::Retry));
     }
 }

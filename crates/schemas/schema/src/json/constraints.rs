@@ -1,8 +1,8 @@
-//! The rules of compatibility for terms that combine no others: types, limits, and the content models of objects and arrays.
+//! The compatibility rules for terms that are not combinations of other terms: types, bounds, and the content models of objects and arrays.
 //!
-//! The verdicts are those of Confluent's registry, also where it is generous. A default excuses a newly required property. These are not
-//! compared: `format`, `contains`, `propertyNames`, `patternProperties` with each other, the branches of `if`, and required names that are
-//! no declared properties. Some harmless changes that it refuses are accepted, such as a new `minLength` of 0.
+//! The results match Confluent's registry, even where it is permissive. A newly required property is compatible if it has a default. These
+//! are not compared: `format`, `contains`, `propertyNames`, `patternProperties` with each other, the branches of `if`, and required names
+//! that are not declared properties. Some harmless changes that Confluent rejects are accepted, such as a new `minLength` of 0.
 
 use std::cmp::Ordering;
 
@@ -12,16 +12,16 @@ use super::{
     numbers, syntax,
 };
 
-/// The steps that it costs to match a pattern, compare two numbers or word a fault.
+/// The cost, in comparison steps, of matching a pattern, comparing two numbers or formatting a failure message.
 const SLOW_STEPS: usize = 20;
 const STEP_BYTES: usize = 32;
 
 pub(super) fn rule(comparison: &mut Comparison, goal: Goal) -> Rule {
     let (reader, writer) = comparison.sides(goal.is_swapped);
-    Check { comparison, goal, reader, writer, faults: Vec::new(), goals: Vec::new() }.run()
+    ConstraintCheck { comparison, goal, reader, writer, faults: Vec::new(), goals: Vec::new() }.run()
 }
 
-struct Check<'r, 'a> {
+struct ConstraintCheck<'r, 'a> {
     comparison: &'r mut Comparison<'a>,
     goal: Goal,
     reader: &'a Model,
@@ -30,20 +30,20 @@ struct Check<'r, 'a> {
     goals: Vec<Goal>,
 }
 
-impl<'a> Check<'_, 'a> {
+impl<'a> ConstraintCheck<'_, 'a> {
     fn run(mut self) -> Rule {
         let Goal { reader, writer, .. } = self.goal;
         match (self.reader.kind(reader), self.writer.kind(writer)) {
             (Kind::Null, Kind::Null)
             | (Kind::Boolean, Kind::Boolean)
             | (Kind::Conditional, Kind::Conditional) => {}
-            (Kind::Number(reader), Kind::Number(writer)) => self.numbers(reader, writer),
-            (Kind::String(reader), Kind::String(writer)) => self.strings(reader, writer),
-            (Kind::Array(reader), Kind::Array(writer)) => self.arrays(reader, writer),
-            (Kind::Object(reader), Kind::Object(writer)) => self.objects(reader, writer),
+            (Kind::Number(reader), Kind::Number(writer)) => self.compare_numbers(reader, writer),
+            (Kind::String(reader), Kind::String(writer)) => self.compare_strings(reader, writer),
+            (Kind::Array(reader), Kind::Array(writer)) => self.compare_arrays(reader, writer),
+            (Kind::Object(reader), Kind::Object(writer)) => self.compare_objects(reader, writer),
             (Kind::Values(reader, _), Kind::Values(writer, _)) => {
-                if let Some(value) = writer.iter().find(|value| !reader.contains(self.read(value))) {
-                    self.fault(
+                if let Some(value) = writer.iter().find(|value| !reader.contains(self.charge_lookup(value))) {
+                    self.add_fault(
                         "",
                         format_args!("the reader's enum or const lacks the writer's value {value:.200}"),
                     );
@@ -52,7 +52,7 @@ impl<'a> Check<'_, 'a> {
             _ if self.reader.origin(reader).is_connect_bytes
                 && self.writer.origin(writer).is_connect_bytes => {}
             (reader, writer) => {
-                self.fault(
+                self.add_fault(
                     "",
                     format_args!(
                         "the reader wants {}, and the writer allows {}",
@@ -65,23 +65,23 @@ impl<'a> Check<'_, 'a> {
         Rule::All { faults: self.faults, goals: self.goals }
     }
 
-    /// Counts the work of looking a text up.
-    fn read<'t>(&mut self, text: &'t str) -> &'t str {
+    /// Charges the cost of looking up `text` to the comparison's step count, and returns `text`.
+    fn charge_lookup<'t>(&mut self, text: &'t str) -> &'t str {
         self.comparison.steps += 1 + text.len() / STEP_BYTES;
         text
     }
 
-    /// `place` continues the pointer of the reader's term.
-    fn fault(&mut self, place: &str, why: impl std::fmt::Display) {
+    /// Records an incompatibility. Its location is the JSON pointer of the reader's term, followed by `pointer_suffix`.
+    fn add_fault(&mut self, pointer_suffix: &str, reason: impl std::fmt::Display) {
         self.comparison.steps += SLOW_STEPS;
-        self.faults.push(format!("{}{place:.200}: {why}", self.reader.origin(self.goal.reader).pointer));
+        self.faults.push(format!("{}{pointer_suffix:.200}: {reason}", self.reader.origin(self.goal.reader).pointer));
     }
 
     fn require(&mut self, reader: TermId, writer: TermId) {
         self.goals.push(self.comparison.goal(reader, writer, self.goal.is_swapped));
     }
 
-    fn bounds(&mut self, reader: &[Bound], writer: &[Bound]) {
+    fn compare_bounds(&mut self, reader: &[Bound], writer: &[Bound]) {
         for bound in reader {
             self.comparison.steps += SLOW_STEPS;
             let is_lower = bound.family.starts_with("min");
@@ -89,52 +89,52 @@ impl<'a> Check<'_, 'a> {
                 Ordering::Equal => other.is_exclusive || !bound.is_exclusive,
                 order => order.is_gt() == is_lower,
             };
-            let is_void = is_lower && bound.family != "minimum" && bound.limit.as_u64() == Some(0);
-            let mut theirs = writer.iter().filter(|other| other.family == bound.family);
-            if !is_void && !theirs.clone().any(implies) {
+            let is_trivial = is_lower && bound.family != "minimum" && bound.limit.as_u64() == Some(0);
+            let mut writer_bounds = writer.iter().filter(|other| other.family == bound.family);
+            if !is_trivial && !writer_bounds.clone().any(implies) {
                 let show = |bound: &Bound| {
                     let flag =
                         if bound.is_exclusive && bound.keyword == bound.family { " (exclusive)" } else { "" };
                     format!("{} {}{flag}", bound.keyword, bound.limit)
                 };
-                let theirs = theirs.next().map_or_else(|| "no such limit".to_owned(), show);
-                let why = format!("the reader has {}, and the writer has {theirs}", show(bound));
-                self.fault(&format!("/{}", bound.keyword), why);
+                let writer_bounds = writer_bounds.next().map_or_else(|| "no such limit".to_owned(), show);
+                let reason = format!("the reader has {}, and the writer has {writer_bounds}", show(bound));
+                self.add_fault(&format!("/{}", bound.keyword), reason);
             }
         }
     }
 
-    fn numbers(&mut self, reader: &Numeric, writer: &Numeric) {
+    fn compare_numbers(&mut self, reader: &Numeric, writer: &Numeric) {
         if reader.is_integer && !writer.is_integer {
-            self.fault("/type", "the reader wants an integer, and the writer allows any number");
+            self.add_fault("/type", "the reader wants an integer, and the writer allows any number");
         }
-        self.bounds(&reader.bounds, &writer.bounds);
+        self.compare_bounds(&reader.bounds, &writer.bounds);
         if let Some(divisor) = &reader.multiple_of
             && !writer.multiple_of.as_ref().is_some_and(|step| numbers::is_multiple(step, divisor))
         {
-            let why = format!("the reader wants multiples of {divisor}, and the writer allows other numbers");
-            self.fault("/multipleOf", why);
+            let reason = format!("the reader wants multiples of {divisor}, and the writer allows other numbers");
+            self.add_fault("/multipleOf", reason);
         }
     }
 
-    fn strings(&mut self, reader: &Text, writer: &Text) {
-        self.bounds(&reader.bounds, &writer.bounds);
+    fn compare_strings(&mut self, reader: &Text, writer: &Text) {
+        self.compare_bounds(&reader.bounds, &writer.bounds);
         if let Some(pattern) = &reader.pattern
-            && writer.pattern.as_deref() != Some(self.read(pattern))
+            && writer.pattern.as_deref() != Some(self.charge_lookup(pattern))
         {
-            self.fault(
+            self.add_fault(
                 "/pattern",
                 format_args!("the reader has the pattern '{pattern:.200}', and the writer does not"),
             );
         }
     }
 
-    fn arrays(&mut self, reader: &Array, writer: &Array) {
-        self.bounds(&reader.bounds, &writer.bounds);
+    fn compare_arrays(&mut self, reader: &Array, writer: &Array) {
+        self.compare_bounds(&reader.bounds, &writer.bounds);
         if reader.is_unique && !writer.is_unique {
-            self.fault("/uniqueItems", "the reader wants unique items, and the writer allows duplicates");
+            self.add_fault("/uniqueItems", "the reader wants unique items, and the writer allows duplicates");
         }
-        // The last index stands for all items behind both tuples.
+        // The index `last` represents all items beyond the end of both tuples.
         let last = reader.tuple.len().max(writer.tuple.len());
         for index in 0..=last {
             self.comparison.steps += 1;
@@ -144,15 +144,15 @@ impl<'a> Check<'_, 'a> {
                 0 => format_args!("items"),
                 _ => format_args!("the items from index {index} on"),
             };
-            match (limiting(self.reader, item(reader)), item(writer)) {
+            match (if_restrictive(self.reader, item(reader)), item(writer)) {
                 (None, _) => {}
-                (Some(ours), Some(theirs))
-                    if is_never(self.reader, ours) && !is_never(self.writer, theirs) =>
+                (Some(reader_term), Some(writer_term))
+                    if is_never(self.reader, reader_term) && !is_never(self.writer, writer_term) =>
                 {
-                    self.fault("", format_args!("the reader forbids {items}, which the writer allows"));
+                    self.add_fault("", format_args!("the reader forbids {items}, which the writer allows"));
                 }
-                (Some(ours), Some(theirs)) => self.require(ours, theirs),
-                (Some(_), None) => self.fault(
+                (Some(reader_term), Some(writer_term)) => self.require(reader_term, writer_term),
+                (Some(_), None) => self.add_fault(
                     "",
                     format_args!("the reader restricts {items}, and the writer allows anything there"),
                 ),
@@ -160,13 +160,13 @@ impl<'a> Check<'_, 'a> {
         }
     }
 
-    fn objects(&mut self, reader: &'a Object, writer: &'a Object) {
-        self.bounds(&reader.bounds, &writer.bounds);
-        self.declared_by_reader(reader, writer);
-        self.undeclared_by_reader(reader, writer);
+    fn compare_objects(&mut self, reader: &'a Object, writer: &'a Object) {
+        self.compare_bounds(&reader.bounds, &writer.bounds);
+        self.compare_declared_properties(reader, writer);
+        self.compare_undeclared_properties(reader, writer);
         for pair @ (name, needed) in &reader.dependent_names {
-            if !writer.required.contains(self.read(needed)) && !writer.dependent_names.contains(pair) {
-                self.fault(
+            if !writer.required.contains(self.charge_lookup(needed)) && !writer.dependent_names.contains(pair) {
+                self.add_fault(
                     "",
                     format_args!(
                         "the reader requires '{needed:.200}' beside '{name:.200}', and the writer does not"
@@ -174,10 +174,10 @@ impl<'a> Check<'_, 'a> {
                 );
             }
         }
-        for (name, ours) in &reader.dependent_schemas {
-            match writer.dependent_schemas.get(self.read(name)) {
-                Some(theirs) => self.require(*ours, *theirs),
-                None => self.fault(
+        for (name, reader_term) in &reader.dependent_schemas {
+            match writer.dependent_schemas.get(self.charge_lookup(name)) {
+                Some(writer_term) => self.require(*reader_term, *writer_term),
+                None => self.add_fault(
                     "",
                     format_args!(
                         "the reader has a schema that depends on '{name:.200}', and the writer does not"
@@ -187,24 +187,25 @@ impl<'a> Check<'_, 'a> {
         }
     }
 
-    fn declared_by_reader(&mut self, reader: &'a Object, writer: &'a Object) {
-        for (name, ours) in &reader.properties {
-            let place = || format!("/properties/{}", syntax::segment(name));
-            if reader.required.contains(self.read(name))
+    fn compare_declared_properties(&mut self, reader: &'a Object, writer: &'a Object) {
+        for (name, reader_property) in &reader.properties {
+            let pointer_suffix = || format!("/properties/{}", syntax::segment(name));
+            if reader.required.contains(self.charge_lookup(name))
                 && !writer.required.contains(name)
-                && !ours.has_default
+                && !reader_property.has_default
             {
-                let why = "the reader requires this property, and the writer may leave it out: make it optional, or give it a default";
-                self.fault(&place(), why);
+                let reason = "the reader requires this property, and the writer may leave it out: make it optional, or give it a default";
+                self.add_fault(&pointer_suffix(), reason);
             }
-            let declared = writer.properties.get(name).map(|theirs| theirs.term);
-            match declared.or_else(|| self.undeclared(self.writer, writer, name)) {
-                Some(theirs) => self.require(ours.term, theirs),
-                // An object with patterns is partially open: it is taken to have no properties besides those that they match.
+            let declared = writer.properties.get(name).map(|written| written.term);
+            match declared.or_else(|| self.undeclared_property_term(self.writer, writer, name)) {
+                Some(written) => self.require(reader_property.term, written),
+                // A writer with `patternProperties` is partially open: it is assumed to write no undeclared properties except those that
+                // match a pattern.
                 None if self.comparison.policy == Policy::Lenient || !writer.patterns.is_empty() => {}
-                None if limiting(self.reader, Some(ours.term)).is_none() => {}
-                None => self.fault(
-                    &place(),
+                None if if_restrictive(self.reader, Some(reader_property.term)).is_none() => {}
+                None => self.add_fault(
+                    &pointer_suffix(),
                     "the reader adds this property to an open content model, in which the writer may have given it any value. \
                      Properties can be added once the writer has \"additionalProperties\": false (register that version under the \
                      level NONE), or with the compatibility policy LENIENT",
@@ -213,15 +214,15 @@ impl<'a> Check<'_, 'a> {
         }
     }
 
-    fn undeclared_by_reader(&mut self, reader: &'a Object, writer: &'a Object) {
+    fn compare_undeclared_properties(&mut self, reader: &'a Object, writer: &'a Object) {
         let is_strict = self.comparison.policy == Policy::Strict;
-        for (name, theirs) in &writer.properties {
-            if reader.properties.contains_key(self.read(name)) || is_never(self.writer, theirs.term) {
+        for (name, written) in &writer.properties {
+            if reader.properties.contains_key(self.charge_lookup(name)) || is_never(self.writer, written.term) {
                 continue;
             }
-            match self.undeclared(self.reader, reader, name) {
-                Some(ours) if !is_never(self.reader, ours) => self.require(ours, theirs.term),
-                Some(_) if is_strict => self.fault(
+            match self.undeclared_property_term(self.reader, reader, name) {
+                Some(reader_term) if !is_never(self.reader, reader_term) => self.require(reader_term, written.term),
+                Some(_) if is_strict => self.add_fault(
                     "",
                     format_args!(
                         "the reader has a closed content model without the writer's property '{name:.200}'"
@@ -230,22 +231,22 @@ impl<'a> Check<'_, 'a> {
                 _ => {}
             }
         }
-        let why = match (limiting(self.reader, reader.rest), limiting(self.writer, writer.rest)) {
+        let reason = match (if_restrictive(self.reader, reader.rest), if_restrictive(self.writer, writer.rest)) {
             (None, _) => return,
-            (_, Some(theirs)) if is_never(self.writer, theirs) => return,
-            (Some(ours), _) if is_never(self.reader, ours) => {
+            (_, Some(written)) if is_never(self.writer, written) => return,
+            (Some(reader_term), _) if is_never(self.reader, reader_term) => {
                 "the reader forbids additional properties, which the writer allows"
             }
-            (Some(ours), Some(theirs)) => return self.require(ours, theirs),
+            (Some(reader_term), Some(written)) => return self.require(reader_term, written),
             (Some(_), None) => "the reader restricts additional properties, and the writer allows any",
         };
         if is_strict {
-            self.fault("", why);
+            self.add_fault("", reason);
         }
     }
 
-    /// What restricts a property that the object does not declare.
-    fn undeclared(&mut self, model: &'a Model, object: &'a Object, name: &str) -> Option<TermId> {
+    /// Returns the term that constrains a property that `object` does not declare, or `None` if any value is allowed.
+    fn undeclared_property_term(&mut self, model: &'a Model, object: &'a Object, name: &str) -> Option<TermId> {
         for (pattern, term) in &object.patterns {
             self.comparison.steps += SLOW_STEPS + name.len() + pattern.len();
             if self.comparison.is_exhausted() {
@@ -257,12 +258,12 @@ impl<'a> Check<'_, 'a> {
                 return Some(*term);
             }
         }
-        limiting(model, object.rest)
+        if_restrictive(model, object.rest)
     }
 }
 
-/// The term, unless it allows every value.
-fn limiting(model: &Model, id: Option<TermId>) -> Option<TermId> {
+/// Returns `id`, or `None` if that term allows every value.
+fn if_restrictive(model: &Model, id: Option<TermId>) -> Option<TermId> {
     id.filter(|id| !matches!(model.kind(*id), Kind::Any))
 }
 

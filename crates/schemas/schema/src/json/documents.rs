@@ -1,7 +1,8 @@
-//! A schema and its imports as documents that `jsonschema` can resolve without retrieving anything.
+//! Prepares a schema and its imports as documents that `jsonschema` can resolve without fetching anything.
 //!
-//! Each document gets a draft and a URI of its own, and each `$ref` that names an import is rewritten to that URI. So a name need not be
-//! a URL, and two versions of a schema may share a name or an `$id`. Only the values change, never the text that is stored.
+//! Each document is assigned a draft and a unique URI, and each `$ref` to an import is rewritten to that URI. An import's name therefore
+//! need not be a URL, and two versions of a schema may share a name or an `$id`. Only the parsed values are rewritten, never the stored
+//! text.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,16 +12,16 @@ use serde_json::Value;
 use super::syntax::{self, Tree};
 use crate::{InvalidSchema, limits::JSON_POINTER_BYTES_MAX};
 
-/// The base of documents without an `$id`.
-const BASE: &str = "json-schema:///";
+/// The base URI of documents that have no `$id`.
+const DEFAULT_BASE_URI: &str = "json-schema:///";
 const DEFAULT_DRAFT: &str = "http://json-schema.org/draft-07/schema#";
 
-/// A schema's text.
+/// The text of one schema, with its name and its direct imports.
 pub(crate) struct Source<'a> {
-    /// What its referrer calls it; empty for the root.
+    /// The name under which this schema is imported. It is empty for the root schema.
     pub(crate) name: &'a str,
     pub(crate) text: &'a str,
-    /// The indexes of the imports that it refers to directly.
+    /// The indexes of the imports that this schema refers to directly.
     pub(crate) imports: &'a [usize],
 }
 
@@ -30,22 +31,22 @@ pub(super) struct Document {
     pub(super) value: Value,
     pub(super) draft: Draft,
     pub(super) uri: Uri<String>,
-    /// The URI that it claims, which another document may have taken.
+    /// The base URI that the document declares. It differs from `uri` if another document already uses it.
     base: Uri<String>,
 }
 
-/// The root, then its imports.
+/// The root document, followed by its imports.
 pub(super) struct Documents(Vec<Document>);
 
-/// Where a value is written.
+/// The location of a JSON value in the schema's documents.
 pub(super) struct Location {
-    /// A JSON pointer, behind the name of the import.
+    /// The import's name, followed by `#` and a JSON pointer.
     pub(super) pointer: String,
-    /// It grows in the order of the text.
+    /// A sequence number that orders values as they appear in the text.
     pub(super) ordinal: usize,
 }
 
-/// The locations of objects and booleans, by their addresses.
+/// The locations of all objects and booleans (the values that can be subschemas), keyed by memory address.
 pub(super) type Locations = HashMap<*const Value, Location>;
 
 impl Documents {
@@ -54,10 +55,10 @@ impl Documents {
         let mut taken = HashSet::new();
         let mut documents =
             sources().map(|source| Document::read(source, &mut taken)).collect::<Result<Vec<_>, _>>()?;
-        // A `$ref` may grow by the URI of any import.
+        // Rewriting can lengthen a `$ref` by the URI of any import, so assume the longest.
         let uri_bytes = documents.iter().map(|document| document.base.as_str().len()).max().unwrap_or(0);
         let pointer_bytes: usize =
-            documents.iter().map(|it| weigh(&it.value, it.name.len() + uri_bytes)).sum();
+            documents.iter().map(|it| location_bytes(&it.value, it.name.len() + uri_bytes)).sum();
         if pointer_bytes > JSON_POINTER_BYTES_MAX {
             return Err(InvalidSchema(format!(
                 "the JSON pointers and ids of all values have more than {JSON_POINTER_BYTES_MAX} bytes: use shorter names or less nesting"
@@ -71,7 +72,7 @@ impl Documents {
             let key = |name: &str| resolve(base, name).map_or_else(|| name.to_owned(), Uri::into_string);
             let direct = source.imports.iter().map(|index| named(*index));
             let direct: HashMap<_, _> = direct.map(|(name, uri)| (key(name), uri)).collect();
-            redirect(&mut document.value, &|name| direct.get(&key(name)).or(indirect.get(name)).copied());
+            rewrite_references(&mut document.value, &|name| direct.get(&key(name)).or(indirect.get(name)).copied());
         }
         Ok(Self(documents))
     }
@@ -80,17 +81,18 @@ impl Documents {
         &self.0[0]
     }
 
-    /// It holds these documents and the drafts' metaschemas, and has no retriever.
+    /// Builds a `jsonschema` registry that holds these documents and the drafts' metaschemas. It has no retriever, so it never fetches
+    /// anything.
     pub(super) fn registry(&self) -> Result<Registry<'_>, InvalidSchema> {
         let resources = self.0.iter().map(|it| (it.uri.as_str(), it.draft.create_resource_ref(&it.value)));
         let registry = Registry::new().extend(resources).and_then(|builder| builder.prepare());
-        registry.map_err(|error| InvalidSchema(unresolved(&error)))
+        registry.map_err(|error| InvalidSchema(unresolved_message(&error)))
     }
 
     pub(super) fn locations(&self) -> Locations {
         let mut locations = Locations::new();
         for document in &self.0 {
-            locate(&document.tree, &document.value, format!("{}#", document.name), &mut locations);
+            collect_locations(&document.tree, &document.value, format!("{}#", document.name), &mut locations);
         }
         locations
     }
@@ -106,7 +108,7 @@ impl Document {
         let declared = value["$schema"].as_str().filter(|uri| uri.contains("/draft"));
         let declared = declared.map(Draft::from_schema_uri).filter(|draft| *draft != Draft::Unknown);
         let draft = declared.unwrap_or(Draft::Draft7);
-        let default = uri::from_str(BASE).expect("the base is a URI");
+        let default = uri::from_str(DEFAULT_BASE_URI).expect("the base is a URI");
         let id = value[draft.id_keyword()].as_str().filter(|id| !id.starts_with('#'));
         let claimed = id.and_then(|id| resolve(&default, split(id).0));
         let base = claimed.clone().unwrap_or_else(|| default.clone());
@@ -129,18 +131,18 @@ impl Document {
     }
 }
 
-/// Why a reference does not resolve.
-pub(super) fn unresolved(error: &ReferencingError) -> String {
+/// Returns the error message for a reference that can't be resolved.
+pub(super) fn unresolved_message(error: &ReferencingError) -> String {
     match error {
         ReferencingError::Unretrievable { uri, .. } => format!(
             "{:.200} is neither a part of the schema nor one of its references, and schemas are never fetched",
-            uri.strip_prefix(BASE).unwrap_or(uri)
+            uri.strip_prefix(DEFAULT_BASE_URI).unwrap_or(uri)
         ),
         error => format!("{:.300}", error.to_string()),
     }
 }
 
-/// A reference's document and fragment.
+/// Splits a reference into its document part and its fragment.
 fn split(reference: &str) -> (&str, &str) {
     reference.split_at(reference.find('#').unwrap_or(reference.len()))
 }
@@ -149,10 +151,10 @@ fn resolve(base: &Uri<String>, reference: &str) -> Option<Uri<String>> {
     uri::resolve_against(&base.borrow(), reference).ok()
 }
 
-/// Rewrites the references for whose document `import` has a URI.
-fn redirect<'a>(schema: &mut Value, import: &impl Fn(&str) -> Option<&'a str>) {
+/// Rewrites each `$ref` and `$dynamicRef` in `schema` to the URI that `import` returns for its document part, if any.
+fn rewrite_references<'a>(schema: &mut Value, import: &impl Fn(&str) -> Option<&'a str>) {
     match schema {
-        Value::Array(schemas) => schemas.iter_mut().for_each(|schema| redirect(schema, import)),
+        Value::Array(schemas) => schemas.iter_mut().for_each(|schema| rewrite_references(schema, import)),
         Value::Object(members) => {
             for (keyword, value) in members {
                 match (keyword.as_str(), value) {
@@ -167,8 +169,8 @@ fn redirect<'a>(schema: &mut Value, import: &impl Fn(&str) -> Option<&'a str>) {
                         "properties" | "patternProperties" | "definitions" | "$defs" | "dependencies"
                         | "dependentSchemas",
                         Value::Object(schemas),
-                    ) => schemas.values_mut().for_each(|schema| redirect(schema, import)),
-                    (_, value) => redirect(value, import),
+                    ) => schemas.values_mut().for_each(|schema| rewrite_references(schema, import)),
+                    (_, value) => rewrite_references(value, import),
                 }
             }
         }
@@ -176,30 +178,31 @@ fn redirect<'a>(schema: &mut Value, import: &impl Fn(&str) -> Option<&'a str>) {
     }
 }
 
-/// The bytes of the absolute locations of a value and all within it. A validator keeps one for each keyword.
-fn weigh(value: &Value, prefix_bytes: usize) -> usize {
+/// Returns the total length of the absolute locations of a value and all values nested in it. The validator stores one location for each
+/// keyword.
+fn location_bytes(value: &Value, prefix_bytes: usize) -> usize {
     let within: usize = match value {
-        Value::Array(items) => items.iter().map(|item| weigh(item, prefix_bytes + 2)).sum(),
+        Value::Array(items) => items.iter().map(|item| location_bytes(item, prefix_bytes + 2)).sum(),
         Value::Object(members) => {
             let id_bytes: usize =
                 ["$id", "id"].iter().filter_map(|id| value[id].as_str()).map(str::len).sum();
-            members.iter().map(|(key, value)| weigh(value, prefix_bytes + id_bytes + key.len() + 1)).sum()
+            members.iter().map(|(key, value)| location_bytes(value, prefix_bytes + id_bytes + key.len() + 1)).sum()
         }
         _ => 0,
     };
     prefix_bytes + within
 }
 
-fn locate(tree: &Tree, value: &Value, pointer: String, locations: &mut Locations) {
+fn collect_locations(tree: &Tree, value: &Value, pointer: String, locations: &mut Locations) {
     match tree {
         Tree::Array(items) => {
             for (index, item) in items.iter().enumerate() {
-                locate(item, &value[index], format!("{pointer}/{index}"), locations);
+                collect_locations(item, &value[index], format!("{pointer}/{index}"), locations);
             }
         }
         Tree::Object(members) => {
             for (key, member) in members {
-                locate(member, &value[key], format!("{pointer}/{}", syntax::segment(key)), locations);
+                collect_locations(member, &value[key], format!("{pointer}/{}", syntax::segment(key)), locations);
             }
         }
         Tree::Literal(_) | Tree::String(_) => {}

@@ -1,4 +1,4 @@
-//! The parts of a comparison: goals, the rules that reduce them to other goals, and the state that rules share.
+//! The data types of a JSON Schema compatibility check: goals, the rules that reduce them to subgoals, and the state that all rules share.
 
 use std::collections::HashMap;
 
@@ -10,33 +10,33 @@ use super::{
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Policy {
     Strict,
-    /// Writers are taken to write only the properties that they declare, and readers to skip those that they don't.
+    /// Assumes that writers write only the properties that they declare, and that readers ignore the properties that they don't declare.
     Lenient,
 }
 
-/// The claim that `reader` accepts the values of `writer`. Both are resolved.
+/// The claim that the term `reader` accepts all values of the term `writer`. Both ids have been through `Model::resolve`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Goal {
     pub(super) reader: TermId,
     pub(super) writer: TermId,
-    /// Below a `not`, the two schemas swap their roles.
+    /// Whether the reader's and the writer's schemas have swapped roles, as they do inside a `not`.
     pub(super) is_swapped: bool,
 }
 
 pub(super) enum Rule {
-    /// The goal holds if there are no faults, and all these goals hold.
+    /// The goal holds if `faults` is empty and all of `goals` hold.
     All { faults: Vec<String>, goals: Vec<Goal> },
-    /// The goal holds if one of these does. The likeliest come first.
+    /// The goal holds if any of these alternatives holds. The most likely ones come first.
     Any(Vec<Goal>),
 }
 
 pub(super) struct Comparison<'a> {
-    /// The reader and the writer.
+    /// The reader's model and the writer's model, in that order.
     models: [&'a Model; 2],
     pub(super) policy: Policy,
     /// The compiled patterns of `patternProperties`.
     pub(super) matchers: HashMap<&'a str, Option<Matcher>>,
-    /// The work so far.
+    /// The number of comparison steps used so far.
     pub(super) steps: usize,
     steps_max: usize,
 }
@@ -46,18 +46,18 @@ impl<'a> Comparison<'a> {
         Self { models: [reader, writer], policy, matchers: HashMap::new(), steps: 0, steps_max }
     }
 
-    /// Whether the work is past its limit. Rules are incomplete from then on.
+    /// Returns whether the step limit is exceeded. From then on, rules may return incomplete results.
     pub(super) fn is_exhausted(&self) -> bool {
         self.steps > self.steps_max
     }
 
-    /// The models in the roles of reader and writer.
+    /// Returns the reader's and the writer's model, in reverse order if `is_swapped` is set.
     pub(super) fn sides(&self, is_swapped: bool) -> (&'a Model, &'a Model) {
         (self.models[usize::from(is_swapped)], self.models[usize::from(!is_swapped)])
     }
 
     pub(super) fn goal(&self, reader: TermId, writer: TermId, is_swapped: bool) -> Goal {
-        let (readers, writers) = self.sides(is_swapped);
-        Goal { reader: readers.resolve(reader), writer: writers.resolve(writer), is_swapped }
+        let (reader_model, writer_model) = self.sides(is_swapped);
+        Goal { reader: reader_model.resolve(reader), writer: writer_model.resolve(writer), is_swapped }
     }
 }

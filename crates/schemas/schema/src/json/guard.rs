@@ -1,8 +1,8 @@
-//! Refuses schemas in which checking one value never ends, or takes too much time or stack.
+//! Rejects JSON Schemas for which validating a single value would never finish, or would need too much time or stack.
 //!
 //! References and keywords such as `allOf` apply further subschemas to the same value. That graph must have no cycle, no long chain and no
-//! large expansion. Recursion through properties or items is free here: it ends with the record, and `meter` bounds its cost.
-//! Compiling the validator takes stack, too, for nested subschemas and through some references in a row.
+//! large expansion. Recursion through properties or items is not limited here: the record's depth bounds it, and `meter` bounds its cost.
+//! Compiling the validator also uses stack, for nested subschemas and for a limited number of consecutive references.
 
 use std::{cmp::Reverse, collections::HashSet};
 
@@ -15,29 +15,30 @@ use crate::{
     },
 };
 
-/// The references in a row that `jsonschema` compiles on the stack before it uses a queue. Unevaluated keywords follow as many again.
+/// The number of consecutive references that `jsonschema` compiles recursively before it switches to a queue. The `unevaluated*` keywords
+/// follow the same number again.
 const STACKED_REFERENCES: usize = 8;
 
 #[derive(Clone, Copy)]
 struct Cost {
-    /// The longest chain of subschemas behind this one.
+    /// The length of the longest chain of subschemas that this one applies to the same value.
     chain: usize,
-    /// The subschemas that apply, each as often as there are ways to it.
+    /// The number of subschemas that apply to the value. Each is counted once for every path that reaches it.
     expansion: usize,
 }
 
 #[derive(Clone, Copy)]
-enum State {
+enum VisitState {
     New,
-    Entered,
-    Known(Cost),
+    InProgress,
+    Done(Cost),
 }
 
-struct Guard<'a> {
+struct CostChecker<'a> {
     all: &'a [Subschema<'a>],
-    /// The subschemas at which a dynamic reference may land.
+    /// The indexes of the subschemas with a dynamic anchor, to which a dynamic reference may resolve.
     anchors: Vec<usize>,
-    states: Vec<State>,
+    states: Vec<VisitState>,
 }
 
 pub(super) fn check(subschemas: &Subschemas) -> Result<(), InvalidSchema> {
@@ -49,7 +50,7 @@ pub(super) fn check(subschemas: &Subschemas) -> Result<(), InvalidSchema> {
         return Err(all[*excess]
             .invalid(format_args!("there are more than {JSON_DYNAMIC_ANCHORS_MAX} dynamic anchors")));
     }
-    let mut guard = Guard { all, anchors, states: vec![State::New; all.len()] };
+    let mut guard = CostChecker { all, anchors, states: vec![VisitState::New; all.len()] };
     let mut total = 0;
     for index in 0..all.len() {
         total += guard.cost(index, 0)?.expansion;
@@ -62,21 +63,22 @@ pub(super) fn check(subschemas: &Subschemas) -> Result<(), InvalidSchema> {
     guard.check_nesting()
 }
 
-impl Guard<'_> {
+impl CostChecker<'_> {
     fn check_nesting(&self) -> Result<(), InvalidSchema> {
         let references =
             STACKED_REFERENCES * if self.all.iter().any(Subschema::has_unevaluated) { 2 } else { 1 };
         let mut heights = self.heights(&vec![0; self.all.len()]);
-        // Without dynamic anchors, no reference is compiled within itself: a row of them is no higher than the highest different ones.
-        let mut different = HashSet::from([(0, None)]);
+        // Without dynamic anchors, a reference is never compiled inside itself. The height of a chain of references is then at most the sum
+        // of the highest distinct targets.
+        let mut distinct_references = HashSet::from([(0, None)]);
         for schema in self.all {
             for keyword in ["$ref", "$dynamicRef", "$recursiveRef"] {
                 if let Some(reference) = schema.get(keyword) {
-                    different.extend(schema.targets.iter().map(|target| (*target, reference.as_str())));
+                    distinct_references.extend(schema.targets.iter().map(|target| (*target, reference.as_str())));
                 }
             }
         }
-        let mut highest: Vec<_> = different.into_iter().map(|(target, _)| heights[target]).collect();
+        let mut highest: Vec<_> = distinct_references.into_iter().map(|(target, _)| heights[target]).collect();
         highest.sort_by_key(|height| Reverse(*height));
         if self.anchors.is_empty() && highest.iter().take(references + 1).sum::<usize>() <= JSON_NESTING_MAX {
             return Ok(());
@@ -92,25 +94,25 @@ impl Guard<'_> {
         }
     }
 
-    /// How deep subschemas nest within each, if the targets of references have the heights `referred`.
-    fn heights(&self, referred: &[usize]) -> Vec<usize> {
+    /// Returns the nesting height of each subschema, given that the targets of references have the heights in `target_heights`.
+    fn heights(&self, target_heights: &[usize]) -> Vec<usize> {
         let mut heights = vec![0; self.all.len()];
-        (0..self.all.len()).map(|index| self.height(index, referred, &mut heights)).collect()
+        (0..self.all.len()).map(|index| self.height(index, target_heights, &mut heights)).collect()
     }
 
-    fn height(&self, index: usize, referred: &[usize], known: &mut [usize]) -> usize {
-        if known[index] == 0 {
+    fn height(&self, index: usize, target_heights: &[usize], computed: &mut [usize]) -> usize {
+        if computed[index] == 0 {
             let schema = &self.all[index];
             let children = schema
                 .in_place
                 .iter()
                 .chain(&schema.nested)
-                .map(|child| self.height(*child, referred, known));
+                .map(|child| self.height(*child, target_heights, computed));
             let targets = self.dynamic_targets(schema).into_iter().chain(schema.targets.iter().copied());
-            let below = children.chain(targets.map(|target| referred[target])).max().unwrap_or(0);
-            known[index] = below + 1 + usize::from(schema.has_unevaluated());
+            let below = children.chain(targets.map(|target| target_heights[target])).max().unwrap_or(0);
+            computed[index] = below + 1 + usize::from(schema.has_unevaluated());
         }
-        known[index]
+        computed[index]
     }
 
     fn cost(&mut self, index: usize, depth: usize) -> Result<Cost, InvalidSchema> {
@@ -121,14 +123,14 @@ impl Guard<'_> {
             ))
         };
         match self.states[index] {
-            State::Known(cost) => return Ok(cost),
-            State::Entered => {
+            VisitState::Done(cost) => return Ok(cost),
+            VisitState::InProgress => {
                 return Err(
                     schema.invalid("a cycle of $ref leads back here without entering a property or an item")
                 );
             }
-            State::New if depth > JSON_CHAIN_MAX => return Err(too_long()),
-            State::New => self.states[index] = State::Entered,
+            VisitState::New if depth > JSON_CHAIN_MAX => return Err(too_long()),
+            VisitState::New => self.states[index] = VisitState::InProgress,
         }
         let mut cost = Cost { chain: 0, expansion: 1 };
         for next in [&schema.in_place[..], &schema.targets, &self.dynamic_targets(schema)].concat() {
@@ -146,11 +148,11 @@ impl Guard<'_> {
                 "$ref, allOf, anyOf and oneOf apply more than {JSON_EXPANSION_MAX} subschemas to one value"
             )));
         }
-        self.states[index] = State::Known(cost);
+        self.states[index] = VisitState::Done(cost);
         Ok(cost)
     }
 
-    /// The anchors that may take the place of a dynamic reference's target.
+    /// Returns the dynamic anchors that may replace the static target of a dynamic reference in `schema`.
     fn dynamic_targets(&self, schema: &Subschema) -> Vec<usize> {
         let mut targets = Vec::new();
         for (reference, anchor) in [("$dynamicRef", "$dynamicAnchor"), ("$recursiveRef", "$recursiveAnchor")]

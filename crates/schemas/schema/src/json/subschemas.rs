@@ -8,7 +8,7 @@ use std::{collections::HashMap, sync::Arc};
 use jsonschema::{Draft, Registry, Uri};
 use serde_json::Value;
 
-use super::documents::{Documents, Location, Locations, unresolved};
+use super::documents::{Documents, Location, Locations, unresolved_message};
 use crate::InvalidSchema;
 
 /// How a keyword holds its subschemas.
@@ -154,7 +154,7 @@ impl<'a> Subschemas<'a> {
             let mut indexes = Vec::new();
             for child in self.all[index].children(keywords) {
                 let inner = resolver.in_subresource(draft.create_resource_ref(child));
-                let inner = inner.map_err(|error| self.all[index].invalid(unresolved(&error)))?;
+                let inner = inner.map_err(|error| self.all[index].invalid(unresolved_message(&error)))?;
                 indexes.push(self.add(child, draft, inner.base_uri()));
             }
             Ok(indexes)
@@ -168,7 +168,7 @@ impl<'a> Subschemas<'a> {
             let refuse = |why: &str| schema.invalid(format_args!("the {keyword} '{reference:.200}' {why}"));
             let resolved = resolver.lookup(reference);
             let resolved =
-                resolved.map_err(|error| refuse(&format!("does not resolve: {}", unresolved(&error))))?;
+                resolved.map_err(|error| refuse(&format!("does not resolve: {}", unresolved_message(&error))))?;
             let (value, resolver, draft) = resolved.into_inner();
             if !is_schema(value) {
                 return Err(refuse("points at something that is no schema"));

@@ -4,7 +4,7 @@ use jsonschema::{Registry, ValidationError, error::ValidationErrorKind as Kind};
 use serde_json::Value;
 
 use super::{
-    documents::{Document, unresolved},
+    documents::{Document, unresolved_message},
     meter::{Exceeded, Meter, Metered},
     patterns,
 };
@@ -29,7 +29,7 @@ impl Validator {
             .with_pattern_options(patterns.options());
         options.build(&root.value).map(Self).map_err(|error| {
             let why = match error.kind() {
-                Kind::Referencing(error) => unresolved(error),
+                Kind::Referencing(error) => unresolved_message(error),
                 Kind::Format { format } if format == "regex" => {
                     format!(
                         "the pattern {:.200} is malformed, or needs too much memory",
