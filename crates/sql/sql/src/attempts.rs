@@ -27,7 +27,7 @@ impl Scope {
         guesses.reset();
         guesses.widening().allow_retry();
         for number in 1.. {
-            self.begin();
+            self.start_statement();
             guesses.start_attempt(number < ATTEMPTS_MAX);
             let (had_times, outcome) = (!guesses.keeps_times_as_text(), attempt().await);
             if outcome.is_ok() && guesses.stop_retrying() {
@@ -60,9 +60,9 @@ impl Scope {
         if !self.progress.guesses.has_inferred() {
             return error;
         }
-        let tables: Vec<_> = self.found.lock().tables.values().cloned().collect();
+        let tables: Vec<_> = self.resolved.lock().tables.values().cloned().collect();
         let topics = tables.iter().filter_map(|table| table.downcast_ref::<TopicTable>());
-        let mut reasons: Vec<_> = topics.flat_map(TopicTable::text_reasons).take(3).collect();
+        let mut reasons: Vec<_> = topics.flat_map(TopicTable::mixed_type_explanations).take(3).collect();
         if reasons.is_empty() {
             reasons.push("an inferred column is text if its values have several types".to_owned());
         }

@@ -138,7 +138,7 @@ impl View {
             ("segment.bytes".to_owned(), (2 * checkpoint::RECORD_BYTES_MAX).to_string()),
         ];
         let state = NewTopic { name: view.state_name(), partitions: Some(1), replicas: None, configs };
-        scope.shared.own_client()?.create_topic(&state).await.map_err(broker_error)?;
+        scope.shared.internal_client()?.create_topic(&state).await.map_err(broker_error)?;
         Ok((view, staged))
     }
 
@@ -193,6 +193,6 @@ impl View {
 
     /// Whoever runs the view commits nothing more, and has to look at the catalog again.
     pub(crate) async fn fence(&self, shared: &Shared) -> Result<()> {
-        shared.own_client()?.abort_transaction(&self.state_name()).await.map_err(broker_error)
+        shared.internal_client()?.abort_transaction(&self.state_name()).await.map_err(broker_error)
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     gc,
     shared::{Limits, Shared},
     store::{Store, StoreFiles},
-    threads::Threads,
+    threads::ThreadPool,
     view_metrics::{ViewMetricsRegistry, ViewMetrics},
 };
 
@@ -41,7 +41,7 @@ pub struct Settings {
 /// Topics, tables and views. Dropping it ends its statements and stops its views.
 pub struct Database {
     shared: Arc<Shared>,
-    _threads: [Threads; 2],
+    _threads: [ThreadPool; 2],
 }
 
 impl Database {
@@ -60,7 +60,7 @@ impl Database {
         let store = store.map(|url| Store::open(&url, &*open, &runtime)).transpose()?;
         let files = FileStores::new(files, open, Arc::clone(&runtime))?;
         let (threads, of_views) =
-            (Threads::start("klamm-sql", limits.gives_way)?, Threads::start("klamm-views", false)?);
+            (ThreadPool::start("klamm-sql", limits.gives_way)?, ThreadPool::start("klamm-views", false)?);
         let shared = Arc::new(Shared {
             env,
             host: Box::new(host),
@@ -68,8 +68,8 @@ impl Database {
             limits,
             running: Arc::new(Semaphore::new(limits.running)),
             stalled: Semaphore::new(4 * limits.running),
-            for_statements: with_pool(Arc::new(FairSpillPool::new(limits.memory_bytes))),
-            for_views: with_pool(Arc::new(GreedyMemoryPool::new(limits.memory_bytes))),
+            statement_runtime: with_pool(Arc::new(FairSpillPool::new(limits.memory_bytes))),
+            view_runtime: with_pool(Arc::new(GreedyMemoryPool::new(limits.memory_bytes))),
             store,
             files,
             caches: Caches::default(),
@@ -79,7 +79,7 @@ impl Database {
         });
         if runs_views
             && shared.store.is_some()
-            && let Ok(client) = shared.own_client()
+            && let Ok(client) = shared.internal_client()
         {
             of_views.handle().spawn(continuous::supervise(Arc::clone(&shared), client));
         }

@@ -289,7 +289,7 @@ impl Scope {
     pub(crate) async fn check_reads_no_changes(&self, query: &str) -> Result<()> {
         // It looks the names up. Any error comes again when the view is planned.
         let _ = self.plan_text(query).await;
-        match self.found.lock().tables.iter().find(|(_, table)| table.is::<ChangesTable>()) {
+        match self.resolved.lock().tables.iter().find(|(_, table)| table.is::<ChangesTable>()) {
             Some((name, _)) => plan_err!(
                 "a materialized view can't read {name}, whose rows change; use CREATE VIEW, or copy it with CREATE OR REPLACE TABLE … AS SELECT"
             ),

@@ -17,7 +17,7 @@ use crate::{
     plan::{IfExists, NewObject},
     scope::Scope,
     shared::Shared,
-    store::is_name,
+    store::is_valid_name,
     table,
 };
 
@@ -27,7 +27,7 @@ const NAME_LENGTH_MAX: usize = 200;
 impl Scope {
     pub(crate) async fn create(&self, name: &str, if_exists: IfExists, what: NewObject) -> Result<()> {
         let store = self.shared.store()?;
-        if !is_name(name) || name.len() > NAME_LENGTH_MAX {
+        if !is_valid_name(name) || name.len() > NAME_LENGTH_MAX {
             return plan_err!(
                 "{name:?} can't be a name: use up to {NAME_LENGTH_MAX} letters, digits, dots, dashes and underscores"
             );

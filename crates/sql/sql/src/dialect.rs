@@ -11,7 +11,7 @@ use datafusion::{
 };
 use futures_util::FutureExt as _;
 
-use crate::{Caller, Statement, table::Stored, topic::TopicTable};
+use crate::{Caller, Statement, table::StoredTable, topic::TopicTable};
 
 /// Emulates the syntax and system tables of another database, so that its clients can connect.
 pub trait Dialect: Send + Sync {
@@ -56,7 +56,7 @@ impl Relation {
                     expr_to_sql(table.get_column_default(field.name())?).ok()?.to_string(),
                 ))
             });
-            let (primary_key, indexes) = table.downcast_ref::<Stored>().map(Stored::keys).unwrap_or_default();
+            let (primary_key, indexes) = table.downcast_ref::<StoredTable>().map(StoredTable::keys).unwrap_or_default();
             Some(Self { name, defaults: defaults.collect(), columns, primary_key, indexes })
         };
         schema.table_names().into_iter().filter_map(describe).collect()

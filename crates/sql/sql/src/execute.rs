@@ -17,7 +17,7 @@ use datafusion::{
 };
 use futures_util::stream;
 
-use crate::{Access, Caller, lossless, plan::Action, scope::Scope, table::Stored, topic::TopicTable};
+use crate::{Access, Caller, lossless, plan::Action, scope::Scope, table::StoredTable, topic::TopicTable};
 
 impl Scope {
     pub(crate) async fn execute(&self, action: Action) -> Result<SendableRecordBatchStream> {
@@ -39,7 +39,7 @@ impl Scope {
     async fn run(&self, mut plan: LogicalPlan) -> Result<SendableRecordBatchStream> {
         plan.apply_with_subqueries(|node| self.check_plan_node(node).map(|()| TreeNodeRecursion::Continue))?;
         if let LogicalPlan::Dml(statement) = &mut plan
-            && source_as_provider(&statement.target)?.is::<Stored>()
+            && source_as_provider(&statement.target)?.is::<StoredTable>()
         {
             if matches!(statement.op, WriteOp::Insert(_)) {
                 lossless::check_table_insert(&mut statement.input, &self.progress.warnings)?;
@@ -47,7 +47,7 @@ impl Scope {
             plan = klamm_sql_core::exact::analyze(&self.context.state(), plan)?;
         }
         if let LogicalPlan::Dml(statement) = &plan
-            && let Some(table) = source_as_provider(&statement.target)?.downcast_ref::<Stored>()
+            && let Some(table) = source_as_provider(&statement.target)?.downcast_ref::<StoredTable>()
         {
             let count = UInt64Array::from(vec![Box::pin(table.change(self, statement)).await?]);
             return Ok(single_batch_stream(RecordBatch::try_from_iter([("count", Arc::new(count) as _)])?));
@@ -76,7 +76,7 @@ impl Scope {
                 self.shared.admit_file(&self.caller, Access::Write, &copy.output_url).map(drop)
             }
             LogicalPlan::Dml(statement) => match (source_as_provider(&statement.target)?, &statement.op) {
-                (table, _) if table.is::<Stored>() => Ok(()),
+                (table, _) if table.is::<StoredTable>() => Ok(()),
                 (table, WriteOp::Insert(_)) if table.is::<TopicTable>() => Ok(()),
                 (table, _) if table.is::<TopicTable>() => {
                     plan_err!("{} is a topic, which takes INSERT only", statement.table_name)

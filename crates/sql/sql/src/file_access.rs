@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use datafusion::{datasource::listing::ListingTableUrl, error::Result, execution::runtime_env::RuntimeEnv};
 
-use crate::{ErrorKind, OpenStore, store::Bridge};
+use crate::{ErrorKind, OpenStore, store::CompatStore};
 
 /// The files that statements may read and write.
 #[derive(Debug, Clone)]
@@ -49,7 +49,7 @@ impl FileStores {
         let bucket = url.object_store();
         if self.runtime.object_store(&bucket).is_err() {
             let (store, _) = (self.open)(bucket.as_str()).map_err(|reason| ErrorKind::Invalid.because(reason))?;
-            self.runtime.register_object_store(bucket.as_ref(), Arc::new(Bridge(store)));
+            self.runtime.register_object_store(bucket.as_ref(), Arc::new(CompatStore(store)));
         }
         Ok(url)
     }

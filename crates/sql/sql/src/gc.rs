@@ -23,7 +23,7 @@ use crate::{
     entry::{Entry, VIEW_PREFIX},
     error::broker_error,
     shared::Shared,
-    store::is_name,
+    store::is_valid_name,
 };
 
 const MARKERS: &str = "_gc";
@@ -52,7 +52,7 @@ impl EntryData {
     fn of_marker(marker: &Path) -> Option<Self> {
         let (id, kind) = marker.filename()?.rsplit_once('.')?;
         let data = Self { id: id.to_owned(), is_view: kind == "view" };
-        (is_name(data.name()) && ["table", "view"].contains(&kind)).then_some(data)
+        (is_valid_name(data.name()) && ["table", "view"].contains(&kind)).then_some(data)
     }
 
     fn name(&self) -> &str {
@@ -107,7 +107,7 @@ async fn remove_interrupted_puts(shared: &Shared, id: &str) -> Result<()> {
 
 /// Fences the producer of the view with this id, and deletes the view's state topic and group, if they exist. The result topic is kept.
 async fn delete_view_state(shared: &Shared, id: &str) -> Result<()> {
-    let (client, name) = (shared.own_client()?, format!("{VIEW_PREFIX}{id}"));
+    let (client, name) = (shared.internal_client()?, format!("{VIEW_PREFIX}{id}"));
     client.abort_transaction(&name).await.map_err(broker_error)?;
     for (_, deleted) in client.delete_topics(std::slice::from_ref(&name)).await.map_err(broker_error)? {
         if let Err(error) = deleted

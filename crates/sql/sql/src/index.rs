@@ -27,7 +27,7 @@ use crate::{
     entry::Entry,
     scope::Scope,
     syntax::name_of,
-    table::Stored,
+    table::StoredTable,
 };
 
 /// A parsed `CREATE INDEX` statement.
@@ -246,9 +246,9 @@ impl Scope {
 
     /// Appends a row to the output of `EXPLAIN` for each index that the plan's scans use.
     pub(crate) fn with_used_indexes(&self, plans: SendableRecordBatchStream) -> SendableRecordBatchStream {
-        let found = self.found.lock();
-        let tables = found.tables.values().filter_map(|table| table.downcast_ref::<Stored>());
-        let (uses, schema): (Vec<_>, _) = (tables.flat_map(Stored::used_indexes).collect(), plans.schema());
+        let found = self.resolved.lock();
+        let tables = found.tables.values().filter_map(|table| table.downcast_ref::<StoredTable>());
+        let (uses, schema): (Vec<_>, _) = (tables.flat_map(StoredTable::used_indexes).collect(), plans.schema());
         let columns = [StringArray::from(vec!["index"; uses.len()]), StringArray::from(uses)];
         let rows =
             RecordBatch::try_new(Arc::clone(&schema), columns.map(|column| Arc::new(column) as _).into());

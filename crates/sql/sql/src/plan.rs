@@ -143,14 +143,14 @@ impl Scope {
         // Plan under a placeholder name, so that an existing object with the real name, which may be broken, is not opened.
         plain.name = ast::Ident::new("new table").into();
         let (plan, defaults) = (self.plan_columns(plain).await?, defaults_of(&table.columns));
-        let what = if options.is_empty() {
+        let object = if options.is_empty() {
             NewObject::Table { plan, defaults }
         } else if table.query.is_none() && defaults.is_empty() && plan.constraints.is_empty() {
             NewObject::Topic { columns: plan.input, options }
         } else {
             return plan_err!("a table over a topic has no AS SELECT, no defaults and no primary key");
         };
-        create_action(&table.name, table.or_replace, table.if_not_exists, what)
+        create_action(&table.name, table.or_replace, table.if_not_exists, object)
     }
 
     /// Plans a `CREATE TABLE` without options.
@@ -170,7 +170,7 @@ impl Scope {
                 "expected CREATE VIEW name AS SELECT …, or CREATE MATERIALIZED VIEW name WITH (…) AS SELECT …"
             );
         }
-        let what = match view.materialized {
+        let object = match view.materialized {
             true => NewObject::Materialized { query, options },
             false => {
                 if !is_query(&self.plan_text(&query).await?) {
@@ -179,7 +179,7 @@ impl Scope {
                 NewObject::Entry(Entry::View { query })
             }
         };
-        create_action(&view.name, view.or_replace, view.if_not_exists, what)
+        create_action(&view.name, view.or_replace, view.if_not_exists, object)
     }
 
     /// Plans an `INSERT` of JSON objects. A column that appears in none of the objects gets its default.

@@ -27,7 +27,7 @@ use klamm_sql_core::{
 
 use crate::{
     Statement,
-    scope::{Scope, own_name},
+    scope::{Scope, unqualified_name},
     size::{check_plan, check_statement},
     topic::{TopicTable, hidden, natural},
     usage,
@@ -110,7 +110,7 @@ impl Scope {
             for name in state.resolve_table_references(&expanded)? {
                 match name.schema() {
                     Some("information_schema" | "pg_catalog") => self.resolve_all().await?,
-                    _ if self.find(own_name(&name)?).await?.is_none() => {
+                    _ if self.find(unqualified_name(&name)?).await?.is_none() => {
                         missing.push(name.table().to_owned())
                     }
                     _ => {}

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use datafusion::{catalog::TableProvider, common::plan_err, datasource::ViewTable, error::Result};
 use futures_util::{FutureExt as _, future::BoxFuture};
 
-use crate::{Access, debezium::ChangesTable, entry::Entry, scope::Scope, table::Stored, topic::TopicTable};
+use crate::{Access, debezium::ChangesTable, entry::Entry, scope::Scope, table::StoredTable, topic::TopicTable};
 
 /// The maximum nesting depth of views that are built on other views.
 const DEPTH_MAX: usize = 16;
@@ -27,14 +27,14 @@ impl Scope {
             if let Some(known) = self.resolved_table(name) {
                 return Ok(Some(known));
             }
-            if self.found.lock().depth == DEPTH_MAX {
+            if self.resolved.lock().depth == DEPTH_MAX {
                 return plan_err!(
                     "the view {name} is built on itself, or on more than {DEPTH_MAX} other views"
                 );
             }
-            self.found.lock().depth += 1;
+            self.resolved.lock().depth += 1;
             let table = self.look_up(name).await;
-            let mut found = self.found.lock();
+            let mut found = self.resolved.lock();
             found.depth = found.depth.saturating_sub(1);
             Ok(table?.inspect(|table| _ = found.tables.insert(name.to_owned(), Arc::clone(table))))
         }
@@ -49,7 +49,7 @@ impl Scope {
             self.check(Access::Read, name)?;
         }
         Ok(Some(match entry {
-            Some(Entry::Table(definition)) => Arc::new(Stored::open(self, name, definition).await?),
+            Some(Entry::Table(definition)) => Arc::new(StoredTable::open(self, name, definition).await?),
             Some(Entry::Topic { topic, layout, debezium: Some(debezium) }) => {
                 Arc::new(Box::pin(ChangesTable::open(self, name, &topic, layout, &debezium)).await?)
             }

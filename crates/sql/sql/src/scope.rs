@@ -1,4 +1,4 @@
-//! One caller's scope: its rights, its DataFusion session, and the tables that `resolve` has found for the current statement.
+//! The context of one caller: its identity, its DataFusion session, and the tables that `resolve` has found for the current statement.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 
 use crate::{
     Access, Caller, Dialect, ErrorKind, Progress, entry::Entry, error::broker_error, framed::DecodeContext,
-    shared::Shared, store::is_name,
+    shared::Shared, store::is_valid_name,
 };
 
 /// The name of the only database.
@@ -34,14 +34,14 @@ pub(crate) struct Scope {
     pub(crate) dialect: Option<Arc<dyn Dialect>>,
     pub(crate) progress: Arc<Progress>,
     client: Option<Client>,
-    /// Its cache has only what this caller may see.
+    /// The caller's own registry client, so that its cache holds only schemas that this caller may see.
     registry: Option<RegistryClient>,
-    pub(crate) found: Arc<Mutex<Found>>,
+    pub(crate) resolved: Arc<Mutex<ResolvedTables>>,
 }
 
-/// What the current statement has looked up.
+/// The tables that the current statement has resolved, and the current nesting depth of view resolution.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct ResolvedTables {
     pub(crate) tables: BTreeMap<String, Arc<dyn TableProvider>>,
     pub(crate) depth: usize,
 }
@@ -58,7 +58,7 @@ impl Scope {
             .with_default_catalog_and_schema(CATALOG, SCHEMA)
             .with_information_schema(true)
             .set_str("datafusion.execution.time_zone", "+00:00")
-            // As in delta-rs's own sessions: its partition columns don't work with these filters.
+            // Disable IN-list filters from hash joins, as delta-rs does in its own sessions: they don't work with its partition columns.
             .set_usize("datafusion.optimizer.hash_join_inlist_pushdown_max_size", 0);
         let state = SessionStateBuilder::new_with_default_features()
             .with_config(config)
@@ -68,19 +68,20 @@ impl Scope {
         let context = SessionContext::new_with_state(state.with_query_planner(DeltaPlanner::new()).build());
         klamm_sql_core::functions::register(&context, &progress.warnings);
         if *caller != Caller::PROGRAM {
-            // They take any type, also one whose single value fills the memory.
+            // Only the host program may use these functions: they cast to any Arrow type, including one whose single value would exhaust
+            // memory.
             ["arrow_cast", "arrow_try_cast"].into_iter().for_each(|name| context.deregister_udf(name));
         }
         #[cfg(feature = "onnx")]
         context.register_udf(onnx_predictor(Arc::clone(shared), caller.clone()));
-        let found = Arc::default();
+        let resolved = Arc::default();
         let catalog = context.catalog(CATALOG).expect("it was just made");
-        catalog.register_schema(SCHEMA, Arc::new(FoundSchema(Arc::downgrade(&found))))?;
+        catalog.register_schema(SCHEMA, Arc::new(ResolvedSchema(Arc::downgrade(&resolved))))?;
         dialect.iter().try_for_each(|dialect| dialect.prepare(&context, caller))?;
         let client = shared.host.client(caller);
         let registry = client.as_ref().map(|client| shared.registry(caller, client));
         if let Some(registry) = registry.clone() {
-            let warnings = (!Arc::ptr_eq(runtime, &shared.for_views)).then(|| Arc::clone(&progress.warnings));
+            let warnings = (!Arc::ptr_eq(runtime, &shared.view_runtime)).then(|| Arc::clone(&progress.warnings));
             let decoding =
                 DecodeContext { shared: Arc::clone(shared), caller: caller.clone(), registry, warnings };
             decoding.functions().into_iter().for_each(|function| context.register_udf(function));
@@ -93,13 +94,13 @@ impl Scope {
             progress,
             client,
             registry,
-            found,
+            resolved,
         }))
     }
 
-    /// A new statement begins, and looks everything up again.
-    pub(crate) fn begin(&self) {
-        *self.found.lock() = Found::default();
+    /// Forgets the resolved tables and the progress, so that a new statement or attempt resolves every name again.
+    pub(crate) fn start_statement(&self) {
+        *self.resolved.lock() = ResolvedTables::default();
         self.progress.reset();
     }
 
@@ -111,28 +112,28 @@ impl Scope {
         self.registry.as_ref().ok_or_else(|| plan_datafusion_err!("this database has no broker"))
     }
 
-    pub(crate) fn may(&self, access: Access, name: &str) -> bool {
+    pub(crate) fn is_allowed(&self, access: Access, name: &str) -> bool {
         self.shared.host.allows(&self.caller, access, name)
     }
 
     pub(crate) fn check(&self, access: Access, name: &str) -> Result<()> {
-        let who = self.caller.name();
-        match self.may(access, name) {
+        let principal = self.caller.name();
+        match self.is_allowed(access, name) {
             true => Ok(()),
             false => Err(ErrorKind::Denied
-                .because(format!("{who} lacks the right {access:?} for the topic or table {name}"))),
+                .because(format!("{principal} lacks the right {access:?} for the topic or table {name}"))),
         }
     }
 
-    /// The catalog's entry. What the caller may not describe does not exist.
+    /// Returns the catalog entry of a name. An entry that the caller may not describe is reported as absent.
     pub(crate) async fn entry(&self, name: &str) -> Result<Option<Entry>> {
         match &self.shared.store {
-            Some(store) if is_name(name) && self.may(Access::Describe, name) => store.entry(name).await,
+            Some(store) if is_valid_name(name) && self.is_allowed(Access::Describe, name) => store.entry(name).await,
             _ => Ok(None),
         }
     }
 
-    /// All entries that the caller may describe.
+    /// Returns all catalog entries that the caller may describe.
     pub(crate) async fn entries(&self) -> Result<BTreeMap<String, Entry>> {
         let mut entries = BTreeMap::new();
         let Some(store) = &self.shared.store else { return Ok(entries) };
@@ -142,7 +143,8 @@ impl Scope {
         Ok(entries)
     }
 
-    /// The topics that the caller may describe, without internal ones. Tables work while no broker runs.
+    /// Returns the non-internal topics that the caller may describe. The list is empty if no broker is reachable, so that tables still
+    /// work.
     pub(crate) async fn topics(&self) -> Result<Vec<String>> {
         let Some(client) = &self.client else { return Ok(Vec::new()) };
         match client.topics().await {
@@ -157,7 +159,7 @@ impl Scope {
     }
 
     pub(crate) async fn has_topic(&self, name: &str) -> Result<bool> {
-        let Some(client) = self.client.as_ref().filter(|_| is_name(name)) else { return Ok(false) };
+        let Some(client) = self.client.as_ref().filter(|_| is_valid_name(name)) else { return Ok(false) };
         match client.topic(name, false).await {
             Err(klamm_client::Error::NoTopic { .. } | klamm_client::Error::Connect { .. }) => Ok(false),
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Ok(false),
@@ -170,15 +172,15 @@ impl Scope {
     }
 
     pub(crate) fn resolved_table(&self, name: &str) -> Option<Arc<dyn TableProvider>> {
-        self.found.lock().tables.get(name).cloned()
+        self.resolved.lock().tables.get(name).cloned()
     }
 
-    /// Lets a name mean this table in the current statement.
+    /// Binds `name` to `table` for the current statement, overriding name resolution.
     pub(crate) fn pin(&self, name: &str, table: Arc<dyn TableProvider>) {
-        self.found.lock().tables.insert(name.to_owned(), table);
+        self.resolved.lock().tables.insert(name.to_owned(), table);
     }
 
-    /// The error for a name that means nothing.
+    /// Builds the error for a name that is neither a table nor a topic, and suggests a similar name if there is one.
     pub(crate) async fn not_found(&self, name: &str) -> DataFusionError {
         if let Some(client) = &self.client
             && let Err(error) = client.refresh(Some(&[]), false).await
@@ -186,7 +188,7 @@ impl Scope {
             return ErrorKind::NotFound
                 .because(format!("there is no table {name}, and topics can't be looked up: {error}"));
         }
-        let known = self.names().await.unwrap_or_default().into_iter().filter(|_| is_name(name));
+        let known = self.names().await.unwrap_or_default().into_iter().filter(|_| is_valid_name(name));
         let nearest = known.map(|known| (strsim::osa_distance(&known.to_lowercase(), name), known)).min();
         let hint = nearest.filter(|(distance, _)| *distance <= name.len() / 3);
         let hint = hint.map_or("SHOW TABLES lists them".to_owned(), |(_, nearest)| {
@@ -197,22 +199,23 @@ impl Scope {
 }
 
 impl Drop for Scope {
-    /// A dialect's schemas may refer to the catalog that has them, and so may a pass to the progress that has it.
+    /// Breaks two reference cycles: a dialect's schemas may refer to their catalog, and a pending inference pass to the `Progress` that
+    /// holds it.
     fn drop(&mut self) {
         self.progress.guesses.reset();
         self.context.register_catalog(CATALOG, Arc::new(MemoryCatalogProvider::new()));
     }
 }
 
-/// The name of a table of the only schema that has any.
-pub(crate) fn own_name(name: &TableReference) -> Result<&str> {
+/// Returns the table part of a reference. Fails if the reference names a schema other than `public`, the only one with user tables.
+pub(crate) fn unqualified_name(name: &TableReference) -> Result<&str> {
     match name.resolved_eq(&TableReference::full(CATALOG, SCHEMA, name.table())) {
         true => Ok(name.table()),
         false => plan_err!("there is only the schema {SCHEMA}; a name with dots needs quotes: \"{name}\""),
     }
 }
 
-/// The function `onnx_predict`, which reads its models as statements read files.
+/// Creates the function `onnx_predict`, which reads model files with the same access checks as any other file.
 #[cfg(feature = "onnx")]
 fn onnx_predictor(shared: Arc<Shared>, caller: Caller) -> datafusion::logical_expr::ScalarUDF {
     use datafusion::object_store::ObjectStoreExt as _;
@@ -224,12 +227,12 @@ fn onnx_predictor(shared: Arc<Shared>, caller: Caller) -> datafusion::logical_ex
     })
 }
 
-/// Shows DataFusion what was looked up.
+/// A `SchemaProvider` that exposes the current statement's resolved tables to DataFusion.
 #[derive(Debug)]
-struct FoundSchema(Weak<Mutex<Found>>);
+struct ResolvedSchema(Weak<Mutex<ResolvedTables>>);
 
 #[async_trait]
-impl SchemaProvider for FoundSchema {
+impl SchemaProvider for ResolvedSchema {
     fn table_names(&self) -> Vec<String> {
         self.0.upgrade().map(|found| found.lock().tables.keys().cloned().collect()).unwrap_or_default()
     }

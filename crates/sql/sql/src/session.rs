@@ -1,7 +1,7 @@
 //! Runs the statements of one caller, within the database's limits.
 //!
-//! Contract: a statement ends when its time is over, or when the caller drops its future or its [`Answer`]. Rows wait for a slow reader, so
-//! a large result needs little memory.
+//! Contract: a statement is canceled when it reaches its time limit, or when the caller drops its future or its [`Answer`]. A slow reader
+//! applies backpressure, so a large result needs little memory.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,18 +25,18 @@ use crate::{
     Caller, Dialect, Error, ErrorKind, Progress, Statement, scope::Scope, shared::Shared, start::Request,
 };
 
-/// A statement whose reader takes no rows for so long lets another run.
-const STALL: Duration = Duration::from_millis(200);
+/// If the caller reads no rows for this long, its statement releases its run permit so that another statement can run.
+const STALL_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The statements of one caller, one after the other.
-// The futures are boxed, or each crate that awaits one would compile all of SQL again.
+/// Runs the statements of one caller, one at a time.
+// The methods return boxed futures. Otherwise each crate that awaits one would compile the entire SQL engine again.
 pub struct Session {
-    seed: Arc<Seed>,
+    inner: Arc<SessionInner>,
     time_max: Duration,
 }
 
-/// The scope is made with the first statement, on the database's threads.
-struct Seed {
+/// The part of a session that its tasks share. The first statement creates the `Scope`, on the database's threads.
+struct SessionInner {
     shared: Arc<Shared>,
     caller: Caller,
     dialect: Option<Arc<dyn Dialect>>,
@@ -44,29 +44,30 @@ struct Seed {
     scope: OnceCell<Arc<Scope>>,
 }
 
-/// What a statement takes and gives.
+/// The parameter types and result columns of a statement.
 #[derive(Debug, Clone, Default)]
 pub struct Description {
-    /// The types of `$1`, `$2`, …, as far as the statement tells them.
+    /// The types of `$1`, `$2`, …. A type is `None` if it is neither given nor implied by the statement.
     pub parameters: Vec<Option<DataType>>,
-    /// The columns of a query. None for a statement that changes something.
+    /// The result columns of a query. `None` for a statement that is not a query.
     pub columns: Option<SchemaRef>,
 }
 
-/// The rows of a statement, as they come. One that writes rows has the column `count`. One that defines something has no column.
+/// The result of a statement, as a stream of record batches. A statement that writes rows returns the column `count`, and a DDL statement
+/// returns no columns.
 pub struct Answer {
     schema: SchemaRef,
     is_query: bool,
     rows: mpsc::Receiver<RecordBatch>,
-    task: Task<Vec<String>>,
+    task: StatementTask<Vec<String>>,
     warnings: Vec<String>,
     threads: Handle,
 }
 
-/// Work on the database's threads. Dropping this ends it.
-struct Task<T>(JoinSet<Result<T>>);
+/// A task on the database's threads, which is aborted when this handle is dropped.
+struct StatementTask<T>(JoinSet<Result<T>>);
 
-impl<T: Default + 'static> Task<T> {
+impl<T: Default + 'static> StatementTask<T> {
     async fn outcome(&mut self) -> Result<T, Error> {
         Ok(match self.0.join_next().await {
             Some(Ok(outcome)) => outcome,
@@ -83,7 +84,7 @@ impl Session {
     pub(crate) fn new(shared: Arc<Shared>, caller: Caller, dialect: Option<Arc<dyn Dialect>>) -> Self {
         let time_max = shared.limits.time;
         Self {
-            seed: Arc::new(Seed {
+            inner: Arc::new(SessionInner {
                 shared,
                 caller,
                 dialect,
@@ -94,26 +95,26 @@ impl Session {
         }
     }
 
-    /// Gives later statements less time than the database does. None goes back to the database's limit.
+    /// Sets the time limit of later statements, capped at the database's limit. `None` restores the database's limit.
     pub fn limit_time(&mut self, time_max: Option<Duration>) {
-        self.time_max = time_max.unwrap_or(Duration::MAX).min(self.seed.shared.limits.time);
+        self.time_max = time_max.unwrap_or(Duration::MAX).min(self.inner.shared.limits.time);
     }
 
-    /// How far the current statement has read its topics.
+    /// Returns how far the current statement has read its topics.
     pub fn progress(&self) -> &Progress {
-        &self.seed.progress
+        &self.inner.progress
     }
 
-    /// Plans a statement, and does not run it. `given` has the types of parameters that the caller knows.
+    /// Plans a statement without running it. `given` has the parameter types that the caller already knows.
     ///
     /// # Errors
-    /// If the statement is wrong, or names what the caller may not see.
+    /// If the statement is invalid, or refers to a table or topic that the caller may not see.
     pub fn describe(
         &self,
         statement: Statement,
         given: Vec<Option<DataType>>,
     ) -> BoxFuture<'_, Result<Description, Error>> {
-        let mut task = self.spawn(async move |scope, _turn| {
+        let mut task = self.spawn(async move |scope, _permit| {
             scope
                 .attempts(|| {
                     async { scope.plan(&statement).await?.describe(&scope.context.state(), given.clone()) }
@@ -127,47 +128,48 @@ impl Session {
     /// Runs a statement, with values for `$1`, `$2`, ….
     ///
     /// # Errors
-    /// As [`Self::describe`]. Errors that come later are in the answer.
+    /// As for [`Self::describe`]. Errors that occur after the statement has started are returned by the `Answer`.
     pub fn run(
         &self,
         statement: Statement,
         parameters: Vec<ScalarValue>,
     ) -> BoxFuture<'_, Result<Answer, Error>> {
-        self.answer(Request::Statement(statement, parameters)).boxed()
+        self.submit(Request::Statement(statement, parameters)).boxed()
     }
 
-    /// Adds JSON objects to a table or a topic, and counts them.
+    /// Inserts JSON objects into a table or a topic, and returns the number of rows written.
     ///
     /// # Errors
-    /// As `INSERT`, and if an object does not fit the columns.
+    /// As for `INSERT`, and if an object does not fit the columns.
     pub fn insert(&self, table: String, rows: Vec<Value>) -> BoxFuture<'_, Result<u64, Error>> {
-        self.answer(Request::Insert(table, rows)).and_then(Answer::count).boxed()
+        self.submit(Request::Insert(table, rows)).and_then(Answer::count).boxed()
     }
 
-    /// Adds rows to a table or a topic, in one statement. The batches have the same columns, which are named as the table's.
+    /// Inserts record batches into a table or a topic, in one statement. All batches must have the same columns, which are matched to the
+    /// table's by name.
     ///
     /// # Errors
-    /// As `INSERT`.
+    /// As for `INSERT`.
     pub fn insert_batches(
         &self,
         table: String,
         rows: Vec<RecordBatch>,
     ) -> BoxFuture<'_, Result<Answer, Error>> {
-        self.answer(Request::Batches(table, rows)).boxed()
+        self.submit(Request::Batches(table, rows)).boxed()
     }
 
-    async fn answer(&self, request: Request) -> Result<Answer, Error> {
-        let ((began, schema), (sender, rows)) = (oneshot::channel(), mpsc::channel(1));
-        let mut task = self.spawn(async move |scope, mut turn| {
+    async fn submit(&self, request: Request) -> Result<Answer, Error> {
+        let ((started, schema), (sender, rows)) = (oneshot::channel(), mpsc::channel(1));
+        let mut task = self.spawn(async move |scope, mut permit| {
             let (is_query, mut batches) = scope.attempts(|| scope.start(&request).boxed()).await?;
-            let _ = began.send((batches.schema(), is_query));
+            let _ = started.send((batches.schema(), is_query));
             while let Some(batch) = batches.next().await {
-                if timeout(STALL, sender.reserve()).await.is_err()
-                    && let Ok(_place) = scope.shared.stalled.try_acquire()
+                if timeout(STALL_TIMEOUT, sender.reserve()).await.is_err()
+                    && let Ok(_stall_permit) = scope.shared.stalled.try_acquire()
                 {
-                    drop(turn);
+                    drop(permit);
                     let _ = sender.reserve().await;
-                    turn = next_turn(&scope.shared).await;
+                    permit = acquire_run_permit(&scope.shared).await;
                 }
                 if sender.send(batch?).await.is_err() {
                     break;
@@ -182,7 +184,7 @@ impl Session {
                 rows,
                 task,
                 warnings: Vec::new(),
-                threads: self.seed.shared.threads.clone(),
+                threads: self.inner.shared.threads.clone(),
             }),
             Err(_) => Err(task.outcome().await.expect_err("a statement that succeeds has begun")),
         }
@@ -191,50 +193,50 @@ impl Session {
     fn spawn<T: Send + 'static, F>(
         &self,
         work: impl FnOnce(Arc<Scope>, OwnedSemaphorePermit) -> F + Send + 'static,
-    ) -> Task<T>
+    ) -> StatementTask<T>
     where
         F: Future<Output = Result<T>> + Send,
     {
-        let (seed, time_max) = (Arc::clone(&self.seed), self.time_max);
-        let in_turn = async move {
-            let Seed { shared, caller, dialect, progress, scope } = &*seed;
-            let turn = next_turn(shared).await;
+        let (seed, time_max) = (Arc::clone(&self.inner), self.time_max);
+        let with_permit = async move {
+            let SessionInner { shared, caller, dialect, progress, scope } = &*seed;
+            let permit = acquire_run_permit(shared).await;
             let new = || async {
-                Scope::new(shared, caller, &shared.for_statements, dialect.clone(), Arc::clone(progress))
+                Scope::new(shared, caller, &shared.statement_runtime, dialect.clone(), Arc::clone(progress))
             };
             let scope = scope.get_or_try_init(new).await?;
-            work(Arc::clone(scope), turn).await
+            work(Arc::clone(scope), permit).await
         }
         .boxed();
-        let late = move |_| {
+        let timed_out = move |_| {
             ErrorKind::TimedOut
                 .because(format!("the statement was stopped at its time limit of {time_max:?}"))
         };
         let mut task = JoinSet::new();
         task.spawn_on(
-            async move { timeout(time_max, in_turn).await.map_err(late)? },
-            &self.seed.shared.threads,
+            async move { timeout(time_max, with_permit).await.map_err(timed_out)? },
+            &self.inner.shared.threads,
         );
-        Task(task)
+        StatementTask(task)
     }
 }
 
-async fn next_turn(shared: &Shared) -> OwnedSemaphorePermit {
+async fn acquire_run_permit(shared: &Shared) -> OwnedSemaphorePermit {
     Arc::clone(&shared.running).acquire_owned().await.expect("it is never closed")
 }
 
 impl Answer {
-    /// The columns.
+    /// Returns the columns of the result.
     pub fn schema(&self) -> &SchemaRef {
         &self.schema
     }
 
-    /// Whether the statement asked for rows, and did not change something.
+    /// Returns true if the statement is a query, as opposed to a write or a DDL statement.
     pub fn is_query(&self) -> bool {
         self.is_query
     }
 
-    /// The next rows; None at the end. Dropping the future loses none.
+    /// Returns the next batch of rows, or `None` at the end. It is cancel-safe: dropping the future loses no rows.
     ///
     /// # Errors
     /// If the statement fails.
@@ -248,12 +250,13 @@ impl Answer {
         }
     }
 
-    /// What the statement could not decode or has left out, a line for each kind. They are known once [`Self::next`] has given None.
+    /// Returns the warnings about data that the statement could not decode or has omitted, one line for each kind. They are available once
+    /// [`Self::next`] has returned `None`.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// Does work on the database's threads, such as encoding rows. It would hold up other clients on the caller's.
+    /// Runs CPU-heavy work, such as encoding rows, on the database's threads. On the caller's threads it would delay other clients.
     ///
     /// # Errors
     /// If the work panics, or the database stops.
@@ -264,7 +267,7 @@ impl Answer {
         Ok(self.threads.spawn(async { work() }).await.map_err(|error| ErrorKind::Internal.because(error))?)
     }
 
-    /// All rows, in memory.
+    /// Reads all remaining rows into memory.
     ///
     /// # Errors
     /// If the statement fails.
@@ -276,7 +279,7 @@ impl Answer {
         Ok(all)
     }
 
-    /// Waits for a statement that is no query, and tells how many rows it wrote.
+    /// Waits for a statement that is not a query to finish, and returns the number of rows that it wrote.
     ///
     /// # Errors
     /// If the statement fails.

@@ -18,24 +18,25 @@ use crate::{
     Access, Caller, ErrorKind, Host, caches::Caches, file_access::FileStores, store::Store, view_metrics::ViewMetricsRegistry,
 };
 
-/// The access control lists of this topic hold for files, since Kafka has no resource type for them. The topic need not exist.
+/// The topic whose ACLs govern access to files, since Kafka has no resource type for files. The topic need not exist.
 const FILES_TOPIC: &str = "__sql-files";
 
-/// What statements may use.
+/// The limits on the memory, concurrency, duration and CPU priority of statements.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// For all statements together. Sorts and groups that need more use temporary files, and joins fail. All views have as much again.
+    /// The memory budget of all statements together. Sorts and aggregations that exceed it spill to temporary files, and joins fail.
+    /// Materialized views share a separate budget of the same size.
     pub memory_bytes: usize,
-    /// So many statements run at a time, and the others wait.
+    /// The maximum number of statements that run concurrently. Further statements wait.
     pub running: usize,
-    /// From a statement's arrival to its last row.
+    /// The time limit of a statement, measured from its arrival to its last row.
     pub time: Duration,
-    /// Whether statements get only the processor time that no other thread wants. Only on Linux.
+    /// Whether statements run at idle priority, and so get only the CPU time that no other thread needs. It has an effect only on Linux.
     pub gives_way: bool,
 }
 
 impl Default for Limits {
-    /// For a program that has the database to itself.
+    /// Returns limits that suit a program which is the database's only user.
     fn default() -> Self {
         Self { memory_bytes: 1 << 30, running: 64, time: Duration::MAX, gives_way: false }
     }
@@ -47,11 +48,11 @@ pub(crate) struct Shared {
     pub(crate) threads: Handle,
     pub(crate) limits: Limits,
     pub(crate) running: Arc<Semaphore>,
-    /// Places for statements that wait for their readers, and have let others run meanwhile.
+    /// Bounds the number of statements that have released their `running` permit while they wait for a slow reader.
     pub(crate) stalled: Semaphore,
-    pub(crate) for_statements: Arc<RuntimeEnv>,
-    /// With memory of its own: a greedy statement must not make views fail.
-    pub(crate) for_views: Arc<RuntimeEnv>,
+    pub(crate) statement_runtime: Arc<RuntimeEnv>,
+    /// The runtime of materialized views. It has its own memory pool, so that a statement that uses much memory can't make views fail.
+    pub(crate) view_runtime: Arc<RuntimeEnv>,
     pub(crate) store: Option<Store>,
     pub(crate) files: FileStores,
     pub(crate) caches: Caches,
@@ -65,22 +66,23 @@ impl Shared {
         self.store.as_ref().ok_or_else(|| plan_datafusion_err!("tables and views need a store that all brokers reach: set sql.store, such as s3://BUCKET/PREFIX"))
     }
 
-    /// A client with the rights of the program.
-    pub(crate) fn own_client(&self) -> Result<Client> {
+    /// Returns a Kafka client with the permissions of the host program.
+    pub(crate) fn internal_client(&self) -> Result<Client> {
         self.host.client(&Caller::PROGRAM).ok_or_else(|| plan_datafusion_err!("this database has no broker"))
     }
 
-    /// The caller's schema registry. `client` acts for the caller.
+    /// Returns the caller's schema registry client: the host's, or else one for the cluster's own registry over `client`, which must act
+    /// for the caller.
     pub(crate) fn registry(&self, caller: &Caller, client: &Client) -> RegistryClient {
         self.host.registry(caller).unwrap_or_else(|| RegistryClient::of_cluster(client.clone()))
     }
 
-    /// An id that no table or view had before.
+    /// Generates a unique id for a table or view: its name followed by 48 random bits.
     pub(crate) fn new_id(&self, name: &str) -> String {
         format!("{name}-{:012x}", self.env.entropy.u64() >> 16)
     }
 
-    /// Checks that the caller may read or write files, and that the location is one for statements.
+    /// Checks that the caller has this access to files, and that the location is on the allowlist.
     pub(crate) fn admit_file(
         &self,
         caller: &Caller,
@@ -88,9 +90,9 @@ impl Shared {
         location: &str,
     ) -> Result<ListingTableUrl> {
         if !self.host.allows(caller, access, FILES_TOPIC) {
-            let who = caller.name();
-            let why = format!("{who} lacks the right {access:?} for files: allow it on topic:{FILES_TOPIC}");
-            return Err(ErrorKind::Denied.because(why));
+            let principal = caller.name();
+            let message = format!("{principal} lacks the right {access:?} for files: allow it on topic:{FILES_TOPIC}");
+            return Err(ErrorKind::Denied.because(message));
         }
         self.files.admit(location)
     }

@@ -75,7 +75,7 @@ async fn topics(scope: &Scope) -> Result<Vec<Value>> {
 async fn groups(scope: &Scope) -> Result<Vec<Value>> {
     let (client, mut rows) = (scope.client()?, Vec::new());
     for group in client.groups().await.map_err(broker_error)? {
-        // A caller may list groups whose offsets it may not see.
+        // The lag is NULL if it can't be fetched: a caller may be allowed to list a group but not to read its offsets.
         let lag: Option<i64> = match group.group_type() {
             Some(GroupType::Share) => {
                 client.share_offsets(&group.id).await.ok().and_then(|all| all.iter().map(|one| one.lag).sum())

@@ -1,4 +1,4 @@
-//! Refuses plans and types that are small as text and huge once they are unfolded.
+//! Rejects plans and types that are short as SQL text but huge once they are expanded.
 
 use std::{collections::BTreeMap, ops::ControlFlow};
 
@@ -15,21 +15,22 @@ use datafusion::{
 use klamm_sql_core::{spelled, visit};
 
 const NODES_MAX: usize = 5000;
-/// Results are encoded by recursion, on threads with small stacks.
+/// The maximum nesting depth of a type. Results are encoded recursively, on threads with small stacks.
 const NESTING_MAX: usize = 32;
-/// Each NULL of such a type takes as many bytes.
+/// The maximum size of a `FixedSizeBinary` type. Even a NULL of such a type occupies that many bytes.
 const FIXED_BYTES_MAX: i32 = 256;
 
-/// A chain of `WITH` queries may double with each link. Planning it would not end.
+/// Rejects a statement whose `WITH` queries expand to too many scans. A chain of them can double in size with each query, so that planning
+/// would never finish.
 pub(crate) fn check_statement(statement: &mut Statement) -> Result<()> {
-    if visit(statement, &mut Scans::default()).is_break() { too_large() } else { Ok(()) }
+    if visit(statement, &mut CteScanCounter::default()).is_break() { too_large() } else { Ok(()) }
 }
 
-/// How many scans each `WITH` query stands for.
+/// A visitor that counts the scans that each `WITH` query expands to, by query name.
 #[derive(Default)]
-struct Scans(BTreeMap<String, usize>);
+struct CteScanCounter(BTreeMap<String, usize>);
 
-impl VisitorMut for Scans {
+impl VisitorMut for CteScanCounter {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
@@ -49,7 +50,7 @@ fn too_large<T>() -> Result<T> {
     plan_err!("the statement has more than {NODES_MAX} steps once its views and WITH queries are written out")
 }
 
-/// Counts each use of a view with all its steps.
+/// Rejects a plan with too many nodes or an oversized result type. Each use of a view counts with all of the view's nodes.
 pub(crate) fn check_plan(plan: &LogicalPlan) -> Result<()> {
     let mut nodes = 0..NODES_MAX;
     plan.apply_with_subqueries(|_| nodes.next().map_or_else(too_large, |_| Ok(TreeNodeRecursion::Continue)))?;

@@ -1,4 +1,4 @@
-//! One attempt at a statement, up to the point at which its caller gets the columns.
+//! Runs one attempt of a statement, up to the point at which the caller receives the result's schema.
 
 use datafusion::{
     arrow::array::RecordBatch, common::ScalarValue, error::Result, execution::SendableRecordBatchStream,
@@ -9,22 +9,22 @@ use serde_json::Value;
 
 use crate::{Statement, scope::Scope};
 
-/// A query over inferred columns holds so much of its result back. Until then it can run again with wider ones.
-const HELD_ROWS: usize = 100_000;
-const HELD_BYTES: usize = 8 << 20;
+/// A query over inferred columns buffers up to this many rows before it returns any. Until then, it can be retried with wider columns.
+const BUFFERED_ROWS_MAX: usize = 100_000;
+const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
-/// What a caller asks for.
+/// The work that a caller submits to a session.
 pub(crate) enum Request {
-    /// With the values of its parameters.
+    /// A SQL statement, with the values of its parameters.
     Statement(Statement, Vec<ScalarValue>),
-    /// JSON objects for a table.
+    /// JSON objects to insert into the named table.
     Insert(String, Vec<Value>),
-    /// Rows for a table.
+    /// Record batches to insert into the named table.
     Batches(String, Vec<RecordBatch>),
 }
 
 impl Scope {
-    /// Whether it is a query, and its rows.
+    /// Plans and starts a request. Returns whether it is a query, and the stream of its rows.
     pub(crate) async fn start(&self, request: &Request) -> Result<(bool, SendableRecordBatchStream)> {
         let action = match request {
             Request::Statement(statement, parameters) => {
@@ -36,18 +36,18 @@ impl Scope {
         let guesses = &self.progress.guesses;
         if action.writes() {
             guesses.note_writes();
-            // What writes to a topic or a file does so only once its rows are asked for.
+            // A write to a topic or a file is lazy: it happens only when the returned stream is polled.
             return Ok((action.is_query(), self.execute(action).await?));
         }
         let mut batches = self.execute(action).await?;
-        let (schema, mut held, mut rows, mut bytes) = (batches.schema(), Vec::new(), 0, 0);
-        while rows == 0 || guesses.has_inferred() && rows < HELD_ROWS && bytes < HELD_BYTES {
+        let (schema, mut buffered, mut rows, mut bytes) = (batches.schema(), Vec::new(), 0, 0);
+        while rows == 0 || guesses.has_inferred() && rows < BUFFERED_ROWS_MAX && bytes < BUFFERED_BYTES_MAX {
             let Some(batch) = batches.try_next().await? else {
-                return Ok((true, Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(held)))));
+                return Ok((true, Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(buffered)))));
             };
             (rows, bytes) = (rows + batch.num_rows(), bytes + batch.get_array_memory_size());
-            held.push(Ok(batch));
+            buffered.push(Ok(batch));
         }
-        Ok((true, Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(held).chain(batches)))))
+        Ok((true, Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(buffered).chain(batches)))))
     }
 }

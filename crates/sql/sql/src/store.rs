@@ -1,14 +1,14 @@
-//! Where tables and the catalog are kept: a folder, an object store, or memory (`docs/adr/0021`).
+//! The storage of tables and the catalog: a local directory, an object store, or memory (`docs/adr/0021`).
 //!
 //! ```text
-//! _catalog/NAME.json      what the name means: an Entry
+//! _catalog/NAME.json      the definition of the name: an Entry
 //! NAME-ID/                a Delta table
 //! _locks/, _gc/           empty objects of statements in progress: see `crate::lock` and `crate::gc`
 //! ```
 //!
-//! Backups know this layout, too (`crates/tools/backup/src/tables.rs`).
+//! Backups also depend on this layout (`crates/tools/backup/src/tables.rs`).
 //!
-//! Contract: any number of processes may use one store. A name is taken by a put that succeeds only if its object is absent.
+//! Contract: any number of processes may share one store. A name is claimed with a put-if-absent.
 
 mod bridge;
 mod files;
@@ -31,7 +31,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use url::Url;
 
-pub(crate) use self::bridge::Bridge;
+pub(crate) use self::bridge::CompatStore;
 pub use self::files::StoreFiles;
 use crate::{ErrorKind, delta::Delta, entry::Entry};
 
@@ -42,42 +42,42 @@ pub type OpenStore = dyn Fn(&str) -> Result<(Arc<dyn object_store::ObjectStore>,
 
 type OpenError = Box<dyn std::error::Error + Send + Sync>;
 
-/// How DataFusion and delta-rs name the store. Delta logs have relative paths only.
+/// The URL under which DataFusion and delta-rs address the store. Delta logs contain only relative paths.
 const ROOT: &str = "klamm://tables/";
 const CATALOG: &str = "_catalog";
 
-/// Whether a topic could have this name. Tables have the same names, because the same access control lists hold for them.
-pub(crate) fn is_name(name: &str) -> bool {
+/// Returns true if `name` is a valid Kafka topic name. Table names follow the same rules, because the same ACLs apply to them.
+pub(crate) fn is_valid_name(name: &str) -> bool {
     (1..250).contains(&name.len())
         && ![".", ".."].contains(&name)
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-/// Whether the JSON names an enum variant that this release lacks. `serde_json` reports that only in its message.
+/// Returns true if the JSON names an enum variant that this release lacks. `serde_json` reports that only in its message.
 fn is_unknown_variant(error: &serde_json::Error) -> bool {
     error.is_data() && error.to_string().starts_with("unknown variant")
 }
 
 pub(crate) struct Store {
     objects: Arc<dyn ObjectStore>,
-    /// Where other programs find it. None in memory.
-    place: Option<String>,
+    /// The path or URL at which other programs can find the store. `None` if the store is in memory.
+    root_location: Option<String>,
     is_folder: bool,
     tables: Mutex<BTreeMap<String, Arc<Delta>>>,
 }
 
 impl Store {
-    /// `url` is `memory:`, the URL of an object store, or the path of a folder.
+    /// Opens the store at `url`, which is `memory:`, the URL of an object store, or the path of a directory.
     pub(crate) fn open(url: &str, open: &OpenStore, runtime: &RuntimeEnv) -> Result<Self> {
         use object_store::{local::LocalFileSystem, memory::InMemory, path::Path, prefix::PrefixStore};
         let folder = url
             .strip_prefix("file://")
             .or(url.strip_prefix("file:"))
             .or(Some(url).filter(|url| !url.contains("://")));
-        let ((bucket, prefix), place): ((Arc<dyn object_store::ObjectStore>, _), _) = match folder {
+        let ((bucket, prefix), root_location): ((Arc<dyn object_store::ObjectStore>, _), _) = match folder {
             Some("memory:") => ((Arc::new(InMemory::new()), Path::default()), None),
             Some(folder) => {
-                let folder = without_dots(&std::path::absolute(folder)?);
+                let folder = resolve_parent_components(&std::path::absolute(folder)?);
                 let prefix =
                     Path::from_absolute_path(&folder).map_err(|error| ErrorKind::Invalid.because(error))?;
                 (
@@ -90,9 +90,9 @@ impl Store {
                 url.split('?').next().map(str::to_owned),
             ),
         };
-        let objects: Arc<dyn ObjectStore> = Arc::new(Bridge(Arc::new(PrefixStore::new(bucket, prefix))));
+        let objects: Arc<dyn ObjectStore> = Arc::new(CompatStore(Arc::new(PrefixStore::new(bucket, prefix))));
         runtime.register_object_store(&Url::parse(ROOT).expect("it is a URL"), Arc::clone(&objects));
-        Ok(Self { objects, is_folder: folder.is_some() && place.is_some(), place, tables: Mutex::default() })
+        Ok(Self { objects, is_folder: folder.is_some() && root_location.is_some(), root_location, tables: Mutex::default() })
     }
 
     pub(crate) fn files(&self) -> StoreFiles {
@@ -114,16 +114,16 @@ impl Store {
             got => got?.bytes().await?,
         };
         let unreadable = |error: serde_json::Error| {
-            let why = match is_unknown_variant(&error) {
+            let message = match is_unknown_variant(&error) {
                 true => format!("{} was written by a newer Klamm: {error}; use a newer release", path(name)),
                 false => format!("{} is damaged, or a newer Klamm wrote it: {error}", path(name)),
             };
-            ErrorKind::Internal.because(why)
+            ErrorKind::Internal.because(message)
         };
         serde_json::from_slice(&bytes).map_err(unreadable)
     }
 
-    /// False if the name is taken.
+    /// Creates a catalog entry. Returns false if the name is already in use.
     pub(crate) async fn add(&self, name: &str, entry: &Entry) -> Result<bool> {
         match self.objects.put_opts(&path(name), entry.bytes(), PutMode::Create.into()).await {
             Err(Error::AlreadyExists { .. }) => Ok(false),
@@ -157,13 +157,13 @@ impl Store {
         was_found(self.objects.delete(path).await).map(drop)
     }
 
-    /// The Delta table with this id. It need not exist yet.
+    /// Returns the shared handle of the Delta table with this id. The table need not exist yet.
     pub(crate) fn table(&self, id: &str) -> Arc<Delta> {
         let new = || {
             let url = Url::parse(&format!("{ROOT}{id}/")).expect("a URL takes any path");
-            let own = Arc::new(PrefixStore::new(Arc::clone(&self.objects), id));
+            let table_store = Arc::new(PrefixStore::new(Arc::clone(&self.objects), id));
             Arc::new(Delta::new(DeltaTable::new(default_logstore(
-                own,
+                table_store,
                 Arc::clone(&self.objects),
                 &url,
                 &StorageConfig::default(),
@@ -175,12 +175,12 @@ impl Store {
     pub(crate) async fn remove_table(&self, id: &str) -> Result<()> {
         self.tables.lock().remove(id);
         let all = self.objects.list(Some(&id.into())).map_ok(|object| object.location).boxed();
-        let mut deletions = match &self.place {
-            // Only here are emptied directories removed: elsewhere that would race with puts.
+        let mut deletions = match &self.root_location {
+            // Enable the cleanup of empty directories only for this deletion. Elsewhere it would race with puts.
             Some(folder) if self.is_folder => {
                 let files = object_store::local::LocalFileSystem::new_with_prefix(folder);
                 let files = files.map_err(|error| ErrorKind::Unavailable.because(error))?;
-                Bridge(Arc::new(files.with_automatic_cleanup(true))).delete_stream(all)
+                CompatStore(Arc::new(files.with_automatic_cleanup(true))).delete_stream(all)
             }
             _ => self.objects.delete_stream(all),
         };
@@ -190,14 +190,14 @@ impl Store {
         Ok(())
     }
 
-    /// None unless it is on a disk.
+    /// Returns the store's directory, or `None` if the store is not on a local disk.
     pub(crate) fn folder(&self) -> Option<&std::path::Path> {
-        self.place.as_deref().filter(|_| self.is_folder).map(std::path::Path::new)
+        self.root_location.as_deref().filter(|_| self.is_folder).map(std::path::Path::new)
     }
 
-    /// Where other programs find a table.
+    /// Returns the path or URL at which other programs can find a table, or `None` if the store is in memory.
     pub(crate) fn location(&self, id: &str) -> Option<String> {
-        self.place.as_ref().map(|place| format!("{}/{id}", place.trim_end_matches('/')))
+        self.root_location.as_ref().map(|place| format!("{}/{id}", place.trim_end_matches('/')))
     }
 }
 
@@ -213,8 +213,8 @@ fn path(name: &str) -> Path {
     format!("{CATALOG}/{name}.json").into()
 }
 
-/// The paths of objects have no `..`.
-fn without_dots(path: &std::path::Path) -> std::path::PathBuf {
+/// Resolves `..` components lexically, because object paths can't contain them.
+fn resolve_parent_components(path: &std::path::Path) -> std::path::PathBuf {
     let mut plain = std::path::PathBuf::new();
     path.iter().for_each(|part| if part == ".." { _ = plain.pop() } else { plain.push(part) });
     plain

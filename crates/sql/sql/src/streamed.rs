@@ -1,4 +1,4 @@
-//! A stream of rows as a table or as a plan. The optimizer can't look into it, so it keeps the stream's order.
+//! Wraps a stream of rows as a table or as an execution plan. The stream is opaque to the optimizer, so its order is preserved.
 
 use std::{fmt, sync::Arc};
 
@@ -15,13 +15,13 @@ use datafusion::{
 };
 use futures_util::{Stream, TryStreamExt as _, stream};
 
-/// Rows that `open` gives anew for each execution.
-pub(crate) struct Streamed<F> {
+/// A source of rows that calls `open` to create a new stream for each execution.
+pub(crate) struct StreamSource<F> {
     schema: SchemaRef,
     open: F,
 }
 
-impl<F, S> Streamed<F>
+impl<F, S> StreamSource<F>
 where
     F: Fn(Arc<TaskContext>) -> Result<S> + Send + Sync + 'static,
     S: Stream<Item = Result<RecordBatch>> + Send + 'static,
@@ -40,13 +40,13 @@ where
     }
 }
 
-impl<F> fmt::Debug for Streamed<F> {
+impl<F> fmt::Debug for StreamSource<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Streamed")
     }
 }
 
-impl<F, S> PartitionStream for Streamed<F>
+impl<F, S> PartitionStream for StreamSource<F>
 where
     F: Fn(Arc<TaskContext>) -> Result<S> + Send + Sync + 'static,
     S: Stream<Item = Result<RecordBatch>> + Send + 'static,

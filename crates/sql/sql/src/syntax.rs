@@ -1,4 +1,4 @@
-//! Reads names and defaults from a parsed statement. It looks nothing up.
+//! Extracts names and column defaults from a parsed statement, without any catalog lookup.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use datafusion::{
 };
 use klamm_sql_core::spelled;
 
-use crate::scope::own_name;
+use crate::scope::unqualified_name;
 
 pub(crate) fn name_of(name: &ObjectName) -> Result<String> {
-    own_name(&object_name_to_table_reference(name.clone(), true)?).map(str::to_owned)
+    unqualified_name(&object_name_to_table_reference(name.clone(), true)?).map(str::to_owned)
 }
 
-/// SQL, by column.
+/// Returns the SQL text of each `DEFAULT`, by column name.
 pub(crate) fn defaults_of(columns: &[ColumnDef]) -> BTreeMap<String, String> {
     let default = |column: &ColumnDef| {
         column.options.iter().find_map(|one| match &one.option {

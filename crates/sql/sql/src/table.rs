@@ -1,4 +1,4 @@
-//! A table of one's own: a Delta table with a primary key and defaults. `write` changes its rows.
+//! A table that Klamm stores itself: a Delta table with a primary key and defaults. `write` changes its rows.
 
 mod write;
 
@@ -20,7 +20,7 @@ use datafusion::{
 };
 use parking_lot::Mutex;
 
-pub(crate) use self::write::held;
+pub(crate) use self::write::collect_in_memory;
 use crate::{
     Access, Error,
     delta::{self, Delta, Properties},
@@ -30,10 +30,10 @@ use crate::{
     scope::Scope,
 };
 
-/// Old versions can be read for so long.
-const HISTORY: Duration = Duration::from_hours(24);
+/// The time for which old versions of a table remain readable.
+const HISTORY_RETENTION: Duration = Duration::from_hours(24);
 
-/// Writes a new table with its first rows. The catalog does not have it yet.
+/// Writes a new table with its initial rows. The caller then adds the returned definition to the catalog.
 pub(crate) async fn create(
     scope: &Scope,
     name: &str,
@@ -42,7 +42,7 @@ pub(crate) async fn create(
 ) -> Result<(Definition, StagedData)> {
     let (state, is_declared) =
         (Arc::new(scope.context.state()), matches!(*plan.input, LogicalPlan::EmptyRelation(_)));
-    // Only then the types of a query are certain.
+    // The column types of a query are final only after the analyzer has run.
     let input = state.analyzer().execute_and_check(
         Arc::unwrap_or_clone(plan.input),
         state.config_options(),
@@ -72,7 +72,7 @@ pub(crate) async fn create(
     let id = scope.shared.new_id(name);
     let table = scope.shared.store()?.table(&id);
     let staged = StagedData::start(&scope.shared, EntryData { id: id.clone(), is_view: false }).await?;
-    table.create(&schema, None, HISTORY).await?;
+    table.create(&schema, None, HISTORY_RETENTION).await?;
     if !is_declared {
         let written = delta::append(table.load().await?, rows, delta::on_this_version()).await?;
         write::check_unique(
@@ -84,9 +84,9 @@ pub(crate) async fn create(
     Ok((Definition { id, primary_key, defaults }, staged))
 }
 
-/// A table in one version, for one caller.
+/// One version of a stored Delta table, opened for one caller.
 #[derive(Debug)]
-pub(crate) struct Stored {
+pub(crate) struct StoredTable {
     name: String,
     primary_key: Vec<String>,
     defaults: BTreeMap<String, Expr>,
@@ -94,12 +94,12 @@ pub(crate) struct Stored {
     version: Arc<dyn TableProvider>,
     may_read: Result<(), Error>,
     properties: Properties,
-    /// A line for each index that a scan uses.
+    /// A line of `EXPLAIN` output for each index that a planned scan uses.
     used_indexes: Mutex<BTreeSet<String>>,
 }
 
-impl Stored {
-    /// The columns of the primary key, and those of each index by its name.
+impl StoredTable {
+    /// Returns the columns of the primary key, and the columns of each index by index name.
     pub(crate) fn keys(&self) -> (Vec<String>, BTreeMap<String, Vec<String>>) {
         let indexes = self.properties.indexes.iter().map(|index| (index.name.clone(), index.columns.clone()));
         (self.primary_key.clone(), indexes.collect())
@@ -123,21 +123,21 @@ impl Stored {
         })
     }
 
-    /// What `EXPLAIN` says of the scans that were planned.
+    /// Returns a line of `EXPLAIN` output for each index that the scans planned so far use.
     pub(crate) fn used_indexes(&self) -> BTreeSet<String> {
         self.used_indexes.lock().clone()
     }
 }
 
 impl Scope {
-    /// The value of a `DEFAULT`.
+    /// Plans the SQL text of a `DEFAULT` as an expression.
     pub(crate) fn default_value(&self, sql: &str) -> Result<Expr> {
         klamm_sql_core::exact::plan_constant(&self.context.state(), sql)
     }
 }
 
 #[async_trait]
-impl TableProvider for Stored {
+impl TableProvider for StoredTable {
     fn schema(&self) -> SchemaRef {
         self.version.schema()
     }

@@ -1,22 +1,23 @@
-//! Threads for long computations, apart from those that answer Kafka's clients.
+//! Thread pools for long computations, separate from the threads that serve Kafka clients.
 
 use datafusion::error::Result;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use crate::ErrorKind;
 
-/// Statements are trees that libraries walk by recursion. A stack takes memory only as far as it is used.
+/// The stack size of each thread. It is large because the libraries walk statement trees recursively. Only the used part of a stack takes
+/// memory.
 const STACK_BYTES: usize = 256 << 20;
 
-/// A runtime with a thread for each processor. Dropping it ends its tasks, and does not wait for them.
-pub(crate) struct Threads(Option<Runtime>);
+/// A Tokio runtime with one thread per core. Dropping it cancels its tasks without waiting for them.
+pub(crate) struct ThreadPool(Option<Runtime>);
 
-impl Threads {
-    pub(crate) fn start(name: &str, gives_way: bool) -> Result<Self> {
+impl ThreadPool {
+    pub(crate) fn start(name: &str, is_idle_priority: bool) -> Result<Self> {
         let mut builder = Builder::new_multi_thread();
         builder.enable_all().thread_name(name).thread_stack_size(STACK_BYTES);
-        if gives_way {
-            builder.on_thread_start(give_way);
+        if is_idle_priority {
+            builder.on_thread_start(set_idle_priority);
         }
         let runtime = builder
             .build()
@@ -29,7 +30,7 @@ impl Threads {
     }
 }
 
-impl Drop for Threads {
+impl Drop for ThreadPool {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
@@ -37,8 +38,9 @@ impl Drop for Threads {
     }
 }
 
-/// With `SCHED_IDLE`, any other thread that wakes gets the processor at once. A nice value alone lets it wait for the end of a time slice.
-fn give_way() {
+/// Moves the current thread to `SCHED_IDLE`, so that any other thread preempts it as soon as it wakes. With only a nice value, the other
+/// thread could wait until the end of a time slice.
+fn set_idle_priority() {
     #[cfg(target_os = "linux")]
     {
         use thread_priority::{

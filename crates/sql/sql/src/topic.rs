@@ -1,6 +1,7 @@
-//! A topic as a table: which of its records a query reads, and by how many readers.
+//! A topic as a table. It decides which offset ranges a query reads, and divides them among readers.
 //!
-//! Invariant: all scans of one table end at the same offsets, the last stable ones when the first scan was planned.
+//! Invariant: all scans of one table end at the same offsets, which are the last stable offsets at the time when the first scan was
+//! planned.
 
 mod bounds;
 mod decode;
@@ -59,26 +60,26 @@ use crate::{
     shared::Shared,
 };
 
-/// One decodes while another waits for the broker.
+/// Two readers per core let one decode while the other waits for the broker.
 const READERS_PER_CORE: usize = 2;
-/// A partition with fewer records than this has one reader.
-const PIECE_RECORDS: i64 = 50_000;
+/// The minimum number of records for each reader, when one partition is split among several readers.
+const READER_RECORDS_MIN: i64 = 50_000;
 
-/// A view reads at most so many records before it is created.
-const VERIFIED_RECORDS: i64 = 20_000_000;
+/// The maximum number of records against which the inferred columns are checked before a materialized view is created.
+const VERIFIED_RECORDS_MAX: i64 = 20_000_000;
 
-/// A topic, for one caller. The broker checks the caller's rights.
+/// A topic, opened as a table for one caller. The broker checks the caller's permissions.
 pub(crate) struct TopicTable {
     pub(crate) name: String,
     pub(crate) layout: Layout,
-    /// None if the columns are declared, or a view has pinned them.
+    /// Widens the inferred columns when a scan finds misfits. `None` if the columns are declared, or a view has pinned them.
     learner: Option<Learner>,
     client: Client,
     registry: RegistryClient,
     shared: Arc<Shared>,
     progress: Arc<Progress>,
     schema: SchemaRef,
-    ends: OnceCell<BTreeMap<TopicPartition, i64>>,
+    end_offsets: OnceCell<BTreeMap<TopicPartition, i64>>,
 }
 
 impl fmt::Debug for TopicTable {
@@ -88,33 +89,35 @@ impl fmt::Debug for TopicTable {
 }
 
 impl TopicTable {
-    /// A topic that the catalog does not have.
+    /// Opens a topic that has no catalog entry.
     pub(crate) async fn undeclared(scope: &Scope, topic: &str) -> Result<Self> {
         let learner = Learner::new(scope, topic, topic).await?;
         let layout = Layout::of_topic(scope, topic, learner.known()).await?;
-        Self::learning(scope, topic, layout, learner).await
+        Self::with_learner(scope, topic, layout, learner).await
     }
 
-    /// A table of the catalog. If it was created without columns, they are still inferred, or follow the registry.
+    /// Opens a topic table that has a catalog entry. If it was created without columns, they continue to be inferred, or to follow the
+    /// registry.
     pub(crate) async fn declared(scope: &Scope, table: &str, topic: &str, layout: Layout) -> Result<Self> {
-        if layout.has_reader_schemas() && scope.may(Access::Read, topic) {
+        if layout.has_reader_schemas() && scope.is_allowed(Access::Read, topic) {
             let now = Box::pin(Layout::of_registry(scope, topic)).await?;
             return Self::pinned(scope, topic, now.unwrap_or(layout)).await;
         }
-        // What others have learnt names fields of the records. And a table whose topic is gone can still be described.
-        if layout.inference.is_none() || !scope.may(Access::Read, topic) || !scope.has_topic(topic).await? {
+        // Use the stored columns if the caller may not read the topic, because the cached ones would reveal field names from its records.
+        // Do the same if the topic was deleted, so that the table can still be described.
+        if layout.inference.is_none() || !scope.is_allowed(Access::Read, topic) || !scope.has_topic(topic).await? {
             return Self::pinned(scope, topic, layout).await;
         }
         let learner = Learner::new(scope, table, topic).await?;
         let layout = learner.known().filter(|known| known.format == layout.format).unwrap_or(layout);
-        Self::learning(scope, topic, layout, learner).await
+        Self::with_learner(scope, topic, layout, learner).await
     }
 
-    async fn learning(scope: &Scope, topic: &str, layout: Layout, learner: Learner) -> Result<Self> {
+    async fn with_learner(scope: &Scope, topic: &str, layout: Layout, learner: Learner) -> Result<Self> {
         let Some(inference) = &layout.inference else { return Self::pinned(scope, topic, layout).await };
         let (guesses, mut inference) = (&scope.progress.guesses, Inference::clone(inference));
         guesses.note_inferred(inference.has_times());
-        // What is learnt from this table must not keep other statements from having times.
+        // Give the learner the layout before its timestamps become text, so that the cached layout keeps them for other statements.
         let learner = learner.beginning_with(layout.clone());
         if guesses.keeps_times_as_text() {
             inference.keep_times_as_text();
@@ -125,7 +128,8 @@ impl TopicTable {
         })
     }
 
-    /// With exactly these columns. Whoever decodes with them has to look after misfits.
+    /// Opens a topic with exactly the columns of `layout`, which are never widened. Code that decodes with them has to handle misfits
+    /// itself.
     pub(crate) async fn pinned(scope: &Scope, name: &str, layout: Layout) -> Result<Self> {
         let layout = layout.with_schema_id(scope, name).await?;
         let schema = schema_of(&layout)?;
@@ -139,11 +143,11 @@ impl TopicTable {
             shared: Arc::clone(&scope.shared),
             progress,
             schema,
-            ends: OnceCell::new(),
+            end_offsets: OnceCell::new(),
         })
     }
 
-    /// The same topic with its inferred times as text. None if it has none.
+    /// Returns a copy of the table whose inferred timestamps are text, or `None` if it has no inferred timestamps.
     pub(crate) fn with_times_as_text(&self) -> Result<Option<Self>> {
         let Some(mut inference) = self.layout.inference.as_deref().filter(|known| known.has_times()).cloned()
         else {
@@ -160,12 +164,13 @@ impl TopicTable {
             registry: self.registry.clone(),
             shared: Arc::clone(&self.shared),
             progress: Arc::clone(&self.progress),
-            ends: OnceCell::new(),
+            end_offsets: OnceCell::new(),
         }))
     }
 
-    /// For each column that is text because its values have several types: the value that has shown that, if a scan has met it.
-    pub(crate) fn text_reasons(&self) -> Vec<String> {
+    /// Returns an explanation for each column that is text because its values have mixed types. It includes the offending value, if a scan
+    /// has found one.
+    pub(crate) fn mixed_type_explanations(&self) -> Vec<String> {
         let Some(inference) = &self.layout.inference else { return Vec::new() };
         let is_mixed =
             |name: &&String| inference.field(name).is_some_and(|field| !field.text_fallback_warnings(name).is_empty());
@@ -179,27 +184,28 @@ impl TopicTable {
         self.layout.columns.iter().map(|(name, _)| name).filter(is_mixed).map(reason).collect()
     }
 
-    /// The columns that are not hidden.
+    /// Returns the columns that are not hidden.
     pub(crate) fn fields(&self) -> Fields {
         self.schema.fields()[..self.schema.fields().len() - hidden::ALL.len()].into()
     }
 
-    /// Makes the columns with these numbers.
+    /// Creates a decoder for the columns at the indexes in `projection`, or for all columns.
     pub(crate) fn decoder(&self, projection: Option<&Vec<usize>>) -> Result<Decoder> {
         let decoder =
             Decoder::new(project_schema(&self.schema, projection)?, self.layout.clone(), self.fields());
         Ok(decoder.with_registry(&self.registry, &self.name, self.progress.guesses.takes_all_fields()))
     }
 
-    /// Checks inferred columns against the topic's records, the newest [`VERIFIED_RECORDS`]. If it fails, the statement runs again with wider ones.
+    /// Checks the inferred columns against the newest [`VERIFIED_RECORDS_MAX`] records of the topic. On a mismatch it fails, and the statement
+    /// is retried with wider columns.
     pub(crate) async fn verify(&self, projection: Option<&Vec<usize>>, cores: usize) -> Result<()> {
         if self.learner.is_none() {
             return Ok(());
         }
         let mut ranges = self.ranges(&Bounds::default()).await.map_err(broker_error)?;
-        let each = VERIFIED_RECORDS / ranges.len().max(1) as i64;
-        ranges.iter_mut().for_each(|(_, from, to)| *from = (*to - each).max(*from));
-        self.scan_of(projection, shared(ranges, READERS_PER_CORE * cores))?.verify().await
+        let records_per_partition = VERIFIED_RECORDS_MAX / ranges.len().max(1) as i64;
+        ranges.iter_mut().for_each(|(_, from, to)| *from = (*to - records_per_partition).max(*from));
+        self.scan_of(projection, distribute_ranges(ranges, READERS_PER_CORE * cores))?.verify().await
     }
 
     fn scan_of(&self, projection: Option<&Vec<usize>>, reader_ranges: Vec<Vec<PartitionRange>>) -> Result<Scan> {
@@ -216,22 +222,22 @@ impl TopicTable {
         })
     }
 
-    /// The offsets to read of each partition: a half-open range.
+    /// Returns the half-open offset range to read from each partition, omitting empty ranges.
     async fn ranges(&self, bounds: &Bounds) -> klamm_client::Result<Vec<PartitionRange>> {
         let client = &self.client;
         let stable =
             || async { client.offsets(&client.partitions(&self.name, None).await?, At::Latest, true).await };
-        let ends = self.ends.get_or_try_init(stable).await?;
+        let ends = self.end_offsets.get_or_try_init(stable).await?;
         let wanted = bounds.partitions.0.unwrap_or(0)..=bounds.partitions.1.unwrap_or(i64::MAX);
         let partitions: Vec<_> =
-            ends.keys().filter(|of| wanted.contains(&of.partition.into())).cloned().collect();
+            ends.keys().filter(|partition| wanted.contains(&partition.partition.into())).cloned().collect();
         let begin = bounds.since_ms.filter(|ms| *ms > 0).map_or(At::Earliest, At::Time);
-        let begins = client.offsets(&partitions, begin, true).await?;
-        let (least, largest) = bounds.offsets;
-        let range = |of: TopicPartition| {
-            let from = begins[&of].max(least.unwrap_or(i64::MIN));
-            let to = ends[&of].min(largest.map_or(i64::MAX, |largest| largest.saturating_add(1)));
-            (from < to).then_some((of, from, to))
+        let start_offsets = client.offsets(&partitions, begin, true).await?;
+        let (min_offset, largest) = bounds.offsets;
+        let range = |partition: TopicPartition| {
+            let from = start_offsets[&partition].max(min_offset.unwrap_or(i64::MIN));
+            let to = ends[&partition].min(largest.map_or(i64::MAX, |largest| largest.saturating_add(1)));
+            (from < to).then_some((partition, from, to))
         };
         Ok(partitions.into_iter().filter_map(range).collect())
     }
@@ -242,19 +248,19 @@ fn schema_of(layout: &Layout) -> Result<SchemaRef> {
     Ok(Arc::new(Schema::new(fields)))
 }
 
-/// Shares ranges among readers: each has several, or a part of a large one.
-fn shared(ranges: Vec<PartitionRange>, readers: usize) -> Vec<Vec<PartitionRange>> {
+/// Divides offset ranges among readers. Each reader gets one or more entire ranges, or a part of a large one.
+fn distribute_ranges(ranges: Vec<PartitionRange>, readers: usize) -> Vec<Vec<PartitionRange>> {
     if ranges.len() >= readers {
         let mut shares = vec![Vec::new(); readers];
         ranges.into_iter().enumerate().for_each(|(at, range)| shares[at % readers].push(range));
         return shares;
     }
-    let each = readers.div_ceil(ranges.len().max(1)) as i64;
-    let cut = |(of, from, to): PartitionRange| {
-        let count = ((to - from) / PIECE_RECORDS).clamp(1, each);
+    let pieces_max = readers.div_ceil(ranges.len().max(1)) as i64;
+    let cut = |(partition, from, to): PartitionRange| {
+        let count = ((to - from) / READER_RECORDS_MIN).clamp(1, pieces_max);
         let at = move |piece| from + (to - from) / count * piece;
         (0..count)
-            .map(move |piece| (of.clone(), at(piece), if piece + 1 == count { to } else { at(piece + 1) }))
+            .map(move |piece| (partition.clone(), at(piece), if piece + 1 == count { to } else { at(piece + 1) }))
     };
     ranges.into_iter().flat_map(cut).map(|range| vec![range]).collect()
 }
@@ -287,7 +293,7 @@ impl TableProvider for TopicTable {
             cores => READERS_PER_CORE * cores,
         };
         let mut scan =
-            Scan { filter: bounds.filter(), limit, ..self.scan_of(projection, shared(ranges, readers))? };
+            Scan { filter: bounds.filter(), limit, ..self.scan_of(projection, distribute_ranges(ranges, readers))? };
         if self.layout.format == Format::Json && self.layout.inference.is_none() && filters.is_empty() {
             let unseen = UnseenColumns::new(&self.name, self.fields(), scan.decoder.schema(), scan.reader_ranges.len());
             scan.unseen = Some(Arc::new(unseen));
@@ -327,12 +333,12 @@ impl TableProvider for TopicTable {
 
 #[cfg(test)]
 #[test]
-fn ranges_are_shared() {
+fn ranges_are_distributed_among_readers() {
     let range = |partition, from, to| (TopicPartition::new("t", partition), from, to);
-    assert_eq!(shared(vec![range(0, 0, 10)], 4), [[range(0, 0, 10)]]);
-    let cut = shared(vec![range(0, 5, 100_006)], 4);
+    assert_eq!(distribute_ranges(vec![range(0, 0, 10)], 4), [[range(0, 0, 10)]]);
+    let cut = distribute_ranges(vec![range(0, 5, 100_006)], 4);
     assert_eq!(cut, [[range(0, 5, 50_005)], [range(0, 50_005, 100_006)]]);
-    let many = shared((0..3).map(|partition| range(partition, 0, 1 << 20)).collect(), 2);
+    let many = distribute_ranges((0..3).map(|partition| range(partition, 0, 1 << 20)).collect(), 2);
     assert_eq!(many.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1]);
-    assert!(shared(vec![], 4).is_empty());
+    assert!(distribute_ranges(vec![], 4).is_empty());
 }

@@ -69,15 +69,15 @@ impl Runner {
             linger: None,
             ..ProducerOptions::default()
         };
-        let producer = producer(shared.own_client()?, options).await?;
+        let producer = producer(shared.internal_client()?, options).await?;
         // A PAUSE that came meanwhile has not fenced this producer.
         let Some(view) = runnable(&shared, &id).await? else { return Ok(()) };
-        let mut known = Checkpoint::restore(&shared.own_client()?, &view.state_name()).await?;
-        let scope = Scope::new(&shared, &view.owner, &shared.for_views, None, Arc::default())?;
+        let mut known = Checkpoint::restore(&shared.internal_client()?, &view.state_name()).await?;
+        let scope = Scope::new(&shared, &view.owner, &shared.view_runtime, None, Arc::default())?;
         shared.view_metrics.set(&id, known.position.metrics(&id));
         let pipeline = plan_for_state(&scope, &view, &mut known).await?;
         let memory =
-            MemoryConsumer::new(format!("the state of {id}")).register(&shared.for_views.memory_pool);
+            MemoryConsumer::new(format!("the state of {id}")).register(&shared.view_runtime.memory_pool);
         let outbox = Outbox::open(Arc::clone(&scope), &view, std::mem::take(&mut known.results)).await?;
         let (backlog, next_refresh) = Default::default();
         let mut runner = Self {
@@ -202,7 +202,7 @@ impl Runner {
 
 /// Plans the query with the tables as they are now. `layouts` are the widened columns of its topics.
 async fn plan(scope: &Scope, view: &View, layouts: &BTreeMap<String, Layout>) -> Result<Pipeline> {
-    scope.begin();
+    scope.start_statement();
     for source in view.sources() {
         let layout = layouts.get(&source.table).unwrap_or(&source.layout).clone();
         scope.pin(&source.table, Arc::new(TopicTable::pinned(scope, &source.topic, layout).await?));

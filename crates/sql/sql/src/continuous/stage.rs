@@ -21,7 +21,7 @@ use futures_util::TryStreamExt as _;
 use parking_lot::Mutex;
 
 use super::lineage::{is_topic, scans};
-use crate::table::held;
+use crate::table::collect_in_memory;
 
 pub(super) struct Stage {
     state: Arc<SessionState>,
@@ -50,7 +50,7 @@ impl Stage {
                 reads = scan.projection.unwrap_or_else(|| (0..feed.schema.fields().len()).collect());
             } else {
                 let rows = DataFrame::new(SessionState::clone(state), LogicalPlan::TableScan(scan.clone()));
-                loaded.push((scan, Box::pin(held(rows, &mut tables)).await?));
+                loaded.push((scan, Box::pin(collect_in_memory(rows, &mut tables)).await?));
             }
         }
         let plan = replace_scans(plan, |scan| {

@@ -42,7 +42,7 @@ impl View {
     /// A row of `SHOW QUERIES`. It is read from the state's topic, so every broker can tell it.
     pub(crate) async fn status(&self, scope: &Scope, name: &str) -> Value {
         let read = async {
-            let client = scope.shared.own_client()?;
+            let client = scope.shared.internal_client()?;
             let (position, error) = checkpoint::newest(&client, &self.state_name()).await?;
             let partitions = self.partitions(&client).await?;
             let begins = client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)?;
@@ -56,7 +56,7 @@ impl View {
                 (false, None) => "running",
             };
             let sees_records = scope.caller.principal == self.owner.principal
-                || self.sources().all(|source| scope.may(Access::Read, &source.topic));
+                || self.sources().all(|source| scope.is_allowed(Access::Read, &source.topic));
             Result::<_>::Ok(json!({
                 "name": name, "state": state, "lag": lag.sum::<i64>(),
                 "read": position.read, "written": position.written, "late": position.late,
@@ -77,7 +77,7 @@ impl View {
         scope: &Scope,
         table: Arc<dyn TableProvider>,
     ) -> Arc<dyn TableProvider> {
-        let Ok(client) = scope.shared.own_client() else { return table };
+        let Ok(client) = scope.shared.internal_client() else { return table };
         Arc::new(Warning {
             table,
             view: self.clone(),

@@ -14,7 +14,7 @@ use datafusion::{
 use deltalake_core::DeltaTable;
 
 use super::{Index, Properties};
-use crate::streamed::Streamed;
+use crate::streamed::StreamSource;
 
 /// So many distinct values fill a Bloom filter of 128 KiB.
 const ROW_GROUP_ROWS: usize = 100_000;
@@ -93,7 +93,7 @@ impl Properties {
         // One sort has all of the memory, and one writer keeps its order.
         state.config_mut().options_mut().execution.target_partitions = 1;
         let plan = state.create_physical_plan(&plan).await?;
-        let rows = Streamed::new(plan.schema(), move |context| execute_stream(plan.clone(), context));
+        let rows = StreamSource::new(plan.schema(), move |context| execute_stream(plan.clone(), context));
         SessionContext::new_with_state(state).read_table(rows.table()?)
     }
 }

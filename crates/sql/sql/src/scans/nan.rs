@@ -1,7 +1,8 @@
-//! The minimum and the maximum in Parquet's and Delta's statistics leave NaN out, and nothing tells whether there is one.
+//! Prevents statistics from pruning rows with NaN. The minimum and maximum in Parquet and Delta statistics exclude NaN, and nothing records
+//! whether a NaN is present.
 //!
-//! Contract: the bounds of floats never stand in for values, and skip rows only under conditions that no NaN passes. Other conditions get
-//! `nanvl(x, x)` in the place of `x`: it has the same values, and no statistics.
+//! Contract: the bounds of a float column are never used in place of its values, and prune rows only for conditions that every NaN fails.
+//! In other conditions, `x` is replaced by `nanvl(x, x)`, which has the same values but no statistics.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -39,7 +40,7 @@ use datafusion::{
 
 type Predicate = Arc<dyn PhysicalExpr>;
 
-/// The type of the values, if they are floats.
+/// Returns the floating-point type of a column's values, looking through dictionary encoding. Returns `None` for other types.
 fn float_type(data_type: &DataType) -> Option<&DataType> {
     match data_type {
         DataType::Dictionary(_, values) => float_type(values),
@@ -47,14 +48,14 @@ fn float_type(data_type: &DataType) -> Option<&DataType> {
     }
 }
 
-/// None if the scan has no floats.
+/// Returns the scan with the minimum and maximum of its float columns removed from all statistics, or `None` if it has no float columns.
 pub(super) fn without_float_bounds(scan: &FileScanConfig) -> Option<FileScanConfig> {
     let fields = scan.file_schema().fields();
     let is_float = |field: &Arc<Field>| float_type(field.data_type()).is_some();
     if !fields.iter().any(is_float) {
         return None;
     }
-    let forget = |statistics: &mut Statistics| {
+    let clear_bounds = |statistics: &mut Statistics| {
         for (column, _) in
             statistics.column_statistics.iter_mut().zip(fields).filter(|(_, field)| is_float(field))
         {
@@ -63,13 +64,13 @@ pub(super) fn without_float_bounds(scan: &FileScanConfig) -> Option<FileScanConf
     };
     let group = |old: &FileGroup| {
         let mut files = old.files().to_vec();
-        files.iter_mut().flat_map(|file| &mut file.statistics).map(Arc::make_mut).for_each(forget);
+        files.iter_mut().flat_map(|file| &mut file.statistics).map(Arc::make_mut).for_each(clear_bounds);
         let Some(mut statistics) = old.file_statistics(None).cloned() else { return FileGroup::new(files) };
-        forget(&mut statistics);
+        clear_bounds(&mut statistics);
         FileGroup::new(files).with_statistics(Arc::new(statistics))
     };
     let (groups, mut statistics) = (scan.file_groups.iter().map(group).collect(), scan.statistics());
-    forget(&mut statistics);
+    clear_bounds(&mut statistics);
     Some(
         FileScanConfigBuilder::from(scan.clone())
             .with_file_groups(groups)
@@ -78,7 +79,7 @@ pub(super) fn without_float_bounds(scan: &FileScanConfig) -> Option<FileScanConf
     )
 }
 
-/// The same source, with a predicate that is safe for the statistics of row groups and pages.
+/// Returns the source with a predicate that can't wrongly prune a row group or page that contains NaN.
 pub(super) fn with_safe_predicate(source: &ParquetSource, options: &ConfigOptions) -> Result<ParquetSource> {
     let Some(predicate) = source.filter() else { return Ok(source.clone()) };
     let schema = source.table_schema().file_schema();
@@ -103,12 +104,13 @@ pub(super) fn with_safe_predicate(source: &ParquetSource, options: &ConfigOption
     if !hidden.transformed {
         return Ok(source.clone());
     }
-    // The hidden copy keeps the reader from concluding that all rows of a row group pass.
-    Ok(source.with_predicate(conjunction(excluding_nan(&predicate, schema).chain([hidden.data]))))
+    // Keep the `nanvl` form of the predicate as a conjunct, so that the reader can't conclude from statistics that all rows of a row group
+    // pass.
+    Ok(source.with_predicate(conjunction(nan_rejecting_conjuncts(&predicate, schema).chain([hidden.data]))))
 }
 
-/// The conjuncts about single columns of floats that together let no NaN pass, such as `x = 1` or `x > 1 AND x < 2`.
-fn excluding_nan(predicate: &Predicate, schema: &Schema) -> impl Iterator<Item = Predicate> {
+/// Returns the conjuncts on single float columns that together reject every NaN, such as `x = 1` or `x > 1 AND x < 2`.
+fn nan_rejecting_conjuncts(predicate: &Predicate, schema: &Schema) -> impl Iterator<Item = Predicate> {
     let mut columns = BTreeMap::<_, ([bool; 2], Vec<_>)>::new();
     for conjunct in split_conjunction(predicate) {
         if let [column] = &Vec::from_iter(collect_columns(conjunct))[..]
@@ -126,7 +128,8 @@ fn excluding_nan(predicate: &Predicate, schema: &Schema) -> impl Iterator<Item =
     columns.into_values().filter(|(rejected, _)| *rejected == [true; 2]).flat_map(|(_, conjuncts)| conjuncts)
 }
 
-/// For NaN with either sign: one sorts above all numbers, and the other below. None if the condition can't be evaluated.
+/// Returns whether the condition rejects positive NaN and negative NaN, which sort above and below all numbers. Returns `None` if the
+/// condition can't be evaluated.
 fn rejects_nan(condition: &Predicate, field: &Field) -> Option<[bool; 2]> {
     let nans = cast(&Float64Array::from(vec![f64::NAN, -f64::NAN]), field.data_type()).ok()?;
     let batch = RecordBatch::try_new(Arc::new(Schema::new([Arc::new(field.clone())])), vec![nans]).ok()?;
@@ -136,7 +139,7 @@ fn rejects_nan(condition: &Predicate, field: &Field) -> Option<[bool; 2]> {
     Some([(); 2].map(|()| passes.next() != Some(Some(true))))
 }
 
-/// Whether an expression is a column or a field of floats.
+/// Returns true if the expression is a column or a struct field with a floating-point type.
 fn is_stored_float(expr: &Expr, schema: &DFSchema) -> bool {
     let is_stored = match expr {
         Expr::ScalarFunction(call) => call.name() == "get_field",
@@ -145,7 +148,7 @@ fn is_stored_float(expr: &Expr, schema: &DFSchema) -> bool {
     is_stored && expr.get_type(schema).is_ok_and(|data_type| data_type.is_floating())
 }
 
-/// The same expression, in which delta-rs finds no floats to skip files by.
+/// Wraps each float column of the expression in `nanvl(x, x)`, so that delta-rs can't skip files by that column's statistics.
 pub(crate) fn hide_floats(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let hidden = expr.transform_up(|expr| match is_stored_float(&expr, schema) {
         true => Ok(Transformed::yes(expr_fn::nanvl(expr.clone(), expr))),
@@ -154,7 +157,8 @@ pub(crate) fn hide_floats(expr: Expr, schema: &DFSchema) -> Result<Expr> {
     Ok(hidden?.data)
 }
 
-/// A Delta table whose log skips no files by floats. Those conditions reach its Parquet files through the physical plan.
+/// Wraps a Delta table so that filters on floats never skip files by the statistics in the Delta log. Those filters still reach the Parquet
+/// files through the physical plan.
 #[derive(Debug)]
 pub(crate) struct NanSafeTable(pub(crate) Arc<dyn TableProvider>);
 
@@ -186,11 +190,11 @@ impl TableProvider for NanSafeTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let (schema, mut others) = (DFSchema::try_from(self.schema())?, Vec::new());
+        let (schema, mut safe_filters) = (DFSchema::try_from(self.schema())?, Vec::new());
         for filter in filters {
-            others.extend((!has_floats(filter, &schema)?).then(|| filter.clone()));
+            safe_filters.extend((!has_floats(filter, &schema)?).then(|| filter.clone()));
         }
-        self.0.scan(state, projection, &others, limit.filter(|_| others.len() == filters.len())).await
+        self.0.scan(state, projection, &safe_filters, limit.filter(|_| safe_filters.len() == filters.len())).await
     }
 }
 

@@ -1,7 +1,7 @@
-//! Shows DataFusion and delta-rs a store that the broker's code has opened. They use the release of `object_store` before ours.
+//! Adapts an object store that the broker opened for DataFusion and delta-rs, which use the previous release of the `object_store` crate.
 //!
-//! Contract: listings are sorted, which Delta logs need. A get, a put or a listing that fails is repeated. A put that must not overwrite
-//! succeeds if it finds its own bytes, since the answer to an earlier try may have been lost.
+//! Contract: listings are sorted, as Delta logs require. Failed gets, puts and listings are retried. A retried put-if-absent succeeds if
+//! the object already has the same bytes, since the response to an earlier attempt may have been lost.
 
 use std::{fmt, sync::Arc, time::Duration};
 
@@ -20,35 +20,35 @@ use object_store::{self as new, ObjectStoreExt as _};
 
 /// The delay before each retry. The delays grow faster than those of a `Backoff`, so that four retries span several seconds.
 const RETRY_DELAYS_MS: [u64; 4] = [50, 200, 1000, 3000];
-/// A call that takes longer has failed.
-const DEADLINE: Duration = Duration::from_secs(60);
+/// The timeout of each attempt of a store call.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub(crate) struct Bridge(pub(crate) Arc<dyn new::ObjectStore>);
+pub(crate) struct CompatStore(pub(crate) Arc<dyn new::ObjectStore>);
 
-impl fmt::Display for Bridge {
+impl fmt::Display for CompatStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
 }
 
 #[async_trait]
-impl old::ObjectStore for Bridge {
+impl old::ObjectStore for CompatStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         let mode = match options.mode {
             PutMode::Overwrite => new::PutMode::Overwrite,
             PutMode::Create => new::PutMode::Create,
-            PutMode::Update(_) => return Err(not_needed("updating")),
+            PutMode::Update(_) => return Err(unsupported_error("updating")),
         };
         let (path, mut tries) = (new_path(location), 0);
-        let put = repeat(|| {
+        let put = with_retries(|| {
             tries += 1;
             self.0.put_opts(&path, payload.iter().cloned().collect(), mode.clone().into())
         });
         let put = put.await;
         if tries > 1
             && matches!(put, Err(old::Error::AlreadyExists { .. }))
-            && repeat(|| self.0.get(&path).and_then(new::GetResult::bytes)).await? == Bytes::from(payload)
+            && with_retries(|| self.0.get(&path).and_then(new::GetResult::bytes)).await? == Bytes::from(payload)
         {
             return Ok(PutResult { e_tag: None, version: None });
         }
@@ -61,7 +61,7 @@ impl old::ObjectStore for Bridge {
         _: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
         let path = new_path(location);
-        Ok(Box::new(Upload(repeat(|| self.0.put_multipart(&path)).await?)))
+        Ok(Box::new(Upload(with_retries(|| self.0.put_multipart(&path)).await?)))
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
@@ -91,7 +91,7 @@ impl old::ObjectStore for Bridge {
             extensions,
         };
         let path = new_path(location);
-        let got = repeat(|| self.0.get_opts(&path, options.clone())).await?;
+        let got = with_retries(|| self.0.get_opts(&path, options.clone())).await?;
         let payload = match got.payload {
             new::GetResultPayload::File(file, path) => GetResultPayload::File(file, path),
             new::GetResultPayload::Stream(bytes) => {
@@ -104,17 +104,17 @@ impl old::ObjectStore for Bridge {
 
     async fn get_ranges(&self, location: &Path, ranges: &[std::ops::Range<u64>]) -> Result<Vec<Bytes>> {
         let path = new_path(location);
-        repeat(|| self.0.get_ranges(&path, ranges)).await
+        with_retries(|| self.0.get_ranges(&path, ranges)).await
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
-        let paths = locations.map_ok(|path| new_path(&path)).map_err(generic).boxed();
+        let paths = locations.map_ok(|path| new_path(&path)).map_err(generic_error).boxed();
         self.0.delete_stream(paths).map_ok(|path| old_path(&path)).map_err(old_error).boxed()
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
         let (store, prefix) = (Arc::clone(&self.0), prefix.map(new_path));
-        sorted(move || store.list(prefix.as_ref()))
+        sorted_listing(move || store.list(prefix.as_ref()))
     }
 
     fn list_with_offset(
@@ -123,12 +123,12 @@ impl old::ObjectStore for Bridge {
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
         let (store, prefix, offset) = (Arc::clone(&self.0), prefix.map(new_path), new_path(offset));
-        sorted(move || store.list_with_offset(prefix.as_ref(), &offset))
+        sorted_listing(move || store.list_with_offset(prefix.as_ref(), &offset))
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
         let prefix = prefix.map(new_path);
-        let listed = repeat(|| self.0.list_with_delimiter(prefix.as_ref())).await?;
+        let listed = with_retries(|| self.0.list_with_delimiter(prefix.as_ref())).await?;
         Ok(ListResult {
             common_prefixes: listed.common_prefixes.iter().map(old_path).collect(),
             objects: listed.objects.into_iter().map(old_meta).collect(),
@@ -136,7 +136,7 @@ impl old::ObjectStore for Bridge {
     }
 
     async fn copy_opts(&self, _: &Path, _: &Path, _: CopyOptions) -> Result<()> {
-        Err(not_needed("copying"))
+        Err(unsupported_error("copying"))
     }
 }
 
@@ -158,12 +158,12 @@ impl MultipartUpload for Upload {
     }
 }
 
-async fn repeat<T, F: Future<Output = new::Result<T>>>(mut call: impl FnMut() -> F) -> Result<T> {
+async fn with_retries<T, F: Future<Output = new::Result<T>>>(mut call: impl FnMut() -> F) -> Result<T> {
     let mut delays = RETRY_DELAYS_MS.into_iter().map(Duration::from_millis);
     loop {
         let delay =
-            match (tokio::time::timeout(DEADLINE, call()).await.map_err(generic).flatten(), delays.next()) {
-                // A disk that has failed to sync must not be asked again.
+            match (tokio::time::timeout(ATTEMPT_TIMEOUT, call()).await.map_err(generic_error).flatten(), delays.next()) {
+                // Never retry on a local disk: after a failed fsync, a later success can't be trusted.
                 (Err(new::Error::Generic { store, .. }), Some(delay)) if store != "LocalFileSystem" => delay,
                 (outcome, _) => return outcome.map_err(old_error),
             };
@@ -171,11 +171,11 @@ async fn repeat<T, F: Future<Output = new::Result<T>>>(mut call: impl FnMut() ->
     }
 }
 
-fn sorted(
+fn sorted_listing(
     list: impl Fn() -> BoxStream<'static, new::Result<new::ObjectMeta>> + Send + Sync + 'static,
 ) -> BoxStream<'static, Result<ObjectMeta>> {
     let all = async move {
-        let mut all: Vec<_> = repeat(|| list().try_collect().boxed()).await?;
+        let mut all: Vec<_> = with_retries(|| list().try_collect().boxed()).await?;
         all.sort_unstable_by(|a, b| a.location.cmp(&b.location));
         Ok(stream::iter(all.into_iter().map(old_meta).map(Ok)))
     };
@@ -209,10 +209,10 @@ fn old_error(error: new::Error) -> old::Error {
     }
 }
 
-fn generic(error: impl std::error::Error + Send + Sync + 'static) -> new::Error {
+fn generic_error(error: impl std::error::Error + Send + Sync + 'static) -> new::Error {
     new::Error::Generic { store: "store", source: error.into() }
 }
 
-fn not_needed(what: &str) -> old::Error {
+fn unsupported_error(what: &str) -> old::Error {
     old::Error::NotSupported { source: format!("{what} an object").into() }
 }

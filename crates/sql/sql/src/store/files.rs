@@ -1,4 +1,5 @@
-//! The store as plain files, for backups. A file that is restored in several chunks has them in `_restore/` until the last one.
+//! Exposes the store as plain files, for backup and restore. The chunks of a file that is being restored are staged in `_restore/` until
+//! the last one arrives.
 
 use std::{ops::Range, sync::Arc};
 
@@ -8,7 +9,7 @@ use datafusion::object_store::{
 };
 use futures_util::TryStreamExt as _;
 
-/// The files of a database's catalog and tables. Each call fails with the store's error.
+/// File-level access to a database's catalog and tables. Each method returns the object store's error unchanged.
 pub struct StoreFiles(pub(crate) Arc<dyn ObjectStore>);
 
 fn chunk_path(path: &str, chunk: u32) -> Result<Path> {
@@ -16,7 +17,7 @@ fn chunk_path(path: &str, chunk: u32) -> Result<Path> {
 }
 
 impl StoreFiles {
-    /// The files below a folder, by path: each with its size, and the time of its writing in milliseconds.
+    /// Lists the files below a directory, sorted by path, as tuples of path, size in bytes, and modification time in Unix milliseconds.
     pub async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>> {
         let folder = Path::parse(folder)?;
         let all: Vec<ObjectMeta> = self.0.list(Some(&folder)).try_collect().await?;
@@ -25,7 +26,7 @@ impl StoreFiles {
         Ok(all.into_iter().map(row).collect())
     }
 
-    /// A range of a file; None if there is no such file.
+    /// Reads a byte range of a file. Returns `None` if there is no such file.
     pub async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>> {
         let path = Path::parse(path)?;
         match self.0.get_range(&path, range).await {
@@ -34,7 +35,8 @@ impl StoreFiles {
         }
     }
 
-    /// Writes one of the `chunks` of a file. They come in order, each but the last with at least 5 MiB.
+    /// Writes chunk number `chunk` of a file that has `chunks` in total. Chunks must arrive in order, and each but the last must have at
+    /// least 5 MiB.
     pub async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<()> {
         let file = Path::parse(path)?;
         if chunks == 1 {
@@ -44,7 +46,7 @@ impl StoreFiles {
             let staged = chunk_path(path, chunk)?;
             return self.0.put(&staged, PutPayload::from(bytes)).await.map(drop);
         }
-        // An earlier try may have joined the chunks, and deleted them.
+        // If the file exists, an earlier attempt has already joined the chunks, and may have deleted them.
         if !exists(self.0.head(&file).await)? {
             let mut upload = self.0.put_multipart(&file).await?;
             if let Err(error) = self.join(&mut upload, path, chunk, bytes).await {

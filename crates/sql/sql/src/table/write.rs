@@ -1,6 +1,6 @@
-//! `INSERT`, `UPDATE` and `DELETE` of a table. Each is one commit.
+//! Runs `INSERT`, `UPDATE` and `DELETE` on a stored table. Each statement is one commit.
 //!
-//! Invariant: no version has two rows with one primary key. The check reads the version that the commit follows.
+//! Invariant: no version has two rows with the same primary key. The uniqueness check reads the version on top of which the commit is made.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use futures_util::{FutureExt as _, TryStreamExt as _};
 use klamm_sql_core::Change;
 use serde_json::Value;
 
-use super::Stored;
+use super::StoredTable;
 use crate::{
     Access, ErrorKind,
     delta::{Properties, append, new, old, on_this_version, provider, upsert, writer_of},
@@ -31,34 +31,34 @@ use crate::{
     scope::Scope,
 };
 
-/// One statement.
-struct Writing<'a> {
+/// The context of one statement that writes to a table.
+struct WriteContext<'a> {
     scope: &'a Scope,
     state: Arc<SessionState>,
     key: &'a [String],
 }
 
-impl Stored {
-    /// Runs the statement, and counts the rows that it has changed.
+impl StoredTable {
+    /// Runs the statement, and returns the number of rows that it changed.
     pub(crate) async fn change(&self, scope: &Scope, statement: &DmlStatement) -> Result<u64> {
         scope.check(Access::Write, &self.name)?;
         if statement.op != WriteOp::Insert(InsertOp::Append) {
             scope.check(Access::Read, &self.name)?;
         }
-        let writing = Writing { scope, state: Arc::new(scope.context.state()), key: &self.primary_key };
+        let context = WriteContext { scope, state: Arc::new(scope.context.state()), key: &self.primary_key };
         let change = match statement.op {
-            WriteOp::Insert(how) => {
+            WriteOp::Insert(insert_op) => {
                 let mut rows = DataFrame::new(scope.context.state(), LogicalPlan::clone(&statement.input));
                 let mut memory = MemoryConsumer::new("the new rows of a table with a primary key")
-                    .register(&writing.state.runtime_env().memory_pool);
-                if !writing.key.is_empty() {
-                    // The rows that are checked must be those that are written.
-                    rows = scope.context.read_table(held(rows, &mut memory).await?)?;
-                    check_unique(rows.clone(), writing.key).await?;
+                    .register(&context.state.runtime_env().memory_pool);
+                if !context.key.is_empty() {
+                    // Evaluate the query only once, into memory, so that the rows that are checked are exactly those that are written.
+                    rows = scope.context.read_table(collect_in_memory(rows, &mut memory).await?)?;
+                    check_unique(rows.clone(), context.key).await?;
                 }
                 return self
                     .delta
-                    .write(&writing.state, |table| writing.insert(table, rows.clone(), how).boxed())
+                    .write(&context.state, |table| context.insert(table, rows.clone(), insert_op).boxed())
                     .await;
             }
             WriteOp::Update | WriteOp::Delete => Change::from_plan(&statement.input)?,
@@ -70,16 +70,16 @@ impl Stored {
                 );
             }
         };
-        self.delta.write(&writing.state, |table| writing.change(table, &change).boxed()).await
+        self.delta.write(&context.state, |table| context.change(table, &change).boxed()).await
     }
 }
 
-impl Writing<'_> {
+impl WriteContext<'_> {
     async fn rows(&self, table: &DeltaTable) -> Result<DataFrame> {
         self.scope.context.read_table(provider(table, &self.state).await?)
     }
 
-    /// The rows with the defaults of the columns that the table has gained since the statement was planned.
+    /// Extends `rows` with the default value of each column that was added to the table after the statement was planned.
     fn with_added_columns(&self, table: &DeltaTable, rows: DataFrame) -> Result<DataFrame> {
         let (schema, planned) = (table.snapshot()?.snapshot().arrow_schema(), rows.schema().fields().len());
         if schema.fields().len() <= planned {
@@ -97,10 +97,10 @@ impl Writing<'_> {
         Ok(DataFrame::new(state, plan))
     }
 
-    async fn insert(&self, table: DeltaTable, rows: DataFrame, how: InsertOp) -> Result<u64> {
+    async fn insert(&self, table: DeltaTable, rows: DataFrame, insert_op: InsertOp) -> Result<u64> {
         let rows = self.with_added_columns(&table, rows)?;
         let same_key = conjunction(self.key.iter().map(|column| old(column).eq(new(column))));
-        match (how, same_key) {
+        match (insert_op, same_key) {
             (InsertOp::Replace, None) => {
                 return plan_err!("INSERT OR REPLACE needs a table with a primary key");
             }
@@ -111,22 +111,22 @@ impl Writing<'_> {
                 return Ok((counts.num_target_rows_inserted + counts.num_target_rows_updated) as u64);
             }
             (InsertOp::Append, Some(same_key)) => {
-                let taken = rows.clone().alias("new")?.join_on(
+                let duplicates = rows.clone().alias("new")?.join_on(
                     self.rows(&table).await?.alias("old")?,
                     JoinType::LeftSemi,
                     [same_key],
                 )?;
-                refuse_duplicates(taken, self.key).await?;
+                reject_duplicates(duplicates, self.key).await?;
             }
             _ => {}
         }
-        let mode = if how == InsertOp::Overwrite { SaveMode::Overwrite } else { SaveMode::Append };
+        let mode = if insert_op == InsertOp::Overwrite { SaveMode::Overwrite } else { SaveMode::Append };
         let (rows, writer) = (Box::pin(Properties::of(&table)?.sorted(rows)).await?, writer_of(&table)?);
         let table = append(table, rows, on_this_version())
             .with_writer_properties(writer)
             .with_save_mode(mode)
             .await?;
-        // The library tells the count only there.
+        // delta-rs reports the number of added rows only in the commit's log entry.
         let commit =
             table.log_store().read_commit_entry(table.snapshot()?.version()).await?.unwrap_or_default();
         let mut actions =
@@ -175,8 +175,8 @@ impl Writing<'_> {
     }
 }
 
-/// The rows of a query as a table in memory. `memory` grows by their size.
-pub(crate) async fn held(rows: DataFrame, memory: &mut MemoryReservation) -> Result<Arc<MemTable>> {
+/// Collects the rows of a query into an in-memory table, and adds their size to the reservation `memory`.
+pub(crate) async fn collect_in_memory(rows: DataFrame, memory: &mut MemoryReservation) -> Result<Arc<MemTable>> {
     let (mut batches, mut all) = (rows.execute_stream().await?, Vec::new());
     while let Some(batch) = batches.try_next().await? {
         memory.try_grow(batch.get_array_memory_size())?;
@@ -190,10 +190,10 @@ pub(super) async fn check_unique(rows: DataFrame, key: &[String]) -> Result<()> 
         return Ok(());
     }
     let counted = rows.aggregate(key.iter().map(ident).collect(), vec![count(lit(1)).alias("__rows")])?;
-    refuse_duplicates(counted.filter(ident("__rows").gt(lit(1)))?, key).await
+    reject_duplicates(counted.filter(ident("__rows").gt(lit(1)))?, key).await
 }
 
-async fn refuse_duplicates(duplicates: DataFrame, key: &[String]) -> Result<()> {
+async fn reject_duplicates(duplicates: DataFrame, key: &[String]) -> Result<()> {
     let first: Vec<RecordBatch> =
         duplicates.select(key.iter().map(ident).collect::<Vec<_>>())?.limit(0, Some(1))?.collect().await?;
     let Some(row) = first.iter().find(|rows| rows.num_rows() > 0) else { return Ok(()) };

@@ -80,7 +80,7 @@ impl Layout {
 
     /// What the topic's configuration says, or else its records.
     pub(super) async fn of_topic(scope: &Scope, topic: &str, known: Option<Self>) -> Result<Self> {
-        let configs = match scope.shared.own_client()?.configs(&ConfigOwner::Topic(topic.to_owned())).await {
+        let configs = match scope.shared.internal_client()?.configs(&ConfigOwner::Topic(topic.to_owned())).await {
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Vec::new(),
             configs => configs.map_err(broker_error)?,
         };
@@ -161,7 +161,7 @@ impl Layout {
         if layout.format == Format::Csv && scope.has_topic(topic).await? {
             // Whoever only writes needs the delimiter, too.
             let sample =
-                match sample(&scope.shared.own_client()?, topic, SAMPLE_RECORDS).await.map_err(Error::from) {
+                match sample(&scope.shared.internal_client()?, topic, SAMPLE_RECORDS).await.map_err(Error::from) {
                     Err(error) if error.kind == ErrorKind::Denied => Vec::new(),
                     sample => sample.map_err(|error| error.kind.because(error))?,
                 };

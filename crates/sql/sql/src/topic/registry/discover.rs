@@ -139,7 +139,7 @@ async fn writers(
 
 /// Whether plain JSON must stay out of a topic. It looks with the program's rights, since whoever writes need not be allowed to read.
 pub(crate) async fn has_schemas(shared: &Shared, topic: &str) -> Result<bool> {
-    let client = shared.own_client()?;
+    let client = shared.internal_client()?;
     let sample = match sample(&client, topic, GLANCE_RECORDS).await.map_err(Error::from) {
         Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::NotFound) => Vec::new(),
         sample => sample.map_err(|error| error.kind.because(error))?,
