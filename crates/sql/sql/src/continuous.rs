@@ -1,13 +1,13 @@
-//! Materialized views: queries that follow a topic (`docs/adr/0022`).
+//! Materialized views: continuous queries over topics (`docs/adr/0022`).
 //!
-//! Contract: each record counts exactly once. One Kafka transaction has a step's results, its changes of the state, and its source offsets.
+//! Contract: each record is processed exactly once. A view works in steps, and one Kafka transaction commits a step's results, its state
+//! changes and its source offsets.
 //!
-//! Code map: here, how a view is created, and in `status` how it is inspected. `supervisor` starts the views of this process. `runner` is one
-//! view's loop. `pipeline` splits its query into `stage`s with the help of `lineage`, and `widening` says by the rules of `drift` whether its
-//! columns may widen.
-//! `grouping` keeps its groups with the help of `folding`, and `join` the rows of two topics. `event_time`, `watermark` and `backlog` say which
-//! windows are complete. `emit` and `tombstones` say what goes out.
-//! `checkpoint` has the form of the state's topic, `outbox` the results that wait, and `results` the view's table.
+//! Code map: this file creates a view, and `status` reports on it. `supervisor` starts the views of this process, and `runner` is the loop
+//! of one view. `pipeline` splits the query into `stage`s, using `lineage`. `widening` decides whether a column's type may widen, by the
+//! rules in `drift`. `grouping` tracks the open groups, `folding` updates their aggregates, and `join` buffers the rows of two topics.
+//! `event_time`, `watermark` and `backlog` determine which windows are complete. `emit` and `tombstones` build the output. `checkpoint`
+//! defines the format of the state topic, `outbox` holds results until they are written, and `results` is the view's table.
 
 mod backlog;
 mod checkpoint;
@@ -47,7 +47,7 @@ use crate::{
     topic::has_schemas,
 };
 
-/// What `WITH (…)` may have.
+/// The options that `WITH (…)` accepts for a materialized view.
 pub(crate) const OPTIONS: &[&str] = &[
     "topic",
     "partitions",
@@ -58,13 +58,13 @@ pub(crate) const OPTIONS: &[&str] = &[
     "commit_interval",
 ];
 
-/// The name of the view with this id.
-fn name_of(id: &str) -> &str {
+/// Returns the name of a view, which is the part of its id before the last dash.
+fn view_name(id: &str) -> &str {
     id.rsplit_once('-').unwrap_or_default().0
 }
 
 impl View {
-    /// Checks the query, and makes the topics and the table. The view runs once the catalog has it.
+    /// Validates the query, and creates the view's topics and table. The view starts running once it is added to the catalog.
     pub(crate) async fn create(
         scope: &Scope,
         name: &str,
@@ -104,12 +104,12 @@ impl View {
             commit_interval_ms: options.millis("commit_interval", "100 milliseconds")?,
             dead_letter_topic: options.text("dead_letter_topic").map(str::to_owned),
         };
-        if view.outputs().any(|topic| view.sources().any(|source| source.topic == *topic))
+        if view.output_topics().any(|topic| view.sources().any(|source| source.topic == *topic))
             || view.dead_letter_topic.as_ref() == Some(&view.topic)
         {
             return plan_err!("the source, the results and the dead letters of a view need a topic each");
         }
-        view.check_rights(scope)?;
+        view.check_permissions(scope)?;
         if Box::pin(has_schemas(&scope.shared, &view.topic)).await? {
             return plan_err!(
                 "a view writes plain JSON, and the records of {} have schemas in the registry; name another topic",
@@ -117,7 +117,7 @@ impl View {
             );
         }
         let compact = || ("cleanup.policy".to_owned(), "compact".to_owned());
-        for topic in view.outputs() {
+        for topic in view.output_topics() {
             let configs = (emit == Emit::Changes && *topic == view.topic).then(compact).into_iter().collect();
             scope
                 .ensure_topic(NewTopic {
@@ -134,15 +134,15 @@ impl View {
             compact(),
             ("max.message.bytes".to_owned(), checkpoint::RECORD_BYTES_MAX.to_string()),
             ("delete.retention.ms".to_owned(), "3600000".to_owned()),
-            // Apache Kafka does not compact its newest segment.
+            // Apache Kafka never compacts the active segment, so limit its size.
             ("segment.bytes".to_owned(), (2 * checkpoint::RECORD_BYTES_MAX).to_string()),
         ];
-        let state = NewTopic { name: view.state_name(), partitions: Some(1), replicas: None, configs };
+        let state = NewTopic { name: view.state_topic(), partitions: Some(1), replicas: None, configs };
         scope.shared.internal_client()?.create_topic(&state).await.map_err(broker_error)?;
         Ok((view, staged))
     }
 
-    fn state_name(&self) -> String {
+    fn state_topic(&self) -> String {
         format!("{VIEW_PREFIX}{}", self.id)
     }
 
@@ -154,7 +154,7 @@ impl View {
         std::iter::once(&self.source).chain(&self.joined)
     }
 
-    /// Those that its topics have by now, once each.
+    /// Returns the current partitions of the source topics. A topic that is joined to itself is listed once.
     async fn partitions(&self, client: &Client) -> Result<Vec<TopicPartition>> {
         let mut all = client.partitions(&self.source.topic, None).await.map_err(broker_error)?;
         if let Some(joined) = self.joined.as_ref().filter(|joined| joined.topic != self.source.topic) {
@@ -163,36 +163,37 @@ impl View {
         Ok(all)
     }
 
-    /// A partition's number in the view's state. Those of a second topic count down from -1.
-    fn number(&self, of: &TopicPartition) -> i32 {
-        if of.topic == self.source.topic { of.partition } else { !of.partition }
+    /// Returns the number that identifies a source partition in the view's state. The partitions of a second topic count down from -1.
+    fn partition_number(&self, partition: &TopicPartition) -> i32 {
+        if partition.topic == self.source.topic { partition.partition } else { !partition.partition }
     }
 
-    /// It undoes [`Self::number`].
-    fn partition(&self, number: i32) -> TopicPartition {
+    /// Returns the source partition with this number. It is the inverse of `partition_number`.
+    fn topic_partition(&self, number: i32) -> TopicPartition {
         match &self.joined {
             Some(joined) if number < 0 => TopicPartition::new(&joined.topic, !number),
             _ => TopicPartition::new(&self.source.topic, number),
         }
     }
 
-    fn outputs(&self) -> impl Iterator<Item = &String> {
+    fn output_topics(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.topic).chain(&self.dead_letter_topic)
     }
 
-    /// The view's producer has the program's rights, since it writes the state, too. So the owner's are checked here.
-    fn check_rights(&self, owner: &Scope) -> Result<()> {
+    /// Checks that the owner may read the sources and write the outputs. The broker cannot enforce this: the view's producer also writes
+    /// the state topic, so it has the process's own permissions.
+    fn check_permissions(&self, owner: &Scope) -> Result<()> {
         self.sources().try_for_each(|source| owner.check(Access::Read, &source.topic))?;
-        self.outputs().try_for_each(|topic| owner.check(Access::Write, topic))
+        self.output_topics().try_for_each(|topic| owner.check(Access::Write, topic))
     }
 
-    /// The results so far.
+    /// Returns a table with the view's results so far.
     pub(crate) async fn table(&self, scope: &Scope) -> Result<Arc<dyn TableProvider>> {
         results::read(scope, self).await
     }
 
-    /// Whoever runs the view commits nothing more, and has to look at the catalog again.
+    /// Fences the view's producer, so that its current runner can commit nothing more and must read the catalog again.
     pub(crate) async fn fence(&self, shared: &Shared) -> Result<()> {
-        shared.internal_client()?.abort_transaction(&self.state_name()).await.map_err(broker_error)
+        shared.internal_client()?.abort_transaction(&self.state_topic()).await.map_err(broker_error)
     }
 }

@@ -28,7 +28,7 @@ impl QueryHandler {
         if let Some(cursor) = &mut portal.cursor {
             return cursor.send(&portal.formats, rows_max, output).await;
         }
-        let command_tag = match &portal.command {
+        let tag = match &portal.command {
             Command::Sql(statement) => {
                 let result = self
                     .session
@@ -85,9 +85,9 @@ impl QueryHandler {
                 self.statements.retain(|known, _| name.is_some() && known != name);
                 "DEALLOCATE"
             }
-            Command::Ignored(command_tag) => command_tag,
+            Command::Ignored(tag) => tag,
         };
-        output.complete_command(command_tag, &[]).await
+        output.complete_command(tag, &[]).await
     }
 
     /// Runs a statement that is not a query to completion, and sends its command tag. `format_tag` receives the number of rows written.

@@ -1,13 +1,13 @@
-//! A view's state as a compacted topic of one partition. This is a persisted format.
+//! A view's state, stored in a compacted topic with one partition. This is a persisted format.
 //!
 //! | key | value |
 //! |---|---|
-//! | `g`, a slot | an open group: the end of its window, whether its result is shown, and the states of its aggregates |
-//! | `j`, a side, a time, a number | a row that a join holds: whether it had a partner, the length of its key, the key, and its columns |
-//! | `l`, a table's name | the widened [`Layout`] of a topic, as JSON |
-//! | `r`, a number | results that the table may lack yet, as Arrow IPC |
-//! | `p` | the [`Position`] as JSON; the last record of each transaction |
-//! | `e` | why the view failed; written outside of transactions |
+//! | `g`, group id | an open group: the end of its window, whether its result was emitted, and the states of its aggregates |
+//! | `j`, side, time, number | a buffered join row: whether it has matched, the length of its key, the key, and its columns |
+//! | `l`, table name | the widened [`Layout`] of a topic, as JSON |
+//! | `r`, sequence number | results that may not be in the view's table yet, as Arrow IPC |
+//! | `p` | the [`ViewProgress`] as JSON; the last record of each transaction |
+//! | `e` | the error that stopped the view; written outside of transactions |
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -23,29 +23,29 @@ use klamm_client::{At, Client, Compression, Fetcher, Isolation, Record, TopicPar
 use serde::{Deserialize, Serialize};
 
 use super::{
-    grouping::{Group, Groups, Slot},
-    join::{Buffers, Row, RowId},
+    grouping::{Group, Groups, GroupId},
+    join::{JoinBuffers, BufferedRow, RowId},
     watermark::Watermark,
 };
 use crate::{ErrorKind, entry::Layout, error::broker_error};
 
-/// The state of one group can't be larger.
+/// The maximum size of a record in the state topic, which limits the state of one group.
 pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
 
-/// How far a view is.
+/// A view's progress: its source offsets, watermark and counters.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Position {
-    /// How groups are encoded. A view does not go on with another encoding.
+pub(super) struct ViewProgress {
+    /// Identifies the encoding of the stored groups and join rows. A view refuses to resume from state with another encoding.
     pub(super) encoding: String,
-    /// The id of the topic that the offsets are of.
+    /// The id of the source topic that `offsets` refer to.
     pub(super) source_id: Option<[u8; 16]>,
-    /// The same for the second topic of a join.
+    /// The id of the second topic of a join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) joined_id: Option<[u8; 16]>,
-    /// The next offset of each partition, by its number in the view.
+    /// The next offset to read from each partition, keyed by the view's partition number.
     pub(super) offsets: BTreeMap<i32, i64>,
     pub(super) watermark: Watermark,
-    /// The number of the last results for the table.
+    /// The sequence number of the latest batch of results for the view's table.
     pub(super) sequence: i64,
     pub(super) read: usize,
     pub(super) written: usize,
@@ -54,54 +54,54 @@ pub(super) struct Position {
     pub(super) state_bytes: usize,
     #[serde(default)]
     pub(super) undecoded: usize,
-    /// The place and the reason.
+    /// The location of the latest record that was not fully decoded, and the reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last_undecoded: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) stop: Option<Stop>,
-    /// Whether a time in the results has lost its nanoseconds.
+    pub(super) stop: Option<BlockingRecord>,
+    /// True if a timestamp in the results was truncated to microseconds.
     #[serde(default)]
     pub(super) has_cut_times: bool,
 }
 
-/// A record that the view's columns can't hold. The view is failing until it has passed it.
+/// A record that does not fit the view's columns. The view is reported as failing until it gets past this record.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Stop {
+pub(super) struct BlockingRecord {
     pub(super) partition: i32,
     pub(super) offset: i64,
     pub(super) message: String,
 }
 
-impl Position {
-    pub(super) fn note_undecoded(&mut self, count: usize, why: String) {
+impl ViewProgress {
+    pub(super) fn record_undecoded(&mut self, count: usize, reason: String) {
         self.undecoded += count;
-        self.last_undecoded = Some(why);
+        self.last_undecoded = Some(reason);
     }
 }
 
-/// All that a view knows.
+/// The complete state of a view, as restored from its state topic.
 #[derive(Default)]
 pub(super) struct Checkpoint {
-    pub(super) position: Position,
+    pub(super) position: ViewProgress,
     pub(super) groups: Groups,
-    pub(super) buffers: Buffers,
-    /// By the names of the topics in the query. Only those that were widened.
+    pub(super) buffers: JoinBuffers,
+    /// The layouts that were widened, keyed by the table name of their topic in the query.
     pub(super) layouts: BTreeMap<String, Layout>,
     pub(super) results: BTreeMap<i64, RecordBatch>,
 }
 
-pub(super) fn position_record(position: &Position) -> Record {
+pub(super) fn position_record(position: &ViewProgress) -> Record {
     Record::new(serde_json::to_vec(position).expect("it has numbers and texts")).key("p")
 }
 
-pub(super) fn group_record(slot: &Slot, group: Option<&Group>) -> Record {
+pub(super) fn group_record(group_id: &GroupId, group: Option<&Group>) -> Record {
     let value = group.map(|group| {
-        [&group.end_ms.to_be_bytes()[..], &[group.is_shown.into()], &group.state].concat().into()
+        [&group.end_ms.to_be_bytes()[..], &[group.is_emitted.into()], &group.state].concat().into()
     });
-    Record { value, ..Record::default() }.key([b"g", &*slot.0].concat())
+    Record { value, ..Record::default() }.key([b"g", &*group_id.0].concat())
 }
 
-pub(super) fn row_record(id: RowId, row: Option<&Row>) -> Record {
+pub(super) fn row_record(id: RowId, row: Option<&BufferedRow>) -> Record {
     let value = row.map(|row| {
         [&[row.is_matched.into()][..], &(row.key.len() as u32).to_be_bytes(), &row.key, &row.columns]
             .concat()
@@ -125,22 +125,22 @@ pub(super) fn results_record(number: i64, rows: Option<&RecordBatch>) -> Result<
         .key([&b"r"[..], &number.to_be_bytes()].concat()))
 }
 
-/// It is in the log, too, so nothing is lost if this fails.
-pub(super) async fn note_error(client: &Client, topic: &str, error: String) {
+/// Appends a view's error to its state topic, ignoring failures. The error is also logged, so nothing is lost.
+pub(super) async fn write_error(client: &Client, topic: &str, error: String) {
     let _ = client
         .append(&TopicPartition::new(topic, 0), &[Record::new(error).key("e")], Compression::default())
         .await;
 }
 
 impl Checkpoint {
-    /// Reads the whole topic. Call it after the earlier producer was fenced.
+    /// Rebuilds the state by reading the entire state topic. The previous producer must already be fenced.
     pub(super) async fn restore(client: &Client, topic: &str) -> Result<Self> {
-        let (of, mut checkpoint) = (TopicPartition::new(topic, 0), Self::default());
-        // Not only to the last stable offset: the marker of the last commit may still be on its way.
-        let end = client.offsets([&of], At::Latest, false).await.map_err(broker_error)?[&of];
-        let begin = client.offsets([&of], At::Earliest, false).await.map_err(broker_error)?[&of];
-        read(client, of, begin..end, |record| {
-            checkpoint.replay(&record).ok_or_else(|| damaged(topic, &record))
+        let (partition, mut checkpoint) = (TopicPartition::new(topic, 0), Self::default());
+        // Read past the last stable offset, because the marker of the last commit may still be in flight.
+        let end = client.offsets([&partition], At::Latest, false).await.map_err(broker_error)?[&partition];
+        let start = client.offsets([&partition], At::Earliest, false).await.map_err(broker_error)?[&partition];
+        read_range(client, partition, start..end, |record| {
+            checkpoint.replay(&record).ok_or_else(|| invalid_record_error(topic, &record))
         })
         .await?;
         if checkpoint.len() != checkpoint.position.state_rows {
@@ -150,22 +150,22 @@ impl Checkpoint {
         Ok(checkpoint)
     }
 
-    /// The open groups, and the rows of a join.
+    /// Returns the number of open groups and buffered join rows.
     pub(super) fn len(&self) -> usize {
         self.groups.len() + self.buffers.len()
     }
 
-    /// About how much memory they take.
+    /// Returns the approximate memory size of the open groups and buffered join rows.
     pub(super) fn bytes(&self) -> usize {
         self.groups.bytes() + self.buffers.bytes()
     }
 
     fn replay(&mut self, record: &Record) -> Option<()> {
         match (record.key.as_deref()?.split_first()?, record.value.as_deref()) {
-            ((b'g', slot), None) => _ = self.groups.remove(&Slot(slot.into())),
-            ((b'g', slot), Some(mut value)) => {
-                let (end_ms, is_shown) = (value.try_get_i64().ok()?, value.try_get_u8().ok()? != 0);
-                self.groups.insert(Slot(slot.into()), Group { end_ms, is_shown, state: Arc::from(value) });
+            ((b'g', group_id), None) => _ = self.groups.remove(&GroupId(group_id.into())),
+            ((b'g', group_id), Some(mut value)) => {
+                let (end_ms, is_emitted) = (value.try_get_i64().ok()?, value.try_get_u8().ok()? != 0);
+                self.groups.insert(GroupId(group_id.into()), Group { end_ms, is_emitted, state: Arc::from(value) });
             }
             ((b'j', mut id), value) => {
                 let (side, time_ms, number) =
@@ -175,7 +175,7 @@ impl Checkpoint {
                     Some(mut value) => {
                         let (is_matched, length) = (value.try_get_u8().ok()? != 0, value.try_get_u32().ok()?);
                         let (key, columns) = value.split_at_checked(length as usize)?;
-                        Some(Row { key: key.into(), columns: columns.into(), is_matched })
+                        Some(BufferedRow { key: key.into(), columns: columns.into(), is_matched })
                     }
                 };
                 self.buffers.set(RowId { side, time_ms, number }, row);
@@ -199,51 +199,51 @@ impl Checkpoint {
     }
 }
 
-/// The last position, and why the view is failing.
-pub(super) async fn newest(client: &Client, topic: &str) -> Result<(Position, Option<String>)> {
-    let of = TopicPartition::new(topic, 0);
-    let end = client.offsets([&of], At::Latest, true).await.map_err(broker_error)?[&of];
-    let begin = client.offsets([&of], At::Earliest, true).await.map_err(broker_error)?[&of];
-    let (mut position, mut error, mut back) = (None, None, 8);
+/// Returns the last committed position, and the error if the view is failing.
+pub(super) async fn read_status(client: &Client, topic: &str) -> Result<(ViewProgress, Option<String>)> {
+    let partition = TopicPartition::new(topic, 0);
+    let end = client.offsets([&partition], At::Latest, true).await.map_err(broker_error)?[&partition];
+    let start = client.offsets([&partition], At::Earliest, true).await.map_err(broker_error)?[&partition];
+    let (mut position, mut error, mut lookback) = (None, None, 8);
     loop {
-        let note = |record: Record| {
+        let on_record = |record: Record| {
             match (record.key.as_deref(), &record.value) {
                 (Some(b"p"), Some(value)) => {
                     (position, error) =
-                        (serde_json::from_slice(value).map_err(|_| damaged(topic, &record))?, None)
+                        (serde_json::from_slice(value).map_err(|_| invalid_record_error(topic, &record))?, None)
                 }
                 (Some(b"e"), Some(value)) => error = Some(String::from_utf8_lossy(value).into_owned()),
                 _ => {}
             }
             Ok(())
         };
-        read(client, of.clone(), begin.max(end - back)..end, note).await?;
-        if position.is_some() || end - back <= begin {
-            let position: Position = position.unwrap_or_default();
+        read_range(client, partition.clone(), start.max(end - lookback)..end, on_record).await?;
+        if position.is_some() || end - lookback <= start {
+            let position: ViewProgress = position.unwrap_or_default();
             let error = error.or_else(|| Some(position.stop.as_ref()?.message.clone()));
             return Ok((position, error));
         }
-        back *= 16;
+        lookback *= 16;
     }
 }
 
-async fn read(
+async fn read_range(
     client: &Client,
-    of: TopicPartition,
+    partition: TopicPartition,
     mut offsets: std::ops::Range<i64>,
-    mut each: impl FnMut(Record) -> Result<()>,
+    mut on_record: impl FnMut(Record) -> Result<()>,
 ) -> Result<()> {
-    let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, [(of, offsets.start)].into());
+    let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, [(partition, offsets.start)].into());
     while !offsets.is_empty() {
         for fetched in fetcher.poll().await.map_err(broker_error)? {
             offsets.start = fetched.next;
-            fetched.records.into_iter().try_for_each(&mut each)?;
+            fetched.records.into_iter().try_for_each(&mut on_record)?;
         }
     }
     Ok(())
 }
 
-fn damaged(topic: &str, record: &Record) -> DataFusionError {
+fn invalid_record_error(topic: &str, record: &Record) -> DataFusionError {
     ErrorKind::Internal.because(format!(
         "record {} of {topic} is not of this view; drop the view and create it again",
         record.offset

@@ -1,6 +1,7 @@
-//! What a wider type of a column changes: in stored values, and in the operations of a plan. Pure.
+//! The effects of widening a column's type, on stored values and on the operations of a plan. No I/O.
 //!
-//! Contract: only whole numbers convert, to doubles. An operation is described alike for all types that give it the same result.
+//! Contract: the only conversion is from integers to doubles. An operation has the same description for all operand types that give it the
+//! same result.
 
 use datafusion::{
     arrow::{
@@ -16,17 +17,17 @@ use datafusion::{
     prelude::Expr,
 };
 
-/// Doubles hold all whole numbers up to this.
-pub(super) const EXACT_MAX: i64 = 1 << 53;
+/// A double represents every integer up to this magnitude exactly.
+pub(super) const EXACT_INTEGER_MAX: i64 = 1 << 53;
 
-/// Functions that don't look at the type of their argument, or read all its forms alike.
-const OF_ANY_TYPE: [&str; 4] = ["checked_cast", "count", "event_time", "get_field"];
-/// Functions whose result for a number does not depend on the number's type.
-const OF_ANY_NUMBER: [&str; 12] =
+/// Functions that ignore the type of their argument, or that give the same result for all its types.
+const TYPE_AGNOSTIC_FUNCTIONS: [&str; 4] = ["checked_cast", "count", "event_time", "get_field"];
+/// Functions whose result for a number does not depend on its numeric type.
+const NUMERIC_TYPE_AGNOSTIC_FUNCTIONS: [&str; 12] =
     ["abs", "avg", "ceil", "coalesce", "floor", "greatest", "least", "max", "min", "nullif", "round", "sum"];
 
-/// The functions that stand for operators on exact numbers.
-const CHECKED: [(&str, &str); 5] = [
+/// The overflow-checked functions that replace arithmetic on exact numbers, each with the name of its operator.
+const CHECKED_OPERATORS: [(&str, &str); 5] = [
     ("checked_add", "+"),
     ("checked_sub", "-"),
     ("checked_mul", "*"),
@@ -34,36 +35,37 @@ const CHECKED: [(&str, &str); 5] = [
     ("checked_neg", "Negative"),
 ];
 
-/// Whether a stored value can take the new type.
+/// Returns true if a stored value of type `old` can be converted to type `new`.
 pub(super) fn can_convert(old: &DataType, new: &DataType) -> bool {
     old == new || (old, new) == (&DataType::Int64, &DataType::Float64)
 }
 
-/// Whether doubles hold all of its whole numbers.
-pub(super) fn is_exact(column: &ArrayRef) -> bool {
+/// Returns true if every 64-bit integer in the column can be represented exactly as a double.
+pub(super) fn fits_in_doubles(column: &ArrayRef) -> bool {
     let numbers = column.as_primitive_opt::<Int64Type>().into_iter().flatten().flatten();
-    numbers.into_iter().all(|number| (-EXACT_MAX..=EXACT_MAX).contains(&number))
+    numbers.into_iter().all(|number| (-EXACT_INTEGER_MAX..=EXACT_INTEGER_MAX).contains(&number))
 }
 
-/// The operations of an analyzed plan, each with as much of its operands' types as its result depends on.
+/// Describes each operation of an analyzed plan by its name and by those aspects of its operand types that affect its result. Equal lists
+/// mean that widening has not changed what the plan computes.
 pub(super) fn operations(plan: &LogicalPlan) -> Result<Vec<String>> {
-    let mut all = Vec::new();
+    let mut descriptions = Vec::new();
     plan.apply_with_subqueries(|node| {
         let schema = merge_schema(&node.inputs());
         if let LogicalPlan::Join(join) = node {
-            all.extend(join.on.iter().map(|(key, _)| kind(&type_of(key, &schema)).to_string()));
+            descriptions.extend(join.on.iter().map(|(key, _)| type_class(&type_of(key, &schema)).to_string()));
         }
         node.apply_expressions(|expr| {
             expr.apply(|expr| {
-                all.extend(operation(expr, &schema)?);
+                descriptions.extend(describe_operation(expr, &schema)?);
                 Ok(Continue)
             })
         })
     })?;
-    Ok(all)
+    Ok(descriptions)
 }
 
-fn operation(expr: &Expr, schema: &DFSchema) -> Result<Option<String>> {
+fn describe_operation(expr: &Expr, schema: &DFSchema) -> Result<Option<String>> {
     use Operator::{
         Eq, Gt, GtEq, IsDistinctFrom, IsNotDistinctFrom, Lt, LtEq, Minus, Modulo, Multiply, NotEq, Plus,
     };
@@ -72,9 +74,9 @@ fn operation(expr: &Expr, schema: &DFSchema) -> Result<Option<String>> {
         operands.push(type_of(operand, schema));
         Ok(Continue)
     })?;
-    let function = |name: &str| match CHECKED.iter().find(|(checked, _)| *checked == name) {
+    let function = |name: &str| match CHECKED_OPERATORS.iter().find(|(checked, _)| *checked == name) {
         Some((_, operator)) => ((*operator).to_owned(), true),
-        None => (name.to_owned(), OF_ANY_NUMBER.contains(&name)),
+        None => (name.to_owned(), NUMERIC_TYPE_AGNOSTIC_FUNCTIONS.contains(&name)),
     };
     let is_cast = match expr {
         Expr::ScalarFunction(call) => ["checked_cast", "clamped_nanoseconds"].contains(&call.name()),
@@ -84,8 +86,8 @@ fn operation(expr: &Expr, schema: &DFSchema) -> Result<Option<String>> {
         Expr::Column(_) | Expr::Alias(_) | Expr::Literal(..) | Expr::IsNull(_) | Expr::IsNotNull(_) => {
             return Ok(None);
         }
-        _ if is_cast => match kind(&type_of(expr, schema)) {
-            to if to == kind(&operands[0]) || operands[0].is_null() => return Ok(None),
+        _ if is_cast => match type_class(&type_of(expr, schema)) {
+            to if to == type_class(&operands[0]) || operands[0].is_null() => return Ok(None),
             to => (to.to_string(), false),
         },
         Expr::BinaryExpr(binary) => {
@@ -101,17 +103,17 @@ fn operation(expr: &Expr, schema: &DFSchema) -> Result<Option<String>> {
         other => (other.variant_name().to_owned(), false),
     };
     if takes_any_number {
-        operands = operands.iter().map(kind).collect();
+        operands = operands.iter().map(type_class).collect();
     }
-    Ok((!OF_ANY_TYPE.contains(&&*name)).then(|| format!("{name} {operands:?}")))
+    Ok((!TYPE_AGNOSTIC_FUNCTIONS.contains(&&*name)).then(|| format!("{name} {operands:?}")))
 }
 
 fn type_of(expr: &Expr, schema: &DFSchema) -> DataType {
     expr.get_type(schema).unwrap_or(DataType::Null)
 }
 
-/// One type stands for all numbers, and one for all units of time.
-fn kind(data_type: &DataType) -> DataType {
+/// Maps all numeric types to one type, and all timestamp units to one unit. Other types are unchanged.
+fn type_class(data_type: &DataType) -> DataType {
     match data_type {
         number if number.is_numeric() => DataType::Float64,
         DataType::Timestamp(_, zone) => DataType::Timestamp(TimeUnit::Nanosecond, zone.clone()),

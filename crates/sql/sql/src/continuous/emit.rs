@@ -1,6 +1,7 @@
-//! What a step puts out: records for the view's topic, rows for its table, and changes of its state.
+//! The output of a step: records for the view's topic, rows for its table, and changes to its state.
 //!
-//! Contract: a group's record has the start of its window and its keys as a JSON key. A result that holds no more gets a tombstone.
+//! Contract: the key of a group's record is a JSON object with the window start and the group keys. A result that is retracted gets a
+//! tombstone.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,11 +18,11 @@ use klamm_sql_core::{as_text, windows::START};
 use super::{
     Emit,
     checkpoint::group_record,
-    folding::{Folded, Role, starts},
-    grouping::{Group, Groups, Slot},
-    pipeline::Grouped,
+    folding::{GroupChanges, GroupByRole, window_starts},
+    grouping::{Group, Groups, GroupId},
+    pipeline::GroupByPlan,
     results,
-    tombstones::take_places,
+    tombstones::take_source_positions,
 };
 use crate::{
     entry::Format,
@@ -29,22 +30,22 @@ use crate::{
 };
 
 #[derive(Default)]
-pub(super) struct Output {
+pub(super) struct StepOutput {
     pub(super) records: Vec<Record>,
     pub(super) rows: Vec<RecordBatch>,
     pub(super) state: Vec<Record>,
     pub(super) dead_letters: Vec<Record>,
 }
 
-/// The results of some groups.
-struct Results {
+/// The evaluated results of a list of groups.
+struct GroupResults {
     rows: RecordBatch,
-    /// For each group: its record, and its row unless `HAVING` leaves it out.
+    /// For each group: its record, and the index of its row in `rows`, which is `None` if `HAVING` filters it out.
     groups: Vec<(Record, Option<u32>)>,
 }
 
-impl Output {
-    /// The rows of a view without groups. A column `_key` is the record's key.
+impl StepOutput {
+    /// Adds the result rows of a view without `GROUP BY`. A `_key` column becomes the record key.
     pub(super) fn add_rows(&mut self, rows: RecordBatch) -> Result<()> {
         let mut fields = rows.clone();
         let keys = rows
@@ -64,76 +65,77 @@ impl Output {
         Ok(())
     }
 
-    /// The same for rows that end with their places in the topic. The records of `tombstones` become tombstones, and all go out in order.
+    /// Like `add_rows`, for rows that end with their source partition and offset. The records at the positions in `tombstones` become
+    /// tombstones, and all records are emitted in source order.
     pub(super) fn add_in_order(
         &mut self,
         mut rows: RecordBatch,
         tombstones: Option<RecordBatch>,
     ) -> Result<()> {
-        let (places, first) = (take_places(&mut rows), self.records.len());
+        let (positions, first) = (take_source_positions(&mut rows), self.records.len());
         self.add_rows(rows)?;
-        let mut all: Vec<_> = places.into_iter().zip(self.records.drain(first..)).collect();
+        let mut positioned: Vec<_> = positions.into_iter().zip(self.records.drain(first..)).collect();
         if let Some(mut tombstones) = tombstones {
-            let places = take_places(&mut tombstones);
-            let are_tombstones = BTreeSet::from_iter(&places);
-            all.retain(|(place, _)| !are_tombstones.contains(place));
+            let positions = take_source_positions(&mut tombstones);
+            let tombstone_positions = BTreeSet::from_iter(&positions);
+            positioned.retain(|(position, _)| !tombstone_positions.contains(position));
             let records =
                 bytes_of(tombstones.column(0))?.into_iter().map(|key| Record { key, ..Record::default() });
-            all.extend(places.into_iter().zip(records));
+            positioned.extend(positions.into_iter().zip(records));
         }
-        all.sort_by_key(|(place, _)| *place);
-        self.records.extend(all.into_iter().map(|(_, record)| record));
+        positioned.sort_by_key(|(position, _)| *position);
+        self.records.extend(positioned.into_iter().map(|(_, record)| record));
         Ok(())
     }
 
-    /// Keeps the groups that rows have changed.
+    /// Stores the groups that new rows have changed, and removes merged sessions. A view with `emit = 'change_rows'` also emits their results.
     pub(super) async fn add_changed(
         &mut self,
-        grouped: &Grouped,
+        grouped: &GroupByPlan,
         emit: Emit,
         groups: &mut Groups,
-        folded: Folded,
+        folded: GroupChanges,
     ) -> Result<()> {
-        let Folded { changed: mut all, merged } = folded;
-        let changed = all.len();
-        all.extend(merged);
-        if emit == Emit::Changes && !all.is_empty() {
-            let (results, mut told) = (grouped.results(&all).await?, Vec::new());
-            for (number, ((_, group), (record, row))) in all.iter_mut().zip(results.groups).enumerate() {
-                let row = row.filter(|_| number < changed);
-                if std::mem::replace(&mut group.is_shown, row.is_some()) || row.is_some() {
-                    told.push((Record { value: row.and(record.value), ..record }, row));
+        let GroupChanges { changed: mut touched, merged } = folded;
+        let changed_count = touched.len();
+        touched.extend(merged);
+        if emit == Emit::Changes && !touched.is_empty() {
+            let (results, mut emitted) = (grouped.results(&touched).await?, Vec::new());
+            for (number, ((_, group), (record, row))) in touched.iter_mut().zip(results.groups).enumerate() {
+                let row = row.filter(|_| number < changed_count);
+                if std::mem::replace(&mut group.is_emitted, row.is_some()) || row.is_some() {
+                    emitted.push((Record { value: row.and(record.value), ..record }, row));
                 }
             }
-            self.rows.push(results::changes(&results.rows, &told, true)?);
-            self.records.extend(told.into_iter().map(|(record, _)| record));
+            self.rows.push(results::change_rows(&results.rows, &emitted, true)?);
+            self.records.extend(emitted.into_iter().map(|(record, _)| record));
         }
-        for (slot, _) in all.drain(changed..) {
-            self.state.push(group_record(&slot, None));
-            groups.remove(&slot);
+        for (group_id, _) in touched.drain(changed_count..) {
+            self.state.push(group_record(&group_id, None));
+            groups.remove(&group_id);
         }
-        for (slot, group) in all {
-            self.state.push(group_record(&slot, Some(&group)));
-            groups.insert(slot, group);
+        for (group_id, group) in touched {
+            self.state.push(group_record(&group_id, Some(&group)));
+            groups.insert(group_id, group);
         }
         Ok(())
     }
 
-    /// Forgets the groups whose windows are complete.
+    /// Removes the groups whose windows are complete from the stored state, and outputs their final results.
     pub(super) async fn add_closed(
         &mut self,
-        grouped: &Grouped,
+        grouped: &GroupByPlan,
         emit: Emit,
-        closed: Vec<(Slot, Group)>,
+        closed: Vec<(GroupId, Group)>,
     ) -> Result<()> {
         if closed.is_empty() {
             return Ok(());
         }
-        self.state.extend(closed.iter().map(|(slot, _)| group_record(slot, None)));
-        let Results { rows, mut groups } = grouped.results(&closed).await?;
+        self.state.extend(closed.iter().map(|(group_id, _)| group_record(group_id, None)));
+        let GroupResults { rows, mut groups } = grouped.results(&closed).await?;
         groups.retain(|(_, row)| row.is_some());
         match emit {
-            Emit::Changes => self.rows.push(results::changes(&rows, &groups, false)?),
+            Emit::Changes => self.rows.push(results::change_rows(&rows, &groups, false)?),
             Emit::Final => {
                 self.records.extend(groups.into_iter().map(|(record, _)| record));
                 self.rows.push(rows);
@@ -143,35 +145,35 @@ impl Output {
     }
 }
 
-impl Grouped {
-    async fn results(&self, groups: &[(Slot, Group)]) -> Result<Results> {
-        let (keys, roles) = (self.folding.keys(groups)?, &self.folding.roles);
-        let window = roles.iter().any(|role| *role != Role::Key).then(|| (START, starts(groups)));
-        let named = self.names.iter().zip(&keys).zip(roles).filter(|(_, role)| **role == Role::Key);
+impl GroupByPlan {
+    async fn results(&self, groups: &[(GroupId, Group)]) -> Result<GroupResults> {
+        let (keys, roles) = (self.aggregator.keys(groups)?, &self.aggregator.roles);
+        let window = roles.iter().any(|role| *role != GroupByRole::Key).then(|| (START, window_starts(groups)));
+        let named = self.names.iter().zip(&keys).zip(roles).filter(|(_, role)| **role == GroupByRole::Key);
         let named: Vec<_> =
             window.into_iter().chain(named.map(|((name, key), _)| (&**name, Arc::clone(key)))).collect();
-        let names = if named.is_empty() {
+        let record_keys = if named.is_empty() {
             vec![Record::new("{}")]
         } else {
-            // JSON would write null for all numbers that are not finite.
+            // Encode floats as text, because JSON would write null for NaN and both infinities.
             Format::Json.encode(&as_text(&RecordBatch::try_from_iter(named)?, DataType::is_floating)?)?
         };
-        let mut found: Vec<_> =
-            names.into_iter().map(|name| (Record { key: name.value, ..Record::default() }, None)).collect();
+        let mut records: Vec<_> =
+            record_keys.into_iter().map(|name| (Record { key: name.value, ..Record::default() }, None)).collect();
 
         let numbers = Arc::new(UInt32Array::from_iter_values(0..groups.len() as u32));
         let input = RecordBatch::try_new(
             Arc::clone(&self.schema),
-            [keys, self.folding.values(groups)?, vec![numbers]].concat(),
+            [keys, self.aggregator.values(groups)?, vec![numbers]].concat(),
         )?;
         let mut rows = self.per_group.run(vec![input]).await?;
         let numbers = rows.remove_column(rows.num_columns() - 1);
         for ((row, number), encoded) in
             (0..).zip(numbers.as_primitive::<UInt32Type>().values()).zip(Format::Json.encode(&rows)?)
         {
-            let (record, place) = &mut found[*number as usize];
-            (record.value, *place) = (encoded.value, Some(row));
+            let (record, row_index) = &mut records[*number as usize];
+            (record.value, *row_index) = (encoded.value, Some(row));
         }
-        Ok(Results { rows, groups: found })
+        Ok(GroupResults { rows, groups: records })
     }
 }

@@ -1,4 +1,4 @@
-//! The event time of a topic's records: an expression over their columns.
+//! The event time of a topic's records, which is an expression over their columns.
 
 use std::sync::Arc;
 
@@ -17,16 +17,16 @@ use datafusion::{
 };
 use klamm_sql_core::{functions::event_times, windows::Shape};
 
-use super::{grouping::is_late, lineage::with_columns, stage::by_name};
+use super::{grouping::is_late, lineage::replace_columns, stage::project_by_name};
 use crate::topic::{Decoder, TopicTable};
 
 pub(super) struct EventTime {
-    /// The topic's columns that it needs.
-    pub(super) reads: Vec<usize>,
-    /// Makes only those.
+    /// The indexes of the topic columns that the expression reads.
+    pub(super) columns_read: Vec<usize>,
+    /// A decoder that produces only the columns that the expression reads.
     pub(super) decoder: Decoder,
     expr: Arc<dyn PhysicalExpr>,
-    /// None if the records go into a join.
+    /// The window shape, which decides whether a record is late. `None` if the records feed a join.
     shape: Option<Shape>,
 }
 
@@ -37,21 +37,21 @@ impl EventTime {
         time: Expr,
         shape: Option<Shape>,
     ) -> Result<Self> {
-        let time = with_columns(time, |column| Some(ident(column.name))).expect("each column has a name");
+        let time = replace_columns(time, |column| Some(ident(column.name))).expect("each column has a name");
         let schema = topic.schema();
-        let reads = time.column_refs().into_iter().map(|column| schema.index_of(&column.name));
-        let reads = reads.collect::<Result<Vec<_>, _>>()?;
-        let decoder = topic.decoder(Some(&reads))?;
+        let columns_read = time.column_refs().into_iter().map(|column| schema.index_of(&column.name));
+        let columns_read = columns_read.collect::<Result<Vec<_>, _>>()?;
+        let decoder = topic.decoder(Some(&columns_read))?;
         let expr = state.create_physical_expr(time, &DFSchema::try_from(Arc::clone(decoder.schema()))?)?;
-        let time = Self { reads, decoder, expr, shape };
+        let time = Self { columns_read, decoder, expr, shape };
         time.millis(&RecordBatch::new_empty(schema))?;
         Ok(time)
     }
 
-    /// `rows` have at least the columns that it reads.
+    /// Returns the event time of each row, in milliseconds. `rows` must include the columns that the expression reads.
     pub(super) fn millis(&self, rows: &RecordBatch) -> Result<Vec<Option<i64>>> {
         let times =
-            self.expr.evaluate(&by_name(rows, self.decoder.schema())?)?.into_array(rows.num_rows())?;
+            self.expr.evaluate(&project_by_name(rows, self.decoder.schema())?)?.into_array(rows.num_rows())?;
         Ok(event_times(&times)?.iter().map(|nanos| Some(nanos? / 1_000_000)).collect())
     }
 
@@ -60,23 +60,23 @@ impl EventTime {
     }
 }
 
-/// Without the casts around it that leave its millisecond as it is, from 1970 to 2199.
-pub(super) fn uncast<'a>(time: &'a Expr, schema: &DFSchema) -> &'a Expr {
-    let is_plain = |expr: &Expr| {
+/// Strips the outer casts that do not change the millisecond value of a timestamp between 1970 and 2199.
+pub(super) fn strip_time_casts<'a>(time: &'a Expr, schema: &DFSchema) -> &'a Expr {
+    let is_utc_subsecond = |expr: &Expr| {
         matches!(expr.get_type(schema), Ok(DataType::Timestamp(unit, zone))
             if unit != TimeUnit::Second && matches!(zone.as_deref(), None | Some("+00:00" | "UTC")))
     };
     match time {
-        Expr::Cast(cast) if is_plain(time) && is_plain(&cast.expr) => uncast(&cast.expr, schema),
-        Expr::ScalarFunction(call) if call.name() == "clamped_nanoseconds" => uncast(&call.args[0], schema),
+        Expr::Cast(cast) if is_utc_subsecond(time) && is_utc_subsecond(&cast.expr) => strip_time_casts(&cast.expr, schema),
+        Expr::ScalarFunction(call) if call.name() == "clamped_nanoseconds" => strip_time_casts(&call.args[0], schema),
         other => other,
     }
 }
 
-/// Without the calls of `event_time` around it.
-pub(super) fn bare(time: &Expr) -> &Expr {
+/// Strips the outer calls of `event_time` from an expression.
+pub(super) fn strip_event_time(time: &Expr) -> &Expr {
     match time {
-        Expr::ScalarFunction(call) if call.name() == "event_time" => bare(&call.args[0]),
+        Expr::ScalarFunction(call) if call.name() == "event_time" => strip_event_time(&call.args[0]),
         other => other,
     }
 }

@@ -1,6 +1,7 @@
-//! Folds rows into the states of aggregates, with DataFusion's accumulators. So a view has all aggregate functions that a query has.
+//! Folds rows into aggregate states with DataFusion's accumulators, so views support the same aggregate functions as queries.
 //!
-//! Invariant: between steps a state is only bytes. A step revives the groups that it touches, so its cost does not grow with the others.
+//! Invariant: between steps, a group's state is stored only as bytes. A step restores accumulators only for the groups that it touches, so
+//! its cost does not depend on the total number of groups.
 
 use std::{fmt, sync::Arc};
 
@@ -24,43 +25,43 @@ use klamm_sql_core::windows::Shape;
 
 use super::{
     drift,
-    grouping::{Group, Groups, Slot},
+    grouping::{Group, Groups, GroupId},
 };
 
-/// Hopping windows multiply rows. So many are made at a time.
+/// The number of rows that are passed to the accumulators at a time. This bounds memory, since hopping windows duplicate rows.
 const CHUNK_ROWS: usize = 8192;
 
-/// What an expression of `GROUP BY` is.
+/// The role of a `GROUP BY` expression: window start, window end, or ordinary key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum GroupByRole {
     Start,
     End,
     Key,
 }
 
-/// A `GROUP BY` over rows that begin with its expressions.
-pub(super) struct Folding {
-    pub(super) roles: Vec<Role>,
+/// Evaluates a `GROUP BY` incrementally. Its input rows start with the values of the `GROUP BY` expressions.
+pub(super) struct Aggregator {
+    pub(super) roles: Vec<GroupByRole>,
     shape: Option<Shape>,
-    /// Each with the number of its state's columns.
+    /// Each aggregate, with the number of columns in its state.
     aggregates: Vec<(LoweredAggregate, usize)>,
-    keys: Codec,
-    states: Codec,
+    keys: RowCodec,
+    states: RowCodec,
 }
 
-/// What rows have changed.
+/// The groups that a batch of rows has changed.
 #[derive(Default)]
-pub(super) struct Folded {
-    pub(super) changed: Vec<(Slot, Group)>,
-    /// Sessions that have become part of one with another start.
-    pub(super) merged: Vec<(Slot, Group)>,
+pub(super) struct GroupChanges {
+    pub(super) changed: Vec<(GroupId, Group)>,
+    /// Sessions that were merged into a session with a different start, and must be removed.
+    pub(super) merged: Vec<(GroupId, Group)>,
 }
 
-impl Folding {
+impl Aggregator {
     pub(super) fn new(
         state: &SessionState,
         input: &DFSchema,
-        roles: Vec<Role>,
+        roles: Vec<GroupByRole>,
         shape: Option<Shape>,
         exprs: &[Expr],
     ) -> Result<Self> {
@@ -84,32 +85,34 @@ impl Folding {
             states.extend(fields.iter().map(|field| field.data_type().clone()));
             aggregates.push((lowered, fields.len()));
         }
-        let keys = roles.iter().zip(input.fields()).filter(|(role, _)| **role == Role::Key);
-        let keys = Codec::new(keys.map(|(_, field)| field.data_type().clone()).collect())?;
-        Ok(Self { roles, shape, aggregates, keys, states: Codec::new(states)? })
+        let keys = roles.iter().zip(input.fields()).filter(|(role, _)| **role == GroupByRole::Key);
+        let keys = RowCodec::new(keys.map(|(_, field)| field.data_type().clone()).collect())?;
+        Ok(Self { roles, shape, aggregates, keys, states: RowCodec::new(states)? })
     }
 
-    /// Differs if stored groups can't be read. The number must change with Arrow's row format; a test watches that.
+    /// Returns an identifier of the state encoding, which differs if stored groups cannot be read. The leading version must change whenever
+    /// Arrow's row format does; a test checks the format.
     pub(super) fn encoding(&self) -> String {
         format!("1; {}; {}", self.keys, self.states)
     }
 
-    /// Whether [`Self::converted`] can take the groups of `old`.
-    pub(super) fn can_continue(&self, old: &Self) -> bool {
+    /// Returns true if [`Self::convert_groups`] can convert the groups of `old`.
+    pub(super) fn can_convert_from(&self, old: &Self) -> bool {
         let (from, to) = (&old.states.types, &self.states.types);
         self.keys.types == old.keys.types
             && from.len() == to.len()
             && from.iter().zip(to).all(|(from, to)| drift::can_convert(from, to))
     }
 
-    /// The groups of `old` that need other states, with these. None if a number would change.
-    pub(super) fn converted(&self, old: &Self, groups: &Groups) -> Result<Option<Vec<(Slot, Group)>>> {
+    /// Converts the groups of `old` to this aggregator's state types. Returns an empty list if the types are equal, and `None` if an
+    /// integer would lose precision.
+    pub(super) fn convert_groups(&self, old: &Self, groups: &Groups) -> Result<Option<Vec<(GroupId, Group)>>> {
         if self.states.types == old.states.types {
             return Ok(Some(Vec::new()));
         }
         let mut columns = old.states.decode(groups.iter().map(|(_, group)| &*group.state))?;
         for (column, to) in columns.iter_mut().zip(&self.states.types) {
-            if column.data_type() != to && !drift::is_exact(column) {
+            if column.data_type() != to && !drift::fits_in_doubles(column) {
                 return Ok(None);
             }
             *column = cast(column, to)?;
@@ -118,17 +121,17 @@ impl Folding {
         let converted = groups
             .iter()
             .zip(&states)
-            .map(|((slot, group), state)| (slot.clone(), Group { state: state.data().into(), ..*group }));
+            .map(|((group_id, group), state)| (group_id.clone(), Group { state: state.data().into(), ..*group }));
         Ok(Some(converted.collect()))
     }
 
-    pub(super) fn fold(&self, groups: &Groups, rows: &RecordBatch, watermark_ms: i64) -> Result<Folded> {
+    pub(super) fn fold(&self, groups: &Groups, rows: &RecordBatch, watermark_ms: i64) -> Result<GroupChanges> {
         let of_role = |is_key| {
-            self.roles.iter().zip(rows.columns()).filter(move |(role, _)| (**role == Role::Key) == is_key)
+            self.roles.iter().zip(rows.columns()).filter(move |(role, _)| (**role == GroupByRole::Key) == is_key)
         };
         let keys = self
             .keys
-            .encode(of_role(true).map(|(_, column)| with_one_zero(column)).collect(), rows.num_rows())?;
+            .encode(of_role(true).map(|(_, column)| normalize_zero(column)).collect(), rows.num_rows())?;
         let times = of_role(false).next().map(|(_, column)| column.as_primitive::<TimestampNanosecondType>());
         let timed: Vec<_> = keys
             .iter()
@@ -137,12 +140,12 @@ impl Folding {
             .collect();
         let assignment = groups.assign(self.shape, &timed, watermark_ms);
         if assignment.groups.is_empty() {
-            return Ok(Folded::default());
+            return Ok(GroupChanges::default());
         }
-        // An accumulator must not know of a group before its first row: it would give it a sum of 0 in place of NULL.
-        let mut count = assignment.earlier.last().map_or(0, |(number, ..)| number + 1);
+        // An accumulator must not learn of a group before its first row, or the group's sum would be 0 instead of NULL.
+        let mut count = assignment.existing.last().map_or(0, |(number, ..)| number + 1);
         let mut accumulators =
-            self.revive(assignment.earlier.iter().map(|(number, _, group)| (*number, group)), count)?;
+            self.restore_accumulators(assignment.existing.iter().map(|(number, _, group)| (*number, group)), count)?;
         for chunk in assignment.rows.chunks(CHUNK_ROWS) {
             let (picked, numbers): (Vec<_>, Vec<_>) = chunk.iter().copied().unzip();
             count = numbers.iter().fold(count, |count, number| count.max(number + 1));
@@ -171,46 +174,46 @@ impl Folding {
             .map(|accumulator| accumulator.state(EmitTo::All))
             .collect::<Result<Vec<_>>>()?;
         let states = self.states.encode(states.concat(), count)?;
-        let changed = assignment.groups.into_iter().zip(&states).map(|((slot, end_ms), state)| {
-            (slot, Group { end_ms, is_shown: false, state: state.data().into() })
+        let changed = assignment.groups.into_iter().zip(&states).map(|((group_id, end_ms), state)| {
+            (group_id, Group { end_ms, is_emitted: false, state: state.data().into() })
         });
-        let mut folded = Folded { changed: changed.collect(), merged: Vec::new() };
-        for (number, slot, earlier) in assignment.earlier {
+        let mut folded = GroupChanges { changed: changed.collect(), merged: Vec::new() };
+        for (number, group_id, previous) in assignment.existing {
             match &mut folded.changed[number] {
-                (same, group) if *same == slot => group.is_shown = earlier.is_shown,
-                _ => folded.merged.push((slot, earlier)),
+                (same, group) if *same == group_id => group.is_emitted = previous.is_emitted,
+                _ => folded.merged.push((group_id, previous)),
             }
         }
         Ok(folded)
     }
 
-    /// The values of the `GROUP BY` expressions.
-    pub(super) fn keys(&self, groups: &[(Slot, Group)]) -> Result<Vec<ArrayRef>> {
-        let mut keys = self.keys.decode(groups.iter().map(|(slot, _)| slot.parts().0))?.into_iter();
-        let column = |role: &Role| match role {
-            Role::Key => keys.next().expect("each key was encoded"),
-            Role::Start => starts(groups),
-            Role::End => times(groups.iter().map(|(_, group)| group.end_ms)),
+    /// Returns one column for each `GROUP BY` expression, with a row for each group.
+    pub(super) fn keys(&self, groups: &[(GroupId, Group)]) -> Result<Vec<ArrayRef>> {
+        let mut keys = self.keys.decode(groups.iter().map(|(group_id, _)| group_id.parts().0))?.into_iter();
+        let column = |role: &GroupByRole| match role {
+            GroupByRole::Key => keys.next().expect("each key was encoded"),
+            GroupByRole::Start => window_starts(groups),
+            GroupByRole::End => timestamp_array(groups.iter().map(|(_, group)| group.end_ms)),
         };
         Ok(self.roles.iter().map(column).collect())
     }
 
-    /// The values of the aggregates.
-    pub(super) fn values(&self, groups: &[(Slot, Group)]) -> Result<Vec<ArrayRef>> {
-        let accumulators = self.revive(groups.iter().map(|(_, group)| group).enumerate(), groups.len())?;
+    /// Returns one column for each aggregate, with a row for each group.
+    pub(super) fn values(&self, groups: &[(GroupId, Group)]) -> Result<Vec<ArrayRef>> {
+        let accumulators = self.restore_accumulators(groups.iter().map(|(_, group)| group).enumerate(), groups.len())?;
         accumulators.into_iter().map(|mut accumulator| accumulator.evaluate(EmitTo::All)).collect()
     }
 
-    /// Accumulators with the states of `count` groups.
-    fn revive<'a>(
+    /// Creates accumulators for `count` groups, and loads the stored states of `existing` into them.
+    fn restore_accumulators<'a>(
         &self,
-        known: impl Iterator<Item = (usize, &'a Group)>,
+        existing: impl Iterator<Item = (usize, &'a Group)>,
         count: usize,
     ) -> Result<Vec<Box<dyn GroupsAccumulator>>> {
         let (numbers, states): (Vec<_>, Vec<_>) =
-            known.map(|(number, group)| (number, &*group.state)).unzip();
+            existing.map(|(number, group)| (number, &*group.state)).unzip();
         let mut columns = self.states.decode(states.into_iter())?.into_iter();
-        let revive = |(lowered, width): &(LoweredAggregate, usize)| {
+        let restore = |(lowered, width): &(LoweredAggregate, usize)| {
             let aggregate = Arc::clone(&lowered.aggregate);
             let mut accumulator = match aggregate.groups_accumulator_supported() {
                 true => aggregate.create_groups_accumulator()?,
@@ -225,12 +228,12 @@ impl Folding {
             }
             Ok(accumulator)
         };
-        self.aggregates.iter().map(revive).collect()
+        self.aggregates.iter().map(restore).collect()
     }
 }
 
-/// `-0.0` and `0.0` are one group, and have different bytes.
-pub(super) fn with_one_zero(key: &ArrayRef) -> ArrayRef {
+/// Replaces `-0.0` with `0.0` in a key column. The two belong to the same group, but have different bytes.
+pub(super) fn normalize_zero(key: &ArrayRef) -> ArrayRef {
     match key.data_type() {
         DataType::Float32 => {
             Arc::new(key.as_primitive::<Float32Type>().unary::<_, Float32Type>(|number| number + 0.0))
@@ -242,21 +245,21 @@ pub(super) fn with_one_zero(key: &ArrayRef) -> ArrayRef {
     }
 }
 
-pub(super) fn starts(groups: &[(Slot, Group)]) -> ArrayRef {
-    times(groups.iter().map(|(slot, _)| slot.parts().1))
+pub(super) fn window_starts(groups: &[(GroupId, Group)]) -> ArrayRef {
+    timestamp_array(groups.iter().map(|(group_id, _)| group_id.parts().1))
 }
 
-fn times(ms: impl Iterator<Item = i64>) -> ArrayRef {
+fn timestamp_array(ms: impl Iterator<Item = i64>) -> ArrayRef {
     Arc::new(TimestampNanosecondArray::from_iter_values(ms.map(|ms| ms * 1_000_000)).with_timezone_utc())
 }
 
-/// Arrow's row format. It needs a column, so a constant stands in where there is none.
-pub(super) struct Codec {
+/// Converts columns to and from Arrow's row format. The format needs at least one column, so a constant is used if there is none.
+pub(super) struct RowCodec {
     pub(super) types: Vec<DataType>,
     converter: RowConverter,
 }
 
-impl Codec {
+impl RowCodec {
     pub(super) fn new(types: Vec<DataType>) -> Result<Self> {
         let fields = types.iter().cloned().chain(types.is_empty().then_some(DataType::Boolean));
         Ok(Self { converter: RowConverter::new(fields.map(SortField::new).collect())?, types })
@@ -275,16 +278,16 @@ impl Codec {
     }
 }
 
-impl fmt::Display for Codec {
+impl fmt::Display for RowCodec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.types.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
     }
 }
 
-/// If this fails with a new Arrow, the states of running views need a conversion.
+/// Pins Arrow's row format. If this fails after an Arrow upgrade, the states of existing views need a migration.
 #[cfg(test)]
 #[test]
-fn rows_keep_their_bytes() {
+fn arrow_row_format_is_stable() {
     use datafusion::arrow::{
         array::{Float64Array, ListArray, StringArray},
         datatypes::Int8Type,
@@ -292,7 +295,7 @@ fn rows_keep_their_bytes() {
     let list = ListArray::from_iter_primitive::<Int8Type, _, _>([Some([Some(5)])]);
     let columns: Vec<ArrayRef> =
         vec![Arc::new(StringArray::from(vec!["a"])), Arc::new(Float64Array::from(vec![1.0])), Arc::new(list)];
-    let codec = Codec::new(columns.iter().map(|column| column.data_type().clone()).collect()).unwrap();
+    let codec = RowCodec::new(columns.iter().map(|column| column.data_type().clone()).collect()).unwrap();
     let expected =
         [&b"\x02a\0\0\0\0\0\0\0\x01"[..], b"\x01\xbf\xf0\0\0\0\0\0\0", b"\x02\x01\x85\0\0\0\0\0\0\x02\x01"];
     assert_eq!(codec.encode(columns, 1).unwrap().row(0).data(), expected.concat());

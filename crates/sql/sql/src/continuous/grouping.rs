@@ -1,6 +1,7 @@
-//! The open groups of a view, and to which of them new rows belong. Pure, and without any knowledge of aggregates.
+//! The open groups of a view, and the assignment of new rows to them. This module does no I/O, and knows nothing about aggregates.
 //!
-//! Invariant: no open group's window ends at or before the watermark, and no row joins such a window. The sessions of a key don't overlap.
+//! Invariant: no open group's window ends at or before the watermark, and no row is assigned to such a window. The sessions of a key don't
+//! overlap.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -9,52 +10,53 @@ use std::{
 
 use klamm_sql_core::windows::Shape;
 
-/// About what the map and the allocator add to each group.
-const GROUP_BYTES: usize = 128;
+/// The approximate memory overhead of the map and the allocator for each group.
+const GROUP_OVERHEAD_BYTES: usize = 128;
 
-/// Names a group: its key in Arrow's row format, then the start of its window. No key is the beginning of another.
+/// Identifies a group: its key in Arrow's row format, followed by the start of its window. No key is a prefix of another.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Slot(pub(super) Arc<[u8]>);
+pub(super) struct GroupId(pub(super) Arc<[u8]>);
 
-impl Slot {
-    /// With the sign bit flipped, bytes sort as the times do.
+impl GroupId {
+    /// Creates a group id. The sign bit of `start_ms` is flipped, so that byte order matches time order.
     fn new(key: &[u8], start_ms: i64) -> Self {
         Self(key.iter().copied().chain((start_ms ^ i64::MIN).to_be_bytes()).collect())
     }
 
-    /// The key, and the start of the window.
+    /// Returns the group's key and the start of its window.
     pub(super) fn parts(&self) -> (&[u8], i64) {
-        let (key, start) = self.0.split_last_chunk().expect("a slot has a time");
+        let (key, start) = self.0.split_last_chunk().expect("a group id ends with a time");
         (key, i64::from_be_bytes(*start) ^ i64::MIN)
     }
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Group {
-    /// `i64::MAX` without a window.
+    /// The end of the group's window, or `i64::MAX` if the view has no window.
     pub(super) end_ms: i64,
-    /// Whether its last change went out as a row.
-    pub(super) is_shown: bool,
-    /// The states of its aggregates, in Arrow's row format.
+    /// True if the group's last change was emitted as a row, so that retracting it requires a tombstone.
+    pub(super) is_emitted: bool,
+    /// The states of the group's aggregates, in Arrow's row format.
     pub(super) state: Arc<[u8]>,
 }
 
 #[derive(Default)]
 pub(super) struct Groups {
-    open: BTreeMap<Slot, Group>,
+    open: BTreeMap<GroupId, Group>,
     bytes: usize,
-    /// No window ends before this.
+    /// A lower bound on the window ends of all open groups.
     first_end_ms: i64,
 }
 
-/// Where some rows belong. Groups are numbered in the order in which they first occur in `earlier`, then in `rows`.
+/// The assignment of a batch of rows to groups. Groups are numbered in order of first occurrence in `existing`, and then in `rows`.
 #[derive(Default)]
 pub(super) struct Assignment {
-    /// Each group's slot, and the end of its window.
-    pub(super) groups: Vec<(Slot, i64)>,
-    /// Open groups, and the numbers that they go on in. A row may join two sessions into one.
-    pub(super) earlier: Vec<(usize, Slot, Group)>,
-    /// The numbers of rows and their groups. A row of hopping windows is here several times.
+    /// The id and window end of each group, indexed by group number.
+    pub(super) groups: Vec<(GroupId, i64)>,
+    /// The groups that were already open, each with the number of the group that continues it. Two sessions share a number if a row merges
+    /// them.
+    pub(super) existing: Vec<(usize, GroupId, Group)>,
+    /// Pairs of row index and group number. With hopping windows, a row occurs several times.
     pub(super) rows: Vec<(u32, usize)>,
 }
 
@@ -62,7 +64,7 @@ impl Assignment {
     fn renumbered(mut self) -> Self {
         let (mut numbers, mut groups) =
             (vec![None; self.groups.len()], Vec::with_capacity(self.groups.len()));
-        let earlier = self.earlier.iter_mut().map(|(number, ..)| number);
+        let earlier = self.existing.iter_mut().map(|(number, ..)| number);
         for number in earlier.chain(self.rows.iter_mut().map(|(_, number)| number)) {
             *number = *numbers[*number].get_or_insert_with(|| {
                 groups.push(self.groups[*number].clone());
@@ -73,11 +75,11 @@ impl Assignment {
     }
 }
 
-/// Whether a row comes too late for all of its windows.
+/// Returns true if a row arrives too late for all of its windows.
 pub(super) fn is_late(shape: Shape, time_ms: i64, watermark_ms: i64) -> bool {
     match shape {
         Shape::Fixed { slide_ms, size_ms } => time_ms - time_ms % slide_ms + size_ms <= watermark_ms,
-        // It might belong to a session that has ended.
+        // A row before the watermark might belong to a session that is already closed.
         Shape::Session { .. } => time_ms < watermark_ms,
     }
 }
@@ -91,35 +93,35 @@ impl Groups {
         self.bytes
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Slot, &Group)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&GroupId, &Group)> {
         self.open.iter()
     }
 
-    pub(super) fn insert(&mut self, slot: Slot, group: Group) {
-        let fixed = slot.0.len() + GROUP_BYTES;
+    pub(super) fn insert(&mut self, group_id: GroupId, group: Group) {
+        let fixed = group_id.0.len() + GROUP_OVERHEAD_BYTES;
         self.bytes += fixed + group.state.len();
         self.first_end_ms = self.first_end_ms.min(group.end_ms);
-        self.bytes -= self.open.insert(slot, group).map_or(0, |old| fixed + old.state.len());
+        self.bytes -= self.open.insert(group_id, group).map_or(0, |old| fixed + old.state.len());
     }
 
-    pub(super) fn remove(&mut self, slot: &Slot) -> Option<Group> {
-        self.open.remove(slot).inspect(|old| self.bytes -= slot.0.len() + GROUP_BYTES + old.state.len())
+    pub(super) fn remove(&mut self, group_id: &GroupId) -> Option<Group> {
+        self.open.remove(group_id).inspect(|old| self.bytes -= group_id.0.len() + GROUP_OVERHEAD_BYTES + old.state.len())
     }
 
-    /// Takes out the groups whose windows are complete, the earliest first.
-    pub(super) fn close(&mut self, watermark_ms: i64) -> Vec<(Slot, Group)> {
+    /// Removes and returns the groups whose windows are complete, ordered by window end.
+    pub(super) fn close(&mut self, watermark_ms: i64) -> Vec<(GroupId, Group)> {
         if watermark_ms < self.first_end_ms {
             return Vec::new();
         }
         let mut closed: Vec<_> = self.open.extract_if(.., |_, group| group.end_ms <= watermark_ms).collect();
         self.bytes -=
-            closed.iter().map(|(slot, group)| slot.0.len() + GROUP_BYTES + group.state.len()).sum::<usize>();
+            closed.iter().map(|(group_id, group)| group_id.0.len() + GROUP_OVERHEAD_BYTES + group.state.len()).sum::<usize>();
         self.first_end_ms = self.open.values().map(|group| group.end_ms).min().unwrap_or(i64::MAX);
         closed.sort_by_key(|(_, group)| group.end_ms);
         closed
     }
 
-    /// `rows` are keys and times. None of them [`is_late`].
+    /// Assigns rows, given as key and event time, to groups. No row may be late according to [`is_late`].
     pub(super) fn assign(
         &self,
         shape: Option<Shape>,
@@ -148,11 +150,11 @@ impl Groups {
         for (row, &(key, time_ms)) in (0..).zip(rows) {
             for (start_ms, end_ms) in windows(time_ms) {
                 let number = *numbers.entry((key, start_ms)).or_insert_with(|| {
-                    let (number, slot) = (assignment.groups.len(), Slot::new(key, start_ms));
+                    let (number, group_id) = (assignment.groups.len(), GroupId::new(key, start_ms));
                     assignment
-                        .earlier
-                        .extend(self.open.get(&slot).map(|group| (number, slot.clone(), group.clone())));
-                    assignment.groups.push((slot, end_ms));
+                        .existing
+                        .extend(self.open.get(&group_id).map(|group| (number, group_id.clone(), group.clone())));
+                    assignment.groups.push((group_id, end_ms));
                     number
                 });
                 assignment.rows.push((row, number));
@@ -164,31 +166,31 @@ impl Groups {
     fn assign_sessions(&self, rows: &[(&[u8], i64)], gap_ms: i64) -> Assignment {
         enum Part<'a> {
             Row(u32),
-            Open(&'a Slot, &'a Group),
+            Open(&'a GroupId, &'a Group),
         }
         let mut assignment = Assignment::default();
         let mut sorted: Vec<_> =
             rows.iter().zip(0..).map(|(&(key, time_ms), row)| (key, time_ms, row)).collect();
         sorted.sort_unstable();
-        for of_key in sorted.chunk_by(|a, b| a.0 == b.0) {
-            let key = of_key[0].0;
-            let open = self.open.range(Slot::new(key, i64::MIN)..Slot::new(key, i64::MAX));
+        for key_rows in sorted.chunk_by(|a, b| a.0 == b.0) {
+            let key = key_rows[0].0;
+            let open = self.open.range(GroupId::new(key, i64::MIN)..GroupId::new(key, i64::MAX));
             let mut parts: Vec<_> =
-                open.map(|(slot, group)| (slot.parts().1, group.end_ms, Part::Open(slot, group))).collect();
-            parts.extend(of_key.iter().map(|&(_, time_ms, row)| (time_ms, time_ms + gap_ms, Part::Row(row))));
+                open.map(|(group_id, group)| (group_id.parts().1, group.end_ms, Part::Open(group_id, group))).collect();
+            parts.extend(key_rows.iter().map(|&(_, time_ms, row)| (time_ms, time_ms + gap_ms, Part::Row(row))));
             parts.sort_by_key(|(start_ms, ..)| *start_ms);
-            // Now each part has the end of its session so far.
+            // Replace each part's end with the running maximum, which is the end of its session so far.
             (1..parts.len()).for_each(|at| parts[at].1 = parts[at].1.max(parts[at - 1].1));
             for session in
                 parts.chunk_by(|a, b| b.0 < a.1).filter(|session| !matches!(session, [(.., Part::Open(..))]))
             {
                 let number = assignment.groups.len();
-                assignment.groups.push((Slot::new(key, session[0].0), session[session.len() - 1].1));
+                assignment.groups.push((GroupId::new(key, session[0].0), session[session.len() - 1].1));
                 for (.., part) in session {
                     match *part {
                         Part::Row(row) => assignment.rows.push((row, number)),
-                        Part::Open(slot, group) => {
-                            assignment.earlier.push((number, slot.clone(), group.clone()))
+                        Part::Open(group_id, group) => {
+                            assignment.existing.push((number, group_id.clone(), group.clone()))
                         }
                     }
                 }
@@ -202,7 +204,7 @@ impl Groups {
 mod tests {
     use super::*;
 
-    /// The windows that rows of one key change, and how many open ones these continue.
+    /// Assigns rows of one key. Returns the windows that change, and the number of open windows that they continue.
     fn assigned(
         shape: Shape,
         open: &[(i64, i64)],
@@ -212,19 +214,19 @@ mod tests {
         let mut groups = Groups::default();
         for &(start_ms, end_ms) in open {
             groups
-                .insert(Slot::new(b"k", start_ms), Group { end_ms, is_shown: false, state: Arc::default() });
+                .insert(GroupId::new(b"k", start_ms), Group { end_ms, is_emitted: false, state: Arc::default() });
         }
         let rows: Vec<_> = times.iter().map(|time| (&b"k"[..], *time)).collect();
         let assignment = groups.assign(Some(shape), &rows, watermark_ms);
         assert_eq!((groups.close(i64::MAX).len(), groups.bytes()), (open.len(), 0));
         (
-            assignment.groups.iter().map(|(slot, end)| (slot.parts().1, *end)).collect(),
-            assignment.earlier.len(),
+            assignment.groups.iter().map(|(group_id, end)| (group_id.parts().1, *end)).collect(),
+            assignment.existing.len(),
         )
     }
 
     #[test]
-    fn a_row_joins_only_windows_that_are_open() {
+    fn row_is_assigned_only_to_open_windows() {
         let hop = Shape::Fixed { slide_ms: 10, size_ms: 25 };
         assert_eq!(assigned(hop, &[(0, 25)], &[14], 0), (vec![(0, 25), (10, 35), (-10, 15)], 1));
         assert_eq!(assigned(hop, &[], &[14], 25), (vec![(10, 35)], 0));
@@ -232,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_joins_two_sessions() {
+    fn row_merges_two_sessions() {
         let (session, open) = (Shape::Session { gap_ms: 10 }, [(0, 10), (18, 40), (90, 100)]);
         assert_eq!(assigned(session, &open, &[40, 9], 0), (vec![(0, 40), (40, 50)], 2));
         assert_eq!(assigned(session, &open, &[8], 0), (vec![(0, 18)], 1));

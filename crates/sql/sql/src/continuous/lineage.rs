@@ -1,6 +1,6 @@
-//! Follows the columns of a plan down to its topics, and carries columns of a topic up. Pure.
+//! Column lineage: traces the columns of a plan down to its topics, and passes topic columns up through a plan. No I/O.
 //!
-//! Contract: the plan treats each record by itself, as `pipeline` has checked.
+//! Contract: the plan processes each record independently, which `pipeline` has checked.
 
 use std::sync::Arc;
 
@@ -40,14 +40,14 @@ pub(super) fn joins_topics(plan: &LogicalPlan) -> bool {
     matches!(plan, LogicalPlan::Join(join) if has_topic(&join.left) && has_topic(&join.right))
 }
 
-/// An expression over the plan's result, in the columns of its topic. None if it needs more than the record.
-/// Above a join of topics, the number of its side qualifies each column.
-pub(super) fn lowered(expr: &Expr, plan: &LogicalPlan) -> Option<Expr> {
-    with_columns(expr.clone().unalias(), |column| origin(plan, plan.schema().maybe_index_of_column(&column)?))
+/// Rewrites an expression over the plan's output in terms of the topic's columns. Returns `None` if it depends on more than the record.
+/// Above a join of two topics, each column is qualified with the number of its side.
+pub(super) fn in_topic_columns(expr: &Expr, plan: &LogicalPlan) -> Option<Expr> {
+    replace_columns(expr.clone().unalias(), |column| column_origin(plan, plan.schema().maybe_index_of_column(&column)?))
 }
 
-/// Replaces each column. None if one has no replacement.
-pub(super) fn with_columns(expr: Expr, replace: impl Fn(Column) -> Option<Expr>) -> Option<Expr> {
+/// Replaces each column in `expr` with the result of `replace`. Returns `None` if any column has no replacement.
+pub(super) fn replace_columns(expr: Expr, replace: impl Fn(Column) -> Option<Expr>) -> Option<Expr> {
     let replaced = expr.transform_up(|expr| match expr {
         Expr::Column(column) => {
             replace(column).map(Transformed::yes).ok_or_else(|| internal_datafusion_err!("no replacement"))
@@ -57,24 +57,24 @@ pub(super) fn with_columns(expr: Expr, replace: impl Fn(Column) -> Option<Expr>)
     Some(replaced.ok()?.data)
 }
 
-fn origin(plan: &LogicalPlan, index: usize) -> Option<Expr> {
+fn column_origin(plan: &LogicalPlan, index: usize) -> Option<Expr> {
     match plan {
         LogicalPlan::TableScan(scan) if is_topic(scan) => Some(ident(plan.schema().field(index).name())),
-        LogicalPlan::Projection(projection) => lowered(&projection.expr[index], &projection.input),
-        LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) => origin(plan.inputs()[0], index),
+        LogicalPlan::Projection(projection) => in_topic_columns(&projection.expr[index], &projection.input),
+        LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) => column_origin(plan.inputs()[0], index),
         LogicalPlan::Unnest(unnest) => {
             let below = unnest.dependency_indices[index];
-            let is_kept =
+            let is_unchanged =
                 unnest.input.schema().field(below).data_type() == plan.schema().field(index).data_type();
-            origin(&unnest.input, below).filter(|_| is_kept)
+            column_origin(&unnest.input, below).filter(|_| is_unchanged)
         }
         LogicalPlan::Join(join) => {
             let (side, found) = match index.checked_sub(join.left.schema().fields().len()) {
-                None => ("0", origin(&join.left, index)?),
-                Some(index) => ("1", origin(&join.right, index)?),
+                None => ("0", column_origin(&join.left, index)?),
+                Some(index) => ("1", column_origin(&join.right, index)?),
             };
             match joins_topics(plan) {
-                true => with_columns(found, |column| Some(Column::new(Some(side), column.name).into())),
+                true => replace_columns(found, |column| Some(Column::new(Some(side), column.name).into())),
                 false => Some(found),
             }
         }
@@ -82,15 +82,15 @@ fn origin(plan: &LogicalPlan, index: usize) -> Option<Expr> {
     }
 }
 
-/// The same plan over one topic. Its result ends with these columns of the topic, each under a new name.
-pub(super) fn carrying(plan: LogicalPlan, columns: &[(&str, &str)]) -> Result<LogicalPlan> {
+/// Extends a plan over one topic so that its output ends with the given topic columns. Each pair is a column name and its alias.
+pub(super) fn append_topic_columns(plan: LogicalPlan, columns: &[(&str, &str)]) -> Result<LogicalPlan> {
     if let LogicalPlan::TableScan(_) = plan {
         let all = plan.schema().columns().into_iter().map(Expr::from);
         let all = all.chain(columns.iter().map(|(column, name)| ident(*column).alias(*name)));
         return LogicalPlanBuilder::from(plan).project(all)?.build();
     }
     let below = |input: LogicalPlan| match has_topic(&input) {
-        true => carrying(input, columns).map(Transformed::yes),
+        true => append_topic_columns(input, columns).map(Transformed::yes),
         false => Ok(Transformed::no(input)),
     };
     match plan.map_children(below)?.data {

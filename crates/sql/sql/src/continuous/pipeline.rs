@@ -1,7 +1,7 @@
-//! Splits a view's query into three parts: what happens to each record, the `GROUP BY`, and what happens to each group.
-//! A join of two topics comes before the first part.
+//! Splits a view's query into three parts: the per-record stage, the `GROUP BY`, and the per-group stage. A join of two topics comes before
+//! the per-record stage.
 //!
-//! Invariant: the first part gives the same rows, however the topic is cut into steps. A query for which that does not hold is refused.
+//! Invariant: the per-record stage produces the same rows however the topic is divided into steps. A query that violates this is rejected.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -27,10 +27,10 @@ use klamm_sql_core::{
 
 use super::{
     drift,
-    event_time::{EventTime, bare},
-    folding::{Folding, Role},
-    join::{BOUND_NEEDED, Join},
-    lineage::{carrying, has_topic, is_topic, joins_topics, lowered, scans},
+    event_time::{EventTime, strip_event_time},
+    folding::{Aggregator, GroupByRole},
+    join::{TIME_BOUND_REQUIRED, Join},
+    lineage::{append_topic_columns, has_topic, is_topic, joins_topics, in_topic_columns, scans},
     stage::Stage,
     tombstones,
 };
@@ -43,42 +43,42 @@ use crate::{
     topic::{Decoder, TopicTable},
 };
 
-/// Tells which group a row of the last part belongs to.
-const NUMBER: &str = "__number";
+/// The column that identifies which group a row of the per-group stage belongs to.
+const GROUP_NUMBER_COLUMN: &str = "__number";
 
 pub(super) struct Pipeline {
-    /// One topic, or the two sides of a join.
+    /// The source topic, or the two sides of a join.
     pub(super) inputs: Vec<Input>,
     pub(super) join: Option<Join>,
     pub(super) window: Option<Shape>,
-    /// How far the times of joined rows may be behind the watermark. Windows close so much later.
+    /// The maximum time by which joined rows may lag behind the watermark. Windows close this much later.
     pub(super) window_lag_ms: i64,
-    /// With `tombstones`, its rows end with their places in the topic.
+    /// The stage that processes each record. If `tombstones` is set, its rows end with their source partition and offset.
     pub(super) per_record: Stage,
     pub(super) tombstones: Option<Stage>,
-    pub(super) grouped: Option<Grouped>,
-    /// Of the results.
+    pub(super) grouped: Option<GroupByPlan>,
+    /// The schema of the view's results.
     pub(super) schema: SchemaRef,
-    /// Tells of times in the results that have lost their nanoseconds.
-    pub(super) cuts: Arc<Warnings>,
-    /// Whether a field that the columns lack is missing from the results.
+    /// Collects the warnings about result timestamps that were truncated to microseconds.
+    pub(super) truncation_warnings: Arc<Warnings>,
+    /// True if the query selects every field, as `*` does, so that a record field without a column is lost from the results.
     pub(super) takes_all_fields: bool,
-    /// See [`drift::operations`].
+    /// The type-sensitive operations of the plan, from [`drift::operations`].
     pub(super) operations: Vec<String>,
 }
 
 pub(super) struct Input {
     pub(super) source: Source,
     pub(super) decoder: Decoder,
-    /// None without a window or a join.
+    /// The event time of the input's records. `None` if the view has neither a window nor a join.
     pub(super) time: Option<Arc<EventTime>>,
 }
 
-pub(super) struct Grouped {
-    pub(super) folding: Folding,
-    /// Those of the `GROUP BY` expressions.
+pub(super) struct GroupByPlan {
+    pub(super) aggregator: Aggregator,
+    /// The names of the `GROUP BY` expressions.
     pub(super) names: Vec<String>,
-    /// The input of the last part: the keys, the aggregates, and a number. Its output ends with that number, too.
+    /// The input schema of `per_group`: the keys, the aggregates and the group number. The stage's output also ends with the group number.
     pub(super) schema: SchemaRef,
     pub(super) per_group: Stage,
 }
@@ -88,7 +88,8 @@ impl Pipeline {
         let (plan, windows) = scope.plan_parsed(Statement::one(query)?.parse()?, Assigner::Caller).await?;
         let mut state = scope.context.state();
         state.config_mut().options_mut().execution.target_partitions = 1;
-        // Later rules check integers, and not doubles, so they would show a difference where there is none.
+        // Capture the plan right after type coercion. Later rules add checks for integers but not for doubles, which would look like a
+        // change in the operations.
         let mut coerced = plan.clone();
         let plan = state.analyzer().execute_and_check(plan, state.config_options(), |plan, rule| {
             if rule.name() == "type_coercion" {
@@ -96,8 +97,8 @@ impl Pipeline {
             }
         })?;
         let operations = drift::operations(&coerced)?;
-        let cuts = Arc::default();
-        let (state, plan) = storable(lossless::check_new_table(DataFrame::new(state, plan), &cuts)?)?.into_parts();
+        let truncation_warnings = Arc::default();
+        let (state, plan) = storable(lossless::check_new_table(DataFrame::new(state, plan), &truncation_warnings)?)?.into_parts();
         let state = Arc::new(state);
         check_functions(&plan)?;
 
@@ -111,7 +112,7 @@ impl Pipeline {
         let providers =
             scans.iter().map(|scan| source_as_provider(&scan.source)).collect::<Result<Vec<_>>>()?;
         let topics: Vec<&TopicTable> = providers.iter().filter_map(|table| table.downcast_ref()).collect();
-        let (above, aggregate) = split(&plan);
+        let (above, aggregate) = split_at_aggregate(&plan);
         let window = match (&windows[..], aggregate) {
             ([], _) => None,
             ([window], Some(_))
@@ -129,7 +130,7 @@ impl Pipeline {
         let join = check_per_record(aggregate.map_or(&plan, |aggregate| &aggregate.input), window.is_some())?;
         let (rows, grouped, window_time) = match aggregate {
             Some(aggregate) => {
-                let (input, grouped) = Grouped::plan(&state, aggregate, &above, window).await?;
+                let (input, grouped) = GroupByPlan::plan(&state, aggregate, &above, window).await?;
                 let time = grouped.window_time(aggregate)?;
                 (input, Some(grouped), time)
             }
@@ -146,10 +147,10 @@ impl Pipeline {
                     None => tombstones::plan(&state, &rows, topic.schema()).await?,
                     Some(_) => None,
                 };
-                let rows = if tombstones.is_some() { carrying(rows, &tombstones::PLACE)? } else { rows };
+                let rows = if tombstones.is_some() { append_topic_columns(rows, &tombstones::SOURCE_POSITION_COLUMNS)? } else { rows };
                 (None, Stage::over_topic(&state, topic.schema(), rows).await?, tombstones)
             }
-            _ => return plan_err!("{BOUND_NEEDED}"),
+            _ => return plan_err!("{TIME_BOUND_REQUIRED}"),
         };
         let window_lag_ms = match (&join, window.zip(window_time.as_ref())) {
             (Some(join), Some((shape, time))) => window_lag_ms(join, shape, time)?,
@@ -163,9 +164,9 @@ impl Pipeline {
                 None => (&per_record, window_time.clone(), window),
             };
             let time = time.map(|time| EventTime::new(&state, topic, time, shape)).transpose()?;
-            let mut reads = BTreeSet::from_iter(stage.reads.iter().copied());
-            reads.extend(time.iter().flat_map(|time| &time.reads));
-            reads.extend(tombstones.iter().flat_map(|stage| &stage.reads));
+            let mut reads = BTreeSet::from_iter(stage.columns_read.iter().copied());
+            reads.extend(time.iter().flat_map(|time| &time.columns_read));
+            reads.extend(tombstones.iter().flat_map(|stage| &stage.columns_read));
             let reads = Vec::from_iter(reads);
             topic.verify(Some(&reads), 1).await?;
             let table = scan.table_name.table().to_owned();
@@ -186,7 +187,7 @@ impl Pipeline {
             tombstones,
             grouped,
             schema,
-            cuts,
+            truncation_warnings,
             takes_all_fields,
             operations,
         })
@@ -198,18 +199,19 @@ impl Pipeline {
         sides.chain([&self.per_record]).chain(per_group).any(|stage| stage.joins_tables)
     }
 
-    /// Differs if a stored state can't be read.
+    /// Returns an identifier of the state encoding, which differs if a stored state cannot be read.
     pub(super) fn encoding(&self) -> String {
-        let groups = self.grouped.iter().map(|grouped| grouped.folding.encoding());
+        let groups = self.grouped.iter().map(|grouped| grouped.aggregator.encoding());
         Vec::from_iter(groups.chain(self.join.iter().map(Join::encoding))).join("; ")
     }
 }
 
-/// A row of a join goes out until the watermark has passed its last possible partner. So a window over its time must wait as long.
+/// Returns how long windows over a join must stay open after the watermark. A row can produce joined output until the watermark has passed
+/// its last possible match.
 fn window_lag_ms(join: &Join, shape: Shape, time: &Expr) -> Result<i64> {
-    match join.sides.iter().position(|side| bare(&side.time) == bare(time)) {
-        Some(side) if matches!(shape, Shape::Fixed { .. }) && !join.sides[1 - side].is_kept => {
-            Ok(join.sides[side].reach_ms.max(0))
+    match join.sides.iter().position(|side| strip_event_time(&side.time) == strip_event_time(time)) {
+        Some(side) if matches!(shape, Shape::Fixed { .. }) && !join.sides[1 - side].is_preserved => {
+            Ok(join.sides[side].match_delay_ms_max.max(0))
         }
         _ => plan_err!(
             "a window over a join of topics is a TUMBLE or a HOP, with the time that the join bounds, of a side that each result has"
@@ -217,17 +219,18 @@ fn window_lag_ms(join: &Join, shape: Shape, time: &Expr) -> Result<i64> {
     }
 }
 
-impl Grouped {
-    /// The time of its window, in the columns of the topic.
+impl GroupByPlan {
+    /// Returns the event time of the window, as an expression over the topic's columns.
     fn window_time(&self, aggregate: &Aggregate) -> Result<Option<Expr>> {
-        let Some(at) = self.folding.roles.iter().position(|role| *role != Role::Key) else { return Ok(None) };
-        match lowered(&aggregate.group_expr[at], &aggregate.input) {
+        let Some(at) = self.aggregator.roles.iter().position(|role| *role != GroupByRole::Key) else { return Ok(None) };
+        match in_topic_columns(&aggregate.group_expr[at], &aggregate.input) {
             None => plan_err!("the time of a window must come from the topic's records"),
             time => Ok(time),
         }
     }
 
-    /// Also returns the plan of its input: the `GROUP BY` expressions, then the arguments of the aggregates.
+    /// Plans the `GROUP BY`. Also returns the plan of its input, whose columns are the `GROUP BY` expressions and then the aggregates'
+    /// arguments.
     async fn plan(
         state: &Arc<SessionState>,
         aggregate: &Aggregate,
@@ -236,20 +239,20 @@ impl Grouped {
     ) -> Result<(LogicalPlan, Self)> {
         let role = |expr: &Expr| match expr {
             Expr::GroupingSet(_) => plan_err!("a materialized view has no ROLLUP, CUBE or GROUPING SETS"),
-            // A joined table may have columns of these names, too. Its times have another type.
-            _ if expr.get_type(aggregate.input.schema())? != time_type() => Ok(Role::Key),
-            Expr::Column(column) if shape.is_some() && column.name == START => Ok(Role::Start),
-            Expr::Column(column) if shape.is_some() && column.name == END => Ok(Role::End),
-            _ => Ok(Role::Key),
+            // A joined table may also have columns with the window columns' names, but its timestamps have a different type.
+            _ if expr.get_type(aggregate.input.schema())? != time_type() => Ok(GroupByRole::Key),
+            Expr::Column(column) if shape.is_some() && column.name == START => Ok(GroupByRole::Start),
+            Expr::Column(column) if shape.is_some() && column.name == END => Ok(GroupByRole::End),
+            _ => Ok(GroupByRole::Key),
         };
         let roles = aggregate.group_expr.iter().map(role).collect::<Result<Vec<_>>>()?;
         if shape.is_some() {
             aggregate.group_expr.iter().chain(&aggregate.aggr_expr).try_for_each(check_window_unused)?;
-            if roles.iter().all(|role| *role == Role::Key) {
+            if roles.iter().all(|role| *role == GroupByRole::Key) {
                 return plan_err!("a materialized view with a window groups by {START} and {END}");
             }
         }
-        // Rows need a column, even for a lone count(*).
+        // Add a constant, because a batch needs at least one column even for a lone count(*).
         let mut columns = [&aggregate.group_expr[..], &[lit(true)]].concat();
         let name = |index: usize| format!("__{index}");
         let mut lift = |argument: Expr| {
@@ -270,7 +273,7 @@ impl Grouped {
             .map(|(index, column)| column.unalias().alias(name(index)))
             .collect();
         let input = LogicalPlanBuilder::from(Arc::clone(&aggregate.input)).project(columns)?.build()?;
-        let folding = Folding::new(state, input.schema(), roles, shape, &calls)?;
+        let aggregator = Aggregator::new(state, input.schema(), roles, shape, &calls)?;
 
         let fields = aggregate
             .schema
@@ -279,38 +282,38 @@ impl Grouped {
             .enumerate()
             .map(|(index, field)| Field::new(name(index), field.data_type().clone(), true));
         let schema = Arc::new(Schema::new(
-            fields.chain([Field::new(NUMBER, DataType::UInt32, false)]).collect::<Vec<_>>(),
+            fields.chain([Field::new(GROUP_NUMBER_COLUMN, DataType::UInt32, false)]).collect::<Vec<_>>(),
         ));
-        let over = |feed| {
+        let build_plan = |feed| {
             let named = aggregate.schema.iter().enumerate().map(|(index, (table, field))| {
                 ident(name(index)).alias_qualified(table.cloned(), field.name())
             });
             let groups =
-                LogicalPlanBuilder::scan("__groups", feed, None)?.project(named.chain([ident(NUMBER)]))?;
+                LogicalPlanBuilder::scan("__groups", feed, None)?.project(named.chain([ident(GROUP_NUMBER_COLUMN)]))?;
             above
                 .iter()
                 .rev()
                 .try_fold(groups, |plan, node| match node {
                     LogicalPlan::Filter(filter) => plan.filter(filter.predicate.clone()),
                     LogicalPlan::SubqueryAlias(alias) => plan.alias(alias.alias.clone()),
-                    projection => plan.project(projection.expressions().into_iter().chain([ident(NUMBER)])),
+                    projection => plan.project(projection.expressions().into_iter().chain([ident(GROUP_NUMBER_COLUMN)])),
                 })?
                 .build()
         };
-        let per_group = Stage::new(state, Arc::clone(&schema), over).await?;
+        let per_group = Stage::new(state, Arc::clone(&schema), build_plan).await?;
         let names = aggregate
             .schema
             .fields()
             .iter()
-            .take(folding.roles.len())
+            .take(aggregator.roles.len())
             .map(|field| field.name().clone())
             .collect();
-        Ok((input, Self { folding, names, schema, per_group }))
+        Ok((input, Self { aggregator, names, schema, per_group }))
     }
 }
 
-/// The `GROUP BY`, and the nodes above it from the top down.
-fn split(mut plan: &LogicalPlan) -> (Vec<&LogicalPlan>, Option<&Aggregate>) {
+/// Returns the nodes above the plan's `GROUP BY`, from the top down, and the `GROUP BY` itself if there is one.
+fn split_at_aggregate(mut plan: &LogicalPlan) -> (Vec<&LogicalPlan>, Option<&Aggregate>) {
     let mut above = Vec::new();
     loop {
         match plan {
@@ -324,7 +327,8 @@ fn split(mut plan: &LogicalPlan) -> (Vec<&LogicalPlan>, Option<&Aggregate>) {
     }
 }
 
-/// Follows the plan down to the topic. Each node on the way must treat each record by itself. Returns the join of two topics on the way.
+/// Checks that every node between `plan` and its topics processes each record independently. Returns the join of two topics, if there is
+/// one.
 fn check_per_record(plan: &LogicalPlan, has_window: bool) -> Result<Option<&logical_expr::Join>> {
     use JoinType::{Inner, Left, LeftAnti, LeftSemi, Right};
     if has_window {
@@ -332,7 +336,7 @@ fn check_per_record(plan: &LogicalPlan, has_window: bool) -> Result<Option<&logi
     }
     let inputs = plan.inputs();
     let side = inputs.iter().position(|input| has_topic(input));
-    let what = match (plan, side) {
+    let unsupported = match (plan, side) {
         (LogicalPlan::TableScan(scan), _) if is_topic(scan) => return Ok(None),
         (LogicalPlan::Join(join), _) if joins_topics(plan) => {
             inputs.iter().try_for_each(|input| check_per_record(input, has_window).map(drop))?;
@@ -358,10 +362,11 @@ fn check_per_record(plan: &LogicalPlan, has_window: bool) -> Result<Option<&logi
         (LogicalPlan::Aggregate(_), _) => "a GROUP BY below a join or another GROUP BY",
         _ => "DISTINCT, UNION or OVER",
     };
-    plan_err!("a materialized view can't have {what}; do that in a query over the view")
+    plan_err!("a materialized view can't have {unsupported}; do that in a query over the view")
 }
 
-/// Below the `GROUP BY`, the window's columns still have the event time. They may only be passed on.
+/// Rejects an expression that computes with the window columns. Below the `GROUP BY` they still hold the event time, so they may only be
+/// passed through.
 fn check_window_unused(expr: &Expr) -> Result<()> {
     match !matches!(expr, Expr::Column(_))
         && expr.column_refs().iter().any(|column| [START, END].contains(&&*column.name))
@@ -374,7 +379,7 @@ fn check_window_unused(expr: &Expr) -> Result<()> {
     }
 }
 
-/// `now()` would stay at the time when the view was started.
+/// Rejects stable functions such as `now()`, whose value would be frozen at the time when the view was started.
 fn check_functions(plan: &LogicalPlan) -> Result<TreeNodeRecursion> {
     let check = |expr: &Expr| match expr {
         Expr::ScalarFunction(call) if call.func.signature().volatility == Volatility::Stable => {

@@ -1,7 +1,7 @@
-//! The table of a view. It follows the committed results, which wait in the state's topic with a number each.
+//! The Delta table of a view. It is filled from the committed results, which wait in the state topic with a sequence number each.
 //!
-//! Invariant: a commit of the table has the number of its last results (Delta's `txn` action). So results that are written again change nothing.
-//! A column of whole numbers is rewritten as doubles before it gets the first such results.
+//! Invariant: each table commit records the sequence number of its last results (Delta's `txn` action), so writing results again has no
+//! effect. An integer column is rewritten as doubles before it receives its first double.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -28,22 +28,22 @@ use deltalake_core::{
 use futures_util::FutureExt as _;
 use klamm_client::Record;
 
-use super::{Emit, View, drift::EXACT_MAX};
+use super::{Emit, View, drift::EXACT_INTEGER_MAX};
 use crate::{
     delta::{Delta, append, new, old, on_this_version, provider, upsert},
     scope::Scope,
     topic::texts,
 };
 
-/// A table of changes has the record's key, by which a row is replaced.
-const KEY: &str = "__key";
-/// It is partitioned by whether a row may still change, so that complete windows are never written again.
-const OPEN: &str = "__open";
-/// Only in results that wait: the row is to be deleted.
-const GONE: &str = "__gone";
-const APPLICATION: &str = "klamm";
-/// Queries may still read files that were replaced within this time.
-pub(super) const HISTORY: Duration = Duration::from_mins(10);
+/// The column with the record key, by which rows are replaced in the table of a view with `emit = 'change_rows'`.
+const KEY_COLUMN: &str = "__key";
+/// The column that is true while a row may still change. The table is partitioned by it, so complete windows are never rewritten.
+const OPEN_COLUMN: &str = "__open";
+/// The column that marks a row for deletion. It exists only in pending results, not in the table.
+const DELETED_COLUMN: &str = "__gone";
+const DELTA_APP_ID: &str = "klamm";
+/// How long replaced data files are retained for queries that may still be reading them.
+pub(super) const HISTORY_RETENTION: Duration = Duration::from_mins(10);
 
 pub(super) async fn create(table: &Delta, results: &Schema, emit: Emit) -> Result<()> {
     let mut fields: Vec<_> = results
@@ -52,27 +52,27 @@ pub(super) async fn create(table: &Delta, results: &Schema, emit: Emit) -> Resul
         .map(|field| Field::new(field.name(), field.data_type().clone(), true))
         .collect();
     if emit == Emit::Changes {
-        fields.extend([Field::new(KEY, DataType::Utf8, true), Field::new(OPEN, DataType::Boolean, true)]);
+        fields.extend([Field::new(KEY_COLUMN, DataType::Utf8, true), Field::new(OPEN_COLUMN, DataType::Boolean, true)]);
     }
-    table.create(&Schema::new(fields), (emit == Emit::Changes).then_some(OPEN), HISTORY).await
+    table.create(&Schema::new(fields), (emit == Emit::Changes).then_some(OPEN_COLUMN), HISTORY_RETENTION).await
 }
 
 pub(super) async fn read(scope: &Scope, view: &View) -> Result<Arc<dyn TableProvider>> {
     let table = scope.shared.store()?.table(&view.id).load().await?;
     let table = provider(&table, &Arc::new(scope.context.state())).await?;
     let rows = scope.context.read_table(view.with_warnings(scope, table))?;
-    Ok(rows.drop_columns(&[KEY, OPEN])?.into_view())
+    Ok(rows.drop_columns(&[KEY_COLUMN, OPEN_COLUMN])?.into_view())
 }
 
-/// Whether doubles hold all whole numbers of this column.
-pub(super) async fn is_exact(scope: &Scope, table: &Delta, column: &str) -> Result<bool> {
+/// Returns true if every integer in this column of the table can be represented exactly as a double.
+pub(super) async fn fits_in_doubles(scope: &Scope, table: &Delta, column: &str) -> Result<bool> {
     let table = table.load().await?;
-    let is_large = ident(column).gt(lit(EXACT_MAX)).or(ident(column).lt(lit(-EXACT_MAX)));
-    Ok(!has_whole_numbers(&table, column)?
+    let is_large = ident(column).gt(lit(EXACT_INTEGER_MAX)).or(ident(column).lt(lit(-EXACT_INTEGER_MAX)));
+    Ok(!is_integer_column(&table, column)?
         || all_rows(scope, &table).await?.filter(is_large)?.count().await? == 0)
 }
 
-fn has_whole_numbers(table: &DeltaTable, column: &str) -> Result<bool> {
+fn is_integer_column(table: &DeltaTable, column: &str) -> Result<bool> {
     Ok(table
         .snapshot()?
         .schema()
@@ -84,11 +84,11 @@ async fn all_rows(scope: &Scope, table: &DeltaTable) -> Result<DataFrame> {
     scope.context.read_table(provider(table, &Arc::new(scope.context.state())).await?)
 }
 
-/// The table, with doubles in the columns where `results` have them.
-async fn widened(scope: &Scope, table: DeltaTable, results: &Schema) -> Result<DeltaTable> {
+/// Rewrites the table's integer columns as doubles where `results` has doubles, and returns the updated table.
+async fn widen_table(scope: &Scope, table: DeltaTable, results: &Schema) -> Result<DeltaTable> {
     let mut narrow = Vec::new();
     for field in results.fields().iter().filter(|field| *field.data_type() == DataType::Float64) {
-        narrow.extend(has_whole_numbers(&table, field.name())?.then_some(field.name()));
+        narrow.extend(is_integer_column(&table, field.name())?.then_some(field.name()));
     }
     if narrow.is_empty() {
         return Ok(table);
@@ -103,8 +103,8 @@ async fn widened(scope: &Scope, table: DeltaTable, results: &Schema) -> Result<D
     Ok(rewrite.with_save_mode(SaveMode::Overwrite).with_schema_mode(SchemaMode::Overwrite).await?)
 }
 
-/// All results with the types of the last, which are the widest.
-fn concatenated(batches: &[&RecordBatch]) -> Result<RecordBatch> {
+/// Concatenates result batches, casting them to the types of the last batch, which are the widest.
+fn concat_widened(batches: &[&RecordBatch]) -> Result<RecordBatch> {
     let schema = batches[batches.len() - 1].schema();
     let widen = |rows: &&RecordBatch| {
         let columns =
@@ -114,27 +114,28 @@ fn concatenated(batches: &[&RecordBatch]) -> Result<RecordBatch> {
     Ok(concat_batches(&schema, &batches.iter().map(widen).collect::<Result<Vec<_>, _>>()?)?)
 }
 
-/// Results for a table of changes. `groups` has each one's record, and its place in `rows` unless it is gone.
-pub(super) fn changes(
+/// Builds the pending results of a view with `emit = 'change_rows'`. `groups` has each group's record, and its index in `rows`, or `None` if it
+/// is deleted.
+pub(super) fn change_rows(
     rows: &RecordBatch,
     groups: &[(Record, Option<u32>)],
     are_open: bool,
 ) -> Result<RecordBatch> {
-    let places: UInt32Array = groups.iter().map(|(_, row)| *row).collect();
+    let row_indexes: UInt32Array = groups.iter().map(|(_, row)| *row).collect();
     let mut columns = Vec::<(&str, ArrayRef)>::new();
     for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
-        columns.push((field.name(), take(column, &places, None)?));
+        columns.push((field.name(), take(column, &row_indexes, None)?));
     }
-    columns.push((KEY, texts(groups.iter().map(|(record, _)| record.key.as_deref()))));
-    columns.push((OPEN, Arc::new(BooleanArray::from(vec![are_open; groups.len()]))));
+    columns.push((KEY_COLUMN, texts(groups.iter().map(|(record, _)| record.key.as_deref()))));
+    columns.push((OPEN_COLUMN, Arc::new(BooleanArray::from(vec![are_open; groups.len()]))));
     columns
-        .push((GONE, Arc::new(groups.iter().map(|(_, row)| Some(row.is_none())).collect::<BooleanArray>())));
+        .push((DELETED_COLUMN, Arc::new(groups.iter().map(|(_, row)| Some(row.is_none())).collect::<BooleanArray>())));
     Ok(RecordBatch::try_from_iter_with_nullable(
         columns.into_iter().map(|(name, column)| (name, column, true)),
     )?)
 }
 
-/// Writes the results that the table lacks.
+/// Writes the results that are not in the table yet.
 pub(super) async fn write(
     scope: &Scope,
     table: &Arc<Delta>,
@@ -150,24 +151,24 @@ async fn write_to(
     emit: Emit,
     results: &BTreeMap<i64, RecordBatch>,
 ) -> Result<()> {
-    let written = table.snapshot()?.transaction_version(&*table.log_store(), APPLICATION).await?;
+    let written = table.snapshot()?.transaction_version(&*table.log_store(), DELTA_APP_ID).await?;
     let (numbers, batches): (Vec<i64>, Vec<_>) = results.range(written.map_or(0, |last| last + 1)..).unzip();
     let Some(last) = numbers.last() else { return Ok(()) };
-    let commit = on_this_version().with_application_transaction(Transaction::new(APPLICATION, *last));
-    let rows = concatenated(&batches)?;
-    let table = Box::pin(widened(scope, table, rows.schema_ref())).await?;
+    let commit = on_this_version().with_application_transaction(Transaction::new(DELTA_APP_ID, *last));
+    let rows = concat_widened(&batches)?;
+    let table = Box::pin(widen_table(scope, table, rows.schema_ref())).await?;
     if emit == Emit::Final {
         return Ok(append(table, scope.context.read_batch(rows)?, commit).await.map(drop)?);
     }
-    let is_same = old(OPEN).eq(lit(true)).and(old(KEY).eq(new(KEY)));
-    Ok(upsert(table, scope.context.read_batch(last_of_each_key(&rows)?)?, is_same, new(GONE), commit)?
+    let matches_row = old(OPEN_COLUMN).eq(lit(true)).and(old(KEY_COLUMN).eq(new(KEY_COLUMN)));
+    Ok(upsert(table, scope.context.read_batch(last_of_each_key(&rows)?)?, matches_row, new(DELETED_COLUMN), commit)?
         .await
         .map(drop)?)
 }
 
 fn last_of_each_key(rows: &RecordBatch) -> Result<RecordBatch> {
     let mut seen = HashSet::new();
-    let mut is_last: Vec<_> = rows[KEY].as_string::<i32>().iter().rev().map(|key| seen.insert(key)).collect();
+    let mut is_last: Vec<_> = rows[KEY_COLUMN].as_string::<i32>().iter().rev().map(|key| seen.insert(key)).collect();
     is_last.reverse();
     Ok(filter_record_batch(rows, &is_last.into())?)
 }

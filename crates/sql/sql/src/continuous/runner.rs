@@ -1,6 +1,7 @@
-//! The loop of one view: fetch records, work on them, commit.
+//! The loop of one view: fetch records, process them, and commit.
 //!
-//! Invariant: what is in memory counts only once it is committed. Any error ends the runner, and the next one reads the state again.
+//! Invariant: in-memory state takes effect only once it is committed. Any error stops the runner, and the next runner restores the state
+//! from the state topic.
 
 mod intake;
 mod reading;
@@ -14,13 +15,13 @@ use datafusion::{
 };
 use klamm_client::{GroupMetadata, Origin, Producer, ProducerOptions, Record, TopicPartition};
 
-use self::intake::Intake;
+use self::intake::StepInput;
 use super::{
     View,
     backlog::Backlog,
     checkpoint::{Checkpoint, position_record, row_record},
-    emit::Output,
-    name_of,
+    emit::StepOutput,
+    view_name,
     outbox::Outbox,
     pipeline::Pipeline,
 };
@@ -33,14 +34,15 @@ use crate::{
     topic::{FirstError, TopicTable, producer},
 };
 
-/// How often joined tables are read again. New partitions are looked for then, and before the watermark advances.
-const REFRESH: Duration = Duration::from_secs(10);
+/// The interval at which joined tables are reloaded and new partitions are discovered. The runner also checks for new partitions before the
+/// watermark advances.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 type Records = BTreeMap<TopicPartition, Vec<Record>>;
 
-/// The view with this id, if the catalog has it and it is not paused.
-pub(super) async fn runnable(shared: &Shared, id: &str) -> Result<Option<View>> {
-    Ok(match shared.store()?.entry(name_of(id)).await? {
+/// Returns the view with this id, if it is in the catalog and is not paused.
+pub(super) async fn runnable_view(shared: &Shared, id: &str) -> Result<Option<View>> {
+    Ok(match shared.store()?.entry(view_name(id)).await? {
         Some(Entry::Materialized(view)) if view.id == id && !view.is_paused => Some(*view),
         _ => None,
     })
@@ -50,41 +52,42 @@ pub(super) struct Runner {
     scope: Arc<Scope>,
     view: View,
     pipeline: Pipeline,
-    known: Checkpoint,
+    checkpoint: Checkpoint,
     producer: (Producer, FirstError),
     memory: MemoryReservation,
     outbox: Outbox,
     backlog: Backlog,
     next_refresh: Duration,
-    /// The offsets and the watermark of the last commit. The first step always commits, which ends an earlier error.
+    /// The offsets and the watermark of the last commit. It starts as `None`, so the first step always commits, which clears an earlier
+    /// error.
     committed: Option<(BTreeMap<i32, i64>, Option<i64>)>,
 }
 
 impl Runner {
-    /// Runs a view until something fails. Returns at once if the view is paused or unknown.
+    /// Runs a view until an error occurs. Returns immediately if the view is paused or unknown.
     pub(super) async fn run(shared: Arc<Shared>, id: String) -> Result<()> {
-        let Some(view) = runnable(&shared, &id).await? else { return Ok(()) };
+        let Some(view) = runnable_view(&shared, &id).await? else { return Ok(()) };
         let options = ProducerOptions {
-            transactional_id: Some(view.state_name()),
+            transactional_id: Some(view.state_topic()),
             linger: None,
             ..ProducerOptions::default()
         };
         let producer = producer(shared.internal_client()?, options).await?;
-        // A PAUSE that came meanwhile has not fenced this producer.
-        let Some(view) = runnable(&shared, &id).await? else { return Ok(()) };
-        let mut known = Checkpoint::restore(&shared.internal_client()?, &view.state_name()).await?;
+        // Check again, because a PAUSE that ran before this producer was initialized has not fenced it.
+        let Some(view) = runnable_view(&shared, &id).await? else { return Ok(()) };
+        let mut checkpoint = Checkpoint::restore(&shared.internal_client()?, &view.state_topic()).await?;
         let scope = Scope::new(&shared, &view.owner, &shared.view_runtime, None, Arc::default())?;
-        shared.view_metrics.set(&id, known.position.metrics(&id));
-        let pipeline = plan_for_state(&scope, &view, &mut known).await?;
+        shared.view_metrics.set(&id, checkpoint.position.metrics(&id));
+        let pipeline = plan_for_state(&scope, &view, &mut checkpoint).await?;
         let memory =
             MemoryConsumer::new(format!("the state of {id}")).register(&shared.view_runtime.memory_pool);
-        let outbox = Outbox::open(Arc::clone(&scope), &view, std::mem::take(&mut known.results)).await?;
+        let outbox = Outbox::open(Arc::clone(&scope), &view, std::mem::take(&mut checkpoint.results)).await?;
         let (backlog, next_refresh) = Default::default();
         let mut runner = Self {
             scope,
             view,
             pipeline,
-            known,
+            checkpoint,
             producer,
             memory,
             outbox,
@@ -92,20 +95,20 @@ impl Runner {
             next_refresh,
             committed: None,
         };
-        let mut fetcher = runner.fetcher().await?;
-        runner.backlog = runner.backlog().await?;
+        let mut fetcher = runner.new_fetcher().await?;
+        runner.backlog = runner.current_backlog().await?;
         loop {
-            runner.next_refresh = runner.now() + REFRESH;
+            runner.next_refresh = runner.now() + REFRESH_INTERVAL;
             while runner.now() < runner.next_refresh {
-                runner.align(&mut fetcher).await?;
+                runner.align_partitions(&mut fetcher).await?;
                 let records = runner.fetch(&mut fetcher).await?;
                 runner.check_sources()?;
                 Box::pin(runner.step(records)).await?;
             }
             if runner.pipeline.joins_tables() {
-                runner.pipeline = plan_for_state(&runner.scope, &runner.view, &mut runner.known).await?;
+                runner.pipeline = plan_for_state(&runner.scope, &runner.view, &mut runner.checkpoint).await?;
             }
-            fetcher = runner.fetcher().await?;
+            fetcher = runner.new_fetcher().await?;
         }
     }
 
@@ -114,15 +117,15 @@ impl Runner {
     }
 
     async fn step(&mut self, records: Records) -> Result<()> {
-        let (mut output, before_ms) = (Output::default(), self.known.position.watermark.ms());
-        let mut intake = self.take_in(records, &mut output).await?;
-        let stop = intake.stop.take();
+        let (mut output, previous_watermark_ms) = (StepOutput::default(), self.checkpoint.position.watermark.ms());
+        let mut intake = self.decode_step_input(records, &mut output).await?;
+        let stop = intake.stop_reason.take();
         if stop.is_none() {
-            self.advance().await?;
+            self.advance_watermark().await?;
         }
-        self.work(intake, before_ms, &mut output).await?;
+        self.process(intake, previous_watermark_ms, &mut output).await?;
         self.commit(output, stop.is_some()).await?;
-        self.scope.shared.view_metrics.set(&self.view.id, self.known.position.metrics(&self.view.id));
+        self.scope.shared.view_metrics.set(&self.view.id, self.checkpoint.position.metrics(&self.view.id));
         if let Some(message) = stop {
             return Err(ErrorKind::Invalid.because(message));
         }
@@ -130,10 +133,11 @@ impl Runner {
         Ok(())
     }
 
-    /// `before_ms` is the watermark at which the rows were in time.
-    async fn work(&mut self, mut intake: Intake, before_ms: Option<i64>, output: &mut Output) -> Result<()> {
-        let Self { view, pipeline, known, memory, .. } = self;
-        let Checkpoint { position, groups, buffers, .. } = known;
+    /// Runs the step's rows through the pipeline. `previous_watermark_ms` is the watermark against which the rows were checked for
+    /// lateness.
+    async fn process(&mut self, mut intake: StepInput, previous_watermark_ms: Option<i64>, output: &mut StepOutput) -> Result<()> {
+        let Self { view, pipeline, checkpoint, memory, .. } = self;
+        let Checkpoint { position, groups, buffers, .. } = checkpoint;
         let input = match &pipeline.join {
             None => intake.rows.remove(0),
             Some(join) => {
@@ -141,7 +145,7 @@ impl Runner {
             }
         };
         output.state.extend(buffers.take_changes().map(|(id, row)| row_record(id, row)));
-        let of_windows = |watermark_ms: i64| watermark_ms - pipeline.window_lag_ms;
+        let window_watermark = |watermark_ms: i64| watermark_ms - pipeline.window_lag_ms;
         if !input.is_empty() {
             let rows = pipeline.per_record.run(input).await?;
             match (&pipeline.grouped, &pipeline.tombstones) {
@@ -152,33 +156,33 @@ impl Runner {
                 }
                 (Some(grouped), _) => {
                     let folded =
-                        grouped.folding.fold(groups, &rows, before_ms.map_or(i64::MIN, of_windows))?;
+                        grouped.aggregator.fold(groups, &rows, previous_watermark_ms.map_or(i64::MIN, window_watermark))?;
                     output.add_changed(grouped, view.emit, groups, folded).await?;
                 }
             }
         }
         if let (Some(grouped), Some(watermark_ms)) = (&pipeline.grouped, position.watermark.ms()) {
-            output.add_closed(grouped, view.emit, groups.close(of_windows(watermark_ms))).await?;
+            output.add_closed(grouped, view.emit, groups.close(window_watermark(watermark_ms))).await?;
         }
-        position.has_cut_times |= !pipeline.cuts.texts().is_empty();
+        position.has_cut_times |= !pipeline.truncation_warnings.texts().is_empty();
         position.written += output.records.len();
-        (known.position.state_rows, known.position.state_bytes) = (known.len(), known.bytes());
-        memory.try_resize(known.bytes())
+        (checkpoint.position.state_rows, checkpoint.position.state_bytes) = (checkpoint.len(), checkpoint.bytes());
+        memory.try_resize(checkpoint.bytes())
     }
 
-    async fn commit(&mut self, mut output: Output, is_last: bool) -> Result<()> {
-        self.outbox.queue(&mut self.known.position.sequence, &mut output).await?;
-        let reached = Some((self.known.position.offsets.clone(), self.known.position.watermark.ms()));
-        if output.state.is_empty() && reached == self.committed && !is_last {
+    async fn commit(&mut self, mut output: StepOutput, is_stopping: bool) -> Result<()> {
+        self.outbox.queue(&mut self.checkpoint.position.sequence, &mut output).await?;
+        let progress = Some((self.checkpoint.position.offsets.clone(), self.checkpoint.position.watermark.ms()));
+        if output.state.is_empty() && progress == self.committed && !is_stopping {
             return Ok(());
         }
-        self.view.check_rights(&self.scope)?;
-        output.state.push(position_record(&self.known.position));
-        let (state, offsets) = (self.view.state_name(), self.offsets());
-        let (producer, failed) = &mut self.producer;
+        self.view.check_permissions(&self.scope)?;
+        output.state.push(position_record(&self.checkpoint.position));
+        let (state, offsets) = (self.view.state_topic(), self.offsets());
+        let (producer, first_error) = &mut self.producer;
         let to_outputs = self
             .view
-            .outputs()
+            .output_topics()
             .zip([output.records, output.dead_letters])
             .map(|(topic, records)| (topic.clone(), None, records));
         for (topic, partition, records) in
@@ -188,19 +192,19 @@ impl Runner {
                 producer.send(&topic, partition, &record, Origin::default()).await.map_err(broker_error)?;
             }
         }
-        // The position has the offsets that count. Those of the group show the lag to Kafka's tools.
+        // The position record holds the authoritative offsets. The consumer group's offsets only show the lag to Kafka's tools.
         producer
             .send_offsets(GroupMetadata { group: state, member: String::new(), generation: -1 }, offsets)
             .await
             .map_err(broker_error)?;
         let committed = producer.commit().await;
-        failed.check()?;
-        self.committed = reached;
+        first_error.check()?;
+        self.committed = progress;
         committed.map_err(broker_error)
     }
 }
 
-/// Plans the query with the tables as they are now. `layouts` are the widened columns of its topics.
+/// Plans the view's query against the current tables. `layouts` holds the widened columns of its topics.
 async fn plan(scope: &Scope, view: &View, layouts: &BTreeMap<String, Layout>) -> Result<Pipeline> {
     scope.start_statement();
     for source in view.sources() {
@@ -213,17 +217,17 @@ async fn plan(scope: &Scope, view: &View, layouts: &BTreeMap<String, Layout>) ->
     Box::pin(Pipeline::plan(scope, &query)).await
 }
 
-/// The same, if the plan fits the state.
-async fn plan_for_state(scope: &Scope, view: &View, known: &mut Checkpoint) -> Result<Pipeline> {
-    let pipeline = plan(scope, view, &known.layouts).await?;
+/// Like `plan`, but fails if the plan is incompatible with the stored state.
+async fn plan_for_state(scope: &Scope, view: &View, checkpoint: &mut Checkpoint) -> Result<Pipeline> {
+    let pipeline = plan(scope, view, &checkpoint.layouts).await?;
     let (topics, encoding) = (pipeline.inputs.iter().map(|input| &input.source.topic), pipeline.encoding());
     if topics.ne(view.sources().map(|source| &source.topic))
-        || known.len() > 0 && known.position.encoding != encoding
+        || checkpoint.len() > 0 && checkpoint.position.encoding != encoding
     {
         return plan_err!(
             "the query has another source or other types than its state; drop the view and create it again"
         );
     }
-    known.position.encoding = encoding;
+    checkpoint.position.encoding = encoding;
     Ok(pipeline)
 }

@@ -1,4 +1,4 @@
-//! A part of a query that DataFusion runs again for each step's rows. The tables that it joins are held in memory.
+//! A part of a view's query that DataFusion executes again for the rows of each step. The tables that it joins are held in memory.
 
 use std::sync::Arc;
 
@@ -26,31 +26,31 @@ use crate::table::collect_in_memory;
 pub(super) struct Stage {
     state: Arc<SessionState>,
     plan: LogicalPlan,
-    feed: Arc<Feed>,
-    tables: MemoryReservation,
-    /// The columns of the input that the plan reads.
-    pub(super) reads: Vec<usize>,
+    feed: Arc<StepTable>,
+    table_memory: MemoryReservation,
+    /// The indexes of the input columns that the plan reads.
+    pub(super) columns_read: Vec<usize>,
     pub(super) joins_tables: bool,
 }
 
 impl Stage {
-    /// `plan` builds the query over the table that it is given, which has the columns `input`.
+    /// Creates a stage. `plan` builds the query on top of the table source that it receives, whose schema is `input`.
     pub(super) async fn new(
         state: &Arc<SessionState>,
         input: SchemaRef,
         plan: impl FnOnce(Arc<dyn TableSource>) -> Result<LogicalPlan>,
     ) -> Result<Self> {
-        let feed = Arc::new(Feed { schema: input, rows: Mutex::default() });
+        let feed = Arc::new(StepTable { schema: input, rows: Mutex::default() });
         let plan = state.optimize(&plan(provider_as_source(feed.clone()))?)?;
-        let mut tables = MemoryConsumer::new("the tables and rows of a materialized view")
+        let mut table_memory = MemoryConsumer::new("the tables and rows of a materialized view")
             .register(&state.runtime_env().memory_pool);
-        let (mut reads, mut loaded) = (Vec::new(), Vec::new());
+        let (mut columns_read, mut loaded) = (Vec::new(), Vec::new());
         for scan in scans(&plan)? {
-            if source_as_provider(&scan.source)?.is::<Feed>() {
-                reads = scan.projection.unwrap_or_else(|| (0..feed.schema.fields().len()).collect());
+            if source_as_provider(&scan.source)?.is::<StepTable>() {
+                columns_read = scan.projection.unwrap_or_else(|| (0..feed.schema.fields().len()).collect());
             } else {
                 let rows = DataFrame::new(SessionState::clone(state), LogicalPlan::TableScan(scan.clone()));
-                loaded.push((scan, Box::pin(collect_in_memory(rows, &mut tables)).await?));
+                loaded.push((scan, Box::pin(collect_in_memory(rows, &mut table_memory)).await?));
             }
         }
         let plan = replace_scans(plan, |scan| {
@@ -61,31 +61,31 @@ impl Stage {
                     (provider_as_source(table.clone()), None, Vec::new());
             }
         })?;
-        Ok(Self { state: Arc::clone(state), plan, feed, tables, reads, joins_tables: !loaded.is_empty() })
+        Ok(Self { state: Arc::clone(state), plan, feed, table_memory, columns_read, joins_tables: !loaded.is_empty() })
     }
 
-    /// The step's rows take the place of the plan's topic, which has the columns `topic`.
+    /// Creates a stage in which the step's rows replace the plan's topic, whose schema is `topic`.
     pub(super) async fn over_topic(
         state: &Arc<SessionState>,
         topic: SchemaRef,
         plan: LogicalPlan,
     ) -> Result<Self> {
-        let over = |feed| {
+        let build_plan = |feed| {
             replace_scans(plan, |scan| {
                 if is_topic(scan) {
                     scan.source = Arc::clone(&feed)
                 }
             })
         };
-        Self::new(state, topic, over).await
+        Self::new(state, topic, build_plan).await
     }
 
-    /// `rows` have at least the columns that it reads.
+    /// Executes the stage. `rows` must include the columns that the plan reads.
     pub(super) async fn run(&self, rows: Vec<RecordBatch>) -> Result<RecordBatch> {
         *self.feed.rows.lock() = rows;
         let plan = self.state.query_planner().create_physical_plan(&self.plan, &*self.state).await?;
         let (mut batches, memory, mut all) =
-            (execute_stream(plan, self.state.task_ctx())?, self.tables.new_empty(), Vec::new());
+            (execute_stream(plan, self.state.task_ctx())?, self.table_memory.new_empty(), Vec::new());
         while let Some(batch) = batches.try_next().await? {
             memory.try_grow(batch.get_array_memory_size())?;
             all.push(batch);
@@ -94,8 +94,8 @@ impl Stage {
     }
 }
 
-/// The columns of `rows` that have the names of `schema`.
-pub(super) fn by_name(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
+/// Selects the columns of `rows` that `schema` names, in the order of `schema`.
+pub(super) fn project_by_name(rows: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
     let columns = schema.fields().iter().map(|field| rows.schema_ref().index_of(field.name()));
     Ok(rows.project(&columns.collect::<Result<Vec<_>, _>>()?)?)
 }
@@ -109,15 +109,15 @@ fn replace_scans(plan: LogicalPlan, change: impl Fn(&mut TableScan)) -> Result<L
     Ok(replaced?.data)
 }
 
-/// A table with the rows of the current step.
+/// A table that contains the rows of the current step.
 #[derive(Debug)]
-struct Feed {
+struct StepTable {
     schema: SchemaRef,
     rows: Mutex<Vec<RecordBatch>>,
 }
 
 #[async_trait]
-impl TableProvider for Feed {
+impl TableProvider for StepTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }
@@ -134,7 +134,7 @@ impl TableProvider for Feed {
         _: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let schema = project_schema(&self.schema, projection)?;
-        let rows = self.rows.lock().iter().map(|rows| by_name(rows, &schema)).collect::<Result<_>>()?;
+        let rows = self.rows.lock().iter().map(|rows| project_by_name(rows, &schema)).collect::<Result<_>>()?;
         Ok(MemorySourceConfig::try_new_exec(&[rows], schema, None)?)
     }
 }

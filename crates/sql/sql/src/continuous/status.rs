@@ -1,6 +1,7 @@
-//! What a view tells of itself: its row of `SHOW QUERIES`, warnings for queries over it, and metrics.
+//! A view's status: its row in `SHOW QUERIES`, the warnings for queries that read it, and its metrics.
 //!
-//! Contract: all counts are committed ones. What may quote a record is shown only to the owner and to those who may read the sources.
+//! Contract: all counts are committed values. Text that may quote a record is shown only to the owner and to callers who may read the
+//! sources.
 
 use std::{fmt, sync::Arc};
 
@@ -18,19 +19,19 @@ use serde_json::{Value, json};
 
 use super::{
     View,
-    checkpoint::{self, Position},
-    name_of,
+    checkpoint::{self, ViewProgress},
+    view_name,
 };
 use crate::{Access, Error, ViewMetrics, error::broker_error, scope::Scope};
 
-impl Position {
-    /// The metrics of the view with this id.
+impl ViewProgress {
+    /// Returns the metrics of the view with this id.
     pub(super) fn metrics(&self, id: &str) -> ViewMetrics {
-        ViewMetrics { name: name_of(id).to_owned(), late: self.late as u64, undecoded: self.undecoded as u64 }
+        ViewMetrics { name: view_name(id).to_owned(), late: self.late as u64, undecoded: self.undecoded as u64 }
     }
 }
 
-/// The columns of `SHOW QUERIES`.
+/// Returns the columns of `SHOW QUERIES`.
 pub(crate) fn status_columns() -> Vec<(&'static str, DataType)> {
     use DataType::{Int64, Utf8};
     let counts = ["lag", "read", "written", "late", "state_rows", "state_bytes"].map(|name| (name, Int64));
@@ -39,16 +40,16 @@ pub(crate) fn status_columns() -> Vec<(&'static str, DataType)> {
 }
 
 impl View {
-    /// A row of `SHOW QUERIES`. It is read from the state's topic, so every broker can tell it.
+    /// Returns the view's row in `SHOW QUERIES`. It is read from the state topic, so any broker can report it.
     pub(crate) async fn status(&self, scope: &Scope, name: &str) -> Value {
         let read = async {
             let client = scope.shared.internal_client()?;
-            let (position, error) = checkpoint::newest(&client, &self.state_name()).await?;
+            let (position, error) = checkpoint::read_status(&client, &self.state_topic()).await?;
             let partitions = self.partitions(&client).await?;
-            let begins = client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)?;
+            let starts = client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)?;
             let ends = client.offsets(&partitions, At::Latest, true).await.map_err(broker_error)?;
-            let lag = ends.iter().map(|(of, end)| {
-                end - position.offsets.get(&self.number(of)).map_or(0, |next| *next).max(begins[of])
+            let lag = ends.iter().map(|(partition, end)| {
+                end - position.offsets.get(&self.partition_number(partition)).map_or(0, |next| *next).max(starts[partition])
             });
             let state = match (self.is_paused, &error) {
                 (true, _) => "paused",
@@ -71,14 +72,14 @@ impl View {
         )
     }
 
-    /// The same table. A statement that reads it is warned of what the view lacks.
+    /// Wraps the view's table, so that a statement that scans it is warned about missing or truncated results.
     pub(super) fn with_warnings(
         &self,
         scope: &Scope,
         table: Arc<dyn TableProvider>,
     ) -> Arc<dyn TableProvider> {
         let Ok(client) = scope.shared.internal_client() else { return table };
-        Arc::new(Warning {
+        Arc::new(TableWithWarnings {
             table,
             view: self.clone(),
             client,
@@ -87,21 +88,21 @@ impl View {
     }
 }
 
-/// A view's table, which looks at the view's state when it is scanned. So a statement that only lists tables gets no warning.
-struct Warning {
+/// A view's table that checks the view's state and issues warnings when it is scanned. A statement that only lists tables gets no warning.
+struct TableWithWarnings {
     table: Arc<dyn TableProvider>,
     view: View,
     client: Client,
     warnings: Arc<Warnings>,
 }
 
-impl Warning {
+impl TableWithWarnings {
     async fn warn(&self) -> Result<()> {
-        // This fails at once if no broker runs.
-        self.client.topic(&self.view.state_name(), false).await.map_err(broker_error)?;
-        let (Position { late, undecoded, has_cut_times, .. }, error) =
-            checkpoint::newest(&self.client, &self.view.state_name()).await?;
-        let all = [
+        // Request the topic's metadata first, because that fails immediately if no broker is running.
+        self.client.topic(&self.view.state_topic(), false).await.map_err(broker_error)?;
+        let (ViewProgress { late, undecoded, has_cut_times, .. }, error) =
+            checkpoint::read_status(&self.client, &self.view.state_topic()).await?;
+        let problems = [
             (error.is_some(), "is failing, so it lacks newer records".to_owned()),
             (late > 0, format!("has left out records that were late or had no time: {late}")),
             (
@@ -111,27 +112,27 @@ impl Warning {
                 ),
             ),
         ];
-        for (_, what) in all.iter().filter(|(holds, _)| *holds) {
-            self.warnings.note(&format!("the view {} {what}; see SHOW QUERIES", name_of(&self.view.id)));
+        for (_, problem) in problems.iter().filter(|(applies, _)| *applies) {
+            self.warnings.note(&format!("the view {} {problem}; see SHOW QUERIES", view_name(&self.view.id)));
         }
         if has_cut_times {
             self.warnings.note(&format!(
                 "the view {} has cut times to microseconds; to keep their nanoseconds, cast them to TEXT in its query",
-                name_of(&self.view.id)
+                view_name(&self.view.id)
             ));
         }
         Ok(())
     }
 }
 
-impl fmt::Debug for Warning {
+impl fmt::Debug for TableWithWarnings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.table.fmt(f)
     }
 }
 
 #[async_trait]
-impl TableProvider for Warning {
+impl TableProvider for TableWithWarnings {
     fn schema(&self) -> SchemaRef {
         self.table.schema()
     }
@@ -152,9 +153,9 @@ impl TableProvider for Warning {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         if let Err(error) = self.warn().await {
-            let (name, why) = (name_of(&self.view.id), Error::from(error).message);
+            let (name, reason) = (view_name(&self.view.id), Error::from(error).message);
             self.warnings
-                .note(&format!("the view {name} may lack records, since its state can't be read: {why}"));
+                .note(&format!("the view {name} may lack records, since its state can't be read: {reason}"));
         }
         self.table.scan(state, projection, filters, limit).await
     }

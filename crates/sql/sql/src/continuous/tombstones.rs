@@ -1,6 +1,7 @@
-//! Tombstones in a view without groups, whose results have the keys of their records.
+//! Forwards tombstones in a view without `GROUP BY` whose results have the keys of their source records.
 //!
-//! Contract: a tombstone gives a tombstone, in its place among the results. It has no fields, so only conditions on hidden columns hold it back.
+//! Contract: an input tombstone produces an output tombstone, in source order among the results. A tombstone has no fields, so only
+//! conditions on hidden columns can filter it out.
 
 use std::sync::Arc;
 
@@ -17,22 +18,23 @@ use datafusion::{
 };
 
 use super::{
-    lineage::{has_topic, lowered},
+    lineage::{has_topic, in_topic_columns},
     stage::Stage,
 };
 use crate::topic::hidden;
 
-/// The hidden columns that say where a result comes from, and their names at the end of a result.
-pub(super) const PLACE: [(&str, &str); 2] =
+/// The hidden columns that identify a result's source record, each with the alias under which it is appended to the result.
+pub(super) const SOURCE_POSITION_COLUMNS: [(&str, &str); 2] =
     [(hidden::PARTITION, "__partition"), (hidden::OFFSET, "__offset")];
 
-/// Gives the key and the [`PLACE`] of each tombstone that passes. None if the results have no key, or one that is made of the value or its fields.
+/// Plans the stage that returns the key and the [`SOURCE_POSITION_COLUMNS`] of each tombstone that passes the filters. Returns `None` if the results have no
+/// key, or if the key depends on the value or its fields.
 pub(super) async fn plan(
     state: &Arc<SessionState>,
     plan: &LogicalPlan,
     topic: SchemaRef,
 ) -> Result<Option<Stage>> {
-    let key = lowered(&ident(hidden::KEY), plan).filter(is_of_hidden_columns);
+    let key = in_topic_columns(&ident(hidden::KEY), plan).filter(uses_only_hidden_columns);
     let Some(key) = key.filter(|key| key.column_refs().iter().all(|column| column.name != hidden::VALUE))
     else {
         return Ok(None);
@@ -41,28 +43,28 @@ pub(super) async fn plan(
     while let Some(plan) = node {
         if let LogicalPlan::Filter(filter) = plan {
             let all = split_conjunction(&filter.predicate).into_iter();
-            conditions.extend(all.filter_map(|one| lowered(one, &filter.input)).filter(is_of_hidden_columns));
+            conditions.extend(all.filter_map(|one| in_topic_columns(one, &filter.input)).filter(uses_only_hidden_columns));
         }
         node = plan.inputs().into_iter().find(|input| has_topic(input));
     }
-    let over = |feed| {
+    let build_plan = |feed| {
         let tombstones = LogicalPlanBuilder::scan("__tombstones", feed, None)?;
         let passed = conditions.into_iter().try_fold(tombstones, LogicalPlanBuilder::filter)?;
-        let place = PLACE.map(|(column, name)| ident(column).alias(name));
-        passed.project([key.alias(hidden::KEY)].into_iter().chain(place))?.build()
+        let position = SOURCE_POSITION_COLUMNS.map(|(column, name)| ident(column).alias(name));
+        passed.project([key.alias(hidden::KEY)].into_iter().chain(position))?.build()
     };
-    Ok(Some(Stage::new(state, topic, over).await?))
+    Ok(Some(Stage::new(state, topic, build_plan).await?))
 }
 
-/// Removes the [`PLACE`] from the rows, and returns it.
-pub(super) fn take_places(rows: &mut RecordBatch) -> Vec<(i32, i64)> {
+/// Removes the trailing [`SOURCE_POSITION_COLUMNS`] from the rows, and returns each row's partition and offset.
+pub(super) fn take_source_positions(rows: &mut RecordBatch) -> Vec<(i32, i64)> {
     let offsets = rows.remove_column(rows.num_columns() - 1);
     let partitions = rows.remove_column(rows.num_columns() - 1);
     let partitions = partitions.as_primitive::<Int32Type>().values().iter().copied();
     partitions.zip(offsets.as_primitive::<Int64Type>().values().iter().copied()).collect()
 }
 
-fn is_of_hidden_columns(expr: &Expr) -> bool {
+fn uses_only_hidden_columns(expr: &Expr) -> bool {
     let needs_more = |expr: &Expr| {
         Ok(match expr {
             Expr::Column(column) => !hidden::ALL.contains(&&*column.name),

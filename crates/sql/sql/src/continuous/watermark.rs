@@ -1,29 +1,30 @@
-//! The event time up to which a view takes its input for complete. Pure.
+//! The watermark: the event time up to which a view considers its input complete. No I/O.
 //!
-//! Invariant: the watermark never goes back. It is the least of the partitions' newest times, less a delay. Idle partitions are left out.
-//! A time from the future counts only once the wall clock has reached it.
+//! Invariant: the watermark never decreases. It is the minimum of the partitions' latest event times, minus a delay. Idle partitions are
+//! ignored. An event time in the future counts only once the wall clock has reached it.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-/// After a longer time without an answer, a partition was out of reach and not idle. Its producers may be waiting, too.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// The longest gap between fetch responses that still counts as idle time. After a longer gap the partition was unreachable, and its
+/// producers may be waiting too.
+const FETCH_GAP_MAX: Duration = Duration::from_secs(3);
 
-/// A producer's clock may be so far ahead, and its times still count as now.
+/// The tolerated clock skew. An event time at most this far ahead of the wall clock counts as the current time.
 const SKEW_MS_MAX: i64 = 2000;
-/// So many times from the future are kept of a partition.
+/// The maximum number of future event times that are retained for each partition.
 const FUTURE_TIMES_MAX: usize = 32;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Watermark {
     ms: Option<i64>,
-    /// By partition.
+    /// The latest event time of each partition.
     newest_ms: BTreeMap<i32, i64>,
-    /// Times that the wall clock has not reached, by partition and ascending.
+    /// For each partition, the event times that the wall clock has not reached yet, in ascending order.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     future_ms: BTreeMap<i32, Vec<i64>>,
-    /// From when to when a partition was seen to have no record with a time that counts.
+    /// For each partition, the start and end of the period in which it was fully read and had no record whose event time counts.
     #[serde(skip)]
     quiet: BTreeMap<i32, (Duration, Duration)>,
 }
@@ -33,52 +34,52 @@ impl Watermark {
         self.ms
     }
 
-    /// Notes the answer to a fetch, before its records.
-    pub(super) fn fetched(&mut self, partition: i32, is_at_end: bool, now: Duration) {
-        let before = self.quiet.remove(&partition).filter(|(_, until)| now - *until <= ANSWER_MAX);
+    /// Records a fetch response for idle detection. Call it before `observe_times` for the response's records.
+    pub(super) fn record_fetch(&mut self, partition: i32, is_at_end: bool, now: Duration) {
+        let before = self.quiet.remove(&partition).filter(|(_, until)| now - *until <= FETCH_GAP_MAX);
         if is_at_end {
             self.quiet.insert(partition, (before.map_or(now, |(since, _)| since), now));
         }
     }
 
-    /// Notes the times of records.
-    pub(super) fn saw(&mut self, partition: i32, times_ms: impl Iterator<Item = i64>, wall_ms: i64) {
+    /// Records the event times of a partition's records.
+    pub(super) fn observe_times(&mut self, partition: i32, times_ms: impl Iterator<Item = i64>, wall_ms: i64) {
         let mut newest_ms = None;
         for ms in times_ms {
             if ms <= wall_ms + SKEW_MS_MAX {
                 newest_ms = newest_ms.max(Some(ms));
             } else {
-                remember(self.future_ms.entry(partition).or_default(), ms);
+                insert_future_time(self.future_ms.entry(partition).or_default(), ms);
             }
         }
         if let Some(ms) = newest_ms {
             self.quiet.remove(&partition);
-            raise(&mut self.newest_ms, partition, ms.min(wall_ms));
+            raise_newest(&mut self.newest_ms, partition, ms.min(wall_ms));
             if ms > wall_ms {
-                remember(self.future_ms.entry(partition).or_default(), ms);
+                insert_future_time(self.future_ms.entry(partition).or_default(), ms);
             }
         }
     }
 
-    /// Lets the times count that are not in the future any more.
+    /// Applies the future event times that the wall clock has now reached.
     pub(super) fn catch_up(&mut self, wall_ms: i64) {
         self.future_ms.retain(|partition, times| {
             if let Some(ms) = times.drain(..times.partition_point(|ms| *ms <= wall_ms)).next_back() {
-                raise(&mut self.newest_ms, *partition, ms);
+                raise_newest(&mut self.newest_ms, *partition, ms);
             }
             !times.is_empty()
         });
     }
 
-    /// Where the partitions' times would put the watermark.
-    pub(super) fn reached(
+    /// Returns the watermark that the partitions' event times would allow, without advancing to it.
+    pub(super) fn candidate_ms(
         &self,
         partitions: impl Iterator<Item = i32>,
         delay_ms: i64,
         idle: Duration,
     ) -> Option<i64> {
         let least = self
-            .active(partitions, idle)
+            .active_partitions(partitions, idle)
             .first()
             .map_or(self.newest_ms.values().max().copied(), |(ms, _)| *ms);
         least.map(|ms| ms - delay_ms)
@@ -88,14 +89,14 @@ impl Watermark {
         self.ms = self.ms.max(ms);
     }
 
-    /// The partitions whose further records would close no window, since another is behind them.
-    pub(super) fn ahead(&self, partitions: impl Iterator<Item = i32>, idle: Duration) -> Vec<i32> {
-        let active = self.active(partitions, idle);
+    /// Returns the partitions that are ahead of the slowest active one, so that reading more of them would close no window.
+    pub(super) fn partitions_ahead(&self, partitions: impl Iterator<Item = i32>, idle: Duration) -> Vec<i32> {
+        let active = self.active_partitions(partitions, idle);
         active.iter().filter(|(ms, _)| *ms > active[0].0).map(|(_, partition)| *partition).collect()
     }
 
-    /// The newest times of the partitions that are not idle, the least first.
-    fn active(&self, partitions: impl Iterator<Item = i32>, idle: Duration) -> Vec<(Option<i64>, i32)> {
+    /// Returns the partitions that are not idle, each with its latest event time, earliest first.
+    fn active_partitions(&self, partitions: impl Iterator<Item = i32>, idle: Duration) -> Vec<(Option<i64>, i32)> {
         let active = partitions.filter(|partition| {
             self.quiet.get(partition).is_none_or(|(since, until)| *until - *since < idle)
         });
@@ -106,12 +107,13 @@ impl Watermark {
     }
 }
 
-fn raise(newest_ms: &mut BTreeMap<i32, i64>, partition: i32, ms: i64) {
+fn raise_newest(newest_ms: &mut BTreeMap<i32, i64>, partition: i32, ms: i64) {
     newest_ms.entry(partition).and_modify(|newest| *newest = ms.max(*newest)).or_insert(ms);
 }
 
-/// If there are too many, the time goes that is nearest to its neighbours. The first and the last stay.
-fn remember(times: &mut Vec<i64>, ms: i64) {
+/// Inserts a time into the sorted list. If the list is then too long, drops the time whose neighbors are closest together, but never the
+/// first or the last.
+fn insert_future_time(times: &mut Vec<i64>, ms: i64) {
     if let Err(at) = times.binary_search(&ms) {
         times.insert(at, ms);
     }
@@ -124,12 +126,12 @@ fn remember(times: &mut Vec<i64>, ms: i64) {
 
 #[cfg(test)]
 #[test]
-fn the_slowest_partition_counts_until_it_is_idle() {
+fn slowest_partition_holds_watermark_until_idle() {
     let mut watermark = Watermark::default();
     let mut step = |partition, time_ms: Option<i64>, second| {
-        watermark.fetched(partition, time_ms.is_none(), Duration::from_secs(second));
-        watermark.saw(partition, time_ms.into_iter(), 1000);
-        watermark.advance(watermark.reached(0..2, 10, Duration::from_secs(2)));
+        watermark.record_fetch(partition, time_ms.is_none(), Duration::from_secs(second));
+        watermark.observe_times(partition, time_ms.into_iter(), 1000);
+        watermark.advance(watermark.candidate_ms(0..2, 10, Duration::from_secs(2)));
         watermark.ms()
     };
     assert_eq!([step(0, Some(500), 0), step(1, Some(100), 0)], [None, Some(90)]);
@@ -140,13 +142,13 @@ fn the_slowest_partition_counts_until_it_is_idle() {
 
 #[cfg(test)]
 #[test]
-fn future_times_count_when_they_have_come() {
+fn future_times_count_once_wall_clock_reaches_them() {
     let mut watermark = Watermark::default();
-    watermark.saw(0, [100, 4_000_000_000].into_iter().chain(50_000..60_000), 1000);
+    watermark.observe_times(0, [100, 4_000_000_000].into_iter().chain(50_000..60_000), 1000);
     assert_eq!(watermark.future_ms[&0].len(), FUTURE_TIMES_MAX);
     let reached = [49_999, 50_000, 1_000_000].map(|wall_ms| {
         watermark.catch_up(wall_ms);
-        watermark.reached(0..1, 0, Duration::MAX)
+        watermark.candidate_ms(0..1, 0, Duration::MAX)
     });
     assert_eq!(reached, [Some(100), Some(50_000), Some(59_999)]);
 }

@@ -1,21 +1,22 @@
-//! Whether a view can go on when an inferred column gets a wider type. Pure.
+//! Decides whether a view can continue when an inferred column gets a wider type. No I/O.
 //!
-//! Contract: it can if the records so far would have given the same values with the wider type. In results and in the states of aggregates,
-//! whole numbers may become doubles, as long as doubles hold them. All other types there stay.
+//! Contract: the view can continue if the records so far would have produced the same values with the wider type. In results and in
+//! aggregate states, integers may become doubles if doubles represent them exactly. No other type there may change.
 
 use super::{drift::can_convert, pipeline::Pipeline};
 use crate::{entry::Layout, topic::hidden};
 
-/// The columns of `layout`, with types that hold this value, too. New fields stay out.
-pub(super) fn widened(layout: &Layout, value: Option<&[u8]>) -> Layout {
+/// Returns `layout` with its column types widened to hold `value` too. New fields are not added.
+pub(super) fn widen_layout(layout: &Layout, value: Option<&[u8]>) -> Layout {
     let mut wider = layout.widened(value.into_iter());
-    let now = |old: &(String, String)| wider.columns.iter().find(|new| new.0 == old.0).unwrap_or(old).clone();
-    wider.columns = layout.columns.iter().map(now).collect();
+    let widened_column = |old: &(String, String)| wider.columns.iter().find(|new| new.0 == old.0).unwrap_or(old).clone();
+    wider.columns = layout.columns.iter().map(widened_column).collect();
     wider
 }
 
-/// Why the view can't go on with the `new` plan; None if it can, given that its stored numbers are exact.
-pub(super) fn obstacle(old: &Pipeline, new: &Pipeline) -> Option<String> {
+/// Returns the reason why the view cannot continue with the `new` plan, or `None` if it can. The caller must still check that the stored
+/// integers fit in doubles.
+pub(super) fn incompatibility(old: &Pipeline, new: &Pipeline) -> Option<String> {
     let mut results = old.schema.fields().iter().zip(new.schema.fields());
     if let Some((old, new)) = results.find(|(old, new)| match &**old.name() {
         hidden::KEY => old.data_type() != new.data_type(),
@@ -30,7 +31,7 @@ pub(super) fn obstacle(old: &Pipeline, new: &Pipeline) -> Option<String> {
     }
     let mut groups = old.grouped.iter().zip(&new.grouped);
     let mut joins = old.join.iter().zip(&new.join);
-    if groups.any(|(old, new)| !new.folding.can_continue(&old.folding))
+    if groups.any(|(old, new)| !new.aggregator.can_convert_from(&old.aggregator))
         || joins.any(|(old, new)| old.encoding() != new.encoding())
     {
         return Some("its state has the narrower type".to_owned());

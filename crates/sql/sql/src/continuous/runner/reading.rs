@@ -1,6 +1,6 @@
-//! Which partitions a runner reads, and how far its watermark may go.
+//! Fetches the source partitions for a runner, and advances its watermark.
 //!
-//! Invariant: the watermark advances only when the runner knows all partitions that there were when it fetched.
+//! Invariant: the watermark advances only if the runner knows every partition that existed when it fetched.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,31 +11,31 @@ use tokio::time::timeout;
 use super::{Records, Runner};
 use crate::{continuous::backlog::Backlog, error::broker_error};
 
-/// A step ends early once it has so much input, counted once for each window of a record.
+/// A step ends early once it has this much input. A record is counted once for each of its windows.
 const STEP_BYTES: usize = 16 << 20;
 const FETCH_BYTES: usize = 4 << 20;
 
 impl Runner {
     pub(super) fn offsets(&self) -> BTreeMap<TopicPartition, i64> {
-        self.known
+        self.checkpoint
             .position
             .offsets
             .iter()
-            .map(|(number, next)| (self.view.partition(*number), *next))
+            .map(|(number, next)| (self.view.topic_partition(*number), *next))
             .collect()
     }
 
-    /// Reads all partitions that the topics have by now.
-    pub(super) async fn fetcher(&mut self) -> Result<Fetcher> {
-        let (client, position) = (self.scope.client()?, &mut self.known.position);
+    /// Creates a fetcher for all current partitions of the source topics.
+    pub(super) async fn new_fetcher(&mut self) -> Result<Fetcher> {
+        let (client, position) = (self.scope.client()?, &mut self.checkpoint.position);
         let partitions = self.view.partitions(client).await?;
-        for (of, begin) in client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)? {
-            let next = position.offsets.entry(self.view.number(&of)).or_insert(begin);
-            if *next < begin {
-                let first = std::mem::replace(next, begin);
-                tracing::warn!(view = self.view.id, partition = %of, offsets = begin - first, "records were deleted before a materialized view read them");
-                let why = format!("{of} offsets {first} to {}: deleted before the view read them", begin - 1);
-                position.note_undecoded((begin - first) as usize, why);
+        for (partition, log_start) in client.offsets(&partitions, At::Earliest, true).await.map_err(broker_error)? {
+            let next = position.offsets.entry(self.view.partition_number(&partition)).or_insert(log_start);
+            if *next < log_start {
+                let first = std::mem::replace(next, log_start);
+                tracing::warn!(view = self.view.id, partition = %partition, offsets = log_start - first, "records were deleted before a materialized view read them");
+                let reason = format!("{partition} offsets {first} to {}: deleted before the view read them", log_start - 1);
+                position.record_undecoded((log_start - first) as usize, reason);
             }
         }
         let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, self.offsets());
@@ -44,23 +44,23 @@ impl Runner {
         Ok(fetcher)
     }
 
-    /// All that the partitions have by now, if time matters to the view.
-    pub(super) async fn backlog(&self) -> Result<Backlog> {
+    /// Returns the backlog up to the partitions' current end offsets, or an empty one if the view does not use event time.
+    pub(super) async fn current_backlog(&self) -> Result<Backlog> {
         if self.pipeline.inputs.iter().all(|input| input.time.is_none()) {
             return Ok(Backlog::default());
         }
         let partitions = Vec::from_iter(self.offsets().into_keys());
         let ends = self.scope.client()?.offsets(&partitions, At::Latest, true).await.map_err(broker_error)?;
-        Ok(Backlog::until(ends.iter().map(|(of, end)| (self.view.number(of), *end)).collect()))
+        Ok(Backlog::until(ends.iter().map(|(partition, end)| (self.view.partition_number(partition), *end)).collect()))
     }
 
-    /// The offsets mean nothing in a new topic of the same name.
+    /// Fails if a source topic was deleted and created again, because the stored offsets are meaningless in the new topic.
     pub(super) fn check_sources(&mut self) -> Result<()> {
-        let (known, position) = (self.scope.client()?.known(), &mut self.known.position);
+        let (metadata, position) = (self.scope.client()?.known(), &mut self.checkpoint.position);
         for (source, id) in self.view.sources().zip([&mut position.source_id, &mut position.joined_id]) {
             let topic = &source.topic;
-            if let Some(known) = known.topics.get(topic).filter(|known| known.error.is_ok())
-                && *id.get_or_insert(known.id.0) != known.id.0
+            if let Some(metadata) = metadata.topics.get(topic).filter(|metadata| metadata.error.is_ok())
+                && *id.get_or_insert(metadata.id.0) != metadata.id.0
             {
                 return plan_err!(
                     "the topic {topic} was deleted and created again; drop the view and create it again"
@@ -70,54 +70,54 @@ impl Runner {
         Ok(())
     }
 
-    /// While the state is large, the view waits for its look-ahead, and partitions that are ahead wait for the others.
+    /// Applies backpressure while the state is large: waits for the look-ahead, and pauses the partitions that are ahead in event time.
     /// Otherwise a backlog would open all its windows at once.
-    pub(super) async fn align(&mut self, fetcher: &mut Fetcher) -> Result<()> {
+    pub(super) async fn align_partitions(&mut self, fetcher: &mut Fetcher) -> Result<()> {
         fetcher.resume(self.offsets().keys());
-        if self.known.bytes() > self.scope.shared.limits.memory_bytes / 4 {
+        if self.checkpoint.bytes() > self.scope.shared.limits.memory_bytes / 4 {
             self.look_ahead()?;
             self.backlog.wait().await?;
-            let position = &self.known.position;
-            for number in position.watermark.ahead(position.offsets.keys().copied(), self.view.idle_timeout())
+            let position = &self.checkpoint.position;
+            for number in position.watermark.partitions_ahead(position.offsets.keys().copied(), self.view.idle_timeout())
             {
-                fetcher.pause([&self.view.partition(number)]);
+                fetcher.pause([&self.view.topic_partition(number)]);
             }
         }
         Ok(())
     }
 
-    /// What comes within the commit interval.
+    /// Fetches the records that arrive within one commit interval, up to the size limit of a step.
     pub(super) async fn fetch(&mut self, fetcher: &mut Fetcher) -> Result<Records> {
-        let until = self.now() + Duration::from_millis(self.view.commit_interval_ms as u64);
+        let deadline = self.now() + Duration::from_millis(self.view.commit_interval_ms as u64);
         let bytes_max = STEP_BYTES / self.pipeline.window.map_or(1, |shape| shape.hops() as usize);
-        let (mut records, mut bytes, mut patience) = (Records::new(), 0, Duration::MAX);
+        let (mut records, mut bytes, mut remaining) = (Records::new(), 0, Duration::MAX);
         while bytes < bytes_max
-            && !patience.is_zero()
-            && let Ok(polled) = timeout(patience, fetcher.poll()).await
+            && !remaining.is_zero()
+            && let Ok(polled) = timeout(remaining, fetcher.poll()).await
         {
             for mut fetched in polled.map_err(broker_error)? {
                 let (now, number, position) =
-                    (self.now(), self.view.number(&fetched.of), &mut self.known.position);
+                    (self.now(), self.view.partition_number(&fetched.of), &mut self.checkpoint.position);
                 position.offsets.insert(number, fetched.next);
-                position.watermark.fetched(number, fetched.next >= fetched.high_watermark, now);
+                position.watermark.record_fetch(number, fetched.next >= fetched.high_watermark, now);
                 bytes += fetched.records.iter().map(Record::bytes_max).sum::<usize>();
                 if !fetched.records.is_empty() {
                     records.entry(fetched.of).or_default().append(&mut fetched.records);
                 }
             }
-            patience = until.saturating_sub(self.now());
+            remaining = deadline.saturating_sub(self.now());
         }
         Ok(records)
     }
 
-    /// Moves the watermark as far as the records, the backlog and new partitions allow.
-    pub(super) async fn advance(&mut self) -> Result<()> {
-        let Self { view, known, scope, backlog, .. } = self;
-        let (watermark, offsets) = (&mut known.position.watermark, &known.position.offsets);
+    /// Advances the watermark as far as the records, the backlog and any new partitions allow.
+    pub(super) async fn advance_watermark(&mut self) -> Result<()> {
+        let Self { view, checkpoint, scope, backlog, .. } = self;
+        let (watermark, offsets) = (&mut checkpoint.position.watermark, &checkpoint.position.offsets);
         watermark.catch_up(scope.shared.env.clock.wall_ms());
-        let reached =
-            watermark.reached(offsets.keys().copied(), view.watermark_delay_ms, view.idle_timeout());
-        let next = reached.min(backlog.limit_ms(offsets)?);
+        let candidate =
+            watermark.candidate_ms(offsets.keys().copied(), view.watermark_delay_ms, view.idle_timeout());
+        let next = candidate.min(backlog.limit_ms(offsets)?);
         if next > watermark.ms() {
             match view.partitions(scope.client()?).await?.len() > offsets.len() {
                 true => self.next_refresh = Duration::ZERO,
@@ -128,7 +128,7 @@ impl Runner {
     }
 
     fn look_ahead(&mut self) -> Result<()> {
-        let position = &self.known.position;
+        let position = &self.checkpoint.position;
         let watermark_ms = position.watermark.ms().unwrap_or(i64::MIN);
         self.backlog.look_ahead(
             self.scope.client()?,
