@@ -21,7 +21,7 @@ use datafusion::{
     prelude::{SessionConfig, SessionContext},
 };
 use klamm_sql_core::{
-    Form, Renderer, Statement, TableSchema, Warnings,
+    ResultFormat, Renderer, Statement, TableSchema, Warnings,
     exact::{self, Widening},
     functions, json,
 };
@@ -196,7 +196,7 @@ impl Engine {
 
     /// All rows of a table as an Arrow IPC stream.
     pub fn export(&self, table: &str) -> Result<Vec<u8>, Failure> {
-        Ok(self.table(table)?.render(Form::Arrow)?)
+        Ok(self.table(table)?.render(ResultFormat::Arrow)?)
     }
 
     fn table(&self, name: &str) -> Result<&Rows> {
@@ -218,7 +218,7 @@ impl Rows {
         Ok(())
     }
 
-    fn render(&self, form: Form) -> Result<Vec<u8>> {
+    fn render(&self, form: ResultFormat) -> Result<Vec<u8>> {
         let (mut renderer, mut bytes) = (Renderer::new(form, &self.schema)?, Vec::new());
         for batch in &self.batches {
             bytes.extend(renderer.push(batch)?);
@@ -228,6 +228,6 @@ impl Rows {
     }
 
     fn write(&self, table: &str, replaces: bool) -> Result<Write> {
-        Ok(Write { table: table.to_owned(), replaces, rows: self.render(Form::Arrow)?, inference: None })
+        Ok(Write { table: table.to_owned(), replaces, rows: self.render(ResultFormat::Arrow)?, inference: None })
     }
 }

@@ -16,7 +16,7 @@ use std::{
 use clap::Args;
 use futures_util::FutureExt as _;
 use klamm::sql::{DatabaseEngine, DbConfig};
-use klamm_sql::{Error, Form, Limits, Renderer, Session, Statement, terminal};
+use klamm_sql::{Error, ResultFormat, Limits, Renderer, Session, Statement, terminal};
 use tokio::{io::AsyncReadExt as _, time::timeout};
 use url::Url;
 
@@ -46,7 +46,7 @@ pub(crate) struct SqlArgs {
     commands: Vec<String>,
     /// The output format: table, box, csv, safe-csv (for spreadsheets), json, ndjson, markdown, arrow
     #[arg(short, long, value_name = "FORM", default_value = "table")]
-    output: Form,
+    output: ResultFormat,
     /// Where tables are stored: a directory, or a URL such as s3://BUCKET/PREFIX
     #[arg(long, value_name = "DIR|URL", default_value = "memory:")]
     db: String,
@@ -118,7 +118,7 @@ enum Engine {
 
 impl Engine {
     /// Writes the rows, and returns the warnings.
-    async fn run(&self, statement: Statement, form: Form, out: &mut impl Write) -> Result<Vec<String>, Stop> {
+    async fn run(&self, statement: Statement, form: ResultFormat, out: &mut impl Write) -> Result<Vec<String>, Stop> {
         let session = match self {
             Self::Here { session, .. } => session,
             Self::Server(server) => return server.run(&statement, form, out).await,
@@ -154,7 +154,7 @@ async fn with_progress<T>(session: &Session, work: impl Future<Output = T>) -> T
 /// Runs statements and shows what they give.
 struct Asking {
     engine: Engine,
-    form: Form,
+    form: ResultFormat,
     signals: Signals,
 }
 
@@ -162,7 +162,7 @@ impl Asking {
     async fn ask(&mut self, text: &str) -> Result<(), Stop> {
         let mut out: Box<dyn Write + Send> = match std::io::stdout() {
             out if !out.is_terminal() => Box::new(out),
-            _ if self.form == Form::Arrow => {
+            _ if self.form == ResultFormat::Arrow => {
                 return Err(Stop::failed("the form arrow is binary; send it to a file or a pipe"));
             }
             out => Box::new(Screen::new(out, self.form)),
@@ -185,7 +185,7 @@ impl Asking {
     async fn names(&self, text: &str) -> Vec<String> {
         let mut lines = Vec::new();
         if let Ok(statement) = Statement::one(text) {
-            let _ = self.engine.run(statement, Form::Csv, &mut lines).await;
+            let _ = self.engine.run(statement, ResultFormat::Csv, &mut lines).await;
         }
         String::from_utf8_lossy(&lines)
             .lines()

@@ -7,7 +7,7 @@ use klamm::{
     embedded::{BrokerConfig, MessageBroker},
     sql::{DatabaseEngine, DbConfig, Error, ErrorKind, TableSchema},
 };
-use klamm_sql::{Form, Renderer};
+use klamm_sql::{ResultFormat, Renderer};
 use klamm_testing::TempDir;
 use serde_json::json;
 
@@ -34,7 +34,7 @@ impl Sql {
 
     async fn ask(&self, sql: &str) -> Result<String, Error> {
         let rows = self.engine.execute_sql(sql).await?;
-        let mut renderer = Renderer::new(Form::Csv, &rows.schema)?;
+        let mut renderer = Renderer::new(ResultFormat::Csv, &rows.schema)?;
         Ok(String::from_utf8(rows.batches.iter().flat_map(|batch| renderer.push(batch).unwrap()).collect())
             .unwrap())
     }

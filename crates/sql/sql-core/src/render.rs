@@ -26,7 +26,7 @@ use self::{csv::Csv, frame::Frame, text::cells};
 
 /// The output format of a query's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Form {
+pub enum ResultFormat {
     /// Aligned columns with ASCII borders.
     Table,
     /// Aligned columns with Unicode box-drawing borders.
@@ -45,7 +45,7 @@ pub enum Form {
     Arrow,
 }
 
-impl Form {
+impl ResultFormat {
     const ALL: [Self; 8] = [
         Self::Table,
         Self::Box,
@@ -74,16 +74,16 @@ impl Form {
     }
 }
 
-/// The error for a string that is not the name of a [`Form`].
+/// The error for a string that is not the name of a [`ResultFormat`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("expected one of {}", Form::ALL.map(Form::name).join(", "))]
-pub struct UnknownOutputFormat;
+#[error("expected one of {}", ResultFormat::ALL.map(ResultFormat::name).join(", "))]
+pub struct UnknownResultFormat;
 
-impl FromStr for Form {
-    type Err = UnknownOutputFormat;
+impl FromStr for ResultFormat {
+    type Err = UnknownResultFormat;
 
-    fn from_str(name: &str) -> Result<Self, UnknownOutputFormat> {
-        Self::ALL.into_iter().find(|form| form.name() == name).ok_or(UnknownOutputFormat)
+    fn from_str(name: &str) -> Result<Self, UnknownResultFormat> {
+        Self::ALL.into_iter().find(|form| form.name() == name).ok_or(UnknownResultFormat)
     }
 }
 
@@ -111,11 +111,11 @@ impl Renderer {
     ///
     /// # Errors
     /// If the format does not support the schema.
-    pub fn new(form: Form, schema: &SchemaRef) -> Result<Self> {
+    pub fn new(form: ResultFormat, schema: &SchemaRef) -> Result<Self> {
         let names: Vec<_> = schema.fields().iter().map(|field| field.name().clone()).collect();
         let (writer, buffer) = match form {
-            Form::Arrow => (FormatWriter::Arrow(Box::new(StreamWriter::try_new(Vec::new(), schema)?)), Vec::new()),
-            Form::Json => {
+            ResultFormat::Arrow => (FormatWriter::Arrow(Box::new(StreamWriter::try_new(Vec::new(), schema)?)), Vec::new()),
+            ResultFormat::Json => {
                 let columns = json::keys(schema.fields())
                     .into_iter()
                     .zip(schema.fields())
@@ -124,12 +124,12 @@ impl Renderer {
                 (FormatWriter::Json { has_rows: false }, head.into())
             }
             _ if names.is_empty() => (FormatWriter::Nothing, Vec::new()),
-            Form::Table => (FormatWriter::Frame(Frame::new("-|++++++++++", names)), Vec::new()),
-            Form::Box => (FormatWriter::Frame(Frame::new("─│┌┬┐├┼┤└┴┘↵", names)), Vec::new()),
-            Form::Csv => (FormatWriter::Csv(Csv::Exact), Csv::Exact.head(&names).into()),
-            Form::SafeCsv => (FormatWriter::Csv(Csv::Safe), Csv::Safe.head(&names).into()),
-            Form::Ndjson => (FormatWriter::Ndjson, Vec::new()),
-            Form::Markdown => (FormatWriter::Markdown, markdown::head(&names).into()),
+            ResultFormat::Table => (FormatWriter::Frame(Frame::new("-|++++++++++", names)), Vec::new()),
+            ResultFormat::Box => (FormatWriter::Frame(Frame::new("─│┌┬┐├┼┤└┴┘↵", names)), Vec::new()),
+            ResultFormat::Csv => (FormatWriter::Csv(Csv::Exact), Csv::Exact.header(&names).into()),
+            ResultFormat::SafeCsv => (FormatWriter::Csv(Csv::Safe), Csv::Safe.header(&names).into()),
+            ResultFormat::Ndjson => (FormatWriter::Ndjson, Vec::new()),
+            ResultFormat::Markdown => (FormatWriter::Markdown, markdown::header(&names).into()),
         };
         Ok(Self { buffer, writer })
     }
@@ -165,7 +165,7 @@ impl Renderer {
         self.finish_with_warnings(&[])
     }
 
-    /// Returns the remaining output of a result that has warnings. Only [`Form::Json`] includes them.
+    /// Returns the remaining output of a result that has warnings. Only [`ResultFormat::Json`] includes them.
     pub fn finish_with_warnings(mut self, warnings: &[String]) -> Vec<u8> {
         match self.writer {
             FormatWriter::Frame(frame) => self.buffer.extend(frame.finish().bytes()),

@@ -94,7 +94,7 @@ impl Guesses {
 
     /// Records that the statement is about to write.
     pub(crate) fn note_writes(&self) {
-        self.1.close();
+        self.1.forbid_retry();
         self.0.lock().attempt.writes = true;
     }
 
@@ -130,7 +130,7 @@ impl Guesses {
         let attempt = &mut self.0.lock().attempt;
         attempt.can_retry = false;
         if !attempt.needs_retry {
-            self.1.close();
+            self.1.forbid_retry();
         }
         !attempt.needs_retry
     }

@@ -5,25 +5,25 @@
 use std::io::{Result, Write};
 
 use klamm_sql::{
-    Form,
+    ResultFormat,
     terminal::{controls_escaped, escaped},
 };
 
 pub(super) struct Screen<W> {
     out: W,
-    form: Form,
+    form: ResultFormat,
     /// What may end within a character or an escape. A flush writes it.
     waiting: Vec<u8>,
 }
 
 impl<W: Write> Screen<W> {
-    pub(super) fn new(out: W, form: Form) -> Self {
+    pub(super) fn new(out: W, form: ResultFormat) -> Self {
         Self { out, form, waiting: Vec::new() }
     }
 
     fn show_waiting(&mut self) -> Result<()> {
         let bytes = std::mem::take(&mut self.waiting);
-        let escape = if matches!(self.form, Form::Csv | Form::SafeCsv) { escaped } else { controls_escaped };
+        let escape = if matches!(self.form, ResultFormat::Csv | ResultFormat::SafeCsv) { escaped } else { controls_escaped };
         self.out.write_all(escape(&String::from_utf8_lossy(&bytes)).as_bytes())
     }
 }
@@ -48,7 +48,7 @@ impl<W: Write> Write for Screen<W> {
 #[cfg(test)]
 #[test]
 fn bytes_may_come_one_by_one() {
-    let mut screen = Screen::new(Vec::new(), Form::Csv);
+    let mut screen = Screen::new(Vec::new(), ResultFormat::Csv);
     "ü\u{9b},\\u0041\n\u{202e}".bytes().for_each(|byte| screen.write_all(&[byte]).unwrap());
     screen.flush().unwrap();
     assert_eq!(String::from_utf8(screen.out).unwrap(), "ü\\u009b,\\u005cu0041\n\\u202e");

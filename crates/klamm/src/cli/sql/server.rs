@@ -7,7 +7,7 @@ use bytes::Bytes;
 use klamm::Env;
 use klamm_client::{Options, TokenSource};
 use klamm_http_client::{self as http, Body, Client, Proxies, Request, Response, header};
-use klamm_sql::{Form, Statement};
+use klamm_sql::{ResultFormat, Statement};
 use serde_json::{Value, json};
 use url::Url;
 
@@ -41,7 +41,7 @@ impl Server {
     pub(super) async fn run(
         &self,
         statement: &Statement,
-        form: Form,
+        form: ResultFormat,
         out: &mut impl Write,
     ) -> Result<Vec<String>, Stop> {
         let options = http::Options {
@@ -68,7 +68,7 @@ impl Server {
             .map_err(|error| Stop::failed(format!("the warnings from {} can't be read: {error}", self.url)))
     }
 
-    async fn request(&self, statement: &Statement, form: Form) -> Result<Request<Bytes>, Stop> {
+    async fn request(&self, statement: &Statement, form: ResultFormat) -> Result<Request<Bytes>, Stop> {
         let mut request = Request::post("/api/v1/sql")
             .header(header::TE, "trailers")
             .header(header::CONNECTION, "TE")

@@ -13,7 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use klamm_broker::Identity;
-use klamm_sql::{Caller, Database, Error, ErrorKind, Form, Statement};
+use klamm_sql::{Caller, Database, Error, ErrorKind, ResultFormat, Statement};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -63,7 +63,7 @@ pub(super) async fn run(
         watched.sql.ok_or_else(|| Problem::missing("this broker serves no SQL: sql.enable is false"))?;
     let form = asked
         .format
-        .map_or(Ok(Form::Json), |name| name.parse())
+        .map_or(Ok(ResultFormat::Json), |name| name.parse())
         .map_err(|why| Problem::bad(format!("format: {why}")))?;
     let statement = Statement::one(&asked.sql).map_err(Error::from)?;
     let mut session = sql

@@ -1,7 +1,7 @@
-//! CSV with the quoting of RFC 4180.
+//! Writes CSV with the quoting rules of RFC 4180.
 //!
-//! Contract: NULL is nothing, and the empty text is `""`, as in PostgreSQL. The exception is a row of a single NULL, which is `""` too:
-//! readers skip empty lines.
+//! Contract: NULL is an empty cell, and the empty string is `""`, as in PostgreSQL. The exception is a row with a single NULL, which is
+//! also `""` because readers skip empty lines.
 
 use datafusion::{
     arrow::{
@@ -14,19 +14,20 @@ use datafusion::{
 use super::text::columns;
 use crate::number::Number;
 
-/// What begins a formula, by OWASP's advice on CSV injection. Spreadsheets in East Asian locales take the full-width signs, too.
-const FORMULA_SIGNS: [char; 12] = ['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠'];
+/// The characters that start a spreadsheet formula, according to OWASP's advice on CSV injection. Spreadsheets in East Asian locales also
+/// accept the full-width forms.
+const FORMULA_PREFIXES: [char; 12] = ['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠'];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Csv {
+pub(super) enum Csv2 {
     Exact,
-    /// All but numbers are quoted, and have an apostrophe in front if they could be a formula.
+    /// Safe against formula injection: all cells except numbers are quoted, and get a leading apostrophe if they could be a formula.
     Safe,
 }
 
-impl Csv {
-    /// Without the byte order mark, Excel takes the file to be in the system's code page.
-    pub(super) fn head(self, names: &[String]) -> String {
+impl Csv2 {
+    /// Returns the header line. Safe CSV starts with a byte order mark, without which Excel assumes the system's code page.
+    pub(super) fn header(self, names: &[String]) -> String {
         let mark = if self == Self::Safe { "\u{feff}" } else { "" };
         mark.to_owned() + &self.line_of(names)
     }
@@ -47,11 +48,11 @@ impl Csv {
         Ok(out)
     }
 
-    /// Each cell comes with whether its column is numeric.
+    /// Appends one line. Each cell is paired with a flag that is true if its column is numeric.
     fn line<'a>(self, cells: impl Iterator<Item = (Option<&'a str>, bool)>, out: &mut String) {
         let start = out.len();
-        for (at, (text, is_numeric)) in cells.enumerate() {
-            out.extend((at > 0).then_some(','));
+        for (index, (text, is_numeric)) in cells.enumerate() {
+            out.extend((index > 0).then_some(','));
             if let Some(text) = text {
                 self.cell(text, is_numeric, out);
             }
@@ -64,8 +65,8 @@ impl Csv {
         if !is_guarded && !text.is_empty() && !text.contains([',', '"', '\n', '\r']) {
             return out.push_str(text);
         }
-        // An import may trim spaces.
-        let is_formula = || text.starts_with(FORMULA_SIGNS) || text.trim_start().starts_with(FORMULA_SIGNS);
+        // A spreadsheet may trim leading spaces on import, so also check the trimmed text.
+        let is_formula = || text.starts_with(FORMULA_PREFIXES) || text.trim_start().starts_with(FORMULA_PREFIXES);
         out.extend([if is_guarded && is_formula() { "\"'" } else { "\"" }, &text.replace('"', "\"\""), "\""]);
     }
 }

@@ -30,7 +30,7 @@ fn forms() {
     );
     check(&rows, "markdown", "| n |\n|---|\n| a\\|b |\n|  |\n");
     check(&rows, "box", "┌─────┐\n│ n   │\n├─────┤\n│ a|b │\n│     │\n└─────┘\n");
-    assert!("xml".parse::<Form>().is_err());
+    assert!("xml".parse::<ResultFormat>().is_err());
 }
 
 #[test]
