@@ -45,7 +45,7 @@ use self::{
     unseen::UnseenColumns,
 };
 pub(crate) use self::{
-    decode::{DecodedRecords, Decoder, place},
+    decode::{DecodedRecords, Decoder, record_location},
     format::{bytes_of, texts},
     insert::{FirstError, producer},
     layout::in_microseconds,
@@ -118,7 +118,7 @@ impl TopicTable {
         let (guesses, mut inference) = (&scope.progress.guesses, Inference::clone(inference));
         guesses.note_inferred(inference.has_times());
         // Give the learner the layout before its timestamps become text, so that the cached layout keeps them for other statements.
-        let learner = learner.beginning_with(layout.clone());
+        let learner = learner.with_initial_layout(layout.clone());
         if guesses.keeps_times_as_text() {
             inference.keep_times_as_text();
         }

@@ -1,7 +1,7 @@
-//! What a query's conditions say of the place of records: only these are read. Pure.
+//! Derives from a query's filters the partitions, offsets, timestamps and keys that a scan has to read. It performs no I/O.
 //!
-//! Contract: no record for which the conditions hold lies outside. Bounds of partitions and offsets are exact. Within those of times and keys
-//! may be other records, so DataFusion looks at each once more.
+//! Contract: every record that passes the filters lies within the bounds. Partition and offset bounds are exact. Timestamp and key bounds
+//! may also include other records, so DataFusion applies those filters again.
 
 use datafusion::{
     common::ScalarValue,
@@ -15,16 +15,16 @@ use klamm_sql_core::bytes::from_text;
 
 use super::hidden;
 
-/// Where to read.
+/// The part of a topic that a scan has to read. `None` in any field means unbounded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Bounds {
-    /// The least and the largest partition.
+    /// The lowest and highest partition, inclusive.
     pub(crate) partitions: (Option<i64>, Option<i64>),
-    /// The least and the largest offset.
+    /// The lowest and highest offset, inclusive.
     pub(crate) offsets: (Option<i64>, Option<i64>),
-    /// The earliest time, in milliseconds. Records are not in the order of their times, so a latest one ends nothing.
+    /// The earliest timestamp, in milliseconds. There is no upper bound, because records are not ordered by timestamp.
     pub(crate) since_ms: Option<i64>,
-    /// The keys, as texts: a condition for the broker.
+    /// The wanted keys in their text form, from which the broker's fetch filter is built.
     pub(crate) keys: Option<Vec<String>>,
 }
 
@@ -35,7 +35,8 @@ impl Bounds {
         bounds
     }
 
-    /// The filter with which the broker sends only the wanted keys. It compares text, so there is none for other keys, or for very many.
+    /// Returns a fetch filter that makes the broker send only the wanted keys. Filters compare text, so it returns `None` if a key is not
+    /// UTF-8, and also if there are too many keys.
     pub(crate) fn filter(&self) -> Option<Filter> {
         let literal =
             |key: &String| Some(format!("'{}'", str::from_utf8(&from_text(key)).ok()?.replace('\'', "''")));
@@ -43,7 +44,7 @@ impl Bounds {
         format!("key in ({})", keys.join(", ")).parse().ok()
     }
 
-    /// How far a condition narrows what is read.
+    /// Returns whether the bounds enforce a condition exactly, partially or not at all.
     pub(crate) fn support(condition: &Expr) -> TableProviderFilterPushDown {
         let is_comparison =
             matches!(condition, Expr::BinaryExpr(BinaryExpr { op, .. }) if *op != Operator::And);
@@ -85,18 +86,18 @@ impl Bounds {
         let at_most = |old: &mut Option<i64>, new| *old = Some(old.map_or(new, |old| old.min(new)));
         match (column, op) {
             (hidden::PARTITION | hidden::OFFSET, op) => {
-                let Some(value) = whole(value) else { return };
-                let (least, largest) =
+                let Some(value) = as_integer(value) else { return };
+                let (min, max) =
                     if column == hidden::OFFSET { &mut self.offsets } else { &mut self.partitions };
                 match op {
                     Operator::Eq => {
-                        at_least(least, value);
-                        at_most(largest, value);
+                        at_least(min, value);
+                        at_most(max, value);
                     }
-                    Operator::GtEq => at_least(least, value),
-                    Operator::Gt => at_least(least, value.saturating_add(1)),
-                    Operator::LtEq => at_most(largest, value),
-                    Operator::Lt => at_most(largest, value.saturating_sub(1)),
+                    Operator::GtEq => at_least(min, value),
+                    Operator::Gt => at_least(min, value.saturating_add(1)),
+                    Operator::LtEq => at_most(max, value),
+                    Operator::Lt => at_most(max, value.saturating_sub(1)),
                     _ => {}
                 }
             }
@@ -110,7 +111,7 @@ impl Bounds {
     }
 }
 
-/// The keys of `_key = …` and `_key IN (…)`, and of several such conditions with `OR`.
+/// Extracts the keys from `_key = …`, from `_key IN (…)`, and from an `OR` of such conditions.
 fn keys(condition: &Expr) -> Option<Vec<String>> {
     let is_key = |expr: &Expr| matches!(expr, Expr::Column(column) if column.name == hidden::KEY);
     let text = |expr: &Expr| Some(expr.as_literal()?.try_as_str()??.to_owned());
@@ -131,7 +132,7 @@ fn keys(condition: &Expr) -> Option<Vec<String>> {
     }
 }
 
-fn whole(value: &ScalarValue) -> Option<i64> {
+fn as_integer(value: &ScalarValue) -> Option<i64> {
     match value {
         ScalarValue::Int64(value) => *value,
         ScalarValue::Int32(value) => value.map(i64::from),
@@ -151,7 +152,7 @@ fn millis(value: &ScalarValue) -> Option<i64> {
 
 #[cfg(test)]
 #[test]
-fn conditions_narrow() {
+fn conditions_narrow_the_bounds() {
     use datafusion::prelude::{col, lit};
     let offset = || col(hidden::OFFSET);
     let bounds =

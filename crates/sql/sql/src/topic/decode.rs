@@ -1,7 +1,7 @@
-//! Makes columns of records.
+//! Decodes Kafka records into Arrow columns.
 //!
-//! Contract: one row for each record. What can't be read of a value is NULL. Then `_decode_error` has the reason, or the value is a misfit
-//! that proves the inferred columns wrong.
+//! Contract: each record yields one row. Any part of a value that can't be decoded is NULL. Then either `_decode_error` has the reason, or
+//! the value is reported as a misfit, which means that the inferred columns must be widened.
 
 use std::{iter::repeat_n, sync::Arc};
 
@@ -27,40 +27,42 @@ use super::{
 };
 use crate::entry::{Format, Layout};
 
-/// Makes the wanted columns.
+/// Decodes a topic's records into the projected columns.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     schema: SchemaRef,
     layout: Layout,
-    /// The fields that values have.
+    /// All columns that come from record values, whether projected or not.
     all: Fields,
-    /// Those that are decoded.
+    /// The subset of `all` that is decoded.
     wanted: Fields,
-    /// None if no value is read by a registry's schema.
+    /// Decodes values that refer to a schema in a registry. `None` if this decoder reads no such values.
     resolver: Option<Resolver>,
 }
 
-/// The rows of some records. Each list is in the order of the rows.
+/// The result of decoding a batch of records. Each list is sorted by row.
 pub(crate) struct DecodedRecords {
     pub(crate) rows: RecordBatch,
-    /// The rows that have a `_decode_error`, once each.
+    /// The row index and `_decode_error` of each row that has one, at most once per row.
     pub(crate) errors: Vec<(usize, String)>,
-    /// Values that need wider inferred columns. They are NULL, so the rows must not be used.
+    /// Values that don't fit their inferred columns. They were decoded as NULL, so `rows` must not be used if there are any.
     pub(crate) misfits: Vec<Fault>,
-    /// Fields that the columns lack, unless these are declared.
+    /// Fields of the records that have no column. Empty if the columns are declared.
     pub(crate) new_fields: Vec<Fault>,
 }
 
 impl Decoder {
     pub(super) fn new(schema: SchemaRef, layout: Layout, all: Fields) -> Self {
         let has = |name: &str| schema.column_with_name(name).is_some();
-        // A record's error must not depend on the other columns of the query.
+        // Decode every column if `_decode_error` is projected, so that a record's error does not depend on which other columns the query
+        // selects.
         let wanted =
             all.iter().filter(|field| has(field.name()) || has(hidden::DECODE_ERROR)).cloned().collect();
         Self { schema, layout, all, wanted, resolver: None }
     }
 
-    /// The same, and it reads framed values if its format has any. `takes_all_fields` if a field without a column is missing from the result.
+    /// Enables decoding with the registry's schemas, if the format allows values with a schema id. `takes_all_fields` is true if the
+    /// statement needs every field, so that a field without a column must be reported.
     pub(super) fn with_registry(
         self,
         registry: &RegistryClient,
@@ -85,12 +87,12 @@ impl Decoder {
         &self.layout
     }
 
-    /// Whether values can prove the wanted columns wrong.
-    pub(crate) fn is_guessing(&self) -> bool {
+    /// Returns true if any decoded column is inferred, so that a value may turn out not to fit it.
+    pub(crate) fn has_inferred_columns(&self) -> bool {
         self.layout.inference.is_some() && !self.wanted.is_empty()
     }
 
-    /// The warnings for wanted columns whose values have several types.
+    /// Returns a warning for each projected column whose values have mixed types.
     pub(crate) fn remarks(&self, topic: &str) -> Vec<String> {
         let Some(inference) = &self.layout.inference else { return Vec::new() };
         let names = self
@@ -105,7 +107,7 @@ impl Decoder {
             .collect()
     }
 
-    pub(crate) async fn decode(&self, of: &TopicPartition, records: &[Record]) -> Result<DecodedRecords> {
+    pub(crate) async fn decode(&self, partition: &TopicPartition, records: &[Record]) -> Result<DecodedRecords> {
         let resolved = match &self.resolver {
             Some(resolver) => resolver.resolve(records).boxed().await?,
             None => None,
@@ -126,18 +128,18 @@ impl Decoder {
         let (new_fields, misfits) = faults.into_iter().partition(|fault| fault.kind == FaultKind::NewField);
         let columns = self.schema.fields().iter().map(|field| match self.wanted.find(field.name()) {
             Some((index, _)) => Arc::clone(&columns[index]),
-            None => hidden_column(field.name(), of, records, &errors),
+            None => hidden_column(field.name(), partition, records, &errors),
         });
-        // Without columns, rows are still counted.
+        // Set the row count explicitly, because the projection may have no columns, as in `count(*)`.
         let options = RecordBatchOptions::new().with_row_count(Some(records.len()));
         let rows = RecordBatch::try_new_with_options(Arc::clone(&self.schema), columns.collect(), &options)?;
         Ok(DecodedRecords { rows, errors, misfits, new_fields })
     }
 }
 
-/// Where a record is, for a message.
-pub(crate) fn place(of: &TopicPartition, record: &Record) -> String {
-    format!("{of} offset {}", record.offset)
+/// Formats a record's topic, partition and offset for an error or warning.
+pub(crate) fn record_location(partition: &TopicPartition, record: &Record) -> String {
+    format!("{partition} offset {}", record.offset)
 }
 
 pub(super) fn hidden_fields() -> [Field; 8] {
@@ -148,13 +150,13 @@ pub(super) fn hidden_fields() -> [Field; 8] {
 
 fn hidden_column(
     name: &str,
-    of: &TopicPartition,
+    partition: &TopicPartition,
     records: &[Record],
     errors: &[(usize, String)],
 ) -> ArrayRef {
     match name {
-        hidden::TOPIC => Arc::new(StringArray::from_iter_values(repeat_n(&of.topic, records.len()))),
-        hidden::PARTITION => Arc::new(Int32Array::from_value(of.partition, records.len())),
+        hidden::TOPIC => Arc::new(StringArray::from_iter_values(repeat_n(&partition.topic, records.len()))),
+        hidden::PARTITION => Arc::new(Int32Array::from_value(partition.partition, records.len())),
         hidden::OFFSET => Arc::new(Int64Array::from_iter_values(records.iter().map(|record| record.offset))),
         hidden::TIMESTAMP => {
             let nanos = records.iter().map(|record| {
@@ -177,7 +179,7 @@ fn hidden_column(
         }
         hidden::DECODE_ERROR => {
             let mut first = vec![None; records.len()];
-            errors.iter().for_each(|(row, why)| first[*row] = Some(&**why));
+            errors.iter().for_each(|(row, reason)| first[*row] = Some(&**reason));
             Arc::new(StringArray::from(first))
         }
         _ => unreachable!("{name} is a column of the topic"),

@@ -1,4 +1,4 @@
-//! How the values of a topic are written.
+//! Encodes and decodes record values in each of the topic formats.
 
 pub(super) mod avro;
 pub(super) mod csv;
@@ -26,7 +26,7 @@ use klamm_sql_core::{
 use crate::entry::{Format, Layout};
 
 impl Layout {
-    /// As [`Format::encode`], and CSV has its dialect.
+    /// Encodes rows like [`Format::encode`], but writes CSV in this layout's dialect.
     pub(super) fn encode(&self, rows: &RecordBatch) -> Result<Vec<Record>> {
         match &self.format {
             Format::Csv => Ok(csv::encode(&self.dialect, rows)?.into_iter().map(Record::new).collect()),
@@ -34,7 +34,7 @@ impl Layout {
         }
     }
 
-    /// The `wanted` columns of `all`. Values that had a frame are resolved already.
+    /// Decodes the `wanted` subset of the columns `all`. Values with a registry's schema id must already have been resolved.
     pub(super) fn decode(&self, all: &Fields, wanted: &Fields, records: &[Record]) -> Result<Decoded> {
         let values = records.iter().map(|record| record.value.as_deref());
         let raw = |field: &Arc<Field>| {
@@ -59,7 +59,7 @@ impl Layout {
 }
 
 impl Format {
-    /// A record for each row, which has all columns of the layout.
+    /// Encodes each row as a record. `rows` must have all columns of the layout.
     pub(crate) fn encode(&self, rows: &RecordBatch) -> Result<Vec<Record>> {
         let values = match self {
             Self::Json => {
@@ -84,16 +84,16 @@ impl Format {
     }
 }
 
-/// Bytes that are no text are shown in hexadecimal.
+/// Converts keys or values to a string array. Bytes that are not text are shown in hexadecimal.
 pub(crate) fn texts<'a>(parts: impl Iterator<Item = Option<&'a [u8]>>) -> ArrayRef {
     Arc::new(parts.map(|bytes| bytes.map(to_text)).collect::<StringArray>())
 }
 
-/// The bytes of keys or values. It undoes [`texts`].
+/// Returns the bytes of a column of keys or values. It is the inverse of [`strings`].
 pub(crate) fn bytes_of(column: &ArrayRef) -> Result<Vec<Option<Bytes>>> {
     if column.data_type().is_string() {
-        let texts = cast(column, &DataType::Utf8)?;
-        return Ok(texts
+        let strings = cast(column, &DataType::Utf8)?;
+        return Ok(strings
             .as_string::<i32>()
             .iter()
             .map(|text| Some(from_text(text?).into_owned().into()))

@@ -1,4 +1,5 @@
-//! The columns that every topic has. DataFusion knows no hidden columns, so `SELECT *` and `INSERT` are rewritten to leave them out.
+//! The hidden columns of every topic, such as `_offset`. DataFusion has no hidden columns, so `SELECT *` and `INSERT` are rewritten to omit
+//! them.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 
@@ -29,8 +30,9 @@ pub(crate) const HEADERS: &str = "_headers";
 pub(crate) const DECODE_ERROR: &str = "_decode_error";
 pub(crate) const ALL: [&str; 8] = [TOPIC, PARTITION, OFFSET, TIMESTAMP, KEY, VALUE, HEADERS, DECODE_ERROR];
 
-/// Rewrites a statement. `shown` has the other columns of a topic, and None for any other table.
-pub(crate) fn hide(statement: &mut Statement, shown: impl Fn(&str) -> Option<Fields>) {
+/// Rewrites a statement to omit the hidden columns. `visible_columns` returns a topic's other columns, or `None` for a table that is not a
+/// topic.
+pub(crate) fn hide(statement: &mut Statement, visible_columns: impl Fn(&str) -> Option<Fields>) {
     if let Statement::CopyTo(copy) = statement
         && let CopyToSource::Relation(name) = &copy.source
         && let Ok(query) = Parser::new(&GenericDialect {})
@@ -39,22 +41,22 @@ pub(crate) fn hide(statement: &mut Statement, shown: impl Fn(&str) -> Option<Fie
     {
         copy.source = CopyToSource::Query(query);
     }
-    let _ = visit(statement, &mut Hiding { shown, defined: BTreeSet::new() });
+    let _ = visit(statement, &mut HiddenColumnRewriter { visible_columns, cte_names: BTreeSet::new() });
 }
 
-struct Hiding<F> {
-    shown: F,
-    /// What the statement itself gives names to.
-    defined: BTreeSet<String>,
+struct HiddenColumnRewriter<F> {
+    visible_columns: F,
+    /// The names of the statement's `WITH` queries, which shadow tables and topics.
+    cte_names: BTreeSet<String>,
 }
 
-impl<F: Fn(&str) -> Option<Fields>> VisitorMut for Hiding<F> {
+impl<F: Fn(&str) -> Option<Fields>> VisitorMut for HiddenColumnRewriter<F> {
     type Break = ();
 
     fn pre_visit_statement(&mut self, statement: &mut Ansi) -> ControlFlow<()> {
         if let Ansi::Insert(insert) = statement
             && let TableObject::TableName(name) = &insert.table
-            && let Some(fields) = self.shown(name).filter(|_| insert.columns.is_empty())
+            && let Some(fields) = self.visible_columns(name).filter(|_| insert.columns.is_empty())
         {
             insert.columns = fields.iter().map(|field| Ident::with_quote('"', field.name()).into()).collect();
         }
@@ -63,7 +65,7 @@ impl<F: Fn(&str) -> Option<Fields>> VisitorMut for Hiding<F> {
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         let defined = query.with.iter().flat_map(|with| &with.cte_tables);
-        self.defined.extend(defined.map(|table| spelled(&table.alias.name)));
+        self.cte_names.extend(defined.map(|table| spelled(&table.alias.name)));
         ControlFlow::Continue(())
     }
 
@@ -77,12 +79,12 @@ impl<F: Fn(&str) -> Option<Fields>> VisitorMut for Hiding<F> {
                 SelectItem::Wildcard(options)
                     if tables.len() == 1 || options == WildcardAdditionalOptions::default() =>
                 {
-                    items.extend(tables.iter().map(|table| table.clone().all(options.clone())));
+                    items.extend(tables.iter().map(|table| table.clone().wildcard(options.clone())));
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
                     let is_topic =
-                        tables.iter().any(|table| table.is_topic && written(&table.name) == written(&name));
-                    items.push(Table { name, is_topic, shared: vec![] }.all(options));
+                        tables.iter().any(|table| table.is_topic && last_name_part(&table.name) == last_name_part(&name));
+                    items.push(FromTable { name, is_topic, using_columns: vec![] }.wildcard(options));
                 }
                 other => items.push(other),
             }
@@ -92,25 +94,25 @@ impl<F: Fn(&str) -> Option<Fields>> VisitorMut for Hiding<F> {
     }
 }
 
-/// A table of a FROM.
+/// A table in a `FROM` clause.
 #[derive(Clone)]
-struct Table {
+struct FromTable {
     name: ObjectName,
     is_topic: bool,
-    /// The columns that it has in common with tables before it (`USING`).
-    shared: Vec<ObjectName>,
+    /// The `USING` columns that this table shares with earlier tables. `*` shows them only once.
+    using_columns: Vec<ObjectName>,
 }
 
-impl Table {
-    /// All columns that are shown.
-    fn all(self, mut options: WildcardAdditionalOptions) -> SelectItem {
+impl FromTable {
+    /// Builds this table's `name.*`, excluding its hidden columns and its `USING` columns.
+    fn wildcard(self, mut options: WildcardAdditionalOptions) -> SelectItem {
         let mut left_out = match options.opt_exclude.take() {
             Some(ExcludeSelectItem::Single(one)) => vec![one],
             Some(ExcludeSelectItem::Multiple(all)) => all,
             None => Vec::new(),
         };
         let hidden = ALL.iter().filter(|_| self.is_topic).map(|column| Ident::new(*column).into());
-        for column in hidden.chain(self.shared) {
+        for column in hidden.chain(self.using_columns) {
             if !left_out.contains(&column) {
                 left_out.push(column);
             }
@@ -120,13 +122,13 @@ impl Table {
     }
 }
 
-impl<F: Fn(&str) -> Option<Fields>> Hiding<F> {
-    fn shown(&self, name: &ObjectName) -> Option<Fields> {
-        (self.shown)(&written(name).filter(|name| !self.defined.contains(name))?)
+impl<F: Fn(&str) -> Option<Fields>> HiddenColumnRewriter<F> {
+    fn visible_columns(&self, name: &ObjectName) -> Option<Fields> {
+        (self.visible_columns)(&last_name_part(name).filter(|name| !self.cte_names.contains(name))?)
     }
 
-    /// The tables that a `*` stands for; None if they can't be named one by one.
-    fn tables(&self, from: &[TableWithJoins]) -> Option<Vec<Table>> {
+    /// Returns the tables that a `*` expands to, or `None` if they can't be named individually.
+    fn tables(&self, from: &[TableWithJoins]) -> Option<Vec<FromTable>> {
         let mut tables = Vec::new();
         for one in from {
             tables.push(self.table(&one.relation, vec![])?);
@@ -136,9 +138,9 @@ impl<F: Fn(&str) -> Option<Fields>> Hiding<F> {
                     RightOuter, Semi,
                 };
                 match join_operator {
-                    // Only the left side is seen.
+                    // A semi join or anti join outputs only the columns of its left side.
                     Semi(_) | LeftSemi(_) | Anti(_) | LeftAnti(_) => {}
-                    // A row may have only the right side's key, so that is shown, too.
+                    // Keep the right side's join columns, because a row may have no match on the left.
                     Right(_) | RightOuter(_) | FullOuter(_) => tables.push(self.table(relation, vec![])?),
                     Join(constraint)
                     | Inner(constraint)
@@ -158,25 +160,25 @@ impl<F: Fn(&str) -> Option<Fields>> Hiding<F> {
         Some(tables)
     }
 
-    fn table(&self, table: &TableFactor, shared: Vec<ObjectName>) -> Option<Table> {
+    fn table(&self, table: &TableFactor, using_columns: Vec<ObjectName>) -> Option<FromTable> {
         let (alias, is_topic, own) = match table {
             TableFactor::Table { name, alias, args: None, .. } => {
-                (alias, self.shown(name).is_some(), Some(name.clone()))
+                (alias, self.visible_columns(name).is_some(), Some(name.clone()))
             }
             TableFactor::Table { alias, .. } => {
                 let windowed = Window::of(table).ok()?.map(|window| window.table.into());
-                (alias, windowed.as_ref().is_some_and(|name| self.shown(name).is_some()), windowed)
+                (alias, windowed.as_ref().is_some_and(|name| self.visible_columns(name).is_some()), windowed)
             }
             TableFactor::Derived { alias, .. } => (alias, false, None),
             _ => return None,
         };
         let name = alias.as_ref().map(|alias| ObjectName::from(vec![alias.name.clone()])).or(own)?;
-        Some(Table { name, is_topic, shared })
+        Some(FromTable { name, is_topic, using_columns })
     }
 }
 
-/// A name without its schema.
-fn written(name: &ObjectName) -> Option<String> {
+/// Returns the last part of a qualified name, without its schema.
+fn last_name_part(name: &ObjectName) -> Option<String> {
     name.0.last()?.as_ident().map(spelled)
 }
 
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn stars_leave_out_what_every_topic_has() {
+    fn wildcards_exclude_hidden_columns() {
         check("SELECT * FROM topic", "SELECT topic.* ~ FROM topic");
         check("SELECT * FROM file", "SELECT * FROM file");
         check("SELECT a, t.* FROM topic AS t", "SELECT a, t.* ~ FROM topic AS t");

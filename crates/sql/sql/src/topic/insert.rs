@@ -1,8 +1,9 @@
-//! Writes rows to a topic: `INSERT INTO`.
+//! Implements `INSERT INTO` for topics.
 //!
-//! Contract: a row's fields become a value in the topic's format, or a tombstone if all are NULL. `_value` takes their place if it is given.
-//! `_key`, `_headers`, `_partition` and `_timestamp` are the record's. All rows are written once, or the statement fails; then some may be written.
-//! A topic with schemas in a registry gets only values that name a schema.
+//! Contract: a row's fields are encoded as a value in the topic's format, or as a tombstone if all are NULL. If `_value` is given, it is
+//! used instead. `_key`, `_headers`, `_partition` and `_timestamp` set those parts of the record. Either every row is written once, or the
+//! statement fails, in which case some rows may have been written. A topic with schemas in a registry accepts only values that have a
+//! schema id.
 
 use std::{fmt, sync::Arc};
 
@@ -37,7 +38,7 @@ use crate::{
 
 pub(super) struct TopicSink {
     pub(super) client: Client,
-    /// None unless the topic's values are framed.
+    /// The client for encoding values with a schema id. `None` if the topic does not use a schema registry.
     pub(super) registry: Option<RegistryClient>,
     pub(super) topic: String,
     pub(super) layout: Layout,
@@ -50,13 +51,13 @@ impl fmt::Debug for TopicSink {
     }
 }
 
-/// A producer, and the first error of its records.
+/// Starts a producer, and returns it with a handle that records its first delivery error.
 pub(crate) async fn producer(client: Client, options: ProducerOptions) -> Result<(Producer, FirstError)> {
     let failed = FirstError::default();
-    let note = Arc::clone(&failed.0);
+    let first_error = Arc::clone(&failed.0);
     let on_delivery = move |delivery: Delivery<'_>| {
         if let Err(error) = delivery.outcome {
-            note.lock().get_or_insert_with(|| error.clone());
+            first_error.lock().get_or_insert_with(|| error.clone());
         }
     };
     let options = ProducerOptions { create: false, ..options };
@@ -101,7 +102,7 @@ impl DataSink for TopicSink {
     }
 }
 
-/// JSON and CSV have no bytes. Their readers take this text for them.
+/// Converts binary columns to the text form that the JSON and CSV readers decode as bytes, since those formats have no binary type.
 fn with_bytes_as_text(rows: RecordBatch) -> Result<RecordBatch> {
     let columns = rows.schema_ref().fields().iter().zip(rows.columns()).map(|(field, column)| {
         let text = column.as_binary_opt::<i32>().map(|bytes| texts(bytes.iter()));
@@ -111,7 +112,8 @@ fn with_bytes_as_text(rows: RecordBatch) -> Result<RecordBatch> {
 }
 
 impl TopicSink {
-    /// `encoder` is made once a row needs it: whole values can be copied without a subject.
+    /// Encodes rows as records. `encoder` is created only when a row has fields to encode, so that copying `_value` works without a
+    /// registry subject.
     async fn records(&self, rows: &RecordBatch, encoder: &mut Option<Encoder>) -> Result<Vec<Record>> {
         let fields = rows.project(&(0..rows.num_columns() - hidden::ALL.len()).collect::<Vec<_>>())?;
         let has_fields: BooleanArray = (0..rows.num_rows())
@@ -122,20 +124,20 @@ impl TopicSink {
             let is_text =
                 matches!(self.layout.format, Format::Json | Format::Csv) && fields.num_columns() > 0;
             let fields = if is_text { with_bytes_as_text(fields)? } else { fields };
-            return with_hidden(rows, &has_fields, self.layout.encode(&fields)?);
+            return apply_hidden_columns(rows, &has_fields, self.layout.encode(&fields)?);
         };
         if encoder.is_none() && fields.num_rows() > 0 {
             *encoder = Some(Box::pin(Encoder::new(registry, &self.topic, &self.layout)).await?);
         }
         let encoded = encoder.as_mut().map(|encoder| encoder.encode(&fields)).transpose()?;
-        let mut records = with_hidden(rows, &has_fields, encoded.unwrap_or_default())?;
+        let mut records = apply_hidden_columns(rows, &has_fields, encoded.unwrap_or_default())?;
         for (row, record) in records.iter_mut().enumerate() {
             if rows[hidden::VALUE].is_null(row) {
-                // Copied from another record, it would overrule the id in the value.
+                // Remove any schema id header that was copied from another record, because it would override the id in the new value.
                 record.headers.retain(|(name, _)| name != Side::Value.header());
-            } else if let Some(Err(why)) = framed(record) {
+            } else if let Some(Err(error)) = framed(record) {
                 return exec_err!(
-                    "the records of {} have schemas, so a _value is refused: {why}; insert its fields",
+                    "the records of {} have schemas, so a _value is refused: {error}; insert its fields",
                     self.topic
                 );
             }
@@ -144,8 +146,9 @@ impl TopicSink {
     }
 }
 
-/// The records of all rows. `encoded` has one for each row that `has_fields`.
-fn with_hidden(rows: &RecordBatch, has_fields: &BooleanArray, encoded: Vec<Record>) -> Result<Vec<Record>> {
+/// Builds a record for each row from its hidden columns and its encoded fields. `encoded` has one record for each row for which
+/// `has_fields` is true.
+fn apply_hidden_columns(rows: &RecordBatch, has_fields: &BooleanArray, encoded: Vec<Record>) -> Result<Vec<Record>> {
     let mut encoded = encoded.into_iter();
     let (times, headers) =
         (rows[hidden::TIMESTAMP].as_primitive::<TimestampNanosecondType>(), rows[hidden::HEADERS].as_map());

@@ -1,4 +1,5 @@
-//! Which columns a topic has: declared, configured, those of its schemas in a registry, or inferred from a sample and from the misfits that scans have met.
+//! Determines a topic's columns. They are declared, set in the topic's configuration, derived from its schemas in a registry, or inferred
+//! from a sample and widened by later scans.
 
 use std::sync::Arc;
 
@@ -25,15 +26,16 @@ use crate::{
     size::check_types,
 };
 
-/// About so many of the newest records are looked at, and as many of the oldest.
+/// Inference samples about this many of the newest records, and the same number of the oldest.
 const SAMPLE_RECORDS: usize = 1000;
-/// Even an empty record takes room in each column.
+/// The maximum number of inferred columns. Every column takes memory for every record, even an empty one.
 pub(super) const COLUMNS_MAX: usize = 256;
 
 impl Layout {
     fn new(format: Format, fields: &Fields) -> Self {
         let shown = fields.iter().filter(|field| !hidden::ALL.contains(&&**field.name()));
-        // A nested name with odd signs may not be read back. JSON text takes any value.
+        // A type name may not parse back if a nested field name has special characters. Such a column becomes JSON text, which holds any
+        // value.
         let name = |data_type: &DataType| {
             Some(data_type.to_string())
                 .filter(|name| name.parse::<DataType>().is_ok_and(|read| read == *data_type))
@@ -50,7 +52,7 @@ impl Layout {
         }
     }
 
-    /// The same format with the columns of an inference.
+    /// Returns a layout with the same format, and with the columns that `inference` yields.
     pub(super) fn inferred_as(&self, inference: Inference) -> Self {
         let fields = match self.format {
             Format::Csv => csv::fields(&inference),
@@ -63,7 +65,7 @@ impl Layout {
         }
     }
 
-    /// Lets an inference observe values of this format.
+    /// Updates `inference` with values in this layout's format.
     pub(super) fn observe<'a>(&self, inference: &mut Inference, values: impl Iterator<Item = &'a [u8]>) {
         match self.format {
             Format::Csv => csv::observe(&self.dialect, inference, values),
@@ -71,14 +73,14 @@ impl Layout {
         }
     }
 
-    /// The same with inferred columns that hold these values, too. Declared columns stay.
+    /// Returns the layout with its inferred columns widened to also hold `values`. A layout with declared columns is returned unchanged.
     pub(crate) fn widened<'a>(&self, values: impl Iterator<Item = &'a [u8]>) -> Self {
         let Some(mut inference) = self.inference.as_deref().cloned() else { return self.clone() };
         self.observe(&mut inference, values);
         self.inferred_as(inference)
     }
 
-    /// What the topic's configuration says, or else its records.
+    /// Determines the layout from the topic's `klamm.sql.*` configuration, or else from a sample of its records.
     pub(super) async fn of_topic(scope: &Scope, topic: &str, known: Option<Self>) -> Result<Self> {
         let configs = match scope.shared.internal_client()?.configs(&ConfigOwner::Topic(topic.to_owned())).await {
             Err(error) if error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => Vec::new(),
@@ -89,7 +91,8 @@ impl Layout {
         Self::of_options(scope, topic, format, schema, &Fields::empty(), known).await
     }
 
-    /// `schema` is Avro's, or columns as in SQL.
+    /// Builds the layout for the options of a `CREATE TABLE`. `schema` is an Avro schema for the Avro formats, and otherwise a SQL column
+    /// list.
     pub(crate) async fn declared(
         scope: &Scope,
         topic: &str,
@@ -100,7 +103,8 @@ impl Layout {
         Self::of_options(scope, topic, format, schema, columns, None).await
     }
 
-    /// An inference goes on from the `known` layout.
+    /// Builds a layout from a format name and optional columns. If the columns have to be inferred, inference continues from the `known`
+    /// layout.
     async fn of_options(
         scope: &Scope,
         topic: &str,
@@ -159,7 +163,7 @@ impl Layout {
         };
         let mut layout = Self::new(format, &columns.iter().map(|field| in_microseconds(field)).collect());
         if layout.format == Format::Csv && scope.has_topic(topic).await? {
-            // Whoever only writes needs the delimiter, too.
+            // Sample with the internal client, because a caller that may only write also needs the detected delimiter.
             let sample =
                 match sample(&scope.shared.internal_client()?, topic, SAMPLE_RECORDS).await.map_err(Error::from) {
                     Err(error) if error.kind == ErrorKind::Denied => Vec::new(),
@@ -173,7 +177,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// The columns that the topic's schemas have now. None if it has no schemas.
+    /// Returns the layout that the topic's current schemas in the registry define, or `None` if the topic has no schemas.
     pub(super) async fn of_registry(scope: &Scope, topic: &str) -> Result<Option<Self>> {
         let sample = match scope.has_topic(topic).await? {
             true => sample(scope.client()?, topic, SAMPLE_RECORDS).await?,
@@ -213,14 +217,14 @@ impl Layout {
         }
     }
 
-    /// Records in Confluent's frame have the id of their schema. Unless it is declared, it is that of the oldest record.
+    /// Sets the schema id for the format `avro-confluent`. Unless the id was declared, it is taken from the oldest record.
     pub(super) async fn with_schema_id(mut self, scope: &Scope, topic: &str) -> Result<Self> {
         if matches!(self.format, Format::AvroConfluent(_)) && self.schema_id.is_none() {
             let client = scope.client()?;
             let mut oldest = None;
-            for (of, begin) in start_offsets(client, topic).await?.into_iter().take(SAMPLE_PARTITIONS_MAX) {
+            for (partition, start_offset) in start_offsets(client, topic).await?.into_iter().take(SAMPLE_PARTITIONS_MAX) {
                 let records =
-                    client.read(&of, begin, Isolation::ReadCommitted).await.map_err(broker_error)?.records;
+                    client.read(&partition, start_offset, Isolation::ReadCommitted).await.map_err(broker_error)?.records;
                 let first = records.iter().find_map(|record| {
                     Some((record.timestamp_ms, avro::schema_id(record.value.as_deref()?)?))
                 });
@@ -248,7 +252,8 @@ impl Layout {
     }
 }
 
-/// As in tables and in PostgreSQL. Nanoseconds would end in the year 2262.
+/// Converts nanosecond timestamps in a field to microseconds, the unit of stored tables and of PostgreSQL. Nanoseconds would overflow in
+/// the year 2262.
 pub(crate) fn in_microseconds(field: &Field) -> Arc<Field> {
     let data_type = match field.data_type() {
         DataType::Timestamp(TimeUnit::Nanosecond, zone) => {

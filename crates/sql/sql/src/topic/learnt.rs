@@ -1,6 +1,8 @@
-//! The layouts that scans have widened. A database remembers them, so a topic's misfits make one statement run again, and not each.
+//! A per-database cache of the layouts that scans have widened, so that a topic's misfits cause a retry of one statement and not of every
+//! statement.
 //!
-//! Invariant: a layout is forgotten when its topic is replaced or loses records, since the values that widened it may be gone.
+//! Invariant: a cached layout is invalidated when its topic is recreated or its earliest offsets advance, since the values that widened it
+//! may be gone.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,33 +16,33 @@ use parking_lot::Mutex;
 use super::sample::start_offsets;
 use crate::{entry::Layout, scope::Scope};
 
-const TABLES_MAX: usize = 256;
+const CACHED_TABLES_MAX: usize = 256;
 
-/// The most recently widened layouts, the oldest first.
+/// The cache of the most recently widened layouts, oldest first.
 #[derive(Default)]
-struct Learnt(Mutex<VecDeque<Table>>);
+struct LayoutCache(Mutex<VecDeque<CachedLayout>>);
 
-struct Table {
-    key: Key,
+struct CachedLayout {
+    key: CacheKey,
     layout: Layout,
-    /// By column: the last value that has widened it, with its place.
+    /// For each column, a description of the last value that widened it, including that record's partition and offset.
     contradictions: BTreeMap<String, String>,
 }
 
 #[derive(Clone, PartialEq)]
-struct Key {
+struct CacheKey {
     table: String,
     topic_id: Option<[u8; 16]>,
-    begins: BTreeMap<TopicPartition, i64>,
+    start_offsets: BTreeMap<TopicPartition, i64>,
 }
 
-/// The place of one table in [`Learnt`].
+/// A handle that reads and widens one table's layout in the [`LayoutCache`] cache.
 #[derive(Clone)]
 pub(crate) struct Learner {
-    all: Arc<Learnt>,
-    key: Key,
-    /// What learning begins with while nothing is remembered.
-    first: Option<Layout>,
+    cache: Arc<LayoutCache>,
+    key: CacheKey,
+    /// The layout from which widening starts if the cache has no entry for the table.
+    initial_layout: Option<Layout>,
 }
 
 impl Learner {
@@ -49,47 +51,47 @@ impl Learner {
         let begins = start_offsets(client, topic).await?;
         let topic_id = client.known().topics.get(topic).map(|known| known.id.0);
         Ok(Self {
-            all: scope.shared.caches.get(),
-            key: Key { table: table.to_owned(), topic_id, begins },
-            first: None,
+            cache: scope.shared.caches.get(),
+            key: CacheKey { table: table.to_owned(), topic_id, begins },
+            initial_layout: None,
         })
     }
 
     pub(super) fn known(&self) -> Option<Layout> {
-        self.all.0.lock().iter().find(|table| table.key == self.key).map(|table| table.layout.clone())
+        self.cache.0.lock().iter().find(|table| table.key == self.key).map(|table| table.layout.clone())
     }
 
-    /// What has last proved the column wrong.
+    /// Returns a description of the last value that did not fit the column.
     pub(super) fn contradiction(&self, column: &str) -> Option<String> {
-        self.all.0.lock().iter().find(|table| table.key == self.key)?.contradictions.get(column).cloned()
+        self.cache.0.lock().iter().find(|table| table.key == self.key)?.contradictions.get(column).cloned()
     }
 
-    pub(super) fn beginning_with(self, layout: Layout) -> Self {
-        Self { first: Some(layout), ..self }
+    pub(super) fn with_initial_layout(self, layout: Layout) -> Self {
+        Self { initial_layout: Some(layout), ..self }
     }
 
-    /// Remembers values that don't fit, and by column how they contradict it.
+    /// Widens the cached layout to hold `values`, and stores each column's description of the mismatch.
     pub(super) fn learn<'a>(
         &self,
         values: impl Iterator<Item = &'a [u8]>,
         contradictions: BTreeMap<String, String>,
     ) {
-        let Some(first) = &self.first else { return };
-        let mut all = self.all.0.lock();
+        let Some(first) = &self.initial_layout else { return };
+        let mut entries = self.cache.0.lock();
         let known =
-            all.iter().position(|table| table.key.table == self.key.table).and_then(|at| all.remove(at));
+            entries.iter().position(|table| table.key.table == self.key.table).and_then(|at| entries.remove(at));
         let mut table = known
             .filter(|table| table.key == self.key && table.layout.format == first.format)
-            .unwrap_or_else(|| Table {
+            .unwrap_or_else(|| CachedLayout {
                 key: self.key.clone(),
                 layout: first.clone(),
                 contradictions: BTreeMap::new(),
             });
         table.layout = table.layout.widened(values);
         table.contradictions.extend(contradictions);
-        if all.len() == TABLES_MAX {
-            all.pop_front();
+        if entries.len() == CACHED_TABLES_MAX {
+            entries.pop_front();
         }
-        all.push_back(table);
+        entries.push_back(table);
     }
 }

@@ -1,7 +1,7 @@
-//! What a scan does about records that its columns don't hold.
+//! Handles the values and fields that a topic scan's columns can't hold.
 //!
-//! Contract: a value that does not fit an inferred column widens it, and the attempt ends. So does a new field, if the statement takes all
-//! fields and can still run again. Whatever else is lost is counted in a warning.
+//! Contract: a value that does not fit an inferred column widens the column and fails the attempt. So does a new field, if the statement
+//! needs all fields and can still be retried. Any other lost data is counted in a warning.
 
 use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 
@@ -13,19 +13,19 @@ use klamm_sql_core::{Fault, quoted};
 use super::{
     DecodedRecords, hidden,
     layout::COLUMNS_MAX,
-    place,
+    record_location,
     scan::{Reader, Scan},
 };
 use crate::{ErrorKind, entry::Format};
 
 impl Scan {
-    /// The rows of some records.
+    /// Decodes fetched records into rows. Misfits and new fields widen the cached columns, and decoding errors are counted in a warning.
     pub(super) async fn rows(&self, fetched: &Fetched) -> Result<RecordBatch> {
         let decoded = self.decoder.decode(&fetched.of, &fetched.records).await?;
         let (progress, topic) = (&self.progress, &fetched.of.topic);
-        let place = |row: usize| place(&fetched.of, &fetched.records[row]);
-        if let Some(message) = self.learn(fetched, &decoded) {
-            let pass = (!self.is_pass_requested.swap(true, Relaxed)).then(|| self.pass());
+        let record_location = |row: usize| record_location(&fetched.of, &fetched.records[row]);
+        if let Some(message) = self.widen_columns(fetched, &decoded) {
+            let pass = (!self.is_pass_requested.swap(true, Relaxed)).then(|| self.inference_pass());
             match (progress.guesses.writes(), decoded.misfits.is_empty()) {
                 (true, false) => return Err(ErrorKind::Invalid.because(message)),
                 (false, false) => return Err(progress.guesses.retry_error(message, pass)),
@@ -34,45 +34,45 @@ impl Scan {
             }
         }
         if let Some(first) = decoded.new_fields.first().filter(|_| progress.guesses.takes_all_fields()) {
-            let whole = if self.decoder.layout().has_reader_schemas() {
+            let raw_value_expr = if self.decoder.layout().has_reader_schemas() {
                 "decode_value(_topic, _value)"
             } else {
                 "_value"
             };
-            let what = format!("records of {topic} with fields that the result lacks (`{whole}` has them)");
+            let what = format!("records of {topic} with fields that the result lacks (`{raw_value_expr}` has them)");
             progress.warnings.count(&what, decoded.new_fields.len(), || {
-                format!("{} at {}", first.column, place(first.row))
+                format!("{} at {}", first.column, record_location(first.row))
             });
         }
-        if let Some((row, why)) = decoded.errors.first() {
+        if let Some((row, reason)) = decoded.errors.first() {
             let what = format!("records of {topic} that were not fully decoded (see `_decode_error`)");
-            progress.warnings.count(&what, decoded.errors.len(), || format!("{}: {why}", place(*row)));
+            progress.warnings.count(&what, decoded.errors.len(), || format!("{}: {reason}", record_location(*row)));
         }
         Ok(decoded.rows)
     }
 
-    /// Reads all of its records, and fails if they widen the columns. Then the statement runs again.
+    /// Reads all records of the scan, and fails if any of them widens the columns. The statement is then retried.
     pub(super) async fn verify(&self) -> Result<()> {
-        match self.learn_all().await? {
+        match self.widen_from_all_records().await? {
             Some(message) => Err(self.progress.guesses.retry_error(message, None)),
             None => Ok(()),
         }
     }
 
-    fn pass(&self) -> BoxFuture<'static, Result<()>> {
+    fn inference_pass(&self) -> BoxFuture<'static, Result<()>> {
         let scan = self.clone();
-        async move { scan.learn_all().await.map(drop) }.boxed()
+        async move { scan.widen_from_all_records().await.map(drop) }.boxed()
     }
 
-    async fn learn_all(&self) -> Result<Option<String>> {
+    async fn widen_from_all_records(&self) -> Result<Option<String>> {
         let (mut readers, mut first) = (JoinSet::new(), None);
-        for share in (0..self.reader_ranges.len()).filter(|_| self.learner.is_some() && self.decoder.is_guessing()) {
+        for share in (0..self.reader_ranges.len()).filter(|_| self.learner.is_some() && self.decoder.has_inferred_columns()) {
             let (scan, mut reader) = (self.clone(), Reader::new(self, share));
             readers.spawn(async move {
                 let mut first = None;
                 while let Some(fetched) = reader.read().await? {
                     let decoded = scan.decoder.decode(&fetched.of, &fetched.records).await?;
-                    first = first.or(scan.learn(&fetched, &decoded));
+                    first = first.or(scan.widen_columns(&fetched, &decoded));
                 }
                 Result::<_>::Ok(first)
             });
@@ -83,11 +83,12 @@ impl Scan {
         Ok(first)
     }
 
-    /// Widens the columns for later lookups. Returns what was wrong with them, and the remedy for a statement that can't run again.
-    fn learn(&self, fetched: &Fetched, decoded: &DecodedRecords) -> Option<String> {
+    /// Widens the cached columns to fit these records, for later attempts and statements. Returns `None` if no widening is needed, or else
+    /// an error message with the mismatch and the remedy for a statement that can't be retried.
+    fn widen_columns(&self, fetched: &Fetched, decoded: &DecodedRecords) -> Option<String> {
         let layout = self.decoder.layout();
-        let takes_more = self.progress.guesses.takes_all_fields() && layout.columns.len() < COLUMNS_MAX;
-        let can_be_added = |fault: &&Fault| takes_more && !hidden::ALL.contains(&&*fault.column);
+        let accepts_new_fields = self.progress.guesses.takes_all_fields() && layout.columns.len() < COLUMNS_MAX;
+        let can_be_added = |fault: &&Fault| accepts_new_fields && !hidden::ALL.contains(&&*fault.column);
         let faults = || decoded.misfits.iter().chain(decoded.new_fields.iter().filter(can_be_added));
         let first = faults().next()?;
         let mut rows: Vec<_> = faults().map(|fault| fault.row).collect();
@@ -97,13 +98,13 @@ impl Scan {
             let column = misfit.column.split('.').next().unwrap_or_default().to_owned();
             contradictions
                 .entry(column)
-                .or_insert_with(|| misfit.contradiction(&place(&fetched.of, &fetched.records[misfit.row])));
+                .or_insert_with(|| misfit.contradiction(&record_location(&fetched.of, &fetched.records[misfit.row])));
         }
         let values = rows.into_iter().filter_map(|row| fetched.records[row].value.as_deref());
         self.learner.as_ref()?.learn(values, contradictions);
         Some(format!(
             "{}; declare the columns: CREATE TABLE {} (…) WITH (format = '{}'). A broker or a shell has widened them by now, so there you can also run the statement again",
-            first.contradiction(&place(&fetched.of, &fetched.records[first.row])),
+            first.contradiction(&record_location(&fetched.of, &fetched.records[first.row])),
             quoted(&fetched.of.topic),
             if layout.format == Format::Csv { "csv" } else { "json" },
         ))

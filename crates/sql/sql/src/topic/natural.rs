@@ -1,7 +1,7 @@
-//! Keeps the hidden columns of topics out of `NATURAL JOIN`. Pure.
+//! Rewrites `NATURAL JOIN` so that it does not join on the hidden columns of topics. It performs no I/O.
 //!
-//! Contract: between named tables it becomes `USING` with the visible columns that both sides have. Beside a subquery, whose columns are not
-//! known yet, each topic is replaced by its visible columns.
+//! Contract: a natural join of named tables becomes `USING` with the visible columns that both sides have. In a join with a subquery, whose
+//! columns are not known yet, each topic is instead replaced by a subquery of its visible columns.
 
 use std::{collections::BTreeSet, ops::ControlFlow};
 
@@ -21,25 +21,25 @@ use klamm_sql_core::{join_constraint, spelled, visit, windows::Window};
 use super::hidden;
 
 /// The visible columns of a table, and whether it is a topic.
-pub(crate) type Visible = (Vec<String>, bool);
+pub(crate) type VisibleColumns = (Vec<String>, bool);
 
-/// Rewrites a statement. `table` finds a table by its name.
-pub(crate) fn rewrite(statement: &mut Statement, table: impl Fn(&str) -> Option<Visible>) {
-    let _ = visit(statement, &mut Rewriting { table, defined: BTreeSet::new() });
+/// Rewrites the natural joins of a statement. `table` looks up a table's visible columns by its name.
+pub(crate) fn rewrite(statement: &mut Statement, table: impl Fn(&str) -> Option<VisibleColumns>) {
+    let _ = visit(statement, &mut NaturalJoinRewriter { table, cte_names: BTreeSet::new() });
 }
 
-struct Rewriting<F> {
+struct NaturalJoinRewriter<F> {
     table: F,
-    /// What the statement itself gives names to.
-    defined: BTreeSet<String>,
+    /// The names of the statement's `WITH` queries, which shadow tables and topics.
+    cte_names: BTreeSet<String>,
 }
 
-impl<F: Fn(&str) -> Option<Visible>> VisitorMut for Rewriting<F> {
+impl<F: Fn(&str) -> Option<VisibleColumns>> VisitorMut for NaturalJoinRewriter<F> {
     type Break = ();
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<()> {
         let defined = query.with.iter().flat_map(|with| &with.cte_tables);
-        self.defined.extend(defined.map(|table| spelled(&table.alias.name)));
+        self.cte_names.extend(defined.map(|table| spelled(&table.alias.name)));
         ControlFlow::Continue(())
     }
 
@@ -60,12 +60,12 @@ impl<F: Fn(&str) -> Option<Visible>> VisitorMut for Rewriting<F> {
     }
 }
 
-impl<F: Fn(&str) -> Option<Visible>> Rewriting<F> {
-    fn named(&self, name: &Ident) -> Option<Visible> {
-        (self.table)(&Some(spelled(name)).filter(|name| !self.defined.contains(name))?)
+impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
+    fn named(&self, name: &Ident) -> Option<VisibleColumns> {
+        (self.table)(&Some(spelled(name)).filter(|name| !self.cte_names.contains(name))?)
     }
 
-    fn visible(&self, table: &TableFactor) -> Option<Visible> {
+    fn visible(&self, table: &TableFactor) -> Option<VisibleColumns> {
         match table {
             TableFactor::Table { name, alias, args: None, .. }
                 if alias.iter().all(|alias| alias.columns.is_empty()) =>
@@ -94,9 +94,9 @@ impl<F: Fn(&str) -> Option<Visible>> Rewriting<F> {
                 }
                 _ => true,
             };
-            // Enclosed, a topic's hidden columns can't be named.
+            // Wrap the topics in subqueries only if necessary, because the statement can then no longer refer to their hidden columns.
             if has_star || tables.filter(may_have_hidden).count() > 1 {
-                self.enclose_topics(joined);
+                self.wrap_topics_in_subqueries(joined);
             }
             return;
         };
@@ -122,13 +122,13 @@ impl<F: Fn(&str) -> Option<Visible>> Rewriting<F> {
         }
     }
 
-    fn enclose_topics(&self, joined: &mut TableWithJoins) {
+    fn wrap_topics_in_subqueries(&self, joined: &mut TableWithJoins) {
         for table in std::iter::once(&mut joined.relation)
             .chain(joined.joins.iter_mut().map(|join| &mut join.relation))
         {
             let (own, alias) = match &mut *table {
                 TableFactor::NestedJoin { table_with_joins, .. } => {
-                    self.enclose_topics(table_with_joins);
+                    self.wrap_topics_in_subqueries(table_with_joins);
                     continue;
                 }
                 TableFactor::Table { name, alias, args: None, .. } => {

@@ -1,9 +1,9 @@
-//! Topics whose records name their schemas in a schema registry.
+//! Reads and writes topics whose records refer to schemas in a schema registry.
 //!
-//! Contract: each record is read by its writer's schema. A registry that fails ends the statement, and makes no value NULL.
+//! Contract: each record is decoded with its writer's schema. A registry failure fails the statement, and never turns a value into NULL.
 //!
-//! Code map: `discover` finds a topic's reader schemas, and `columns` makes columns of them. `read` turns records into what the topic's format
-//! decodes, with the help of `convert`. `write` encodes rows.
+//! Code map: `discover` finds a topic's reader schemas, and `columns` derives columns from them. `read` converts records to the form that
+//! the topic's format decodes, with the help of `convert`. `write` encodes rows, and `framing` parses the schema id of a value.
 
 mod columns;
 mod convert;

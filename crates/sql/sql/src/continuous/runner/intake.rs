@@ -24,7 +24,7 @@ use crate::{
         pipeline::Pipeline,
         widening,
     },
-    topic::{DecodedRecords, place},
+    topic::{DecodedRecords, record_location},
 };
 
 /// The decoded rows of one partition's records, for each pipeline input that reads their topic, with the input's index.
@@ -66,7 +66,7 @@ impl Runner {
                 let message = format!(
                     "{}; the view can't widen it, since {reason}. Drop the view and create it again, which infers the types anew, \
                      or first declare them: CREATE TABLE {} (…) WITH (format = …)",
-                    fault.contradiction(&place(topic_partition, record)),
+                    fault.contradiction(&record_location(topic_partition, record)),
                     quoted(&topic_partition.topic),
                 );
                 let (partition, position) = (self.view.partition_number(topic_partition), &mut self.checkpoint.position);
@@ -183,7 +183,7 @@ impl Runner {
             let record = &records[row];
             position.late += usize::from(reason.is_some());
             if let Some(error) = &error {
-                position.record_undecoded(1, format!("{}: {error}", place(topic_partition, record)));
+                position.record_undecoded(1, format!("{}: {error}", record_location(topic_partition, record)));
             }
             if view.dead_letter_topic.is_some() {
                 output.dead_letters.push(dead_letter(topic_partition, record, reason.unwrap_or("undecoded"), error));

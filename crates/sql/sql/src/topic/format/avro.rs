@@ -1,4 +1,4 @@
-//! Values in Avro's binary encoding, all of one schema, by `arrow-avro`. A field that is an enum is text.
+//! Encodes and decodes values of a single Avro schema with `arrow-avro`. An enum field becomes a text column.
 
 use std::sync::Arc;
 
@@ -22,8 +22,8 @@ use datafusion::{
 };
 use klamm_sql_core::json::Decoded;
 
-/// Confluent's frame for the schema with the id 0. The library reads no record without a frame.
-const FRAME: [u8; 5] = [0; 5];
+/// Confluent's wire format prefix for schema id 0. It is fed to the decoder before each value, because `arrow-avro` requires a prefix.
+const CONFLUENT_PREFIX: [u8; 5] = [0; 5];
 
 pub(in crate::topic) fn fields(schema: &str) -> Result<Fields> {
     let schema = decoder(schema, 1)?.schema();
@@ -40,7 +40,7 @@ pub(in crate::topic) fn fields(schema: &str) -> Result<Fields> {
         .collect())
 }
 
-/// The id in Confluent's frame.
+/// Returns the schema id from a value's Confluent wire format prefix.
 pub(in crate::topic) fn schema_id(value: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(*value.strip_prefix(&[0])?.first_chunk()?))
 }
@@ -48,35 +48,35 @@ pub(in crate::topic) fn schema_id(value: &[u8]) -> Option<u32> {
 pub(super) fn decode(schema: &str, wanted: &Fields, values: &[Option<&[u8]>]) -> Result<Decoded> {
     let present: Vec<_> =
         values.iter().enumerate().filter_map(|(row, value)| Some((row, (*value)?))).collect();
-    let (mut batches, mut errors, mut places, mut count) =
+    let (mut batches, mut errors, mut decoded_indexes, mut count) =
         (Vec::new(), Vec::new(), vec![None; values.len()], 0..);
-    // A bad value spoils its decoder. So a part that fails is halved, until the value is alone.
+    // An invalid value leaves the decoder unusable, so bisect a failed group of values until the invalid one is isolated.
     let mut parts = vec![&present[..]];
     while let Some(part) = parts.pop() {
         match (read(decoder(schema, part.len())?, part), part) {
             (Ok(batch), _) => {
                 batches.extend(batch);
-                part.iter().for_each(|(row, _)| places[*row] = count.next());
+                part.iter().for_each(|(row, _)| decoded_indexes[*row] = count.next());
             }
             (Err(error), []) => return Err(error.into()),
             (Err(error), [(row, _)]) => errors.push((*row, error.to_string())),
             (Err(_), _) => parts.extend(part.chunks(part.len().div_ceil(2))),
         }
     }
-    let (rows, places) =
-        (concat_batches(&decoder(schema, 1)?.schema(), &batches)?, UInt32Array::from(places));
+    let (rows, decoded_indexes) =
+        (concat_batches(&decoder(schema, 1)?.schema(), &batches)?, UInt32Array::from(decoded_indexes));
     let columns =
-        wanted.iter().map(|field| cast(&take(&rows[field.name()], &places, None)?, field.data_type()));
+        wanted.iter().map(|field| cast(&take(&rows[field.name()], &decoded_indexes, None)?, field.data_type()));
     Ok(Decoded { columns: columns.collect::<Result<_, _>>()?, errors, faults: Vec::new() })
 }
 
 fn read(mut decoder: Decoder, values: &[(usize, &[u8])]) -> Result<Option<RecordBatch>, ArrowError> {
-    let wrong = |why: &str| Err(ArrowError::AvroError(why.to_owned()));
+    let invalid = |reason: &str| Err(ArrowError::AvroError(reason.to_owned()));
     for (_, body) in values {
-        let room = decoder.capacity();
-        decoder.decode(&FRAME)?;
-        if decoder.decode(body)? != body.len() || decoder.capacity() + 1 != room {
-            return wrong("the value is not one record of the schema");
+        let capacity_before = decoder.capacity();
+        decoder.decode(&CONFLUENT_PREFIX)?;
+        if decoder.decode(body)? != body.len() || decoder.capacity() + 1 != capacity_before {
+            return invalid("the value is not one record of the schema");
         }
     }
     Ok(decoder.flush()?)
@@ -90,7 +90,7 @@ pub(super) fn encode(schema: &str, rows: &RecordBatch) -> Result<Vec<Bytes>, Arr
         .fields()
         .iter()
         .zip(rows.columns())
-        .map(|(field, column)| numbered(field, column))
+        .map(|(field, column)| encode_enum(field, column))
         .collect::<Result<_, _>>()?;
     encoder.encode(&RecordBatch::try_new(Arc::new(schema), columns)?)?;
     Ok(encoder.flush().iter().collect())
@@ -100,8 +100,8 @@ fn symbols(field: &Field) -> Option<Vec<String>> {
     serde_json::from_str(field.metadata().get(AVRO_ENUM_SYMBOLS_METADATA_KEY)?).ok()
 }
 
-/// The texts of an enum as the numbers of its symbols. Any other column stays.
-fn numbered(field: &Field, column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+/// Converts the strings of an enum column to a dictionary of the enum's symbols. Returns any other column unchanged.
+fn encode_enum(field: &Field, column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
     let Some(symbols) = symbols(field) else { return Ok(Arc::clone(column)) };
     let number = |text: &str| {
         let number = symbols.iter().position(|symbol| symbol == text).map(|number| number as i32);

@@ -1,4 +1,4 @@
-//! Values that are one line of CSV each, in the dialect that a sample shows. An empty field is NULL.
+//! Encodes and decodes values that are one line of CSV each, in a dialect that is detected from a sample. An empty field is NULL.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -19,21 +19,22 @@ use klamm_sql_core::{
     text_files::LineDialect,
 };
 
-/// Begins an inference, or goes on with one. It gets as many columns as most lines have. False if no value is a line.
+/// Updates `inference` from sample values. The number of columns is the most common field count, and the inference restarts if that
+/// changes. Returns false if no value is a CSV line.
 pub(in crate::topic) fn infer(dialect: &LineDialect, inference: &mut Inference, values: &[&[u8]]) -> bool {
     let count = |value: &&[u8]| Some(dialect.cells(&dialect.text(value)?)?.len());
     let mut counts: Vec<_> = values.iter().filter_map(count).collect();
     counts.sort_unstable();
-    let Some(usual) = counts.chunk_by(|a, b| a == b).max_by_key(|same| same.len()) else { return false };
-    if inference.field_count() != usual[0] {
+    let Some(most_common) = counts.chunk_by(|a, b| a == b).max_by_key(|same| same.len()) else { return false };
+    if inference.field_count() != most_common[0] {
         *inference = Inference::default();
-        (0..usual[0]).for_each(|index| _ = inference.field_mut(&name(index)));
+        (0..most_common[0]).for_each(|index| _ = inference.field_mut(&name(index)));
     }
     observe(dialect, inference, values.iter().copied());
     true
 }
 
-/// Headers, and lines with another number of fields, don't count.
+/// Updates the column types from `values`, skipping headers and lines with a different number of fields.
 pub(in crate::topic) fn observe<'a>(
     dialect: &LineDialect,
     inference: &mut Inference,
@@ -70,11 +71,11 @@ fn cells<'a>(
     dialect: &LineDialect,
     text: Option<&'a str>,
     count: usize,
-    earlier: &[usize],
+    earlier_widths: &[usize],
 ) -> Result<Vec<Cow<'a, str>>, LineError> {
     match text
         .and_then(|text| dialect.cells(text))
-        .filter(|cells| cells.len() == count || earlier.contains(&cells.len()))
+        .filter(|cells| cells.len() == count || earlier_widths.contains(&cells.len()))
     {
         Some(cells) if dialect.is_header(&cells) => Err(LineError::Header),
         cells => cells.ok_or(LineError::Malformed { field_count: count }),
@@ -96,8 +97,8 @@ pub(super) fn decode<'a>(
     let mut decoded = Decoded::default();
     for (row, value) in values.enumerate() {
         let text = value.and_then(|value| dialect.text(value));
-        let cells = cells(dialect, text.as_deref(), all.len(), earlier_widths).unwrap_or_else(|why| {
-            decoded.errors.extend(value.map(|_| (row, why.to_string())));
+        let cells = cells(dialect, text.as_deref(), all.len(), earlier_widths).unwrap_or_else(|error| {
+            decoded.errors.extend(value.map(|_| (row, error.to_string())));
             Vec::new()
         });
         for (index, is_number, column) in &mut columns {
@@ -116,9 +117,9 @@ pub(super) fn decode<'a>(
     Ok(decoded)
 }
 
-/// With the dialect's delimiter and decimal sign, in UTF-8.
+/// Encodes each row as a UTF-8 line, with the dialect's delimiter and decimal separator.
 pub(super) fn encode(dialect: &LineDialect, rows: &RecordBatch) -> Result<Vec<Bytes>> {
-    let spelled = |column: &ArrayRef| -> Result<ArrayRef> {
+    let localize = |column: &ArrayRef| -> Result<ArrayRef> {
         if !dialect.has_decimal_commas() || !column.data_type().is_numeric() {
             return Ok(Arc::clone(column));
         }
@@ -132,7 +133,7 @@ pub(super) fn encode(dialect: &LineDialect, rows: &RecordBatch) -> Result<Vec<By
         ))
     };
     let columns =
-        rows.columns().iter().map(|column| Ok(("", spelled(column)?))).collect::<Result<Vec<_>>>()?;
+        rows.columns().iter().map(|column| Ok(("", localize(column)?))).collect::<Result<Vec<_>>>()?;
     let mut writer =
         WriterBuilder::new().with_header(false).with_delimiter(dialect.delimiter()).build(Vec::new());
     writer.write(&RecordBatch::try_from_iter(columns)?)?;

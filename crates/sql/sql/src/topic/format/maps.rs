@@ -1,4 +1,5 @@
-//! Columns with maps, which the JSON reader lacks. It reads a map as the list of its entries. Pure.
+//! Decodes map columns, which the JSON reader does not support: it reads each map as a list of entries, which is then converted. It
+//! performs no I/O.
 
 use std::sync::Arc;
 
@@ -11,41 +12,41 @@ use datafusion::{
 };
 use klamm_sql_core::json::{Decoded, Reader};
 
-/// As [`Reader::decode`] with declared columns.
+/// Decodes declared columns like [`Reader::decode`], and also supports map types.
 pub(super) fn decode<'a>(
     all: &Fields,
     wanted: &Fields,
     values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
 ) -> Result<Decoded> {
     let mut decoded =
-        Reader { all, wanted: &wanted.iter().map(with_lists).collect(), inference: None }.decode(values)?;
+        Reader { all, wanted: &wanted.iter().map(maps_to_lists).collect(), inference: None }.decode(values)?;
     for (column, field) in decoded.columns.iter_mut().zip(wanted) {
-        *column = with_maps(column, field.data_type())?;
+        *column = lists_to_maps(column, field.data_type())?;
     }
     Ok(decoded)
 }
 
-fn with_lists(field: &FieldRef) -> FieldRef {
+fn maps_to_lists(field: &FieldRef) -> FieldRef {
     let data_type = match field.data_type() {
-        DataType::List(item) | DataType::Map(item, _) => DataType::List(with_lists(item)),
-        DataType::Struct(fields) => DataType::Struct(fields.iter().map(with_lists).collect()),
+        DataType::List(item) | DataType::Map(item, _) => DataType::List(maps_to_lists(item)),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(maps_to_lists).collect()),
         _ => return Arc::clone(field),
     };
     Arc::new(Field::clone(field).with_data_type(data_type))
 }
 
-fn with_maps(column: &ArrayRef, data_type: &DataType) -> Result<ArrayRef> {
+fn lists_to_maps(column: &ArrayRef, data_type: &DataType) -> Result<ArrayRef> {
     let nulls = column.nulls().cloned();
     Ok(match data_type {
         _ if column.data_type() == data_type => Arc::clone(column),
         DataType::List(item) => {
             let list = column.as_list::<i32>();
-            let items = with_maps(list.values(), item.data_type())?;
+            let items = lists_to_maps(list.values(), item.data_type())?;
             Arc::new(ListArray::try_new(Arc::clone(item), list.offsets().clone(), items, nulls)?)
         }
         DataType::Map(entry, is_sorted) => {
             let list = column.as_list::<i32>();
-            let entries = with_maps(list.values(), entry.data_type())?.as_struct().clone();
+            let entries = lists_to_maps(list.values(), entry.data_type())?.as_struct().clone();
             Arc::new(MapArray::try_new(
                 Arc::clone(entry),
                 list.offsets().clone(),
@@ -56,7 +57,7 @@ fn with_maps(column: &ArrayRef, data_type: &DataType) -> Result<ArrayRef> {
         }
         DataType::Struct(fields) => {
             let columns = column.as_struct().columns().iter().zip(fields);
-            let columns = columns.map(|(column, field)| with_maps(column, field.data_type()));
+            let columns = columns.map(|(column, field)| lists_to_maps(column, field.data_type()));
             Arc::new(StructArray::try_new(fields.clone(), columns.collect::<Result<_>>()?, nulls)?)
         }
         _ => Arc::clone(column),

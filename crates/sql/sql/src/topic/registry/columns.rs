@@ -1,20 +1,21 @@
-//! The columns of schemas, and what two versions of a schema disagree on. Pure.
+//! Derives SQL columns from registry schemas, and finds the differences between two versions of a schema. It performs no I/O.
 //!
-//! Contract: a column holds each value of its field. What has no type in SQL is JSON text.
+//! Contract: a column can hold every value of its field. A field that has no corresponding SQL type becomes JSON text.
 
 use std::{collections::HashMap, sync::Arc};
 
 use datafusion::arrow::datatypes::{DataType, Field, Fields, TimeUnit};
 use klamm_schema::Shape;
 
-/// The only column of a schema without fields.
+/// The name of the only column of a schema that has no fields, such as a primitive type.
 pub(super) const VALUE: &str = "value";
-/// What is nested deeper stays JSON text.
+/// The maximum nesting depth of a column's type. Deeper values remain JSON text.
 const DEPTH_MAX: usize = 12;
-/// Even an empty record takes room in each nested field. Records beyond so many stay JSON text.
+/// The maximum total number of nested fields, each of which takes memory even for an empty record. Nested records beyond this limit remain
+/// JSON text.
 const NESTED_FIELDS_MAX: usize = 4096;
 
-/// None if its records are not objects with known fields.
+/// Returns the fields of a record type, or `None` if the shape is not a record with at least one field.
 pub(super) fn fields_of(shape: &Shape) -> Option<&[klamm_schema::Field]> {
     match shape {
         Shape::Record(fields) if !fields.is_empty() => Some(fields),
@@ -22,39 +23,40 @@ pub(super) fn fields_of(shape: &Shape) -> Option<&[klamm_schema::Field]> {
     }
 }
 
-/// The field that a column stands for. A declared one may differ in case.
+/// Returns the schema field for a column. It falls back to a case-insensitive match, since a declared column may differ in case.
 pub(super) fn field_named<'a>(shape: &'a Shape, column: &str) -> Option<&'a klamm_schema::Field> {
     let fields = fields_of(shape)?;
     let exact = fields.iter().find(|field| field.name == column);
     exact.or_else(|| fields.iter().find(|field| field.name.eq_ignore_ascii_case(column)))
 }
 
-/// The fields of all these types. A name with several types is text.
+/// Returns the union of the fields of all `shapes`, as columns. If a name has several types, integers merge to `Int64` and other types to
+/// text.
 pub(super) fn of_shapes(shapes: &[Shape]) -> Fields {
-    let (mut columns, mut places, mut room) = (Vec::<Field>::new(), HashMap::new(), NESTED_FIELDS_MAX);
+    let (mut columns, mut indexes, mut field_budget) = (Vec::<Field>::new(), HashMap::new(), NESTED_FIELDS_MAX);
     for shape in shapes {
         let fields = match fields_of(shape) {
             Some(fields) => fields.iter().map(|field| (&*field.name, &field.shape)).collect(),
             None => vec![(VALUE, shape)],
         };
         for (name, shape) in fields {
-            let own = data_type(shape, 0, &mut room);
-            let Some(&place) = places.get(name) else {
-                places.insert(name, columns.len());
-                columns.push(Field::new(name, own, true));
+            let field_type = data_type(shape, 0, &mut field_budget);
+            let Some(&index) = indexes.get(name) else {
+                indexes.insert(name, columns.len());
+                columns.push(Field::new(name, field_type, true));
                 continue;
             };
-            let known = &mut columns[place];
-            if *known.data_type() != own {
-                let are_whole = known.data_type().is_signed_integer() && own.is_signed_integer();
-                known.set_data_type(if are_whole { DataType::Int64 } else { DataType::Utf8 });
+            let known = &mut columns[index];
+            if *known.data_type() != field_type {
+                let are_integers = known.data_type().is_signed_integer() && field_type.is_signed_integer();
+                known.set_data_type(if are_integers { DataType::Int64 } else { DataType::Utf8 });
             }
         }
     }
     columns.into()
 }
 
-fn data_type(shape: &Shape, depth: usize, room: &mut usize) -> DataType {
+fn data_type(shape: &Shape, depth: usize, field_budget: &mut usize) -> DataType {
     let unit = |unit: &klamm_schema::TimeUnit| match unit {
         klamm_schema::TimeUnit::Millis => TimeUnit::Millisecond,
         klamm_schema::TimeUnit::Micros => TimeUnit::Microsecond,
@@ -77,35 +79,35 @@ fn data_type(shape: &Shape, depth: usize, room: &mut usize) -> DataType {
         Shape::Time(_) => DataType::Time64(TimeUnit::Microsecond),
         Shape::Timestamp(precision) => DataType::Timestamp(unit(precision), Some("+00:00".into())),
         Shape::LocalTimestamp(precision) => DataType::Timestamp(unit(precision), None),
-        Shape::List(item) if depth < DEPTH_MAX => DataType::new_list(data_type(item, depth + 1, room), true),
+        Shape::List(item) if depth < DEPTH_MAX => DataType::new_list(data_type(item, depth + 1, field_budget), true),
         Shape::Map(value) if depth < DEPTH_MAX => {
             let entry = [
                 Field::new("keys", DataType::Utf8, false),
-                Field::new("values", data_type(value, depth + 1, room), true),
+                Field::new("values", data_type(value, depth + 1, field_budget), true),
             ];
             DataType::Map(Arc::new(Field::new_struct("entries", entry.to_vec(), false)), false)
         }
-        Shape::Record(fields) if depth < DEPTH_MAX && (1..=*room).contains(&fields.len()) => {
-            *room -= fields.len();
+        Shape::Record(fields) if depth < DEPTH_MAX && (1..=*field_budget).contains(&fields.len()) => {
+            *field_budget -= fields.len();
             let fields = fields
                 .iter()
-                .map(|field| Field::new(&field.name, data_type(&field.shape, depth + 1, room), true));
+                .map(|field| Field::new(&field.name, data_type(&field.shape, depth + 1, field_budget), true));
             DataType::Struct(fields.collect())
         }
         _ => DataType::Utf8,
     }
 }
 
-/// What is doubtful if the `wanted` columns of the reader are filled from the writer's fields of the same names.
-pub(super) fn doubt(reader: &Shape, writer: &Shape, wanted: &Fields) -> Option<String> {
-    let (path, what) = match fields_of(reader) {
+/// Describes the first `wanted` field of the reader's schema that is missing from the writer's schema or has an incompatible type there.
+pub(super) fn describe_mismatch(reader: &Shape, writer: &Shape, wanted: &Fields) -> Option<String> {
+    let (path, problem) = match fields_of(reader) {
         Some(fields) => {
             let mut read = fields.iter().filter(|field| wanted.find(&field.name).is_some());
             read.find_map(|field| field_difference(field, writer))
         }
-        None => difference(reader, writer).map(|(path, what)| (format!("{VALUE}{path}"), what)),
+        None => difference(reader, writer).map(|(path, problem)| (format!("{VALUE}{path}"), problem)),
     }?;
-    Some(format!("field {path:.200} {what}"))
+    Some(format!("field {path:.200} {problem}"))
 }
 
 fn field_difference(field: &klamm_schema::Field, writer: &Shape) -> Option<(String, &'static str)> {
@@ -113,10 +115,11 @@ fn field_difference(field: &klamm_schema::Field, writer: &Shape) -> Option<(Stri
         Some(written) => difference(&field.shape, &written.shape),
         None => Some((String::new(), "is missing")),
     }
-    .map(|(path, what)| (format!("{}{path}", field.name), what))
+    .map(|(path, problem)| (format!("{}{path}", field.name), problem))
 }
 
-/// Numbers and times of other sizes are no difference: their columns check each value.
+/// Returns the path and a description of the first incompatibility. Numbers and timestamps that differ only in size are compatible, because
+/// their columns check each value.
 fn difference(reader: &Shape, writer: &Shape) -> Option<(String, &'static str)> {
     use Shape::{
         Decimal, Float32, Float64, Int32, Int64, Json, List, Map, Null, Record, Timestamp, UInt32, UInt64,
@@ -132,8 +135,8 @@ fn difference(reader: &Shape, writer: &Shape) -> Option<(String, &'static str)> 
         | (Timestamp(_), Timestamp(_)) => None,
         (List(reader), List(writer)) | (Map(reader), Map(writer)) => difference(reader, writer),
         (Record(fields), Record(_)) => {
-            let (path, what) = fields.iter().find_map(|field| field_difference(field, writer))?;
-            Some((format!(".{path}"), what))
+            let (path, problem) = fields.iter().find_map(|field| field_difference(field, writer))?;
+            Some((format!(".{path}"), problem))
         }
         _ => (reader != writer).then(|| (String::new(), "has another type")),
     }

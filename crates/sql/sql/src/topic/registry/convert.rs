@@ -1,6 +1,7 @@
-//! Prepares a decoded record for the JSON reader, and looks for fields that its columns lack. Pure.
+//! Converts the JSON of a decoded record to the form that the JSON reader expects, and finds fields that have no column. It performs no
+//! I/O.
 //!
-//! Contract: bytes go from Base64 to the text that stands for them, and a map becomes a list of its entries. A whole number that a
+//! Contract: bytes are converted from Base64 to Klamm's text form for bytes, and a map becomes a list of its entries. An integer that a
 //! double would round becomes a misfit. No other value changes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,20 +14,20 @@ use serde_json::{Value, value::RawValue};
 
 use super::columns::field_named;
 
-/// Neither a number nor a list takes it.
+/// A JSON value that fits neither a numeric nor a list column. It replaces a value that the reader must report as a misfit.
 const MISFIT: &str = "false";
 
-/// The members of an object. None for any other JSON.
+/// Parses the members of a JSON object. Returns `None` for any other JSON.
 pub(super) fn members(json: &str) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_str(json).ok()
 }
 
-/// The items of an array. None for any other JSON.
+/// Parses the items of a JSON array. Returns `None` for any other JSON.
 pub(super) fn items(json: &str) -> Option<Vec<&RawValue>> {
     serde_json::from_str(json).ok()
 }
 
-/// The type of a map's values.
+/// Returns the type of a map's values, given the field of its entries.
 pub(super) fn value_type(entries: &FieldRef) -> &DataType {
     match entries.data_type() {
         DataType::Struct(entry) if entry.len() == 2 => entry[1].data_type(),
@@ -34,30 +35,31 @@ pub(super) fn value_type(entries: &FieldRef) -> &DataType {
     }
 }
 
-/// Whether values of this type need [`object`].
-pub(super) fn is_needed(data_type: &DataType) -> bool {
+/// Returns true if values of this type must be converted by [`object`], because they contain bytes or maps.
+pub(super) fn needs_conversion(data_type: &DataType) -> bool {
     match data_type {
         DataType::Binary | DataType::Map(..) => true,
-        DataType::List(item) => is_needed(item.data_type()),
-        DataType::Struct(fields) => fields.iter().any(|field| is_needed(field.data_type())),
+        DataType::List(item) => needs_conversion(item.data_type()),
+        DataType::Struct(fields) => fields.iter().any(|field| needs_conversion(field.data_type())),
         _ => false,
     }
 }
 
-/// Whether the JSON may have a number that needs [`object`]: the largest float, or a whole number beyond a double's digits.
+/// Returns true if the JSON may have a number that [`object`] must convert: `f32::MAX`, or an integer with more digits than a double holds.
 pub(super) fn has_extreme_number(json: &str, is_json_schema: bool) -> bool {
     let is_long = |token: &[u8]| token.len() > 15 && token.iter().all(u8::is_ascii_digit);
     json.contains("4028235")
         || is_json_schema && json.as_bytes().split(|byte| b":,[]}-".contains(byte)).any(is_long)
 }
 
-/// An object of this shape with the members that `fields` take. None if the JSON is no object.
+/// Converts a JSON object of the given shape, keeping only the members that have a column in `fields`. Returns `None` if the JSON is not an
+/// object.
 pub(super) fn object(json: &str, shape: &Shape, fields: &Fields) -> Option<String> {
     let members = members(json)?;
     let taken = fields.iter().filter_map(|field| {
         let alike = || members.iter().find(|(name, _)| name.eq_ignore_ascii_case(field.name()));
         let (name, member) = members.get_key_value(field.name()).or_else(alike)?;
-        let member = match is_needed(field.data_type()) || has_extreme_number(member.get(), true) {
+        let member = match needs_conversion(field.data_type()) || has_extreme_number(member.get(), true) {
             true => {
                 let shape = field_named(shape, name).map_or(&Shape::Json, |field| &field.shape);
                 value(member.get(), shape, field.data_type())
@@ -80,7 +82,7 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
             .ok()
             .and_then(|text| STANDARD.decode(text).ok())
             .map(|bytes| Value::from(to_text(&bytes)).to_string()),
-        // Its shortest digits are a little more than the largest float.
+        // The shortest decimal form of `f32::MAX` is slightly larger than `f32::MAX` itself, so write the exact value.
         DataType::Float32 if *shape == Shape::Float32 => json
             .parse::<f32>()
             .ok()
@@ -93,7 +95,7 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
         DataType::Struct(fields) => object(json, shape, fields),
         DataType::List(item) => items(json)
             .map(|items| list(items.iter().map(|one| value(one.get(), inner, item.data_type())).collect())),
-        // It would pass for the entries.
+        // Reject an array here, because the reader would mistake it for the map's list of entries.
         DataType::Map(..) if json.starts_with('[') => Some(MISFIT.to_owned()),
         DataType::Map(entries, _) => members(json).map(|members| {
             let entry = |(key, member): (String, &RawValue)| {
@@ -107,32 +109,33 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
     converted.unwrap_or_else(|| json.to_owned())
 }
 
-/// The first member with a value that `fields` have no place for, nested or not. `aliases` are earlier names of fields.
-pub(super) fn lacking(json: &str, fields: &Fields, aliases: &BTreeSet<String>) -> Option<String> {
+/// Returns the path of the first non-null member, at any depth, that is not in `fields`. Names in `aliases`, the earlier names of fields,
+/// are ignored.
+pub(super) fn first_unknown_field(json: &str, fields: &Fields, aliases: &BTreeSet<String>) -> Option<String> {
     members(json)?.into_iter().filter(|(_, member)| member.get() != "null").find_map(|(name, member)| {
         match fields.find(&name) {
             Some((_, field)) => {
-                lacking_within(member.get(), field.data_type(), aliases).map(|path| format!("{name}.{path}"))
+                first_unknown_nested_field(member.get(), field.data_type(), aliases).map(|path| format!("{name}.{path}"))
             }
             None => (!aliases.contains(&name)).then_some(name),
         }
     })
 }
 
-fn lacking_within(json: &str, data_type: &DataType, aliases: &BTreeSet<String>) -> Option<String> {
+fn first_unknown_nested_field(json: &str, data_type: &DataType, aliases: &BTreeSet<String>) -> Option<String> {
     match data_type {
-        DataType::Struct(fields) => lacking(json, fields, aliases),
+        DataType::Struct(fields) => first_unknown_field(json, fields, aliases),
         DataType::List(item) if item.data_type().is_nested() => {
-            items(json)?.iter().find_map(|one| lacking_within(one.get(), item.data_type(), aliases))
+            items(json)?.iter().find_map(|one| first_unknown_nested_field(one.get(), item.data_type(), aliases))
         }
         DataType::Map(entries, _) if value_type(entries).is_nested() => {
-            members(json)?.values().find_map(|one| lacking_within(one.get(), value_type(entries), aliases))
+            members(json)?.values().find_map(|one| first_unknown_nested_field(one.get(), value_type(entries), aliases))
         }
         _ => None,
     }
 }
 
-/// All aliases in the text of an Avro schema.
+/// Collects all aliases from the JSON text of an Avro schema.
 pub(super) fn aliases(schema: &str) -> BTreeSet<String> {
     let schema: Value = serde_json::from_str(schema).unwrap_or_default();
     let (mut aliases, mut unvisited) = (BTreeSet::new(), vec![&schema]);

@@ -1,7 +1,8 @@
-//! Finds the schemas that give a topic its columns.
+//! Finds the registry schemas from which a topic's columns are derived.
 //!
-//! Contract: a topic has schemas if most of its sample is framed, or if it is empty and has a subject. Otherwise no registry is asked. The
-//! subject's latest version comes first. Each other type of records in the sample follows, with its newest schema.
+//! Contract: a topic has schemas if most of its sampled records have a schema id, or if it is empty and has a subject. Otherwise the
+//! registry is not contacted. The first reader schema is the subject's latest version. It is followed by the newest schema of each other
+//! record type in the sample.
 
 use std::{
     cmp::Reverse,
@@ -27,26 +28,27 @@ use crate::{
     topic::sample::sample,
 };
 
-/// Binary values may look framed, each with another id. After so many unknown ids, the others count as unknown, too.
+/// The number of unknown schema ids after which no further ids are looked up. Arbitrary binary values may appear to have a schema id, each
+/// a different one.
 const UNKNOWN_IDS_MAX: usize = 8;
-/// So many records tell whether a topic takes plain JSON.
-const GLANCE_RECORDS: usize = 4;
-/// The indexes of a Protobuf file's first message.
+/// The number of records that are sampled to decide whether a topic accepts plain JSON.
+const PROBE_RECORDS: usize = 4;
+/// The encoded message indexes that select the first message of a Protobuf schema.
 const FIRST_MESSAGE: [u8; 1] = [0];
 
-struct Found {
+struct DiscoveredSchema {
     id: SchemaId,
     schema: Arc<Schema>,
     name: Option<String>,
 }
 
-impl Found {
+impl DiscoveredSchema {
     fn record_type(&self) -> RecordType<'_> {
         RecordType { schema: &self.schema, name: self.name.as_deref() }
     }
 }
 
-/// The reader schemas and their columns. None if the topic has no schemas, or none that the client may see.
+/// Returns a topic's reader schemas and their columns, or `None` if it has no schemas that the client may see.
 pub(in crate::topic) async fn discover(
     registry: &RegistryClient,
     topic: &str,
@@ -75,31 +77,31 @@ pub(in crate::topic) async fn discover(
             if messages.is_empty() {
                 messages.push(schema.record_name(&FIRST_MESSAGE));
             }
-            readers.extend(messages.into_iter().map(|name| Found { id, schema: Arc::clone(&schema), name }));
+            readers.extend(messages.into_iter().map(|name| DiscoveredSchema { id, schema: Arc::clone(&schema), name }));
         }
         None if decodable * 2 <= sample.len() => return Ok(None),
         None => {}
     }
-    let mut distinct: Vec<Found> = Vec::new();
+    let mut distinct: Vec<DiscoveredSchema> = Vec::new();
     for next in readers.into_iter().chain(writers) {
-        if !distinct.iter().any(|reader| reader.record_type().reads(next.record_type())) {
+        if !distinct.iter().any(|reader| reader.record_type().can_read(next.record_type())) {
             distinct.push(next);
         }
     }
     let shapes = distinct.iter().map(|reader| reader.schema.shape(reader.record_type().message()));
     let shapes = shapes.collect::<Result<Vec<_>, _>>().map_err(|error| ErrorKind::Invalid.because(error))?;
     let readers =
-        distinct.into_iter().map(|Found { id, name, .. }| ReaderSchema { id: id.to_string(), name });
+        distinct.into_iter().map(|DiscoveredSchema { id, name, .. }| ReaderSchema { id: id.to_string(), name });
     Ok(Some((readers.collect(), columns::of_shapes(&shapes))))
 }
 
-/// The types of the records that their schemas decode, the newest first, and how many such records there are.
+/// Returns the distinct writer schemas of the sampled records that can be decoded, newest first, and the number of those records.
 async fn writers(
     registry: &RegistryClient,
     subject: &str,
     sample: &[Record],
     warnings: &Warnings,
-) -> Result<(Vec<Found>, usize)> {
+) -> Result<(Vec<DiscoveredSchema>, usize)> {
     let mut newest_first: Vec<_> = sample.iter().collect();
     newest_first.sort_by_key(|record| Reverse((record.timestamp_ms, record.offset)));
     let (mut schemas, mut unknown_ids) = (HashMap::new(), HashSet::new());
@@ -121,15 +123,15 @@ async fn writers(
         let Some(schema) = schemas.get(&id) else { continue };
         let body = framed.body();
         let key = (id, schema.record_name(&body));
-        // The id may be one of another registry.
+        // Check that the schema decodes the record, because the id may come from a different registry.
         if seen.contains(&key) || schema.decode(&body, None).is_ok() {
             decodable += 1;
             if seen.insert(key.clone()) {
-                writers.push(Found { id, schema: Arc::clone(schema), name: key.1 });
+                writers.push(DiscoveredSchema { id, schema: Arc::clone(schema), name: key.1 });
             }
         }
     }
-    // A producer of an old version may have written last. GUIDs have no order.
+    // Sort by schema id, because a producer with an old schema may have written the newest record. GUIDs have no order, and come first.
     writers.sort_by_key(|writer| match writer.id {
         SchemaId::Id(id) => Reverse(id),
         SchemaId::Guid(_) => Reverse(i32::MAX),
@@ -137,10 +139,11 @@ async fn writers(
     Ok((writers, decodable))
 }
 
-/// Whether plain JSON must stay out of a topic. It looks with the program's rights, since whoever writes need not be allowed to read.
+/// Returns true if the topic has schemas, so that plain JSON must not be written to it. It uses the host program's permissions, since a
+/// caller that writes may not be allowed to read.
 pub(crate) async fn has_schemas(shared: &Shared, topic: &str) -> Result<bool> {
     let client = shared.internal_client()?;
-    let sample = match sample(&client, topic, GLANCE_RECORDS).await.map_err(Error::from) {
+    let sample = match sample(&client, topic, PROBE_RECORDS).await.map_err(Error::from) {
         Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::NotFound) => Vec::new(),
         sample => sample.map_err(|error| error.kind.because(error))?,
     };

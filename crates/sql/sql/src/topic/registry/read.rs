@@ -117,7 +117,7 @@ impl Resolver {
         }
         let readers = self.readers.get_or_try_init(|| self.find_readers()).await?;
         let writers = self.writers(records).await?;
-        let needs_conversion = self.projected_columns.iter().any(|field| convert::is_needed(field.data_type()));
+        let needs_conversion = self.projected_columns.iter().any(|field| convert::needs_conversion(field.data_type()));
         let (mut resolved, mut bytes) = (ResolvedBatch::default(), 0);
         for (row, record) in records.iter().enumerate() {
             let outcome = match (framed(record), &self.format) {
@@ -209,11 +209,11 @@ impl Resolver {
         let mut plan = ReadPlan { writer_shape, reader: None, is_identical: false, fallback_error: None, aliases };
         let mut types =
             readers.iter().map(|(schema, name)| (schema, RecordType { schema, name: name.as_deref() }));
-        if let Some((schema, reader)) = types.find(|(_, reader)| reader.reads(writer_type)) {
+        if let Some((schema, reader)) = types.find(|(_, reader)| reader.can_read(writer_type)) {
             let shape = shape(reader)?;
             plan.is_identical =
                 std::ptr::eq(&**schema, writer) || schema.canonical() == writer.canonical();
-            plan.fallback_error = columns::doubt(&shape, &plan.writer_shape, &self.projected_columns)
+            plan.fallback_error = columns::describe_mismatch(&shape, &plan.writer_shape, &self.projected_columns)
                 .map(|difference| format!("{difference} in the schema {id}"));
             plan.aliases = convert::aliases(schema.text());
             plan.reader = Some((Arc::clone(schema), shape));
@@ -252,7 +252,7 @@ impl Resolver {
         // If the writer schema is the reader schema, only JSON Schema allows a record to have fields without a column.
         let may_have_unmapped =
             self.reports_unmapped_fields && (!plan.is_identical || writer.kind() == SchemaType::Json);
-        let find_unmapped = |json: &str| convert::lacking(json, &self.all_columns, &plan.aliases);
+        let find_unmapped = |json: &str| convert::first_unknown_field(json, &self.all_columns, &plan.aliases);
         let unmapped_field = match (may_have_unmapped, is_as_written) {
             (false, _) => None,
             (true, true) => find_unmapped(&json),
