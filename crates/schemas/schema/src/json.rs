@@ -51,7 +51,7 @@ impl JsonSchema {
         let root = documents.root();
         Ok(Self {
             validator: Validator::compile(root, &registry, patterns)?,
-            model: keywords::model(&subschemas, patterns),
+            model: keywords::build_model(&subschemas, patterns),
             title: root.value["title"].as_str().map(str::to_owned),
             text: root.tree.to_string(),
         })
@@ -95,7 +95,7 @@ impl JsonSchema {
     }
 
     pub(crate) fn shape(&self) -> Shape {
-        shape::of(&self.model)
+        shape::from_model(&self.model)
     }
 
     pub(crate) fn record_name(&self) -> Option<String> {

@@ -1,6 +1,7 @@
-//! Builds the model from the keywords of each draft. Term `n` is subschema `n`; the terms of its parts follow those of all subschemas.
+//! Builds the `Model` from the keywords of any draft. Term `n` represents subschema `n`. Additional terms, for the parts of a subschema,
+//! come after the terms of all subschemas.
 //!
-//! As in Confluent's registry, a subschema without `type` has the types that its keywords speak of.
+//! As in Confluent's registry, a subschema without `type` is given the types that its keywords apply to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +15,8 @@ use super::{
 };
 use crate::{Shape, TimeUnit};
 
-/// The keywords of each type, separated by spaces.
-const KEYWORDS: [(&str, &str); 4] = [
+/// For each JSON type, the space-separated keywords that apply to it.
+const KEYWORDS_BY_TYPE: [(&str, &str); 4] = [
     (
         "object",
         "properties required additionalProperties unevaluatedProperties patternProperties propertyNames minProperties \
@@ -26,12 +27,12 @@ const KEYWORDS: [(&str, &str); 4] = [
     ("number", "minimum maximum exclusiveMinimum exclusiveMaximum multipleOf"),
 ];
 
-pub(super) fn model(subschemas: &Subschemas, patterns: patterns::Budget) -> Model {
+pub(super) fn build_model(subschemas: &Subschemas, patterns: patterns::Budget) -> Model {
     let mut terms: Vec<_> =
         (0..subschemas.all.len()).map(|origin| Term { origin, kind: Kind::Any }).collect();
     let mut origins = Vec::new();
     for (origin, schema) in subschemas.all.iter().enumerate() {
-        let kind = Builder { subschemas, schema, origin, terms: &mut terms }.kind();
+        let kind = TermBuilder { subschemas, schema, origin, terms: &mut terms }.kind();
         terms[origin].kind = kind;
         origins.push(Origin {
             pointer: format!("{:.300}", schema.location.pointer),
@@ -42,59 +43,59 @@ pub(super) fn model(subschemas: &Subschemas, patterns: patterns::Budget) -> Mode
     Model { terms, origins, patterns }
 }
 
-struct Builder<'a> {
+struct TermBuilder<'a> {
     subschemas: &'a Subschemas<'a>,
     schema: &'a Subschema<'a>,
     origin: usize,
     terms: &'a mut Vec<Term>,
 }
 
-impl<'a> Builder<'a> {
+impl<'a> TermBuilder<'a> {
     fn kind(&mut self) -> Kind {
         let schema = self.schema;
         if schema.value == false {
             return Kind::Never;
         }
         let mut parts = match schema.get("type") {
-            Some(Value::String(name)) => vec![self.typed(name)],
+            Some(Value::String(name)) => vec![self.kind_of_type(name)],
             Some(Value::Array(names)) => {
                 let names: BTreeSet<_> = names.iter().filter_map(Value::as_str).collect();
-                let kinds = names.into_iter().map(|name| self.typed(name)).collect();
-                vec![Kind::Sum(Sum::Types, self.add(kinds))]
+                let kinds = names.into_iter().map(|name| self.kind_of_type(name)).collect();
+                vec![Kind::Sum(Sum::Types, self.add_terms(kinds))]
             }
-            _ => KEYWORDS
+            _ => KEYWORDS_BY_TYPE
                 .iter()
                 .filter(|(_, keywords)| keywords.split(' ').any(|keyword| schema.get(keyword).is_some()))
-                .map(|(name, _)| self.typed(name))
+                .map(|(name, _)| self.kind_of_type(name))
                 .collect(),
         };
-        parts.extend(schema.get("enum").and_then(Value::as_array).map(|listed| values(listed)));
-        parts.extend(schema.get("const").map(|only| values(std::slice::from_ref(only))));
-        parts.extend(self.child("not").map(Kind::Not));
+        parts.extend(schema.get("enum").and_then(Value::as_array).map(|listed| values_kind(listed)));
+        parts.extend(schema.get("const").map(|only| values_kind(std::slice::from_ref(only))));
+        parts.extend(self.child_term("not").map(Kind::Not));
         parts.extend(
             schema.get("if").and(schema.get("then").or(schema.get("else"))).map(|_| Kind::Conditional),
         );
         for (keyword, sum) in [("anyOf", Sum::AnyOf), ("oneOf", Sum::OneOf)] {
-            parts.extend(schema.get(keyword).map(|_| Kind::Sum(sum, self.listed(keyword))));
+            parts.extend(schema.get(keyword).map(|_| Kind::Sum(sum, self.child_terms(keyword))));
         }
-        let others = [schema.targets.clone(), self.listed("allOf")].concat();
-        if parts.len() <= 1 && others.is_empty() {
+        let referenced_and_all_of = [schema.targets.clone(), self.child_terms("allOf")].concat();
+        if parts.len() <= 1 && referenced_and_all_of.is_empty() {
             return parts.pop().unwrap_or(Kind::Any);
         }
-        Kind::Product([others, self.add(parts)].concat())
+        Kind::Product([referenced_and_all_of, self.add_terms(parts)].concat())
     }
 
-    fn add(&mut self, kinds: Vec<Kind>) -> Vec<TermId> {
+    fn add_terms(&mut self, kinds: Vec<Kind>) -> Vec<TermId> {
         let first = self.terms.len();
         self.terms.extend(kinds.into_iter().map(|kind| Term { origin: self.origin, kind }));
         (first..self.terms.len()).collect()
     }
 
-    fn child(&self, keyword: &str) -> Option<TermId> {
+    fn child_term(&self, keyword: &str) -> Option<TermId> {
         self.subschemas.index(self.schema.get(keyword)?)
     }
 
-    fn listed(&self, keyword: &str) -> Vec<TermId> {
+    fn child_terms(&self, keyword: &str) -> Vec<TermId> {
         let listed = self.schema.get(keyword).and_then(Value::as_array);
         listed.into_iter().flatten().filter_map(|child| self.subschemas.index(child)).collect()
     }
@@ -103,7 +104,7 @@ impl<'a> Builder<'a> {
         self.schema.get(keyword).and_then(Value::as_object).into_iter().flatten()
     }
 
-    fn named(&self, keyword: &str) -> Vec<(String, TermId)> {
+    fn named_child_terms(&self, keyword: &str) -> Vec<(String, TermId)> {
         self.members(keyword)
             .filter_map(|(name, child)| Some((name.clone(), self.subschemas.index(child)?)))
             .collect()
@@ -118,7 +119,7 @@ impl<'a> Builder<'a> {
         keywords.iter().filter_map(|keyword| self.bound(keyword)).collect()
     }
 
-    fn typed(&self, name: &str) -> Kind {
+    fn kind_of_type(&self, name: &str) -> Kind {
         match name {
             "null" => Kind::Null,
             "boolean" => Kind::Boolean,
@@ -133,14 +134,14 @@ impl<'a> Builder<'a> {
     fn number(&self, is_integer: bool) -> Numeric {
         let mut bounds = Vec::new();
         for (family, exclusive) in [("minimum", "exclusiveMinimum"), ("maximum", "exclusiveMaximum")] {
-            // Draft 4 has a flag where the later drafts have a limit.
+            // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are boolean flags. In later drafts they are the limits themselves.
             let is_exclusive = self.schema.get(exclusive).is_some_and(|flag| flag == true);
             bounds.extend(self.bound(family).map(|bound| Bound { is_exclusive, ..bound }));
             bounds.extend(self.bound(exclusive).map(|bound| Bound { family, is_exclusive: true, ..bound }));
         }
         let shape = match (is_integer, self.schema.value["connect.type"].as_str()) {
             _ if self.schema.get("type").is_none() => Shape::Json,
-            // A decimal, which the converter writes as a number or in Base64.
+            // A Kafka Connect decimal, which Connect's converter writes either as a number or in Base64.
             (_, Some("bytes")) => Shape::Json,
             (true, Some("int8" | "int16" | "int32")) => Shape::Int32,
             (true, _) => Shape::Int64,
@@ -165,12 +166,12 @@ impl<'a> Builder<'a> {
 
     fn array(&self) -> Array {
         let is_latest = self.schema.draft >= Draft::Draft202012;
-        let additional = self.child("additionalItems").filter(|_| !is_latest);
+        let additional = self.child_term("additionalItems").filter(|_| !is_latest);
         Array {
             bounds: self.bounds(&["minItems", "maxItems", "minContains", "maxContains"]),
             is_unique: self.schema.get("uniqueItems").is_some_and(|flag| flag == true),
-            tuple: self.listed(if is_latest { "prefixItems" } else { "items" }),
-            rest: self.child("items").or(additional).or(self.child("unevaluatedItems")),
+            tuple: self.child_terms(if is_latest { "prefixItems" } else { "items" }),
+            rest: self.child_term("items").or(additional).or(self.child_term("unevaluatedItems")),
         }
     }
 
@@ -180,16 +181,16 @@ impl<'a> Builder<'a> {
         for (name, list) in self.members("dependencies").chain(self.members("dependentRequired")) {
             dependent_names.extend(names(list).map(|needed| (name.clone(), needed.to_owned())));
         }
-        let properties = self.named("properties").into_iter().map(|(name, term)| (name, self.property(term)));
+        let properties = self.named_child_terms("properties").into_iter().map(|(name, term)| (name, self.property(term)));
         Object {
             bounds: self.bounds(&["minProperties", "maxProperties"]),
             properties: properties.collect(),
             required: self.schema.get("required").into_iter().flat_map(names).map(str::to_owned).collect(),
-            patterns: self.named("patternProperties"),
-            rest: self.child("additionalProperties").or(self.child("unevaluatedProperties")),
+            patterns: self.named_child_terms("patternProperties"),
+            rest: self.child_term("additionalProperties").or(self.child_term("unevaluatedProperties")),
             dependent_names,
             dependent_schemas: BTreeMap::from_iter(
-                [self.named("dependencies"), self.named("dependentSchemas")].concat(),
+                [self.named_child_terms("dependencies"), self.named_child_terms("dependentSchemas")].concat(),
             ),
         }
     }
@@ -207,7 +208,7 @@ impl<'a> Builder<'a> {
     }
 }
 
-fn values(listed: &[Value]) -> Kind {
+fn values_kind(listed: &[Value]) -> Kind {
     let all = |test: fn(&Value) -> bool| listed.iter().all(|value| value.is_null() || test(value));
     let shape = match () {
         () if all(Value::is_null) => Shape::Null,

@@ -1,8 +1,8 @@
-//! A view of a record that bounds the time and stack of its validation.
+//! A metered view of a record, which bounds the time and stack that its validation uses.
 //!
-//! A recursive schema can make the validator visit a value exponentially often, and the validator has no way to be stopped. So each look
-//! at a value is counted. Once a limit is reached, all arrays, objects and strings look empty, which ends the validation soon. Its verdict
-//! is then void: the caller must ask [`Meter::exceeded`].
+//! A recursive schema can make the validator visit a value exponentially often, and the validator can't be cancelled. The view therefore
+//! counts every access to a value. Once a limit is reached, all arrays, objects and strings appear empty, so the validation soon finishes.
+//! Its result is then meaningless, and the caller must check [`Meter::exceeded`].
 
 use std::{borrow::Cow, cell::Cell, ops::ControlFlow};
 
@@ -15,11 +15,11 @@ use serde_json::{Map, Value};
 use crate::limits::{JSON_STEPS_BASE, JSON_STEPS_PER_BYTE};
 
 const STACK_BYTES_MAX: usize = 768 << 10;
-/// The bytes of a string that count as one step.
+/// The number of string bytes that are charged as one step.
 const STEP_BYTES: usize = 8;
 
 #[derive(Clone, Copy)]
-pub(super) enum Exceeded {
+pub(super) enum ExceededLimit {
     Steps,
     Stack,
 }
@@ -27,7 +27,7 @@ pub(super) enum Exceeded {
 pub(super) struct Meter {
     steps_left: Cell<usize>,
     stack_start: usize,
-    exceeded: Cell<Option<Exceeded>>,
+    exceeded: Cell<Option<ExceededLimit>>,
 }
 
 fn stack_position() -> usize {
@@ -41,43 +41,43 @@ impl Meter {
         Self { steps_left: Cell::new(steps), stack_start: stack_position(), exceeded: Cell::new(None) }
     }
 
-    pub(super) fn view<'a>(&'a self, value: &'a Value) -> View<'a, Value> {
-        View { inner: value, meter: Some(self) }
+    pub(super) fn view<'a>(&'a self, value: &'a Value) -> MeteredView<'a, Value> {
+        MeteredView { inner: value, meter: Some(self) }
     }
 
-    pub(super) fn exceeded(&self) -> Option<Exceeded> {
+    pub(super) fn exceeded(&self) -> Option<ExceededLimit> {
         self.exceeded.get()
     }
 
-    /// Whether the validation may go on.
+    /// Charges `steps` and checks the stack depth. Returns whether the validation is still within both limits.
     fn spend(&self, steps: usize) -> bool {
         match self.steps_left.get().checked_sub(steps) {
             _ if self.stack_start.abs_diff(stack_position()) > STACK_BYTES_MAX => {
-                self.exceeded.set(Some(Exceeded::Stack));
+                self.exceeded.set(Some(ExceededLimit::Stack));
             }
             Some(left) => self.steps_left.set(left),
-            None => self.exceeded.set(Some(Exceeded::Steps)),
+            None => self.exceeded.set(Some(ExceededLimit::Steps)),
         }
         self.exceeded().is_none()
     }
 }
 
-/// The representation of JSON whose nodes are views.
+/// The JSON representation for `jsonschema` whose nodes are `MeteredView`s.
 pub(super) struct Metered;
 
-/// A value, its members or its items.
-pub(super) struct View<'a, T: ?Sized> {
+/// A JSON value, object or array that charges each access to a `Meter`.
+pub(super) struct MeteredView<'a, T: ?Sized> {
     inner: &'a T,
     meter: Option<&'a Meter>,
 }
 
-impl<T: ?Sized> Clone for View<'_, T> {
+impl<T: ?Sized> Clone for MeteredView<'_, T> {
     fn clone(&self) -> Self {
         Self { inner: self.inner, meter: self.meter }
     }
 }
 
-impl<'a, T: ?Sized> View<'a, T> {
+impl<'a, T: ?Sized> MeteredView<'a, T> {
     pub(super) fn unmetered(inner: &'a T) -> Self {
         Self { inner, meter: None }
     }
@@ -86,17 +86,17 @@ impl<'a, T: ?Sized> View<'a, T> {
         self.meter.is_none_or(|meter| meter.spend(steps))
     }
 
-    fn of<U: ?Sized>(&self, inner: &'a U) -> View<'a, U> {
-        View { inner, meter: self.meter }
+    fn wrap<U: ?Sized>(&self, inner: &'a U) -> MeteredView<'a, U> {
+        MeteredView { inner, meter: self.meter }
     }
 
-    /// What it views, at the cost of one step.
-    fn look(&self) -> &'a T {
+    /// Charges one step, and returns the underlying value.
+    fn access(&self) -> &'a T {
         self.spend(1);
         self.inner
     }
 
-    /// Pays for a copy of a value.
+    /// Charges the steps for copying or comparing all of `value`. Returns whether the validation is still within its limits.
     fn spend_on(&self, value: &Value) -> bool {
         match value {
             Value::String(text) => self.spend(1 + text.len() / STEP_BYTES),
@@ -110,7 +110,7 @@ impl<'a, T: ?Sized> View<'a, T> {
 }
 
 impl Json for Metered {
-    type Node<'a> = View<'a, Value>;
+    type Node<'a> = MeteredView<'a, Value>;
     type PreparedKey = String;
     type StringBuffer = <SerdeJson as Json>::StringBuffer;
 
@@ -125,42 +125,42 @@ impl Json for Metered {
         text: &str,
         f: impl FnOnce(Self::Node<'_>) -> T,
     ) -> T {
-        SerdeJson::with_string_node(buffer, text, |inner| f(View::unmetered(inner)))
+        SerdeJson::with_string_node(buffer, text, |inner| f(MeteredView::unmetered(inner)))
     }
 }
 
-impl<'a> Node<'a, Metered> for View<'a, Value> {
-    type Object = View<'a, Map<String, Value>>;
-    type Array = View<'a, [Value]>;
+impl<'a> Node<'a, Metered> for MeteredView<'a, Value> {
+    type Object = MeteredView<'a, Map<String, Value>>;
+    type Array = MeteredView<'a, [Value]>;
     type Number = <&'a Value as Node<'a, SerdeJson>>::Number;
 
     fn as_object(&self) -> Option<Self::Object> {
-        Value::as_object(self.look()).map(|members| self.of(members))
+        Value::as_object(self.access()).map(|members| self.wrap(members))
     }
 
     fn as_array(&self) -> Option<Self::Array> {
-        Value::as_array(self.look()).map(|items| self.of(&items[..]))
+        Value::as_array(self.access()).map(|items| self.wrap(&items[..]))
     }
 
     fn as_string(&self) -> Option<Cow<'a, str>> {
-        let text = self.look().as_str()?;
+        let text = self.access().as_str()?;
         Some(Cow::Borrowed(if self.spend(text.len() / STEP_BYTES) { text } else { "" }))
     }
 
     fn as_number(&self) -> Option<Self::Number> {
-        Node::<SerdeJson>::as_number(&self.look())
+        Node::<SerdeJson>::as_number(&self.access())
     }
 
     fn as_boolean(&self) -> Option<bool> {
-        self.look().as_bool()
+        self.access().as_bool()
     }
 
     fn is_null(&self) -> bool {
-        Value::is_null(self.look())
+        Value::is_null(self.access())
     }
 
     fn json_type(&self) -> JsonType {
-        Node::<SerdeJson>::json_type(&self.look())
+        Node::<SerdeJson>::json_type(&self.access())
     }
 
     fn equals_value(&self, expected: &Value) -> bool {
@@ -172,48 +172,48 @@ impl<'a> Node<'a, Metered> for View<'a, Value> {
     }
 
     fn identity(&self) -> Option<NodeIdentity> {
-        Node::<SerdeJson>::identity(&self.look())
+        Node::<SerdeJson>::identity(&self.access())
     }
 }
 
-/// Members or items. They end when a limit is reached.
-pub(super) struct Within<'a, I> {
+/// An iterator over an object's members or an array's items. It stops early when a limit is reached.
+pub(super) struct MeteredIter<'a, I> {
     inner: I,
-    parent: View<'a, ()>,
+    parent: MeteredView<'a, ()>,
 }
 
-impl<'a> Iterator for Within<'a, serde_json::map::Iter<'a>> {
-    type Item = (&'a str, View<'a, Value>);
+impl<'a> Iterator for MeteredIter<'a, serde_json::map::Iter<'a>> {
+    type Item = (&'a str, MeteredView<'a, Value>);
 
     fn next(&mut self) -> Option<Self::Item> {
         let (key, value) = self.inner.next()?;
-        self.parent.spend(1 + key.len() / STEP_BYTES).then(|| (key.as_str(), self.parent.of(value)))
+        self.parent.spend(1 + key.len() / STEP_BYTES).then(|| (key.as_str(), self.parent.wrap(value)))
     }
 }
 
-impl<'a> Iterator for Within<'a, std::slice::Iter<'a, Value>> {
-    type Item = View<'a, Value>;
+impl<'a> Iterator for MeteredIter<'a, std::slice::Iter<'a, Value>> {
+    type Item = MeteredView<'a, Value>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.inner.next().filter(|_| self.parent.spend(1)).map(|item| self.parent.of(item))
+        self.inner.next().filter(|_| self.parent.spend(1)).map(|item| self.parent.wrap(item))
     }
 }
 
-impl<'a> Object<'a, Metered> for View<'a, Map<String, Value>> {
-    type Node = View<'a, Value>;
+impl<'a> Object<'a, Metered> for MeteredView<'a, Map<String, Value>> {
+    type Node = MeteredView<'a, Value>;
     type MemberName = &'a str;
-    type MembersIter = Within<'a, serde_json::map::Iter<'a>>;
+    type MembersIter = MeteredIter<'a, serde_json::map::Iter<'a>>;
 
     fn len(&self) -> usize {
         self.inner.len()
     }
 
     fn get(&self, key: &String) -> Option<Self::Node> {
-        self.inner.get(key).filter(|_| self.spend(1)).map(|value| self.of(value))
+        self.inner.get(key).filter(|_| self.spend(1)).map(|value| self.wrap(value))
     }
 
     fn members(&self) -> Self::MembersIter {
-        Within { inner: self.inner.iter(), parent: self.of(&()) }
+        MeteredIter { inner: self.inner.iter(), parent: self.wrap(&()) }
     }
 
     fn try_for_each_name_node<B>(
@@ -223,20 +223,20 @@ impl<'a> Object<'a, Metered> for View<'a, Map<String, Value>> {
     ) -> ControlFlow<B> {
         let meter = self.meter;
         self.members().try_for_each(|(key, _)| {
-            SerdeJson::with_string_node(buffer, key, |inner| f(View { inner, meter }))
+            SerdeJson::with_string_node(buffer, key, |inner| f(MeteredView { inner, meter }))
         })
     }
 }
 
-impl<'a> Array<'a, Metered> for View<'a, [Value]> {
-    type Node = View<'a, Value>;
-    type ElementsIter = Within<'a, std::slice::Iter<'a, Value>>;
+impl<'a> Array<'a, Metered> for MeteredView<'a, [Value]> {
+    type Node = MeteredView<'a, Value>;
+    type ElementsIter = MeteredIter<'a, std::slice::Iter<'a, Value>>;
 
     fn len(&self) -> usize {
         self.inner.len()
     }
 
     fn elements(&self) -> Self::ElementsIter {
-        Within { inner: self.inner.iter(), parent: self.of(&()) }
+        MeteredIter { inner: self.inner.iter(), parent: self.wrap(&()) }
     }
 }

@@ -1,4 +1,5 @@
-//! A schema as a graph of terms, each of one kind, the same for all drafts. It has what shapes and compatibility depend on.
+//! A draft-independent model of a JSON Schema: a graph of terms, each of a single kind. It contains only the information that shapes and
+//! compatibility checks need.
 //!
 //! Invariant: every cycle passes through a property or an item.
 
@@ -18,17 +19,17 @@ pub(super) const ROOT: TermId = 0;
 #[derive(PartialEq)]
 pub(super) struct Model {
     pub(super) terms: Vec<Term>,
-    /// One for each subschema.
-    pub(super) origins: Vec<Origin>,
+    /// The origin of each subschema, indexed by `Term::origin`.
+    pub(super) origins: Vec<TermOrigin>,
     pub(super) patterns: patterns::Budget,
 }
 
-/// The subschema that terms come from.
+/// The location and annotations of the subschema that one or more terms were built from.
 #[derive(PartialEq)]
-pub(super) struct Origin {
+pub(super) struct TermOrigin {
     pub(super) pointer: String,
     pub(super) title: Option<String>,
-    /// Whether Kafka Connect's type is `bytes`, which it has written both as a number and as a string.
+    /// Whether `connect.type` is `bytes`. Kafka Connect has declared such values both as numbers and as strings.
     pub(super) is_connect_bytes: bool,
 }
 
@@ -40,9 +41,9 @@ pub(super) struct Term {
 
 #[derive(PartialEq)]
 pub(super) enum Kind {
-    /// Every value.
+    /// Accepts every value.
     Any,
-    /// No value.
+    /// Accepts no value.
     Never,
     Null,
     Boolean,
@@ -50,30 +51,30 @@ pub(super) enum Kind {
     String(Box<Text>),
     Array(Box<Array>),
     Object(Box<Object>),
-    /// `enum` or `const`, with the values as JSON.
+    /// An `enum` or `const`: the allowed values as canonical JSON texts, and their common shape.
     Values(BTreeSet<String>, Shape),
     Not(TermId),
-    /// `if` with `then` or `else`.
+    /// An `if` with a `then` or an `else`.
     Conditional,
-    /// A product type: `allOf`, a reference, or keywords of several kinds in one subschema.
+    /// A product type, whose values match all of the terms: `allOf`, a reference, or keywords of several kinds in one subschema.
     Product(Vec<TermId>),
-    /// A sum type.
-    Sum(Sum, Vec<TermId>),
+    /// A sum type, whose values match one of the terms.
+    Sum_(Sum_, Vec<TermId>),
 }
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Sum {
+pub(super) enum Sum_ {
     AnyOf,
     OneOf,
-    /// A list in `type`.
+    /// An array of several types in the `type` keyword.
     Types,
 }
 
-/// A limit on a number or on a count.
+/// A minimum or maximum of a number, a length or a count.
 #[derive(PartialEq)]
 pub(super) struct Bound {
     pub(super) keyword: &'static str,
-    /// The keyword of the inclusive limit on the same side of the same thing.
+    /// The inclusive keyword for the same limit, such as `minimum` for `exclusiveMinimum`. Only bounds of one family are compared.
     pub(super) family: &'static str,
     pub(super) limit: Number,
     pub(super) is_exclusive: bool,
@@ -98,9 +99,9 @@ pub(super) struct Text {
 pub(super) struct Array {
     pub(super) bounds: Vec<Bound>,
     pub(super) is_unique: bool,
-    /// The first items.
+    /// The terms of the leading items, by position.
     pub(super) tuple: Vec<TermId>,
-    /// The other items, unless they may be anything.
+    /// The term of the items after `tuple`, or `None` if they are unconstrained.
     pub(super) rest: Option<TermId>,
 }
 
@@ -110,9 +111,9 @@ pub(super) struct Object {
     pub(super) properties: BTreeMap<String, Property>,
     pub(super) required: BTreeSet<String>,
     pub(super) patterns: Vec<(String, TermId)>,
-    /// The other properties, unless they may be anything.
+    /// The term of additional properties, or `None` if they are unconstrained.
     pub(super) rest: Option<TermId>,
-    /// Pairs of a property and one that it requires.
+    /// Pairs of property names in which the presence of the first requires the second.
     pub(super) dependent_names: BTreeSet<(String, String)>,
     pub(super) dependent_schemas: BTreeMap<String, TermId>,
 }
@@ -121,14 +122,14 @@ pub(super) struct Object {
 pub(super) struct Property {
     pub(super) term: TermId,
     pub(super) has_default: bool,
-    /// Fields are sorted by it: Kafka Connect's index, then the order in the text.
+    /// The sort key of the property in a shape: its `connect.index`, then its order in the schema's text.
     pub(super) position: (u64, usize),
 }
 
 impl Model {
-    /// The term behind references and other combinations of one.
+    /// Follows references and other sums or products with a single member, and returns the term that they lead to.
     pub(super) fn resolve(&self, mut id: TermId) -> TermId {
-        while let Kind::Product(terms) | Kind::Sum(_, terms) = &self.terms[id].kind
+        while let Kind::Product(terms) | Kind::Sum_(_, terms) = &self.terms[id].kind
             && let [only] = terms[..]
         {
             id = only;
@@ -140,13 +141,13 @@ impl Model {
         &self.terms[self.resolve(id)].kind
     }
 
-    pub(super) fn origin(&self, id: TermId) -> &Origin {
+    pub(super) fn origin(&self, id: TermId) -> &TermOrigin {
         &self.origins[self.terms[id].origin]
     }
 }
 
 impl Kind {
-    /// What a message calls its values.
+    /// Returns the phrase that error messages use for values of this kind.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Any => "any value",
@@ -162,7 +163,7 @@ impl Kind {
             Self::Not(_) => "a 'not'",
             Self::Conditional => "an 'if'",
             Self::Product(_) => "a combination of schemas",
-            Self::Sum(..) => "a choice of schemas",
+            Self::Sum_(..) => "a choice of schemas",
         }
     }
 }

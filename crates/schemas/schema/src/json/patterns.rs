@@ -7,7 +7,7 @@ use jsonschema::{Draft, FancyRegex, PatternOptions};
 use serde_json::{Value, json};
 
 use super::{
-    meter::{Metered, View},
+    meter::{Metered, MeteredView},
     subschemas::Subschemas,
 };
 use crate::{
@@ -141,6 +141,6 @@ pub(super) struct Matcher(jsonschema::Validator<Metered>);
 
 impl Matcher {
     pub(super) fn is_match(&self, text: &str) -> bool {
-        self.0.is_valid(View::unmetered(&text.into()))
+        self.0.is_valid(MeteredView::unmetered(&text.into()))
     }
 }

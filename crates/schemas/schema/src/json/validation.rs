@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{
     documents::{Document, unresolved_message},
-    meter::{Exceeded, Meter, Metered},
+    meter::{ExceededLimit, Meter, Metered},
     patterns,
 };
 use crate::{
@@ -46,10 +46,10 @@ impl Validator {
         let meter = Meter::new(record_bytes);
         let is_valid = self.0.is_valid(meter.view(record));
         match meter.exceeded() {
-            Some(Exceeded::Steps) => Err(Mismatch::new(format!(
+            Some(ExceededLimit::Steps) => Err(Mismatch::new(format!(
                 "checking it against the schema takes more than {JSON_STEPS_BASE} steps and {JSON_STEPS_PER_BYTE} for each byte"
             ))),
-            Some(Exceeded::Stack) => {
+            Some(ExceededLimit::Stack) => {
                 Err(Mismatch::new("it nests too deep for the chains of $ref in its schema"))
             }
             None if is_valid => Ok(()),
