@@ -46,7 +46,7 @@ use self::{
 };
 pub(crate) use self::{
     decode::{DecodedRecords, Decoder, record_location},
-    format::{bytes_of, texts},
+    format::{bytes_of, to_text_array},
     insert::{FirstError, producer},
     layout::in_microseconds,
     registry::has_schemas,

@@ -32,7 +32,7 @@ use super::{Emit, View, drift::EXACT_INTEGER_MAX};
 use crate::{
     delta::{Delta, append, new, old, on_this_version, provider, upsert},
     scope::Scope,
-    topic::texts,
+    topic::to_text_array,
 };
 
 /// The column with the record key, by which rows are replaced in the table of a view with `emit = 'change_rows'`.
@@ -126,7 +126,7 @@ pub(super) fn change_rows(
     for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
         columns.push((field.name(), take(column, &row_indexes, None)?));
     }
-    columns.push((KEY_COLUMN, texts(groups.iter().map(|(record, _)| record.key.as_deref()))));
+    columns.push((KEY_COLUMN, to_text_array(groups.iter().map(|(record, _)| record.key.as_deref()))));
     columns.push((OPEN_COLUMN, Arc::new(BooleanArray::from(vec![are_open; groups.len()]))));
     columns
         .push((DELETED_COLUMN, Arc::new(groups.iter().map(|(_, row)| Some(row.is_none())).collect::<BooleanArray>())));

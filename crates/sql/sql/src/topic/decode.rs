@@ -21,7 +21,7 @@ use klamm_registry_client::RegistryClient;
 use klamm_sql_core::{Fault, FaultKind, bytes::to_text, json::Decoded};
 
 use super::{
-    format::texts,
+    format::to_text_array,
     hidden,
     registry::{ResolvedBatch, Resolver},
 };
@@ -164,8 +164,8 @@ fn hidden_column(
             });
             Arc::new(nanos.collect::<TimestampNanosecondArray>().with_timezone_utc())
         }
-        hidden::KEY => texts(records.iter().map(|record| record.key.as_deref())),
-        hidden::VALUE => texts(records.iter().map(|record| record.value.as_deref())),
+        hidden::KEY => to_text_array(records.iter().map(|record| record.key.as_deref())),
+        hidden::VALUE => to_text_array(records.iter().map(|record| record.value.as_deref())),
         hidden::HEADERS => {
             let mut map = MapBuilder::new(None, StringBuilder::new(), StringBuilder::new());
             for record in records {

@@ -41,7 +41,7 @@ impl Layout {
             let parts = records
                 .iter()
                 .map(|record| if field.name() == "key" { &record.key } else { &record.value }.as_deref());
-            if self.format == Format::Text { texts(parts) } else { Arc::new(parts.collect::<BinaryArray>()) }
+            if self.format == Format::Text { to_text_array(parts) } else { Arc::new(parts.collect::<BinaryArray>()) }
         };
         let reader = Reader { all, wanted, inference: self.inference.as_deref() };
         match &self.format {
@@ -85,7 +85,7 @@ impl Format {
 }
 
 /// Converts keys or values to a string array. Bytes that are not text are shown in hexadecimal.
-pub(crate) fn texts<'a>(parts: impl Iterator<Item = Option<&'a [u8]>>) -> ArrayRef {
+pub(crate) fn to_text_array<'a>(parts: impl Iterator<Item = Option<&'a [u8]>>) -> ArrayRef {
     Arc::new(parts.map(|bytes| bytes.map(to_text)).collect::<StringArray>())
 }
 

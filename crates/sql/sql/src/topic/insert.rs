@@ -27,7 +27,7 @@ use klamm_schema::Side;
 use parking_lot::Mutex;
 
 use super::{
-    format::{bytes_of, texts},
+    format::{bytes_of, to_text_array},
     hidden,
     registry::{Encoder, framed},
 };
@@ -105,7 +105,7 @@ impl DataSink for TopicSink {
 /// Converts binary columns to the text form that the JSON and CSV readers decode as bytes, since those formats have no binary type.
 fn with_bytes_as_text(rows: RecordBatch) -> Result<RecordBatch> {
     let columns = rows.schema_ref().fields().iter().zip(rows.columns()).map(|(field, column)| {
-        let text = column.as_binary_opt::<i32>().map(|bytes| texts(bytes.iter()));
+        let text = column.as_binary_opt::<i32>().map(|bytes| to_text_array(bytes.iter()));
         (field.name(), text.unwrap_or_else(|| Arc::clone(column)), true)
     });
     Ok(RecordBatch::try_from_iter_with_nullable(columns)?)

@@ -36,7 +36,7 @@ struct CacheKey {
     start_offsets: BTreeMap<TopicPartition, i64>,
 }
 
-/// A handle that reads and widens one table's layout in the [`LayoutCache`] cache.
+/// A handle that reads and widens one table's layout in the [`LayoutCache`].
 #[derive(Clone)]
 pub(crate) struct Learner {
     cache: Arc<LayoutCache>,
@@ -48,11 +48,11 @@ pub(crate) struct Learner {
 impl Learner {
     pub(super) async fn new(scope: &Scope, table: &str, topic: &str) -> Result<Self> {
         let client = scope.client()?;
-        let begins = start_offsets(client, topic).await?;
+        let start_offsets = start_offsets(client, topic).await?;
         let topic_id = client.known().topics.get(topic).map(|known| known.id.0);
         Ok(Self {
             cache: scope.shared.caches.get(),
-            key: CacheKey { table: table.to_owned(), topic_id, begins },
+            key: CacheKey { table: table.to_owned(), topic_id, start_offsets },
             initial_layout: None,
         })
     }
