@@ -176,7 +176,7 @@ pub(crate) async fn sweep(shared: &Shared) {
     let Some(store) = &shared.store else { return };
     for (state, grace_ms) in GRACE_MS {
         let markers = store.list(&format!("{MARKERS}/{state}")).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "can't look for leftovers of SQL tables; trying again later");
+            tracing::warn!(%error, "can't list the leftovers of SQL tables; retrying later");
             Vec::new()
         });
         for marker in markers {

@@ -93,7 +93,7 @@ impl NewIndex {
                 let plain = format!("{}_{}_idx", self.table, columns.join("_"));
                 let mut names =
                     [plain.clone()].into_iter().chain((1..).map(|number| format!("{plain}{number}")));
-                names.find(|name| !is_taken(name)).expect("the numbers have no end")
+                names.find(|name| !is_taken(name)).expect("the candidate names are unbounded")
             }
         };
         Ok(Some(Index { name, columns }))

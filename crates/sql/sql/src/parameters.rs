@@ -220,7 +220,7 @@ fn check_assignments(plan: &LogicalPlan, values: &[ScalarValue]) -> Result<()> {
 
 /// The error for a string that is not a number, or that no SQL type holds exactly.
 #[derive(Debug, thiserror::Error)]
-#[error("{excerpt} is no number, or has more than 76 digits; send it as a text")]
+#[error("{excerpt} is not a number, or has more than 76 digits; send it as a text")]
 pub struct InexactNumber {
     excerpt: String,
 }

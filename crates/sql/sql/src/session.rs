@@ -186,7 +186,7 @@ impl Session {
                 warnings: Vec::new(),
                 threads: self.inner.shared.threads.clone(),
             }),
-            Err(_) => Err(task.outcome().await.expect_err("a statement that succeeds has begun")),
+            Err(_) => Err(task.outcome().await.expect_err("a successful statement sends its schema")),
         }
     }
 
@@ -197,9 +197,9 @@ impl Session {
     where
         F: Future<Output = Result<T>> + Send,
     {
-        let (seed, time_max) = (Arc::clone(&self.inner), self.time_max);
+        let (inner, time_max) = (Arc::clone(&self.inner), self.time_max);
         let with_permit = async move {
-            let SessionInner { shared, caller, dialect, progress, scope } = &*seed;
+            let SessionInner { shared, caller, dialect, progress, scope } = &*inner;
             let permit = acquire_run_permit(shared).await;
             let new = || async {
                 Scope::new(shared, caller, &shared.statement_runtime, dialect.clone(), Arc::clone(progress))

@@ -42,7 +42,7 @@ where
 
 impl<F> fmt::Debug for StreamSource<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Streamed")
+        f.write_str("StreamSource")
     }
 }
 

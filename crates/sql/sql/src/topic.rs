@@ -233,10 +233,10 @@ impl TopicTable {
             ends.keys().filter(|partition| wanted.contains(&partition.partition.into())).cloned().collect();
         let begin = bounds.since_ms.filter(|ms| *ms > 0).map_or(At::Earliest, At::Time);
         let start_offsets = client.offsets(&partitions, begin, true).await?;
-        let (min_offset, largest) = bounds.offsets;
+        let (min_offset, max_offset) = bounds.offsets;
         let range = |partition: TopicPartition| {
             let from = start_offsets[&partition].max(min_offset.unwrap_or(i64::MIN));
-            let to = ends[&partition].min(largest.map_or(i64::MAX, |largest| largest.saturating_add(1)));
+            let to = ends[&partition].min(max_offset.map_or(i64::MAX, |max_offset| max_offset.saturating_add(1)));
             (from < to).then_some((partition, from, to))
         };
         Ok(partitions.into_iter().filter_map(range).collect())

@@ -33,7 +33,7 @@ pub(super) fn union(files: &[File], schemas: &[Fields]) -> Result<(Fields, Vec<(
             );
             let mut is_exact = true;
             let Some(wider) = wider(known.data_type(), file_type, &mut is_exact) else {
-                return plan_err!("{conflict}; read these files apart");
+                return plan_err!("{conflict}; read these files separately");
             };
             if !is_exact && !warnings.iter().any(|(column, _)| column == name) {
                 warnings.push((name.clone(), format!("{conflict}; it is read as {wider}")));
