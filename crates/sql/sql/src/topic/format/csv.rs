@@ -61,7 +61,7 @@ fn name(index: usize) -> String {
 /// Why a record's value is not a row.
 #[derive(Debug, thiserror::Error)]
 enum LineError {
-    #[error("a header line instead of a row")]
+    #[error("a header, and no row")]
     Header,
     #[error("not one line of CSV with {field_count} fields")]
     Malformed { field_count: usize },
